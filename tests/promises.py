@@ -1,7 +1,8 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` has what the last released version offers, commit 478c47e, and so all that 7677a42
-did. It was made there, with this file beside the other tests: `python -m tests.promises > promises.json`.
+`released/promises.json` records what version 0.5.1 (commit 22c545da) offers, which includes everything that
+the earlier releases did. To record a release, copy this file into a checkout of that release and run
+`python -m tests.promises > promises.json` there. Never record it from unreleased code.
 
 An offer is a dict of dicts. At the end of each path is a text, which has to stay as it is, or a list of all
 that may come, such as the types of a field. `broken` compares two offers.
@@ -16,6 +17,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -34,6 +36,7 @@ from tests.processes import (
     DEADLINE_S,
     GOSSIPD,
     HOST,
+    PATIENT,
     ROOT,
     RUNTIME,
     LoudNode,
@@ -51,6 +54,7 @@ Offer = dict[str, Any]
 PROGRAMS = (
     *("", "demo", "attach", "call", "follow", "doctor", "settings", "load", "sim", "replay", "lesson"),
     *("events", "files", "secret", "pass", "install", "uninstall", "notify"),
+    *("roll", "inventory", "sim --scorecard"),
 )
 REPORTS = (
     "sim --nodes 3 --rounds 2",
@@ -66,6 +70,27 @@ WITH_JSON = (
 )
 TAGS = ("--tag", "role=db", "--tag", "http=8080")
 DNS = ("db.role.gossip A", "two.node.gossip A", "_http._tcp.db.role.gossip SRV")
+DEGRADED_WITH_JSON = (
+    *("checks", "status", "members", "blacklist", "history --all", "unblock {blocked}"),
+    *("explain {dead}", "explain {peer} --records", "pull {peer} --all", "pull {dead}"),
+)
+DEPLOY_COMMANDS = (
+    "inventory --socket {node}",
+    "inventory --socket {node} --host two",
+    "roll two --socket {node} --json --dry-run -- true",
+    "roll two --socket {node} --json --settle-s 0 -- echo deployed",
+    "roll two --socket {node} --json --settle-s 0 -- false",
+)
+FAILING_COMMANDS = (
+    "--no-such-option",
+    "--check-config --set node.state=x",
+    "call --socket {node} no-such-command",
+    "call --socket {nowhere} members",
+    "inventory --socket {nowhere}",
+    "roll two --socket {nowhere} -- true",
+    "roll no-such-member --socket {node} -- true",
+    "secret --replace no-such-file",
+)
 ON = ("member-join", "member-leave", "member-update", "user", "query")
 
 
@@ -92,11 +117,17 @@ def library() -> Offer:
             thing = getattr(package, name)
             if inspect.isclass(thing):
                 offer[f"{package.__name__}.{name}"] = {
-                    "is": {base.__name__: "" for base in thing.__mro__},
+                    "is": {base.__name__: "" for base in thing.__mro__ if not _is_internal(base)},
                     "called": _parameters(thing),
                     **{part: _part(thing, part) for part in dir(thing) if not part.startswith("_")},
                 }
     return offer
+
+
+def _is_internal(base: type) -> bool:
+    """Return whether a class is one of gossipd's own that the library does not export."""
+    exported = {*gossip.__all__, *gossip.aio.__all__, *gossip.testing.__all__}
+    return base.__module__.startswith("gossip.") and base.__name__ not in exported
 
 
 def _part(thing: type, name: str) -> Offer:
@@ -146,6 +177,27 @@ def log_events() -> Offer:
         }
         for name, event in defined.items()
         if "properties" in event
+    }
+
+
+def log_event_values() -> Offer:
+    """Return the values that the schema lists for enumerated fields, by event and field."""
+    defined = json.loads((ROOT / "config" / "events.schema.json").read_text())["$defs"]
+
+    def values(schema: Any) -> Iterator[str]:
+        if isinstance(schema, dict):
+            yield from schema.get("enum", ())
+            for inner in schema.values():
+                yield from values(inner)
+        elif isinstance(schema, list):
+            for inner in schema:
+                yield from values(inner)
+
+    return {
+        f"{name}.{field}": dict.fromkeys(values(schema), "")
+        for name, event in defined.items()
+        for field, schema in event.get("properties", {}).items()
+        if any(values(schema))
     }
 
 
@@ -212,8 +264,11 @@ class Client:
                 return answer
 
     def ask(self, kind: str = "outcome", **request: object) -> Any:
-        self._sock.sendall(json.dumps({"id": 1, **request}).encode() + b"\n")
+        self.send(**request)
         return self.read(kind)
+
+    def send(self, **request: object) -> None:
+        self._sock.sendall(json.dumps({"id": 1, **request}).encode() + b"\n")
 
     def run(self, line: str | list[str]) -> list[str]:
         answer = self.ask(do="run", line=line)
@@ -259,6 +314,7 @@ def running() -> Offer:
         them = {"peer": peer.address, "gone": f"{HOST}:{nobody}"}
         client.run(["event", "--", "deploy", "v 42"])
         node.wait_event("hook_finished", on="user:deploy")
+        node.wait_event("member_ill", member=node.address)
         # Others are told of the members once the node has met them all, which takes a busy machine a while.
         wait_until(lambda: bool(_asked(dns, *DNS[0].split())), "an answer from DNS")
         offer = {
@@ -283,6 +339,113 @@ def running() -> Offer:
         offer["messages to people"] = {"JSON": _fields(json.loads((Path(folder) / "told.json").read_text()))}
         offer["hooks"] = {on: _given(Path(folder), on) for on in ON}
         return offer
+
+
+def operations() -> Offer:
+    """Return what a cluster offers to operators: during a deploy, while it is degraded, and on disk."""
+    with tempfile.TemporaryDirectory() as directory, starting(Path(directory)) as spawn:
+        port, http, peer_port, dead_port, unused = free_ports(5)
+        data_dir, check_file = Path(directory, "data"), Path(directory, "healthy")
+        check_file.touch()
+        own = settings(
+            node__data_dir=data_dir,
+            http__listen=f"{HOST}:{http}",
+            checks__web=f"exec:test -e {check_file}",
+            health__every_s=0.5,
+            hooks__accept_from=HOST,
+            notify__urls="exec:true",
+        )
+        node: Node = spawn(LoudNode, port, "--name", "one", *own, *PATIENT)
+        peer: Node = spawn(Node, peer_port, "--name", "two", *TAGS, "--join", node.address, *PATIENT)
+        node.wait_event("member_added", member=peer.address)
+        for each in (node, peer):
+            each.wait_event("control_opened")
+        wait_until(lambda: _body(f"http://{HOST}:{http}/sd").startswith("["), "the complete member list")
+        addresses = {
+            "node": node.address,
+            "peer": peer.address,
+            "dead": f"{HOST}:{dead_port}",
+            "blocked": f"{HOST}:{unused}",
+            "nowhere": f"{HOST}:{unused}",
+        }
+        with closing(Client(node.address)) as client:
+            offer = {
+                "plain text": _plain_text(client, f"http://{HOST}:{http}"),
+                "exit statuses": {line: str(_run(line, addresses).returncode) for line in FAILING_COMMANDS},
+                "deploy commands": {line: _deploy_result(line, addresses) for line in DEPLOY_COMMANDS},
+                "control socket, unsolicited": _unsolicited_messages(client, peer),
+            }
+
+            victim: Node = spawn(Node, dead_port, "--name", "three", "--join", node.address)
+            node.wait_event("member_added", member=victim.address)
+            victim.kill()
+            node.wait_event("member_blacklisted", member=victim.address)
+            node.wait_event("people_told")
+            check_file.unlink()
+            node.wait_event("member_ill", member=node.address)
+            client.run(f"block {addresses['blocked']}")
+            offer["answers with --json, degraded"] = {
+                line: _fields(json.loads(client.ask(do="run", line=_with_json(line, addresses))["lines"][0]))
+                for line in DEGRADED_WITH_JSON
+            }
+        assert node.stop() == 0
+        (snapshot_file,) = data_dir.glob("*.json")
+        header, snapshot = map(json.loads, snapshot_file.read_text().splitlines())
+        offer["snapshot"] = {"header": _fields(header), "body": _fields(snapshot)}
+        return offer
+
+
+def _with_json(line: str, addresses: dict[str, str]) -> str:
+    return f"{line.format(**addresses)} --json"
+
+
+def _run(line: str, addresses: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    return nursery.run([*GOSSIPD, *line.format(**addresses).split()], env=environment(Path(RUNTIME.name)))
+
+
+def _deploy_result(line: str, addresses: dict[str, str]) -> Offer:
+    result = _run(line, addresses)
+    assert result.stdout, result.stderr
+    return {"exit status": str(result.returncode), "JSON": _fields(json.loads(result.stdout))}
+
+
+def _plain_text(client: Client, url: str) -> Offer:
+    """Return the text that scripts parse, with placeholders for the ports and timestamps."""
+
+    def without_numbers(lines: list[str]) -> str:
+        return re.sub(r",\d+,", ",TIMESTAMP,", re.sub(r":\d+", ":PORT", "\n".join(lines)))
+
+    return {
+        "?": without_numbers(client.run("?")),
+        "!": without_numbers(client.run("!")),
+        "columns of members": " ".join(client.run("members")[0].split()),
+        "/healthz": _body(f"{url}/healthz"),
+        "/readyz": _body(f"{url}/readyz"),
+    }
+
+
+def _body(url: str) -> str:
+    try:
+        with urllib.request.urlopen(url) as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.read().decode()
+
+
+def _unsolicited_messages(client: Client, peer: Node) -> Offer:
+    """Return the control messages that are not the final response to a request."""
+    client.ask(do="follow")
+    peer.ask("state 4")
+    client.read("news")
+    client.ask(do="answer", name="load")
+    peer.type(b"ask load --to one\n")
+    client.send(do="reply", id=client.read("question")["id"], text="0.12")
+    peer.wait_stdout("0.12")
+    client.ask("early", do="run", line="ask load --to two --json", live=True)
+    client.read("outcome")
+    client.ask("problem", do="no-such-request")
+    return {kind: client.heard[kind] for kind in ("news", "question", "early", "problem")}
 
 
 def _commands(client: Client) -> Offer:
@@ -345,10 +508,12 @@ def offered() -> Offer:
     return {
         "library": library(),
         "log events": log_events(),
+        "log event values": log_event_values(),
         "command line": command_line(),
         "files": files(),
         "make": make_targets(),
         **running(),
+        **operations(),
     }
 
 

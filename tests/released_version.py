@@ -1,6 +1,9 @@
 """The released versions, as programs that run beside today's.
 
-`released/` has their sources, without the laboratory and the page, as CI and some clones have no history.
+`released/` has their sources, because CI and some clones have no history. The archives of the older versions
+omit the simulator and the web UI. To add a release:
+
+    git archive COMMIT gossipd.py gossip config | xz -9 > tests/released/gossipd-COMMIT.tar.xz
 """
 
 from __future__ import annotations
@@ -70,11 +73,18 @@ class LaterReleased(Released):
     program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
 
 
-class LastReleased(Released):
+class Version030(Released):
     """A node of version 0.3.0."""
 
     commit = "4a20169"
     program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
 
 
-ALL_RELEASED = (Released, LaterReleased, LastReleased)
+class Version051(Released):
+    """A node of version 0.5.1."""
+
+    commit = "22c545da"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (Released, LaterReleased, Version030, Version051)

@@ -40,7 +40,7 @@ from tests.processes import (
     settings,
     wait_until,
 )
-from tests.released_version import LastReleased
+from tests.released_version import Released, Version030, Version051
 
 OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
 SECRET = "abcdEFGHijklMNOPqrstUVWX"
@@ -94,12 +94,15 @@ def test_one_dead_member_is_one_message_and_nobody_sees_the_key(spawn: Spawn, tm
         chat.wait()
 
 
-def test_old_and_new_nodes_tell_once_of_a_death_and_once_of_the_return(spawn: Spawn, tmp_path: Path) -> None:
+@pytest.mark.parametrize("released", [Version030, Version051], ids=lambda kind: kind.commit)
+def test_old_and_new_nodes_tell_once_of_a_death_and_once_of_the_return(
+    spawn: Spawn, tmp_path: Path, released: type[Released]
+) -> None:
     *ports, chat_port = free_ports(5)
     chat = start_chat(tmp_path, chat_port)
     more = settings(notify__urls=f"http://{HOST}:{chat_port}", suspicion__refused_s=0)
     try:
-        kinds = (Node, LastReleased, Node, LastReleased)
+        kinds = (Node, released, Node, released)
         nodes = [
             spawn(kind, port, "--join", f"{HOST}:{ports[0]}", "--name", f"web-{nth}", *more)
             for nth, (kind, port) in enumerate(zip(kinds, ports, strict=True))
@@ -107,7 +110,7 @@ def test_old_and_new_nodes_tell_once_of_a_death_and_once_of_the_return(spawn: Sp
         wait_until(lambda: all(len(json.loads(node.ask("members --json")[0])) == 4 for node in nodes), "all")
         nodes[3].kill()
         wait_until(lambda: messages(tmp_path), lambda: nodes[0].log()[-3000:])
-        spawn(LastReleased, ports[3], "--join", f"{HOST}:{ports[0]}", "--name", "web-3", *more)
+        spawn(released, ports[3], "--join", f"{HOST}:{ports[0]}", "--name", "web-3", *more)
         wait_until(lambda: len(messages(tmp_path)) > 1, lambda: nodes[0].log()[-3000:])
         wait_until(
             lambda: sum(len(node.events("people_told")) for node in nodes[:3]) == 2, "the senders' logs"

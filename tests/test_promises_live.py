@@ -14,9 +14,10 @@ from tests.processes import HOST, RUNTIME, LoudNode, Node, Spawn, free_ports, se
 from tests.released_version import (
     ALL_RELEASED,
     FOLDER,
-    LastReleased,
     LaterReleased,
     Released,
+    Version030,
+    Version051,
     run_there,
 )
 
@@ -155,7 +156,7 @@ def test_a_data_folder_of_the_released_version_opens_whole(
             assert next(event for event in unsent if event["event"] == "member_blocked")
 
 
-@pytest.mark.parametrize("released", [LaterReleased, LastReleased], ids=lambda kind: kind.commit)
+@pytest.mark.parametrize("released", [LaterReleased, Version030, Version051], ids=lambda kind: kind.commit)
 def test_a_released_version_opens_todays_data_folder(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:
