@@ -260,7 +260,7 @@ def test_a_plain_node_imports_nothing_of_what_is_off() -> None:
         "outages",
     )
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
-    python = ("_hashlib", "asyncio", "dataclasses", "json.decoder", "ssl")
+    python = ("asyncio", "dataclasses", "json.decoder", "ssl")
     off = [*(f"gossip.{name}" for name in ours), *others, *python]
     assert not [name for name in imported if any(is_within(name, one) for one in off)]
 

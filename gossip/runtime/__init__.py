@@ -22,7 +22,6 @@ def import_late() -> None:
         if name not in sys.modules and (found := find_spec(name)):
             sys.modules[name] = _Module(name, found.submodule_search_locations)
     not_there: Any = None
-    sys.modules["_hashlib"] = not_there  # OpenSSL, 3 MiB; Python's own functions are there, too
     if "typing_extensions" not in sys.modules:
         sys.modules["typing_extensions"] = not_there
         import_module("msgspec")  # takes `typing` instead: 1 MiB, 15 ms
