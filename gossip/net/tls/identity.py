@@ -16,6 +16,7 @@ from gossip.core.settings import TlsSettings
 from gossip.net.tls.certificates import refused, secret_of
 from gossip.net.tls.der import TEXT_MAX, Certificate
 from gossip.net.tls.files import Own, Shown, TlsFileError, pem, read_files
+from gossip.net.tls.issuer import is_issued_by
 from gossip.net.tls.problem import TlsProblem, TlsReason
 
 _FLIGHTS_MAX = 8  # a handshake takes three
@@ -42,13 +43,16 @@ class Identity(Struct, frozen=True):
     calling: ssl.SSLContext
     answering: ssl.SSLContext
 
-    def still_trusts(self, cert: Certificate, before: Identity) -> bool:
-        """Return whether a certificate that was valid for an earlier identity may still be.
+    def still_trusts(self, certificate: bytes, before: Identity) -> bool:
+        """Return whether a peer certificate (DER) that OpenSSL accepted under `before` is still trusted.
 
-        A CA can sign others below it, with any name. So if one that isn't a secret's has gone, none is sure.
+        After a CA has been removed, a certificate stays trusted only if it carries the signature of a CA
+        that remains. Its issuer name proves nothing: the signer chooses that text, and OpenSSL accepts many
+        spellings of one name. A peer whose chain has an intermediate CA reconnects, and OpenSSL decides.
         """
-        gone = before.trusted - self.trusted
-        return cert.issuer not in gone and all(isinstance(each, str) for each in gone)
+        if before.trusted <= self.trusted:
+            return True
+        return any(is_issued_by(certificate, ca.der) for ca in self.own.cas)
 
     def after(self, met: Certificate) -> Identity:
         """Return what counts once somebody has shown a valid certificate: without the secrets it replaces."""

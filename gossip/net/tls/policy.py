@@ -263,10 +263,12 @@ class Tls:
         return stream
 
     def _is_good(self, stream: TlsStream) -> bool:
-        """Return whether the other side's certificate, which was valid, still is."""
-        cert = stream.certificate
-        is_trusted = stream.identity is self._identity or self._identity.still_trusts(cert, stream.identity)
-        return is_trusted and self._wall() < cert.until.timestamp()
+        """Return whether the peer's certificate, which was valid at the handshake, still is."""
+        if stream.identity is not self._identity:
+            if not self._identity.still_trusts(stream.certificate_der, stream.identity):
+                return False
+            stream.identity = self._identity  # verify once per change, not at every request
+        return self._wall() < stream.certificate.until.timestamp()
 
     def _end_refused(self) -> None:
         for stream in [each for each in self._open if not self._is_good(each)]:

@@ -31,6 +31,7 @@ class TlsStream:
     """One side of a connection. Raises TlsProblem if TLS fails, and other OSErrors like a socket."""
 
     certificate: Certificate  # the other side's, valid; set by `handshake`
+    certificate_der: bytes  # the same certificate, as it was received
 
     def __init__(
         self, sock: socket.socket, identity: Identity, *, is_server: bool, name: bytes | None = None
@@ -60,7 +61,7 @@ class TlsStream:
                 self._tls.do_handshake()
                 if self._is_server:
                     self._flush()  # a caller's last flight goes with its first line
-                self.certificate = self._peer_certificate()
+                self._read_peer_certificate()
                 self._tls.shown = ()
                 return
             except ssl.SSLWantReadError:
@@ -169,11 +170,12 @@ class TlsStream:
             raise problem_of(error, self._tls, self.identity) from None
         return b"".join(parts)
 
-    def _peer_certificate(self) -> Certificate:
+    def _read_peer_certificate(self) -> None:
         der = self._tls.getpeercert(binary_form=True)
         assert der is not None  # without one the handshake fails
+        self.certificate_der = der
         try:
-            return read_certificate(der)
+            self.certificate = read_certificate(der)
         except ValueError as error:  # OpenSSL accepts more
             raise unreadable(error) from None
 
