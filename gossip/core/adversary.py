@@ -127,6 +127,8 @@ class Adversary(Struct, eq=False):
             self._others = [member.entry for member in others]
             self._words = [member.word for member in others if member.word is not None]
             self._former |= {(word.address, word.key): word for word in self._words}
+            while len(self._former) > 2 * settings.gossip.max_members:
+                del self._former[next(iter(self._former))]
             self._others_version = table.version
         return Scene(
             own=table.own.entry,

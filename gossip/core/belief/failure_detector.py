@@ -249,7 +249,6 @@ class FailureDetector:
             is_dead = is_gone or (doubt.tries > 1 and (is_silent or lasted_s >= 2 * silence_s))
         if is_dead:
             self.forget(member)
-            self.patience.forget(member)
         elif not is_fragile:
             self.want_sign(member)
         return is_dead

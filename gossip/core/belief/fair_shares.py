@@ -318,6 +318,8 @@ def remember(table: dict[_K, _V], key: _K, value: _V, most: int) -> bool:
 
 # The rest changes nothing if each member has a machine of its own.
 
+_DEPARTED_SLACK = 64  # so that a small cluster does not compact its order after every departure
+
 
 class FairTurns:
     """Returns the live members in random order, each once before any comes again.
@@ -346,6 +348,7 @@ class FairTurns:
 
     def next(self, live: Collection[Address], free: Callable[[Address], bool]) -> Address | None:
         """Return the next member that is in `live` and `free`. One that isn't free keeps its place."""
+        self._drop_departed(live)
         self._by_network = not self._by_network
         address = self._next_of_networks(live, free) if self._by_network else None
         if address is None:
@@ -353,6 +356,15 @@ class FairTurns:
         if address is not None:
             self._had_turn.add(address.network)
         return address
+
+    def _drop_departed(self, live: Collection[Address]) -> None:
+        """Forget departed members and their networks once they outnumber the live members."""
+        limit = 2 * len(live) + _DEPARTED_SLACK
+        if len(self._left) > limit:
+            self._left = [address for address in self._left if address in live]
+            self._is_left = set(self._left)
+        if len(self._had_turn) > limit:
+            self._had_turn &= {address.network for address in live}
 
     def _next_of_all(self, live: Collection[Address], free: Callable[[Address], bool]) -> Address | None:
         for _ in range(2):

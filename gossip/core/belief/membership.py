@@ -264,6 +264,7 @@ class Membership:
 
     def _remove(self, node: Address) -> Member | None:
         self.detector.forget(node)
+        self.detector.patience.forget(node)
         self.queue.discard(node)
         return self.table.remove(node)
 

@@ -94,7 +94,10 @@ class SignsOfLife(Struct, eq=False):
                 out.effects.append(Send(stream, self._sign(numbers, now)))
         elif suspect is not None and suspect in self._membership.table:
             question = _Question(numbers[0] if numbers else b"", now.mono)
-            self._wanted.setdefault(suspect, {})[stream] = question
+            # Drop the requests of closed streams, or a peer could add an entry with every reconnect.
+            earlier = self._wanted.get(suspect, {})
+            still_open = {each: earlier[each] for each in earlier if self._streams.get(each) is not None}
+            self._wanted[suspect] = {**still_open, stream: question}
             streams = self._streams.with_peer(suspect)
             if streams and self._may_speak(suspect, now.mono):
                 own = [self._number(suspect, now)] if suspect in self._membership.detector else []

@@ -26,6 +26,7 @@ from gossip.core.settings import LiveSettings
 
 _WORDS_A_SECOND = 5  # of any one member
 _DIAL_AGAIN_S = 1.0
+EXTRA_DIALLED_MAX = 32  # outbound streams beyond `streams.dialled`, such as those to restarted members
 
 
 class Stream(Struct):
@@ -126,7 +127,10 @@ class Streams:
         """Note that a dialled stream is open; return the ones to end, because this one replaces them."""
         self._dialling.discard(peer)
         renew_at = now + self._settings.now.streams.renew_s * self._rng.uniform(0.5, 1.5)
-        over = [other for other, stream in self._open.items() if stream.is_dialled and stream.renew_at <= now]
+        dialled = {other: stream for other, stream in self._open.items() if stream.is_dialled}
+        over = [other for other, stream in dialled.items() if stream.renew_at <= now]
+        if not over and len(dialled) >= self._settings.now.streams.dialled + EXTRA_DIALLED_MAX:
+            over = [_dispensable(dialled)]
         self._open[number] = Stream(peer, peer.host, True, True, now, renew_at=renew_at)
         self._dial_at = min(self._dial_at, renew_at)
         return over[:1]
@@ -203,19 +207,19 @@ class Streams:
         self._passed = {member: times for member, times in self._passed.items() if times[-1] > now - 1.0}
 
 
-def _dispensable(accepted: Mapping[int, Stream]) -> int:
-    """Return which accepted stream to end when there are too many.
+def _dispensable(streams: Mapping[int, Stream]) -> int:
+    """Return which of these streams to end when there are too many.
 
     A stranger gives its place up, the newest on the network with the most streams. Without strangers a member
     does.
     """
-    near = Counter((known.is_proven, known.network) for known in accepted.values())
+    near = Counter((known.is_proven, known.network) for known in streams.values())
 
     def is_dispensable(number: int) -> tuple[bool, int, int]:
-        known = accepted[number]
+        known = streams[number]
         return not known.is_proven, near[known.is_proven, known.network], number
 
-    return max(accepted, key=is_dispensable)
+    return max(streams, key=is_dispensable)
 
 
 # Pulls without a call. By TLS each call is a handshake, so a node rather asks on a stream that is open.

@@ -221,9 +221,16 @@ def _text(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-@lru_cache(maxsize=4096)  # 150 bytes each; an address that comes again comes soon
+_ADDRESS_CHARS_MAX = len("[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535")
+
+
 def parse_cached(text: str) -> Address | None:
     """Parse like `Address.parse`, but return None for a bad address. The codec's hot path uses this."""
+    return _parse_short(text) if len(text) <= _ADDRESS_CHARS_MAX else None
+
+
+@lru_cache(maxsize=4096)  # 150 bytes each, because `parse_cached` limits the size of the keys
+def _parse_short(text: str) -> Address | None:
     try:
         return Address.parse(text)
     except AddressError:

@@ -137,11 +137,13 @@ def say(
     return Word(address, time_ms, state, is_leaving, name, dict(tags), key, line, since, ill, notifies)
 
 
-@lru_cache(maxsize=1024)  # a word comes from several peers
 def read_word(line: bytes) -> Word | None:
     """Read a line as a word, or return None; whether its signature fits is `is_signed`'s to tell."""
-    if len(line) > WORD_BYTES:
-        return None
+    return _parse_record(line) if len(line) <= WORD_BYTES else None
+
+
+@lru_cache(maxsize=1024)  # a record arrives from several peers; `read_word` limits the size of the keys
+def _parse_record(line: bytes) -> Word | None:
     fields = _LINE.fullmatch(line)
     if fields is None:
         return None

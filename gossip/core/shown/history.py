@@ -119,8 +119,7 @@ class History:
             case ev.MemberSuspected() | ev.MemberAnswered():
                 self.version += 1
             case ev.MemberForgotten(member) | ev.MemberExcluded(member):
-                self._well_since.pop(member, None)
-                self._started.pop(member, None)
+                self._forget(member)
                 self.version += 1
             case ev.MemberAdded(member):
                 self._is_restarted(member)
@@ -180,8 +179,14 @@ class History:
             case ev.MemberUnblocked(member):
                 fates = [each.kind for each in self.of(member) if each.kind in get_args(_Went)]
                 self.note("unblocked", member, at, "" if fates[-1:] in ([], ["blocked"]) else "forgotten")
+                self._forget(member)
             case _:
                 pass
+
+    def _forget(self, member: Address) -> None:
+        """Drop the state of a node that is neither a member nor a tombstone any more."""
+        self._well_since.pop(member, None)
+        self._started.pop(member, None)
 
     def _name_of(self, member: Address) -> str:
         word, before = self._word_of(member), self._of.get(member)
@@ -230,7 +235,8 @@ class History:
                 return
             elif last.kind == new.kind and new.kind in _OFTEN:
                 self._drop(number)
-        if new.kind in get_args(_Came):
+        is_forgotten = new.kind == "steady" and new.member not in self._well_since  # while it was flapping
+        if new.kind in get_args(_Came) and not is_forgotten:
             self._well_since[new.member] = new.at
         number = next(self._numbers)
         self._happened[number] = new
