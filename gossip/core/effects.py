@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -12,6 +13,17 @@ from gossip.core.events import Purpose as Purpose
 from gossip.core.lines.address import Address
 
 Step = bytes | float  # a part of a long answer: bytes to send, or seconds to wait
+
+
+class BufferedReply(Iterator[bytes]):
+    """A long reply whose pieces are all in memory. Replies to different clients may share pieces."""
+
+    def __init__(self, pieces: Sequence[bytes]) -> None:
+        self.pieces = pieces
+        self._remaining = iter(pieces)
+
+    def __next__(self) -> bytes:
+        return next(self._remaining)
 
 
 class Instant(NamedTuple):

@@ -22,7 +22,7 @@ from gossip.core.belief.table import Table
 from gossip.core.contact.calls import OpenCall
 from gossip.core.contact.signs_of_life import SignsOfLife
 from gossip.core.contact.streams import Stream, Streams
-from gossip.core.effects import Instant, Purpose, Step
+from gossip.core.effects import BufferedReply, Instant, Purpose, Step
 from gossip.core.lines.address import Address, Entry
 from gossip.core.lines.dialect import (
     ASK,
@@ -125,7 +125,7 @@ class Merge(Struct, eq=False):
         said += [suspect_line(suspect) + b"\n" for suspect in suspects]
         said += events
         # Callers that read slowly hold a long answer for a while. They share its pieces.
-        return b"".join(said) if sum(map(len, said)) <= _SHORT_BYTES else iter(said)
+        return b"".join(said) if sum(map(len, said)) <= _SHORT_BYTES else BufferedReply(said)
 
     # What is heard.
 

@@ -40,7 +40,7 @@ _SHORTEST_LINE = 12
 _RECORD = 22  # what TLS adds to a sign of life, at most 29
 _SIGN_EVERY_S = 1.0
 _SIGNS_IN_SILENCE = 2.5  # a sign that comes a little late must not end a stream
-_TICKS_TO_END = 1
+_LINGER_TICKS = 2  # how long a closed stream waits for the peer to close its side
 _QUIET = b"quiet"  # wakes the greenlet without any data
 _QUIET_PART = 0.6  # of `streams.silent_s`
 _LATE_TICKS = 0.05  # a sign that was due at the moment of a tick may come a little later
@@ -124,6 +124,7 @@ class Channel:
         self._is_resting = False
         self._is_waiting = False  # for data
         self._is_closed = False
+        self._linger_ticks_left = _LINGER_TICKS
         self._arrived = Waiter()
         self._least = 1  # as many bytes wake this process
         self._loop = get_hub().loop
@@ -149,8 +150,8 @@ class Channel:
     ) -> None:
         """Pass on the lines that come, without their newlines, until the stream ends; tell when it is quiet.
 
-        It ends when either side closes it, when it breaks, after `streams.silent_s` without a sign of life,
-        and at a line of more than 1,024 bytes.
+        It ends when either side closes it, when it breaks, after `streams.silent_s` without a heartbeat,
+        when a heartbeat no longer fits into the send queue, and at a line of more than 1,024 bytes.
         """
         self._ticker.add(self)
         self._allow()
@@ -166,11 +167,14 @@ class Channel:
                 if news and not self._is_closed:
                     self._ticker.lines += len(news)
                     on_lines(news)
-                self._bytes_left -= len(data)
+                if self._has_peer_closed():
+                    return
                 if self._bytes_left <= 0:  # one peer must not keep this node busy
                     self._is_resting = True
                     self._arrived.get()
                     self._arrived.clear()
+                if self._linger_ticks_left <= 0:
+                    return
                 data = self._next()
                 while data is _QUIET:
                     on_quiet()
@@ -185,6 +189,9 @@ class Channel:
             self._readable.close()
             self._writable.close()
             self._sock.close()
+
+    def _has_peer_closed(self) -> bool:
+        return self._tls is not None and self._tls.has_peer_closed
 
     def _next(self) -> bytes:
         self._wake_at(1 if self._rest else _SHORTEST_LINE if self._tls is None else _SHORTEST_LINE + _RECORD)
@@ -225,7 +232,6 @@ class Channel:
         self._is_closed = True
         self._unsent.clear()
         self._writable.stop()
-        self._silent_ticks = self._silent_ticks_max - _TICKS_TO_END
         with suppress(OSError):  # the other side is gone
             self._sock.shutdown(socket.SHUT_WR)
 
@@ -236,15 +242,18 @@ class Channel:
         Counting ticks instead of seconds leaves out the time during which this process stood still.
         """
         self._allow()
+        if self._is_closed:
+            self._linger_ticks_left -= 1
         if self._is_resting:
             self._is_resting = False
             self._arrived.switch(b"")
         self.look()
         self._silent_ticks += self._is_waiting
-        if self._silent_ticks > self._silent_ticks_max and self._is_waiting:
+        is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
+        if is_over and self._is_waiting:
             self._wake(b"")
-        else:
-            self.send(_SIGN)
+        elif not self.send(_SIGN):
+            self.close()
         return self._is_quiet()
 
     def look_again(self) -> None:
@@ -254,7 +263,7 @@ class Channel:
             self._wake(_QUIET)
 
     def _is_quiet(self) -> bool:
-        return self._silent_ticks == self._quiet_ticks and self._is_waiting
+        return self._silent_ticks == self._quiet_ticks and self._is_waiting and not self._is_closed
 
     def _allow(self) -> None:
         self._bytes_left = self._bytes_a_tick if self._is_proven() else self._bytes_of_anybody
@@ -264,6 +273,7 @@ class Channel:
         try:
             size = min(_CHUNK, max(_LINE_BYTES_MAX, self._bytes_left))
             data = self._sock.recv(size, socket.MSG_DONTWAIT)
+            self._bytes_left -= len(data)  # heartbeats and TLS records without data count, too
             if data and self._tls is not None:
                 data = self._tls.unseal(data)
                 if not data:  # a part of a record is a sign of life, too, and the rest may be short
@@ -273,9 +283,9 @@ class Channel:
             return
         except OSError:
             data = b""
-        if not self._is_closed:
-            self._silent_ticks = 0
-        if not data or self._rest or data.strip(_SIGN):
+        self._silent_ticks = 0
+        is_only_heartbeat = bool(data) and not self._rest and not data.strip(_SIGN)
+        if not is_only_heartbeat or self._bytes_left <= 0 or self._has_peer_closed():
             self._wake(data)
 
     def _wake(self, data: bytes) -> None:

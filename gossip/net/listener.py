@@ -24,9 +24,10 @@ from gevent import Greenlet, socket
 from gevent.monkey import get_original
 from gevent.server import StreamServer
 
-from gossip.core.effects import Step
+from gossip.core.effects import BufferedReply, Step
 from gossip.core.lines.dialect import REQUEST_BYTES
 from gossip.core.settings import ListenerSettings
+from gossip.net.reply_memory import ReplyMemory
 from gossip.net.system import SPEAKS_AT_ONCE, open_files_max, prefer
 
 
@@ -183,6 +184,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._on_exhausted = on_exhausted
         self._exhausted_logged = -_EXHAUSTED_LOGGED_EVERY_S
         self._callers: dict[Greenlet, None] = {}
+        self._reply_memory = ReplyMemory()
         self._accepted = 0
         self._tables: dict[str, bytes] = {}  # of this turn: what each IP gets that says nothing
         self._ready = get_original("select", "poll")()  # gevent's version would switch to other greenlets
@@ -349,7 +351,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             sock.close()
             return 0
         if sent < len(answer):
-            self._hold(self._serve, self._as_gevents(sock), iter((memoryview(answer)[sent:],)))
+            self._hold(self._serve, self._as_gevents(sock), answer, sent)
         elif is_quiet and sent <= _FIRST_FLIGHT:
             sock.close()
         else:
@@ -405,11 +407,11 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._callers.pop(greenlet, None)
         sock.close()
 
-    def _serve(self, sock: socket.socket, steps: Iterator[Step | memoryview]) -> None:
+    def _serve(self, sock: socket.socket, answer: Answer, sent: int = 0) -> None:
         """Send an answer, or the rest of one, until the deadline."""
         whole = False
         with suppress(OSError):  # the caller is gone, or was too slow
-            whole = self._send(sock, steps)
+            whole = self._send(sock, answer, sent)
         if whole:
             self._end_held(sock)
 
@@ -417,7 +419,16 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._callers.pop(gevent.getcurrent(), None)  # to free its place for `_end`
         self._end(_socket.socket(self._family, _socket.SOCK_STREAM, 0, sock.detach()))
 
-    def _send(self, sock: Any, steps: Iterator[Step | memoryview]) -> bool:
+    def _send(self, sock: Any, answer: Answer, sent: int = 0) -> bool:
+        """Send an answer; return False if the time is up. Of an answer in one piece, skip `sent` bytes."""
+        if isinstance(answer, bytes):
+            with self._reply_memory.holding([answer]):
+                return self._send_steps(sock, iter([memoryview(answer)[sent:]]))
+        # Other iterators come from adversarial gossip, and generate their steps on demand.
+        with self._reply_memory.holding(answer.pieces if isinstance(answer, BufferedReply) else ()):
+            return self._send_steps(sock, answer)
+
+    def _send_steps(self, sock: Any, steps: Iterator[Step | memoryview]) -> bool:
         """Send the steps of an answer; return False if the time is up."""
         deadline = monotonic() + self._timeout_s
         for step in steps:

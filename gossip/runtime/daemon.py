@@ -39,7 +39,7 @@ from gossip.net.caller import call, calling_ip, source_for
 from gossip.net.channel import Channel, Connection, open_stream
 from gossip.net.listener import Listener, listening_socket
 from gossip.net.names import Places, resolve_all
-from gossip.net.questions import NoAnswer, answer, ask
+from gossip.net.questions import NoAnswer, answer, ask, reply
 from gossip.net.signatures import Ed25519
 from gossip.net.system import lacking
 from gossip.runtime.live_settings import Tuning, read_tls, read_tls_again
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from gossip.net.tls.policy import Tls
 
 _FINISH_CALLS_S = 1.0
+PENDING_QUERIES_MAX = 1024  # from other members, waiting for a hook or a program to answer
 _JOIN_AGAIN_S = (0.1, 0.2, 0.4, 0.8, 1.6)  # the pauses after the start
 
 
@@ -87,6 +88,8 @@ class Daemon:
         self._listeners: dict[Address, Listener] = {}  # at its address and, if it lies, at its aliases
         self._timers: dict[Timer, Greenlet] = {}
         self._calls = Outgoing(self.crashed)
+        self._queued_reads: dict[Address, Greenlet] = {}  # table reads that have not begun yet
+        self._pending_queries = 0
         self._streams: dict[int, Channel] = {}
         self._stream_numbers = count(1)
         self._places = Places()
@@ -313,7 +316,10 @@ class Daemon:
         return replace(story, happened=tuple(history.of(address)), well_since=history.well_since(address))
 
     def read(self, address: Address) -> Reading:
-        reading = self._calls.start(address, lambda: self._read(address)).get()
+        """Read a peer's table. Callers share a read that is still queued, so the queue cannot grow."""
+        if address not in self._queued_reads:
+            self._queued_reads[address] = self._calls.start(address, partial(self._read, address))
+        reading = self._queued_reads[address].get()
         return reading if isinstance(reading, Reading) else Reading(address, 0.0, 0, "the node is stopping")
 
     def _use(self, settings: Settings) -> None:
@@ -385,6 +391,7 @@ class Daemon:
 
     def _read(self, peer: Address) -> Reading:
         """Read a table that a user wants to see. It is read to its end, even if the user stops waiting."""
+        del self._queued_reads[peer]
         began, limits = time.monotonic(), self._settings.now.pull
         if self.tls is not None:
             self.tls.try_first(peer)
@@ -451,8 +458,16 @@ class Daemon:
             return
         has_secret = vouched is not None and bool(now.tls.secret)
         find = partial(self._find, asked.sender, asked.name, asked.text, has_secret=has_secret)
-        with suppress(OSError):  # the caller is gone
-            answer(connection, find, now.listener.answer_timeout_s)
+        self._pending_queries += 1
+        try:
+            with suppress(OSError):  # the caller is gone
+                if self._pending_queries > PENDING_QUERIES_MAX:
+                    busy = NoAnswer(f"it is busy with {PENDING_QUERIES_MAX} other queries")
+                    reply(connection, busy, now.listener.answer_timeout_s)
+                else:
+                    answer(connection, find, now.listener.answer_timeout_s)
+        finally:
+            self._pending_queries -= 1
 
     def _keep_stream(self, number: int, channel: Channel, begin: Callable[[], Output]) -> None:
         self._streams[number] = channel

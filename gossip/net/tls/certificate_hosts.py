@@ -15,6 +15,7 @@ _NAMES_ASKED = 4  # per certificate, because each look-up may take a while
 _KEPT_S = 60.0
 _UNFOUND_KEPT_S = 1.0  # shorter than a round: after five failed pulls the peer is blacklisted
 _KEPT_MAX = 4096
+_NAME_CHARS_MAX = 254  # the longest DNS name, with its final dot
 
 
 class Names:
@@ -33,7 +34,7 @@ class Names:
 
         If it was for `host` at the last look-up, don't wait for a new one.
         """
-        ips, names = cert.ips, cert.dns[:_NAMES_ASKED]
+        ips, names = cert.ips, _resolvable_names(cert)
         if all(name in self._found for name in names):
             known = ips.union(*(self._found[name][1] for name in names))
             if host in known:
@@ -49,7 +50,7 @@ class Names:
 
     def unanswered(self, cert: Certificate) -> list[str]:
         """Return the names of a certificate that no name server said anything about at the last look-up."""
-        return [name for name in cert.dns[:_NAMES_ASKED] if name in self._unanswered]
+        return [name for name in _resolvable_names(cert) if name in self._unanswered]
 
     def _look_up(self, name: str, deadline: float) -> frozenset[str]:
         now = monotonic()
@@ -81,3 +82,8 @@ class Names:
         kept_s = _KEPT_S if hosts and is_answer else _UNFOUND_KEPT_S
         self._found[name] = (monotonic() + kept_s, hosts)
         return hosts
+
+
+def _resolvable_names(cert: Certificate) -> list[str]:
+    """Return the DNS names to look up. Overlong names cannot resolve, and must not become cache keys."""
+    return [name for name in cert.dns[:_NAMES_ASKED] if len(name) <= _NAME_CHARS_MAX]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final
 
@@ -46,7 +45,6 @@ class Certificate(Struct, frozen=True):
     until: datetime
 
 
-@lru_cache(maxsize=1024)  # the same peers come again and again
 def read_certificate(der: bytes) -> Certificate:
     """Return what a certificate says; raise ValueError if it can't be read."""
     try:

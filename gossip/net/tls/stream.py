@@ -45,6 +45,7 @@ class TlsStream:
         self._peeked = b""
         self._received = 0
         self._is_refused = False
+        self.has_peer_closed = False  # `unseal` has seen the peer's close_notify
         self._until = inf
 
     def settimeout(self, timeout_s: float) -> None:
@@ -156,15 +157,24 @@ class TlsStream:
         return self._out.read()
 
     def unseal(self, data: bytes) -> bytes:
-        """Return what is in data that was received, if anything; raise TlsProblem if TLS fails."""
+        """Decrypt received bytes and return the plaintext, if any; raise TlsProblem if TLS fails.
+
+        OpenSSL stops consuming input at the peer's close_notify. This sets `has_peer_closed`, and later bytes
+        are discarded instead of buffered.
+        """
         if self._is_refused:
             raise TlsProblem(TlsReason.REJECTED, "this node doesn't accept its certificate any more")
+        if self.has_peer_closed:
+            return b""
         self._in.write(data)
         parts, self._peeked = [self._peeked], b""
         try:
             while part := self._tls.read(_CHUNK):
                 parts.append(part)
-        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            self.has_peer_closed = True
+        except ssl.SSLZeroReturnError:
+            self.has_peer_closed = True
+        except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
             raise problem_of(error, self._tls, self.identity) from None

@@ -13,7 +13,7 @@ from time import monotonic
 from typing import Any
 
 import gevent
-from gevent import socket
+from gevent import Greenlet, socket
 from gevent.lock import BoundedSemaphore
 
 from gossip.core.lines.dialect import REQUEST_BYTES
@@ -26,6 +26,9 @@ from gossip.net.tls.stream import TlsStream
 
 _HANDSHAKE = b"\x16"
 _CLIENT_HELLO_BYTES = 2048  # half of that is usual
+HANDSHAKES_MAX = 512  # in progress at once; a client without a certificate can make each hold about 170 KiB
+_HANDSHAKE_GRACE_S = 1.0  # a handshake younger than this is never aborted to make room
+_SLOT_POLL_S = 0.01
 
 
 class TlsListener(Listener):
@@ -35,6 +38,7 @@ class TlsListener(Listener):
         super().__init__(*others)
         self._tls = tls
         self._turn = BoundedSemaphore(1)
+        self._handshakes: dict[Greenlet, float] = {}  # when each began, oldest first
 
     def _meet(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
         if has_spoken:
@@ -77,17 +81,44 @@ class TlsListener(Listener):
             if answer or is_sealed:
                 _send_away(sock, answer, self._timeout_s)
                 return
+            slot_deadline = monotonic() + settings.handshake_timeout_s
             with self._turn:  # those that have begun go on first
                 gevent.sleep(0)
+                self._wait_for_handshake_slot(slot_deadline)
             if has_left(sock):  # it has waited for too long, so a handshake would be in vain
                 return
-            stream = self._tls.answer(sock, host, monotonic() + settings.handshake_timeout_s)
+            stream = self._handshake(sock, host)
         except TlsProblem as problem:
             self._tls.refuse(host, problem)
             _send_away(sock, b"" if is_tls else REQUIRED)
             return
         with suppress(OSError):  # the caller is gone, or was too slow
             self._serve_by_tls(stream, host)
+
+    def _wait_for_handshake_slot(self, deadline: float) -> None:
+        """Wait until another handshake may begin; raise TlsProblem if no slot is free by the deadline.
+
+        If all slots are taken and the oldest handshake has stalled, abort it.
+        """
+        while len(self._handshakes) >= HANDSHAKES_MAX:
+            if monotonic() > deadline:
+                raise TlsProblem(TlsReason.HANDSHAKE, f"{HANDSHAKES_MAX} other handshakes are in progress")
+            oldest, began = next(iter(self._handshakes.items()))
+            if monotonic() - began < _HANDSHAKE_GRACE_S:
+                gevent.sleep(_SLOT_POLL_S)
+            else:
+                del self._handshakes[oldest]
+                detail = f"the handshake was aborted as the oldest of {HANDSHAKES_MAX} in progress"
+                oldest.kill(TlsProblem(TlsReason.HANDSHAKE, detail), block=False)
+
+    def _handshake(self, sock: socket.socket, host: str) -> TlsStream:
+        """Run the server side of a handshake while holding a slot; raise TlsProblem if it fails."""
+        began = monotonic()
+        self._handshakes[gevent.getcurrent()] = began
+        try:
+            return self._tls.answer(sock, host, began + self._tls.settings.handshake_timeout_s)
+        finally:
+            self._handshakes.pop(gevent.getcurrent(), None)
 
     def _serve_by_tls(self, stream: TlsStream, host: str) -> None:
         """Answer what a caller says first, if it says something within `tls.hello_wait_s`."""
@@ -103,7 +134,7 @@ class TlsListener(Listener):
             vouched = self._tls.names.hosts_of(stream.certificate, monotonic() + self._timeout_s, host)
             stream.sock = socket.socket(self._family, socket.SOCK_STREAM, 0, fileno=stream.sock.detach())
             self._on_stream(stream, host, request, vouched)
-        elif self._send(stream, iter((answer,)) if isinstance(answer, bytes) else answer):
+        elif self._send(stream, answer):
             stream.shutdown(socket.SHUT_WR)
             self._end_held(stream.sock)
 
