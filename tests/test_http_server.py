@@ -154,6 +154,23 @@ def test_callers_that_go_away_are_nobodys_fault() -> None:
         assert get(port, "/")[0] == 200
 
 
+@pytest.mark.parametrize("limit", [{"timeout_s": 0.1}, {"max_callers": 1, "timeout_s": 600.0}], ids=str)
+def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
+    waiting = []
+
+    def page(*request):
+        if request[1] == "/x":
+            waiting.append(request)
+            gevent.sleep(600)
+        return echo(*request)
+
+    with serving(page, **limit) as port:  # fails if a greenlet crashes
+        dropped = gevent.spawn(ask, port)
+        until(lambda: waiting, "the request")
+        with dial(port):
+            assert dropped.get() == b""
+
+
 def test_a_bug_in_a_page_is_500_and_told_and_the_next_caller_is_served() -> None:
     crashes: list[Greenlet] = []
 

@@ -202,7 +202,9 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
     def handle_error(self, kind: type[BaseException], error: BaseException, trace: object) -> None:
         """Drop a caller that left or is too slow. If it is a bug, answer 500 and let the greenlet crash."""
         self.close_connection = True
-        is_bug_on_the_way = self._goes_on and not isinstance(error, OSError | GreenletExit)
+        if isinstance(error, GreenletExit) or error is self._deadline:
+            return  # evicted or timed out, possibly while the page was still waiting for another node
+        is_bug_on_the_way = self._goes_on and not isinstance(error, OSError)
         if not self.headers_sent or is_bug_on_the_way:
             self._send_error_response_if_possible(500)
             raise Crash(self.path) from error
