@@ -246,3 +246,15 @@ def test_functions_answer_again_when_the_node_is_back(serve: Serve) -> None:
         second = serve()
         until(lambda: second.server.answers("load"))
         assert second.server.ask(str(PEER), "load", "")[0].get(timeout=DEADLINE_S).text == "1"
+
+
+def test_queries_beyond_the_thread_limit_are_refused(serve, monkeypatch):
+    monkeypatch.setattr(feed_module, "PENDING_ANSWERS_MAX", 2)
+    served, answers, may_answer = serve(), Answers(), threading.Event()
+    answers.add("load", lambda question: may_answer.wait() and "done")
+    with following(served) as feed:
+        apart(lambda: feed.answer(answers))
+        *accepted, refused = (served.server.ask(str(PEER), "load", "")[0] for _ in range(3))
+        assert refused.get(timeout=DEADLINE_S).problem == "its program is busy"
+        may_answer.set()
+        assert [reply.get(timeout=DEADLINE_S).text for reply in accepted] == ["done", "done"]

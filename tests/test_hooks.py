@@ -430,3 +430,16 @@ def test_a_member_that_comes_and_goes_runs_no_hook_until_it_is_steady(node: Hook
     node.take(ev.MemberForgiven(WEB, 0, 1.0, "web"))
     node.wait(3)
     assert node.read() == "member-join web\nmember-failed web\nmember-join web\n"
+
+
+@pytest.mark.parametrize("removal", [ev.MemberForgotten, ev.MemberUnblocked])
+def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgotten(node, removal):
+    hooks = node.run(f"member-failed={node.script('echo $GOSSIPD_MEMBER_NAME >> out')}")
+    node.join(WEB, "web")
+    node.take(ev.CutOff(3))
+    node.lose(WEB)
+    node.take(removal(WEB))
+    node.take(ev.BackInTouch(60.0))
+    node.wait(1)
+    assert node.read() == "web\n"
+    assert WEB not in {*hooks._members, *hooks._held, *hooks._gone}

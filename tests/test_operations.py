@@ -20,8 +20,8 @@ from gossip.core.lines import dialect
 from gossip.core.lines.text import size_text
 from gossip.discovery import dns
 from gossip.log.daemon_events import CATALOGUE
-from gossip.log.ship import transports
 from gossip.monitoring import http_server
+from gossip.net import bounded_response, reply_memory
 from gossip.net.tls import stream
 from gossip.shell.commands.registry import REGISTRY
 from gossip.shell.control.sockets import LINE_MAX_BYTES
@@ -86,7 +86,8 @@ def test_every_command_of_the_shell_exists() -> None:
         ("`dns.listen`", dns.QUERY_MAX),
         ("`control.socket`", LINE_MAX_BYTES),
         ("programs of hooks", user_messages.ANSWER_BYTES),
-        ("collectors of logs", transports.READ_MAX_BYTES),
+        ("HTTP servers", bounded_response.RESPONSE_BYTES_MAX),
+        ("slow clients of `node.listen`", reply_memory.REPLY_BYTES_MAX),
         ("files", text_file.SETTINGS_MAX),
         ("files", text_file.SECRET_MAX),
     ],

@@ -206,6 +206,7 @@ def test_another_host_gets_no_password(answering: Answering) -> None:
         ("HTTP/1.1 301 x\n\n" * 8, "HTTP 301"),
         ("HTTP/1.1 301 x\nLocation: http://a..b/\n\n", "it has moved"),
         ("HTTP/1.1 301 x\nLocation: ftp://h/\n\n", "it has moved"),
+        pytest.param(f"HTTP/1.1 301 x\nLocation: /{'a' * 9000}\n\n", "more than 8,192", id="long location"),
         ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "takes no more messages for 200 s"),
     ],
 )

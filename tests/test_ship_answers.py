@@ -66,6 +66,11 @@ def deliver(talker: Talker, payload: bytes = b"{}\n") -> str:
     return ""
 
 
+def test_a_long_reason_phrase_is_truncated():
+    problem = deliver(Talker(b"HTTP/1.1 500 " + b"x" * 60_000 + b"\r\nContent-Length: 0\r\n\r\n", b""))
+    assert problem.endswith("500 " + "x" * 200)
+
+
 def test_a_chunk_of_a_size_below_nothing_is_a_failure_and_no_bug() -> None:
     assert "the answer is not HTTP" in deliver(Talker(CHUNKED + b"-5\r\nabc\r\n", b""))
 

@@ -9,7 +9,7 @@ import pytest
 
 from gossip.core.effects import Instant
 from gossip.core.lines.address import Address
-from gossip.outages.incidents import Budget, Claim, Incidents, Kind, Sent, Spent
+from gossip.outages.incidents import BUDGET_ALERTS_MAX, Budget, Claim, Incident, Incidents, Kind, Sent, Spent
 from gossip.outages.turns import Scene, Turns
 from tests.outage_stage import Stage
 
@@ -364,3 +364,12 @@ def test_a_service_is_reported_only_if_all_others_were_away_as_well(
             turns.sent(order, now, is_sure=True)
             found.append(order.kind)
     assert found == messages
+
+
+def test_the_alert_budget_remembers_only_as_many_alerts_as_affect_the_delay():
+    budget = Budget()
+    for number in range(1000):
+        budget.spend(Spent(LIAR, True, LIAR, number, float(number)))
+    remembered = budget.to_keep(Instant(0.0, 0.0))
+    assert [each.number for each in remembered] == list(range(1000 - BUDGET_ALERTS_MAX, 1000))
+    assert budget.free_at(Incident(OTHER, "web", False, 0.0, 0.0, 0.0)) == 999.0 + 1800.0

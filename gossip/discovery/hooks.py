@@ -171,9 +171,11 @@ class Hooks:
                 self._compare(address, "member-leave", "not_allowed")
                 self._gone.pop(address, None)
             case ev.MemberForgotten(address):
+                self._report_held_death(address)
                 if address in self._gone:
                     self._call("member-reap", self._gone.pop(address))
             case ev.MemberUnblocked(address):
+                self._report_held_death(address)
                 self._gone.pop(address, None)
             case ev.MemberAdded() | ev.MemberForgiven() | ev.MemberDescribed() | ev.StateChanged():
                 if event.member not in self._unsteady:
@@ -205,6 +207,11 @@ class Hooks:
         if all(problems):
             raise NoAnswer(problems[0])
         return b""
+
+    def _report_held_death(self, address: Address) -> None:
+        """Run the hooks for a death that was held back during a partition or flapping, if there is one."""
+        if address in self._held:
+            self._compare(address, "member-failed", self._held.pop(address))
 
     def _compare(self, address: Address, gone: str = "", reason: str = "") -> None:
         """Call programs if a member is not as it was. One change can lead to several events."""

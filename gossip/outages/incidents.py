@@ -18,6 +18,7 @@ from typing import Final, Literal, NamedTuple, get_args
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gossip.core.belief.fair_shares import remember
 from gossip.core.effects import Instant
 from gossip.core.lines.address import Address
 from gossip.core.user_messages import TEXT_BYTES
@@ -329,6 +330,9 @@ _DAY_S: Final = 86_400.0
 # the last figure: about one member, about all machines, and about all services.
 _ONE: Final = (3, 300.0, 14_400.0)
 _ALL: Final = {False: (20, 60.0, 600.0), True: (20, 300.0, 1800.0)}
+# The delay has reached its maximum long before this many alerts, so only the latest are remembered.
+BUDGET_ALERTS_MAX: Final = 40
+BUDGET_MEMBERS_MAX: Final = 20_000
 
 
 def _next_at(times: Collection[float], free: int, wait_s: float, longest_s: float) -> float:
@@ -370,8 +374,11 @@ class Budget:
     def spend(self, spent: Spent) -> None:
         """Note that a message reported a member; it may come in several parts."""
         for whom in (spent.member, None):
-            times = self._sent.setdefault((whom, spent.is_service), {})
+            times = self._sent.get((whom, spent.is_service), {})
             times.setdefault((spent.sender, spent.number), spent.at)
+            if len(times) > BUDGET_ALERTS_MAX:
+                del times[min(times, key=times.__getitem__)]
+            remember(self._sent, (whom, spent.is_service), times, BUDGET_MEMBERS_MAX)
 
     def free_at(self, incident: Incident) -> float:
         kind = bool(incident.service)

@@ -34,6 +34,7 @@ _URGENT = {"lost": "urgent", "again": "high"}
 _BAD_REQUEST = (400, 413, 422)
 _MOVED = (301, 307, 308)  # 302 and 303 mostly lead to a page for people
 _TOO_MANY = 429
+_LOCATION_CHARS_MAX = 8192  # `urlsplit` caches its arguments
 _TRIES_MAX = 8
 _PATIENCE_S = 20.0
 _Body = tuple[bytes, Mapping[str, str]]  # with its headers
@@ -157,7 +158,7 @@ def _ask(url: str, write: Callable[[], _Body]) -> tuple[int, str, float]:
                 return answer.status, answer.getheader("Location", ""), after_s
             except OSError:
                 raise MaybeDelivered("it closed the connection without an answer") from None
-            except HTTPException:
+            except (HTTPException, ValueError):  # ValueError: a chunk has a negative size
                 raise MaybeDelivered("it answers no HTTP") from None
     except OSError as error:
         raise NotDelivered(why_not(error)) from None
@@ -165,6 +166,8 @@ def _ask(url: str, write: Callable[[], _Body]) -> tuple[int, str, float]:
 
 def _moved(url: str, to: str) -> str:
     """Return where a chat has moved, with the user and password that it knows."""
+    if len(to) > _LOCATION_CHARS_MAX:
+        raise NotDelivered(f"it redirects to a URL of more than {_LOCATION_CHARS_MAX:,} characters")
     old, user = urlsplit(url), urlsplit(url).netloc.rpartition("@")[0]
     try:
         new = read_url(urljoin(url, to), (old.scheme, "https"), "")

@@ -37,6 +37,7 @@ _UNSURE_S: Final = 30.0  # if nobody knows whether a message was taken
 _WAIT_S: Final = 60.0  # so long those that are back wait for the others that were lost with them
 HEARD_S: Final = 50.0  # so long after a message a node that starts still hears who sent it
 _LEFT_OUT_MAX: Final = 1000
+_DEPARTED_SENDERS_MAX: Final = 1000  # that keep their rank while an alert cannot be delivered
 _HOUR_S: Final = 3600
 _TICK_S: Final = 0.5
 _TOGETHER_S: Final = 60.0  # machines that fell silent within this time may have been cut off together
@@ -186,6 +187,8 @@ class Turns:
         if now < (latest if scene.in_doubt else start) or self._is_healing(now):
             return None
         self._senders |= {*scene.senders}
+        if len(self._senders) > len(scene.senders) + _DEPARTED_SENDERS_MAX:
+            self._senders = {*scene.senders}
         return self._in_turn(Send("lost", new, is_few, None, {*self._senders}, start), now, scene)
 
     def _new(self, now: float) -> list[Incident]:

@@ -18,6 +18,7 @@ from urllib.request import getproxies, proxy_bypass
 from gevent import socket, ssl
 
 from gossip.config.urls import read_url
+from gossip.net.bounded_response import BoundedResponse
 from gossip.net.https import seconds_until, secured, trusting
 
 _QUICK_S = 0.8  # for each address
@@ -58,6 +59,7 @@ def connected(url: str, open_secure: Callable[[str, int], Any] = opened) -> Iter
     host, port = parts.hostname, parts.port or usual
     with closing(HTTPConnection(host, port)) as connection:
         connection.default_port = usual  # which `Host` leaves out
+        connection.response_class = BoundedResponse
         connection.sock = (open_secure if is_secure else opened)(host, port)
         if is_secure:  # certificates name neither the dot at the end of a name nor an IP's interface
             connection.sock = secured(connection.sock, host.partition("%")[0].rstrip("."), trusting())
@@ -136,7 +138,7 @@ def _through(proxy: SplitResult, place: str) -> Any:
         headers = {"Host": place, **user_of("Proxy-Authorization", proxy)}
         said = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         sock.sendall(f"CONNECT {place} HTTP/1.1\r\n{said}\r\n".encode("ascii"))
-        with closing(HTTPResponse(sock, method="CONNECT")) as answer:
+        with closing(BoundedResponse(sock, method="CONNECT")) as answer:
             answer.begin()
         if answer.status != HTTPStatus.OK:
             raise OSError(f"HTTP {answer.status}")

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import errno
 import gzip
-import io
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -31,6 +30,7 @@ from gevent.socket import wait_write
 from gossip.config.sinks import Sink
 from gossip.config.text_file import Unreadable, place, read_pem, read_text
 from gossip.net import names
+from gossip.net.bounded_response import BoundedResponse
 from gossip.net.https import seconds_until, secured, trusting
 from gossip.net.system import prefer, unacknowledged
 
@@ -38,7 +38,6 @@ REFUSALS: Final = frozenset({400, 413, 422})  # caused by the events; after othe
 _BROKEN: Final = (ConnectionError, ssl.SSLError)
 _SHOWN_CHARS: Final = 200
 _ANSWER_MAX_BYTES: Final = 65_536
-READ_MAX_BYTES: Final = 1024 * 1024  # of a whole answer, with its head and framing, because it may never end
 _DATAGRAM_MAX_BYTES: Final = 65_507
 _DATAGRAMS_IN_A_ROW: Final = 256
 _SECRET_MAX_BYTES: Final = 65_536
@@ -146,35 +145,6 @@ class Datagrams(Transport):
         self._look_up_at = monotonic() + _LOOK_UP_EVERY_S
 
 
-class _Bounded(io.RawIOBase):
-    """Reads a collector's answer up to a limit, and lets other greenlets run before each read."""
-
-    def __init__(self, raw: io.RawIOBase) -> None:
-        self._raw = raw
-        self._left = READ_MAX_BYTES
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int | None:
-        gevent.sleep(0)  # or an endless answer would block the hub, and the deadline with it
-        count = self._raw.readinto(memoryview(buffer)[: self._left]) if self._left else 0
-        self._left -= count or 0
-        return count
-
-    def close(self) -> None:
-        self._raw.close()
-        super().close()
-
-
-class _Answer(HTTPResponse):
-    """An answer of limited size: the standard library sets no limit for most parts of it."""
-
-    def __init__(self, sock: Any, *args: Any, **kwargs: Any) -> None:
-        super().__init__(sock, *args, **kwargs)
-        self.fp = io.BufferedReader(_Bounded(self.fp.detach()))
-
-
 class Http(Transport):
     """Requests over HTTP or HTTPS; a 2xx status acknowledges each.
 
@@ -211,7 +181,8 @@ class Http(Transport):
             f"{self._sink.target.partition('?')[2]} {headers.get('Authorization')}"
         ):
             said = said.replace(secret, "…")  # some repeat the key that they don't know
-        reason = f"{answer.status} {answer.reason}" + (f": {said[:_SHOWN_CHARS]}" if said else "")
+        status = f"{answer.status} {answer.reason[:_SHOWN_CHARS]}"
+        reason = status + (f": {said[:_SHOWN_CHARS]}" if said else "")
         failure = Unsent(errno.EPROTO, reason)
         failure.status = answer.status
         failure.after_s = retry_after_s(answer.getheader("Retry-After", ""), time())
@@ -221,7 +192,7 @@ class Http(Transport):
         """Send a request, and return the answer with the beginning of its text. Raises OSError."""
         client = HTTPConnection(self._sink.host, self._sink.port)
         client.default_port = 443 if self._sink.is_tls else 80  # which `Host` leaves out
-        client.response_class = _Answer
+        client.response_class = BoundedResponse
         client.sock = self._connected()
         try:
             with suppress(*_BROKEN):  # some answer that it is too much, and end before they have it
