@@ -17,12 +17,12 @@ import pytest
 from gevent import get_hub
 from xdist.scheduler import LoadFileScheduling
 
-from tests import line_schema
+from tests import isolation, line_schema
 from tests.controls import Serve, serving
 from tests.examples import same_each_time
 from tests.nodes import Start, running
 from tests.peers import no_descriptor_left
-from tests.processes import DEADLINE_S, Peer, Spawn, starting
+from tests.processes import DEADLINE_S, Peer, Spawn, starting, wait_until
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
@@ -103,6 +103,13 @@ def children_stay_their_own() -> Iterator[None]:
     """Have gevent's loop take no exit status from the next module, which Python's own `subprocess` needs."""
     yield
     get_hub().loop.reset_sigchld()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def no_node_outlives_its_module() -> Iterator[None]:
+    """Fail if a module leaves a node running, because the next module's commands would find it."""
+    yield
+    wait_until(lambda: not isolation.running_nodes(), lambda: f"the end of {isolation.running_nodes()}")
 
 
 @pytest.fixture(scope="session")

@@ -17,7 +17,7 @@ from gossip import Cluster, MemberDead, MemberJoined, MemberLeft, MemberUpdated
 from gossip.client import process
 from gossip.client.events import Events
 from tests import nursery
-from tests.processes import DEADLINE_S, RUNTIME
+from tests.processes import DEADLINE_S
 
 # A node with these soon finds a silent one suspect, and a killed one dead.
 NERVOUS = {
@@ -40,7 +40,6 @@ def warm_nodes() -> Iterator[None]:
         return nursery.start(command, **more)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_RUNTIME_DIR", RUNTIME.name)
         patch.setitem(Cluster.__init__.__kwdefaults__, "join_s", DEADLINE_S)
         patch.setattr(process, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": popen}))
         yield

@@ -60,7 +60,11 @@ class Pod:
         names = f"nameserver {cluster.server.ip}\nsearch {DOMAIN} svc.cluster.local cluster.local\n"
         (self.volume / "resolv.conf").write_text(f"{names}options ndots:5\n")
         confined = ("sh", "-c", _CONFINE, "sh", str(self.volume), str(ROOT))
-        env = environment(self.volume) | {"USER_ID": str(USER), "XDG_RUNTIME_DIR": ""}
+        env = environment(self.volume) | {
+            "USER_ID": str(USER),
+            "XDG_RUNTIME_DIR": "",
+            "GOSSIPD_SOCKET_DIR": "",
+        }
         with self.log.open("ab") as log:
             host.node = self.process = subprocess.Popen(
                 [*cluster.inside(host), *confined, *self._command()],

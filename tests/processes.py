@@ -5,7 +5,6 @@ Nothing here waits for a fixed time: `wait_until` polls, and what it waited for 
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import json
 import os
@@ -14,7 +13,6 @@ import socket
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -22,6 +20,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from tests import nursery
+from tests.isolation import RUNTIME as RUNTIME
 from tests.line_schema import problem_of
 from tests.ports import take
 
@@ -29,8 +28,6 @@ ROOT = Path(__file__).parents[1]
 GOSSIPD = [sys.executable, str(ROOT / "gossipd.py")]
 HOST = "127.0.0.1"
 DEADLINE_S = 240.0  # how long anything may take on a busy machine before a test gives up on it
-RUNTIME = tempfile.TemporaryDirectory(prefix="gossipd-test-")  # a home's path may be too long for a socket
-atexit.register(RUNTIME.cleanup)
 INTERVAL_S = 0.2
 
 Event = dict[str, Any]
@@ -73,7 +70,7 @@ def free_ports(count: int) -> list[int]:
 def environment(home: Path) -> dict[str, str]:
     """Return a user's own environment: a home, a terminal, and no settings of Python's or of colours."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "NO_COLOR"))}
-    own = {"HOME": str(home), "TERM": "xterm", "LC_ALL": "C.UTF-8", "XDG_RUNTIME_DIR": RUNTIME.name}
+    own = {"HOME": str(home), "TERM": "xterm", "LC_ALL": "C.UTF-8"}
     return kept | own | nursery.PORTABLE
 
 

@@ -40,7 +40,7 @@ def unpack(commit: str) -> Path:
 def run_there(commit: str, *command: str | Path, text: str = "") -> str:
     """Run a Python file or module with the library of a version, and return what it prints."""
     folder = unpack(commit)
-    environment = {**os.environ, "PYTHONPATH": str(folder), "XDG_RUNTIME_DIR": RUNTIME.name}
+    environment = {**os.environ, "PYTHONPATH": str(folder)}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     done = subprocess.run(
         [sys.executable, *command], env=environment, cwd=folder, input=text, capture_output=True, text=True

@@ -329,7 +329,7 @@ def test_a_default_place_that_cannot_be_used_is_only_warned_of(spawn: Spawn, tmp
     port = free_ports(1)[0]
     (tmp_path / "gossipd").mkdir(mode=0o700)
     (tmp_path / "gossipd" / f"127.0.0.1_{port}.sock").touch()  # no socket
-    script = f'XDG_RUNTIME_DIR={tmp_path} exec "$@"'
+    script = f'GOSSIPD_SOCKET_DIR={tmp_path}/gossipd exec "$@"'
     node = spawn(LoudNode, port, prefix=("sh", "-c", script, "sh"))
     (event,) = node.wait_event("control_unavailable")
     assert event["level"] == "warning"

@@ -288,9 +288,11 @@ sys.exit(gossipd.run())
     assert subprocess.run([sys.executable, "-c", program], env=env, timeout=60).returncode == 7
 
 
-@pytest.mark.parametrize("line", ["files nginx.j2", "sim --nodes 3 --rounds 1", "inventory", "doctor"])
+@pytest.mark.parametrize(
+    "line", ["files nginx.j2", "sim --nodes 3 --rounds 1", "inventory", "doctor --listen 127.0.0.1:{port}"]
+)
 def test_a_command_whose_streams_were_closed_ends_as_others_do(tmp_path: Path, line: str) -> None:
-    program = f"{shlex.join(GOSSIPD)} {line}"
+    program = f"{shlex.join(GOSSIPD)} {line.format(port=free_ports(1)[0])}"
     ended = [
         subprocess.run(["sh", "-c", f"{program} {closed}"], env=environment(tmp_path), capture_output=True)
         for closed in ("<&- >&-", "<&- >&- 2>&-", "</dev/null >/dev/null")

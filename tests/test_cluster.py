@@ -48,7 +48,7 @@ from tests.nursery import PORTABLE
 from tests.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports, wait_until
 
 PYTHONPATH = os.pathsep.join([*PORTABLE.values(), str(ROOT)])
-ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH, "XDG_RUNTIME_DIR": RUNTIME.name}
+ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH}
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -286,7 +286,8 @@ for each in /tmp /var/tmp; do
     mount --rbind $each $each
     mount -o "remount,bind,ro${options#r?}" $each
 done
-mount -t tmpfs tmpfs /dev/shm; cd /proc; unset TMPDIR XDG_RUNTIME_DIR; exec "$@"
+mount -t tmpfs -o ro tmpfs /run  # hides the service, if the user runs one
+mount -t tmpfs tmpfs /dev/shm; cd /proc; unset TMPDIR XDG_RUNTIME_DIR GOSSIPD_SOCKET_DIR; exec "$@"
 """
 
 

@@ -23,7 +23,6 @@ from gevent.event import Event as Flag
 from gossip.config.loader import load_settings
 from gossip.core.events import Event, MemberBlacklisted, OwnStateSet, StrikeGiven
 from gossip.core.lines.address import Address
-from gossip.core.settings import Settings
 from gossip.lab import demo as demo_module
 from gossip.lab.demo import Witness, _free_places, keep_changing
 from gossip.net.listener import listening_socket
@@ -123,12 +122,13 @@ def _wait_news_above_the_prompt(shell: Terminal, others: Sequence[str]) -> None:
     shell.wait(lambda: shell.prompt() == "")
 
 
-def test_a_demo_takes_the_next_free_ports() -> None:
-    first = Address.parse(Settings().node.listen)
+def test_a_demo_takes_the_next_free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    first = Address("127.0.0.1", free_ports(5)[0])
+    defaults = load_settings(sets=[f"node.listen={first}"])  # the user's own node may need the real default
+    monkeypatch.setattr("gossip.lab.demo.Settings", lambda: defaults)
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # another program listens there already
-            stack.enter_context(listening_socket(first.host, first.port + 1, 1))
-        chosen = dict(_free_places(Settings(), 3))
+        stack.enter_context(listening_socket(first.host, first.port + 1, 1))
+        chosen = dict(_free_places(defaults, 3))
         found = Address.parse(chosen["node.listen"])
         assert found.host == first.host and found.port > first.port + 1
         for port in range(found.port, found.port + 3):

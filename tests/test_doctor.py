@@ -19,7 +19,7 @@ from gossip.net.tls.problem import TlsCertificate
 from gossip.runtime import doctor
 from gossip.runtime.doctor import Asked, Finding, Running, _clock, _reached, _secrets, _seeds, examine
 from tests.peers import Peer, free_addresses
-from tests.processes import HOST, RUNTIME, LoudNode, Spawn, free_ports, settings
+from tests.processes import HOST, LoudNode, Spawn, free_ports, settings
 from tests.tls_files import Party, serving, written
 
 Capture = pytest.CaptureFixture[str]
@@ -140,7 +140,8 @@ def test_the_spool_needs_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 def test_what_was_set_aside_is_named(tmp_path: Path) -> None:
     (tmp_path / "127.0.0.1_5001.damaged-1").write_bytes(b"")
     (tmp_path / "events-0.damaged-2").mkdir()
-    node = load_settings(sets=["log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}"])
+    listen = f"node.listen={free_addresses(1)[0]}"
+    node = load_settings(sets=[listen, "log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}"])
     named = [finding.found for finding in examine(node, None) if finding.verdict == "mend"]
     for path in tmp_path.iterdir():
         assert f"{path} couldn't be read, and was set aside" in named
@@ -210,7 +211,6 @@ def test_a_node_that_others_refuse_for_its_clock_says_so() -> None:
 def test_a_running_node_is_judged_by_its_members(
     spawn: Spawn, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("XDG_RUNTIME_DIR", RUNTIME.name)  # where the nodes' control sockets are
     monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
     first, second, lost, nowhere = free_ports(4)
     in_its_folder = settings(hooks__run='["member-failed=./here"]')

@@ -20,11 +20,11 @@ import gossip.aio
 from gossip import Cluster, MemberLeft, MemberUpdated, NodeGone
 from gossip.testing import World
 from tests.library import about, run_apart, warm_nodes
-from tests.processes import DEADLINE_S, ROOT, RUNTIME, wait_until
+from tests.processes import DEADLINE_S, ROOT, free_ports, wait_until
 
 FOLDER = ROOT / "docs" / "examples"
 PATH = os.pathsep.join([str(ROOT), str(FOLDER)])
-ENVIRONMENT = {"PYTHONPATH": PATH, "XDG_RUNTIME_DIR": RUNTIME.name}
+ENVIRONMENT = {"PYTHONPATH": PATH}
 
 
 def example(name: str) -> ModuleType:
@@ -120,16 +120,19 @@ def test_each_entry_is_kept_by_its_owner_and_moves_along() -> None:
 
 def test_caches_find_each_other(tmp_path: Path) -> None:
     first, second = (f"127.{os.getpid() % 250}.{os.getpid() // 250 % 250}.{number}" for number in (1, 2))
-    program = str(FOLDER / "cache.py")
+    http_port, *gossip_ports = free_ports(9)  # the user's own node may listen on 5001 of every interface
+    source, program = (FOLDER / "cache.py").read_text(), str(tmp_path / "cache.py")
+    assert ":5001-5008" in source
+    Path(program).write_text(source.replace(":5001-5008", f":{gossip_ports[0]}-{gossip_ports[-1]}"))
 
     def fetch(method: str, host: str, **more: Any) -> str:
         with suppress(httpx.TransportError):
-            return httpx.request(method, f"http://{host}:8080/greeting", **more).text
+            return httpx.request(method, f"http://{host}:{http_port}/greeting", **more).text
         return "nobody"
 
     with (
-        running(tmp_path, program, f"{first}:8080"),
-        running(tmp_path, program, f"{second}:8080", f"{first}:5001"),
+        running(tmp_path, program, f"{first}:{http_port}"),
+        running(tmp_path, program, f"{second}:{http_port}", f"{first}:{gossip_ports[0]}"),
     ):
         wait_until(lambda: "nobody" not in (fetch("GET", first), fetch("GET", second)), "both caches")
         fetch("PUT", first, content="hello")

@@ -12,13 +12,12 @@ from gossip.config.loader import load_settings
 from gossip.runtime.doctor import Finding, Running, examine
 from tests.failing_server import collecting
 from tests.peers import free_addresses
-from tests.processes import RUNTIME, Process, Spawn, free_ports, settings, wait_until
+from tests.processes import Process, Spawn, free_ports, settings, wait_until
 
 
 def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
     spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("XDG_RUNTIME_DIR", RUNTIME.name)  # where the node's control socket is
     monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with collecting(*["401"] * 100_000) as collector:
@@ -48,7 +47,7 @@ def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
 
 
 def test_a_node_says_that_its_log_file_has_no_room(spawn: Spawn) -> None:
-    node = spawn(Process, *settings(log__file="/dev/full"))
+    node = spawn(Process, "--listen", f"127.0.0.1:{free_ports(1)[0]}", *settings(log__file="/dev/full"))
     lost = "file:/dev/full takes no events: No space left on device; they are lost"
     wait_until(lambda: f"gossipd: {lost}\n" in node.stderr, "the warning")
     assert json.loads(node.ask("status --json")[0])["failing_sinks"] == {

@@ -17,7 +17,7 @@ from packaging.utils import canonicalize_name
 
 from gossip.config.program import full_version
 from hatch_build import for_pypi
-from tests.processes import HOST, ROOT, RUNTIME, free_ports
+from tests.processes import HOST, ROOT, free_ports
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 NOT_EXTRAS = {"dev", "fuzz", "race"}  # for those who change gossipd
@@ -107,7 +107,7 @@ def test_make_install_brings_the_program_and_the_library_to_any_folder(tmp_path:
 def test_an_installed_wheel_needs_no_clone(tmp_path: Path) -> None:
     def run(*command: str | Path, cwd: Path = tmp_path, typed: str = "") -> str:
         kept = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
-        environment = {**kept, "PYTHONPATH": str(installed), "XDG_RUNTIME_DIR": RUNTIME.name}
+        environment = {**kept, "PYTHONPATH": str(installed)}
         done = subprocess.run(command, cwd=cwd, env=environment, input=typed, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
         return done.stdout

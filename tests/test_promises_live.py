@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from tests.processes import HOST, RUNTIME, LoudNode, Node, Spawn, free_ports, settings, wait_until
+from tests.processes import HOST, LoudNode, Node, Spawn, free_ports, settings, wait_until
 from tests.released_version import (
     ALL_RELEASED,
     FOLDER,
@@ -24,11 +24,6 @@ from tests.released_version import (
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
 each_released = pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
-
-
-@pytest.fixture(autouse=True)
-def own_sockets(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("XDG_RUNTIME_DIR", RUNTIME.name)
 
 
 def seen_by(node: Node) -> Seen:

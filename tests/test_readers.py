@@ -65,6 +65,7 @@ def service(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(sockets, "_TEMPORARY", (".",))  # a path may have 103 bytes
     monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
     monkeypatch.delenv("TMPDIR", raising=False)
+    monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
     return socket_path
 
 

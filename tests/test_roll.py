@@ -16,7 +16,7 @@ from gossip.cli import main
 from gossip.discovery.members import Member
 from gossip.install.inventory import _settings_for, listing, way_to
 from gossip.install.roll import chosen, in_order, obstacle
-from tests.processes import GOSSIPD, RUNTIME, LoudNode, Spawn, free_ports
+from tests.processes import GOSSIPD, LoudNode, Spawn, free_ports
 from tests.terminals import Terminal
 
 PATH = os.environ["PATH"]
@@ -138,7 +138,6 @@ def test_a_shared_connection_in_the_settings_of_ssh_names_no_machine(
 @pytest.fixture
 def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[LoudNode]]:
     """Three members whose service is well while there is the file `up`: with `late`, for one more check."""
-    monkeypatch.setenv("XDG_RUNTIME_DIR", RUNTIME.name)
     (tmp_path / "up").touch()
     ports = free_ports(3)
     options = ["--tag", "role=web", "--join", f"127.0.0.1:{ports[0]}"]

@@ -17,6 +17,7 @@ import pytest
 from gevent import Timeout, socket
 
 from gossip.core.lines.address import Address
+from gossip.install import boot
 from gossip.install.inventory import inventory
 from gossip.shell.control import link, sockets
 from gossip.shell.control.sockets import Ambiguous, SocketError, listen_at, reach
@@ -105,6 +106,9 @@ def runtime(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path
         (Path(folder) / "tmp").mkdir()
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(Path(folder) / "run"))
         monkeypatch.setattr(sockets, "_TEMPORARY", (str(Path(folder) / "tmp"),))
+        monkeypatch.setattr(sockets, "SERVICE", Path(folder) / "service" / "control.sock")
+        monkeypatch.delenv("TMPDIR", raising=False)
+        monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
         yield Path(folder)
 
 
@@ -132,6 +136,28 @@ def test_the_only_node_is_found_and_several_are_listed(
     assert left.exists()
     with closing(_listen("127.0.0.1:5003")):
         assert not left.exists()  # and the next one to start takes it away
+
+
+def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monkeypatch):
+    sockets.SERVICE.parent.mkdir()
+    with ExitStack() as stack:
+        stack.enter_context(closing(listen_at(sockets.SERVICE, is_default=False)))
+        stack.enter_context(closing(_listen("127.0.0.1:5001")))
+        monkeypatch.delenv("XDG_RUNTIME_DIR")
+        stack.enter_context(closing(_listen("127.0.0.1:5002")))  # in the temporary directory
+
+        monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
+        monkeypatch.setenv("GOSSIPD_SOCKET_DIR", str(runtime / "isolated"))
+        monkeypatch.setattr(sockets, "_hello_at", pytest.fail)
+        for choice in (None, "127.0.0.1:5001", "127.0.0.1:5002", "5001", "web-1"):
+            with pytest.raises(SocketError, match=r"no running node|no node listens there"):
+                reach(choice)
+        assert inventory([]) == 3
+        assert boot.control_sockets() == []
+
+        stack.enter_context(closing(_listen("127.0.0.1:5003")))
+        reach(None).close()
+        assert boot.control_sockets() == [str(runtime / "isolated" / "127.0.0.1_5003.sock")]
 
 
 @pytest.mark.parametrize(

@@ -115,10 +115,17 @@ def is_going_down() -> bool:
     return "stopping" in state or "true" in waits or os.path.exists("/run/systemd/shutdown/scheduled")
 
 
+def control_sockets() -> list[str]:
+    """Return the control sockets to try on this host, the service's first."""
+    if only := os.environ.get("GOSSIPD_SOCKET_DIR"):
+        return glob(f"{only}/*.sock")
+    return [CONTROL, *glob(f"{os.environ.get('XDG_RUNTIME_DIR', '')}/gossipd/*.sock")]
+
+
 def answer_of(node: str, request: dict[str, Any]) -> dict[str, Any]:
     """Pass a request on to the node here that has this address, or to any, and return its answer."""
     problem = "no node answers there"
-    for path in (CONTROL, *glob(f"{os.environ.get('XDG_RUNTIME_DIR', '')}/gossipd/*.sock")):
+    for path in control_sockets():
         with suppress(OSError, ValueError, KeyError), socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(ANSWER_S)
             sock.connect(path)

@@ -37,7 +37,7 @@ def own_node(where: str | None, *, may_change: bool) -> Link | None:
     try:
         sock = reach(where)
     except SocketError as error:
-        is_closed = SERVICE.parent.exists() and not os.access(SERVICE, os.W_OK)
+        is_closed = sockets.may_use_service() and not os.access(SERVICE, os.W_OK)
         if is_closed and not isinstance(error, Ambiguous):
             return None
         raise

@@ -30,6 +30,7 @@ from gossip.core.lines.address import Address, AddressError, read_address
 from gossip.core.lines.text import clean, printable
 
 SERVICE = Path("/run/gossipd/control.sock")  # as the unit has it
+SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory in which nodes are created and found
 _BACKLOG = 16
 _PATH_BYTES_MAX = 103  # the strictest system allows 103 and a zero
 _LOCK_TRIES, _LOCK_EVERY_S = 50, 0.02  # another start holds it for a moment only
@@ -64,12 +65,19 @@ def _folders() -> list[Path]:
     Services often lack XDG_RUNTIME_DIR, TMPDIR may be too deep for a socket, and a container may have only
     /dev/shm. Nothing is written to find out.
     """
+    if only := os.environ.get(SOCKET_DIR_VARIABLE):
+        return [Path(only).absolute()]
     runtime = os.environ.get("XDG_RUNTIME_DIR", "")
     found = {runtime: Path(runtime) / "gossipd"}
     for name in (os.environ.get("TMPDIR", ""), *_TEMPORARY):
         found.setdefault(name, Path(name) / f"gossipd-{os.geteuid()}")
     there = [folder for name, folder in found.items() if os.path.isabs(name) and os.path.isdir(name)]
     return there or [found[_TEMPORARY[0]]]
+
+
+def may_use_service() -> bool:
+    """Return whether the host's service counts as a candidate when no socket path is given."""
+    return not os.environ.get(SOCKET_DIR_VARIABLE) and SERVICE.parent.exists()
 
 
 def _is_private(folder: Path) -> bool:
@@ -246,10 +254,10 @@ def find(where: str | None, choice: str = "--socket") -> tuple[socket.socket, st
     for sock in live.values():
         sock.close()
     if live:
-        service = [str(SERVICE)] if _hello_at(SERVICE) else []
+        service = [str(SERVICE)] if may_use_service() and _hello_at(SERVICE) else []
         listed = ", ".join([*_choices(live), *service])
         raise Ambiguous(f"several nodes are running; choose one with {choice}: {listed}")
-    if SERVICE.parent.exists():
+    if may_use_service():
         return connect(SERVICE), str(SERVICE)
     loose = [folder for folder in _folders() if os.path.exists(folder) and not _is_private(folder)]
     why = "".join(f"; {folder}: {_PRIVATE}" for folder in loose)
@@ -272,7 +280,7 @@ def _chosen(where: str, choice: str) -> Path:
         raise Ambiguous(f"{len(called)} nodes are called {where}; choose one with {choice}: {listed}")
     if called:
         return called[0]
-    if _is_service(where):
+    if may_use_service() and _is_service(where):
         return SERVICE
     if path != Path(where).expanduser() or path.suffix == ".sock":  # an address or a path
         return path
