@@ -10,8 +10,9 @@ from shutil import which
 
 import pytest
 
-from gossip.lab import output, race
-from gossip.lab.race import Result, as_markdown, measure_crowd, measure_lives
+from gossip.lab import output, race, race_table
+from gossip.lab.race import measure_crowd, measure_lives, measure_shell_memory
+from gossip.lab.race_table import Result, as_markdown, publish, summarise
 from gossip.lab.racers import (
     DEAD,
     SUSPECT,
@@ -124,17 +125,16 @@ def test_the_table_has_medians_and_the_worst_and_what_misses_its_target() -> Non
         == "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes | at most |"
     )
     for row in (
-        "| a change is known to all | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |  |",
-        "| `kill -9`: all know it as dead | 2.5 s | 2.5 s | not in time (not in time) |  |",
-        "| CPU at rest, of a core | **0.12%** | 0.12% | 0.12% | 0.10%; with a secret 0.20% |",
-        "| wake-ups a second at rest | 2.5 | 2.5 | 2.5 | 3.0 |",
+        "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |  |",
+        "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | not in time (not in time) |  |",
+        "| idle CPU, share of a core | **0.12%** | 0.12% | 0.12% | 0.10%; with a secret 0.20% |",
+        "| idle wake-ups per second | 2.5 | 2.5 | 2.5 | 3.0 |",
         "| disk, with all packages | 3.3 MB | 3.3 MB | 3.3 MB | 25.0 MB; with a secret more |",
-        "| 200 nodes start in 50 s: all know all, after the last one "
-        "| **43 s** | - | not in time | 30 s; with a secret 120 s |",
-        "| … CPU of all of them until then | 161 s | - | 12 s |  |",
-        "| … compared with gossipd without a secret | 1.0 | - | 0.1 | with a secret 2.3 |",
-        "| … all are late for 20 s: all know all again, after that | 2 s | - | not in time | 30 s |",
-        "| times that a node called a live one dead | 0 | 0 | 3 | 0 |",
+        "| mass start of 200 nodes: convergence | **43 s** | - | not in time | 30 s; with a secret 120 s |",
+        "| mass start: total CPU time | 161 s | - | 12 s |  |",
+        "| mass start: CPU relative to gossipd | 1.0 | - | 0.1 | with a secret 2.3 |",
+        "| mass start: recovery from 20 s of overload | 2 s | - | not in time | 30 s |",
+        "| live nodes wrongly declared dead | 0 | 0 | 3 | 0 |",
     ):
         assert row in rows
 
@@ -180,3 +180,43 @@ def test_the_table_has_a_place_in_the_documents() -> None:
     output.add_write(parser, "race")
     page = ROOT / "docs" / "PERFORMANCE.md"
     assert parser.parse_args(["--write", str(page)]).write == page
+
+
+def test_the_memory_of_a_node_with_a_shell_is_measured(monkeypatch):
+    monkeypatch.setattr(race, "_SETTLE_S", 0.1)
+    assert measure_shell_memory(gossipd().shell_command) > 20 * 2**20
+
+
+def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
+    page, readme, other = (tmp_path / name for name in ("PERFORMANCE.md", "README.md", "notes.md"))
+    empty = "<!-- race -->\n<!-- end of race -->\n"
+    for path in (page, readme, other):
+        path.write_text(empty)
+    monkeypatch.setattr(race_table, "PERFORMANCE_PAGE", page.resolve())
+    monkeypatch.setattr(race_table, "README", readme)
+    figures = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
+    ours, rival = system("gossipd", 0), system("Serf 0.8")
+    report = as_markdown(
+        [Result(ours, 20, figures), Result(rival, 20, {"cpu": [0.0005]}), Result(ours, 100, figures)], 0
+    )
+
+    publish(other, report)
+    assert readme.read_text() == empty
+
+    publish(page, report)
+    assert report in page.read_text()
+    assert readme.read_text().splitlines()[1:-1] == [
+        "| 20 nodes | gossipd | Serf 0.8 |",
+        "| --- | --- | --- |",
+        "| a change reaches all nodes | 0.02 s | - |",
+        "| idle CPU, share of a core | 0.12% | 0.05% |",
+    ]
+
+
+def test_the_readme_summarises_the_published_run_which_includes_serf():
+    def table_in(path):
+        return path.read_text().partition("<!-- race -->")[2].partition("<!-- end of race -->")[0].strip()
+
+    summary = table_in(race_table.README)
+    assert summary == summarise(table_in(race_table.PERFORMANCE_PAGE))
+    assert "| Serf " in summary.splitlines()[0]

@@ -3,25 +3,29 @@
 They are kinship, a library in Python and Rust, and Serf, if it is installed. All run as real processes on
 loopback with default settings. Their logs say what each node notices, so that watching costs next to nothing.
 With `--write`, the table replaces the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
+If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import pty
 import signal
 import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from io import RawIOBase
 from itertools import count
 from math import inf
 from pathlib import Path
 from random import Random
-from statistics import fmean, median
+from select import select
+from statistics import fmean
 from time import monotonic, sleep, time
-from typing import NamedTuple
 
 from gossip.client.process import last_line
 from gossip.config import screen
@@ -29,6 +33,7 @@ from gossip.config.secret_file import new_secret, written
 from gossip.lab import output
 from gossip.lab.load.tally import Usage, usage_of
 from gossip.lab.load.target import HOST, free_ports, process_group
+from gossip.lab.race_table import Figures, Result, as_markdown, publish
 from gossip.lab.racers import (
     DEAD,
     KINSHIP_PYTHON,
@@ -53,44 +58,6 @@ _LATE_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # each node may run in one of so many 
 _BEHIND = ("nice", "-n", "5")  # so that this process can start the next one though all keep the machine busy
 
 
-def _seconds(value: float) -> str:
-    return f"{value:.2g} s" if value < 10 else f"{value:.0f} s"
-
-
-class Row(NamedTuple):
-    """A line of the table. `most` has the targets without and with a secret."""
-
-    what: str
-    text: Callable[[float], str] = _seconds
-    most: tuple[float, float] = (inf, inf)
-
-
-Figures = Mapping[str, Sequence[float]]  # by the name of their row; infinity is what did not happen in time
-ROWS = {
-    "joined": Row("all know all, after the last one listens"),
-    "changed": Row("a change is known to all"),
-    "suspected": Row("`kill -9`: all suspect the node"),
-    "killed": Row("`kill -9`: all know it as dead"),
-    "stopped": Row("a node that stops answering: all know it as dead"),
-    "cpu": Row("CPU at rest, of a core", "{:.2%}".format, (0.001, 0.002)),
-    "wake_ups": Row("wake-ups a second at rest", "{:.1f}".format, (3, 3)),
-    "rss_mib": Row("memory at rest (RSS)", "{:.0f} MiB".format, (34, 40)),
-    "start_cpu": Row("CPU to start a node", "{:.2f} s".format, (0.2, 0.2)),
-    "disk_mb": Row("disk, with all packages", "{:.1f} MB".format, (25, inf)),
-    "crowd_joined": Row("{crowd} nodes start in 50 s: all know all, after the last one", most=(30, 120)),
-    "crowd_cpu": Row("… CPU of all of them until then"),
-    "crowd_cpu_x": Row("… compared with gossipd without a secret", "{:.1f}".format, (inf, 2.3)),
-    "recovered": Row("… all are late for 20 s: all know all again, after that", most=(30, 30)),
-    "mistakes": Row("times that a node called a live one dead", "{:.0f}".format, (0, 0)),
-}
-
-
-class Result(NamedTuple):
-    system: System
-    size: int
-    figures: Figures
-
-
 def main(argv: Sequence[str]) -> int:
     args = _arguments(argv)
     began = monotonic()
@@ -100,10 +67,11 @@ def main(argv: Sequence[str]) -> int:
     except (RaceError, OSError, subprocess.CalledProcessError) as error:
         screen.note(f"race: {error}")
         return 1
-    note = "In brackets: the slowest of several. Bold: it misses its target."
+    note = "Times are medians, with the slowest trial in parentheses. Bold figures miss their target."
     text = f"{output.machine(monotonic() - began)}\n\n{as_markdown(results, args.start)}\n\n{note}"
     screen.put([text])
-    output.write(args.write, "race", text)
+    if args.write is not None:
+        publish(args.write, text)
     return 0
 
 
@@ -139,50 +107,14 @@ def _run(args: argparse.Namespace, secret: Path) -> Iterator[Result]:
     for nth, (system, size) in enumerate(clusters):
         screen.note(f"race: {system.name}, {size} nodes ...")
         figures = measure_lives(system, size, args.changes, args.deaths, args.rest_s, Random())
+        if system.shell_command is not None and nth < len(racers):
+            figures = {**figures, "shell_rss_mib": [measure_shell_memory(system.shell_command) / 2**20]}
         if args.start and nth < len(racers):
             screen.note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
             crowd = measure_crowd(system, args.start)
             mistakes = [sum((*figures["mistakes"], *crowd["mistakes"]))]
             figures = {**figures, **crowd, "mistakes": mistakes}
         yield Result(system, size, figures)
-
-
-def as_markdown(results: Sequence[Result], crowd: int) -> str:
-    """Return a table with a column for each racer; `crowd` is how many nodes started within 50 seconds."""
-    (open_cpu_s,) = results[0].figures.get("crowd_cpu", [inf])
-    columns = [
-        {**figures, "crowd_cpu_x": [cpu_s / open_cpu_s for cpu_s in figures.get("crowd_cpu", ())]}
-        for _, _, figures in results
-    ]
-    head = ("", *(f"{system.name}, {size} nodes" for system, size, _ in results), "at most")
-    lines = []
-    for name, row in ROWS.items():
-        found = [column.get(name, ()) for column in columns]
-        if any(found):
-            targets = [system.target for system, _, _ in results]
-            cells = (_cell(row, *each) for each in zip(found, targets, strict=True))
-            lines.append((row.what.format(crowd=crowd), *cells, _most(row)))
-    return "\n".join(screen.markdown(head, lines))
-
-
-def _cell(row: Row, values: Sequence[float], target: int | None) -> str:
-    """Write the median and, of several, the worst; in bold if it misses its target."""
-    if not values:
-        return "-"
-    middle, worst = (
-        "not in time" if value == inf else row.text(value) for value in (median(values), max(values))
-    )
-    if target is not None and median(values) > row.most[target]:
-        middle = f"**{middle}**"
-    return middle if len(values) == 1 else f"{middle} ({worst})"
-
-
-def _most(row: Row) -> str:
-    """Write the targets, which may differ with a secret."""
-    plain, secret = ("" if most == inf else row.text(most) for most in row.most)
-    if plain == secret:
-        return plain
-    return f"{plain}; with a secret {secret or 'more'}" if plain else f"with a secret {secret}"
 
 
 # What is measured: a cluster that lives and loses members, and a crowd that starts.
@@ -212,6 +144,50 @@ def measure_lives(
             "disk_mb": [system.disk_bytes / 1e6],
             "mistakes": [cluster.mistakes()],
         }
+
+
+def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
+    """Return the RSS in bytes of a single idle node whose interactive shell is open on a pseudo-terminal."""
+    address = f"{HOST}:{free_ports(1)[0]}"
+    controller, terminal = pty.openpty()
+    with (
+        open(controller, "rb", buffering=0) as screen_output,
+        open(terminal, "r+b", buffering=0) as tty,
+        tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory,
+        subprocess.Popen(
+            command(address, Path(directory, "control.sock")),
+            stdin=tty,
+            stdout=tty,
+            stderr=tty,
+            env={**os.environ, "TERM": "xterm", "HOME": directory},
+            process_group=process_group().pid,
+        ) as node,
+    ):
+        try:
+            _wait_for_prompt(screen_output, f"{address}>".encode())
+            _discard_output(screen_output, _SETTLE_S)
+            usage = usage_of(node.pid)
+        finally:
+            node.kill()
+    if usage is None:
+        raise RaceError("the node with a shell ended before its memory was measured")
+    return usage.rss_bytes
+
+
+def _wait_for_prompt(terminal: RawIOBase, prompt: bytes) -> None:
+    printed, deadline = b"", monotonic() + _WAIT_S
+    while prompt not in printed:
+        if not select([terminal], [], [], max(0.0, deadline - monotonic()))[0]:
+            raise RaceError(f"the shell showed no prompt within {_WAIT_S:.0f} s: {last_line(printed)}")
+        printed += terminal.read(4096) or b""
+
+
+def _discard_output(terminal: RawIOBase, duration_s: float) -> None:
+    """Keep reading for a while, because a node blocks when its terminal is full."""
+    deadline = monotonic() + duration_s
+    while (left_s := deadline - monotonic()) > 0:
+        if select([terminal], [], [], left_s)[0]:
+            terminal.read(4096)
 
 
 def measure_crowd(system: System, size: int) -> Figures:

@@ -80,7 +80,6 @@ def alive_to_all_since(facts: Iterable[Fact], observers: Iterable[str]) -> float
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
 KINSHIP_PROGRAMS: Final = Path(__file__).with_name("bench") / "kinship_programs.py"
 _ANSWER_S: Final = 120.0
-_FOR_TLS: Final = {"cryptography", "pyopenssl"}
 _SIZE_OF: Final = """
 import sys
 from importlib.metadata import files
@@ -109,6 +108,7 @@ class System(NamedTuple):
     set_state: gives a node another state.
     read: takes a node's address, lines of its log, and the time, for logs that don't tell it exactly.
     target: which of a figure's two targets counts, that without or that with a secret; None for others.
+    shell_command: runs a node with an interactive shell, given its address and control socket.
     """
 
     name: str
@@ -118,6 +118,7 @@ class System(NamedTuple):
     read: Callable[[str, Iterable[bytes], float], Iterator[Fact]] = read_facts
     tells_suspicions: bool = True
     target: int | None = None
+    shell_command: Callable[[str, Path], Sequence[str]] | None = None
 
 
 def gossipd(secret: Path | None = None) -> System:
@@ -128,13 +129,16 @@ def gossipd(secret: Path | None = None) -> System:
         arguments = ("--no-shell", "--listen", address, "--join", seed, "--set", f"control.socket={control}")
         return command_of(*arguments, *with_secret)
 
+    def shell_command(address: str, control: Path) -> Sequence[str]:
+        return command_of("--listen", address, "--set", f"control.socket={control}", *with_secret)
+
     source = (path for path in (GOSSIPD.parent / "gossip").rglob("*") if path.suffix != ".pyc")
     pins = (GOSSIPD.parent / "requirements.txt").read_text("utf-8")
     packages = set(re.findall(r"^([\w.-]+)==", pins, re.MULTILINE))
     size = sum(path.stat().st_size for path in source if path.is_file())
-    size += _size_of(sys.executable, packages if with_secret else packages - _FOR_TLS)
+    size += _size_of(sys.executable, packages)
     name = "gossipd with a secret" if with_secret else "gossipd"
-    return System(name, command, size, target=int(secret is not None))
+    return System(name, command, size, target=int(secret is not None), shell_command=shell_command)
 
 
 def kinship(python: Path) -> System:

@@ -1,0 +1,129 @@
+"""The result tables of the comparison benchmark: the full table, and its summary in the README.
+
+The summary is derived from the full table, so the two cannot disagree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from math import inf
+from pathlib import Path
+from statistics import median
+from typing import Final, NamedTuple
+
+from gossip.config import screen
+from gossip.config.program import ROOT
+from gossip.lab import output
+from gossip.lab.racers import System
+
+PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
+README: Final = ROOT / "README.md"
+
+Figures = Mapping[str, Sequence[float]]  # by the name of their row; infinity is what did not happen in time
+
+
+def _seconds(value: float) -> str:
+    return f"{value:.2g} s" if value < 10 else f"{value:.0f} s"
+
+
+class Row(NamedTuple):
+    """A row of the table. `most` has the targets without and with a secret."""
+
+    what: str
+    text: Callable[[float], str] = _seconds
+    most: tuple[float, float] = (inf, inf)
+    is_in_summary: bool = True
+
+
+class Result(NamedTuple):
+    """The figures of one system in a cluster of `size` nodes: a column of the table."""
+
+    system: System
+    size: int
+    figures: Figures
+
+
+ROWS: Final = {
+    "joined": Row("convergence after all nodes have started"),
+    "changed": Row("a change reaches all nodes"),
+    "suspected": Row("`kill -9`: suspected by all nodes", is_in_summary=False),
+    "killed": Row("`kill -9`: declared dead by all nodes"),
+    "stopped": Row("frozen process: declared dead by all nodes"),
+    "cpu": Row("idle CPU, share of a core", "{:.2%}".format, (0.001, 0.002)),
+    "wake_ups": Row("idle wake-ups per second", "{:.1f}".format, (3, 3), is_in_summary=False),
+    "rss_mib": Row("idle memory (RSS)", "{:.0f} MiB".format),
+    "shell_rss_mib": Row("idle memory with the interactive shell", "{:.0f} MiB".format),
+    "start_cpu": Row("CPU time to start a node", "{:.2f} s".format),
+    "disk_mb": Row("disk, with all packages", "{:.1f} MB".format, (25, inf)),
+    "crowd_joined": Row("mass start of {crowd} nodes: convergence", most=(30, 120)),
+    "crowd_cpu": Row("mass start: total CPU time", is_in_summary=False),
+    "crowd_cpu_x": Row(
+        "mass start: CPU relative to gossipd", "{:.1f}".format, (inf, 2.3), is_in_summary=False
+    ),
+    "recovered": Row("mass start: recovery from 20 s of overload", most=(30, 30)),
+    "mistakes": Row("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
+}
+
+
+def as_markdown(results: Sequence[Result], crowd: int) -> str:
+    """Return the full table, with a column for each result; `crowd` is the size of the mass start."""
+    (open_cpu_s,) = results[0].figures.get("crowd_cpu", [inf])
+    columns = [
+        {**figures, "crowd_cpu_x": [cpu_s / open_cpu_s for cpu_s in figures.get("crowd_cpu", ())]}
+        for _, _, figures in results
+    ]
+    head = ("", *(f"{system.name}, {size} nodes" for system, size, _ in results), "at most")
+    lines = []
+    for name, row in ROWS.items():
+        found = [column.get(name, ()) for column in columns]
+        if any(found):
+            targets = [system.target for system, _, _ in results]
+            cells = (_cell(row, *each) for each in zip(found, targets, strict=True))
+            lines.append((row.what.format(crowd=crowd), *cells, _most(row)))
+    return "\n".join(screen.markdown(head, lines))
+
+
+def summarise(report: str) -> str:
+    """Return the README's table for a report that contains the full table.
+
+    It has the medians of the clusters of the first size, without the targets and the rows of minor interest.
+    """
+    table = [line[1:-1].split("|") for line in report.splitlines() if line.startswith("|")]
+    head, _, *rows = ([cell.strip() for cell in line] for line in table)
+    size = head[1].rpartition(", ")[2]
+    columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
+    omitted = {row.what for row in ROWS.values() if not row.is_in_summary}
+    titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
+    lines = [
+        (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
+        for row in rows
+        if row[0] not in omitted
+    ]
+    return "\n".join(screen.markdown(titles, lines))
+
+
+def publish(page: Path, report: str) -> None:
+    """Write a report into a page. Writing the project's performance page also updates the README."""
+    output.write(page, "race", report)
+    if page.resolve() == PERFORMANCE_PAGE:
+        output.write(README, "race", summarise(report))
+
+
+def _cell(row: Row, values: Sequence[float], target: int | None) -> str:
+    """Write the median and, of several, the worst; in bold if it misses its target."""
+    if not values:
+        return "-"
+    middle, worst = (
+        "not in time" if value == inf else row.text(value) for value in (median(values), max(values))
+    )
+    if target is not None and median(values) > row.most[target]:
+        middle = f"**{middle}**"
+    return middle if len(values) == 1 else f"{middle} ({worst})"
+
+
+def _most(row: Row) -> str:
+    """Write the targets, which may differ with a secret."""
+    plain, secret = ("" if most == inf else row.text(most) for most in row.most)
+    if plain == secret:
+        return plain
+    return f"{plain}; with a secret {secret or 'more'}" if plain else f"with a secret {secret}"
