@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import time
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from gossip.core.lines.address import Address
 from gossip.core.settings import ListenerSettings, StreamSettings
+from gossip.net.caller import connect
 from gossip.net.channel import Channel, Connection, open_stream
 from gossip.net.tls.policy import Tls
 from tests.nodes import served
@@ -107,6 +109,25 @@ def test_a_line_that_comes_in_pieces_is_passed_on_whole_and_what_came_with_the_a
     with Peer(pieces) as peer, dialled(peer) as end:
         end.running.join(PATIENCE_S)
         assert end.heard == [b"#cluster red", b"#word 1", b"#suspect 2"]
+
+
+def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces(tmp_path):
+    tls, ends = Party(written(tmp_path / "n1")).tls, []
+    with served(
+        lambda *_: None, SLOW, on_stream=lambda accepted, *_: ends.append(End(accepted)), tls=tls
+    ) as address:
+        sender = connect(address, HELLO, time.monotonic() + PATIENCE_S, None, tls)
+        until(lambda: ends, "the stream")
+    (end,) = ends
+    sender.sendall(b"#the first line is complete\n#beginning")
+    until(lambda: end.heard, "the first line")
+    record = sender.seal(b" and end\n")
+    sender.sock.sendall(record[:10])
+    until(lambda: not select.select([end.channel._sock], [], [], 0)[0], "the read of the first piece")
+    sender.sock.sendall(record[10:] + sender.seal_end())
+    end.running.join(PATIENCE_S)
+    sender.close()
+    assert end.heard == [b"#the first line is complete", b"#beginning and end"]
 
 
 def test_the_callback_may_close_its_stream() -> None:

@@ -158,8 +158,8 @@ class Channel:
         try:
             if self._is_closed:  # refused
                 return
-            data = b"" if self._tls is None else self._tls.unseal(b"")
-            while True:
+            data: bytes | None = b"" if self._tls is None else self._tls.unseal(b"")
+            while data is not None:
                 *lines, self._rest = (self._rest + data).split(b"\n")
                 if max(map(len, lines), default=0) > _LINE_BYTES_MAX or len(self._rest) > _LINE_BYTES_MAX:
                     return
@@ -179,8 +179,6 @@ class Channel:
                 while data is _QUIET:
                     on_quiet()
                     data = self._next()
-                if not data:
-                    return
         except TlsProblem:  # what came with the first line is not TLS
             return
         finally:
@@ -193,11 +191,12 @@ class Channel:
     def _has_peer_closed(self) -> bool:
         return self._tls is not None and self._tls.has_peer_closed
 
-    def _next(self) -> bytes:
+    def _next(self) -> bytes | None:
+        """Wait for the next plaintext, which may be empty, or for `_QUIET`; return None at the end."""
         self._wake_at(1 if self._rest else _SHORTEST_LINE if self._tls is None else _SHORTEST_LINE + _RECORD)
         self._is_waiting = True
         self.listen()
-        data: bytes = self._arrived.get()
+        data: bytes | None = self._arrived.get()
         self._arrived.clear()
         return data
 
@@ -251,7 +250,7 @@ class Channel:
         self._silent_ticks += self._is_waiting
         is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
         if is_over and self._is_waiting:
-            self._wake(b"")
+            self._wake(None)
         elif not self.send(_SIGN):
             self.close()
         return self._is_quiet()
@@ -272,23 +271,24 @@ class Channel:
         """Read what has come, in the event loop, and wake the greenlet unless it is only a sign of life."""
         try:
             size = min(_CHUNK, max(_LINE_BYTES_MAX, self._bytes_left))
-            data = self._sock.recv(size, socket.MSG_DONTWAIT)
-            self._bytes_left -= len(data)  # heartbeats and TLS records without data count, too
-            if data and self._tls is not None:
-                data = self._tls.unseal(data)
-                if not data:  # a part of a record is a sign of life, too, and the rest may be short
-                    self._wake_at(1)
-                    data = _SIGN
+            received = self._sock.recv(size, socket.MSG_DONTWAIT)
+            data = received if self._tls is None else self._tls.unseal(received)
+            if received and not data:  # part of a TLS record; the rest may be short
+                self._wake_at(1)
         except BlockingIOError:
             return
         except OSError:
-            data = b""
+            received = b""
+        if not received:
+            self._wake(None)
+            return
         self._silent_ticks = 0
-        is_only_heartbeat = bool(data) and not self._rest and not data.strip(_SIGN)
+        self._bytes_left -= len(received)  # heartbeats and TLS records without data count, too
+        is_only_heartbeat = not self._rest and not data.strip(_SIGN)
         if not is_only_heartbeat or self._bytes_left <= 0 or self._has_peer_closed():
             self._wake(data)
 
-    def _wake(self, data: bytes) -> None:
+    def _wake(self, data: bytes | None) -> None:
         self._is_waiting = False
         self._readable.stop()
         self._arrived.switch(data)
