@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from time import monotonic
+from time import monotonic, time
 
 import gevent
 import pytest
@@ -72,6 +72,21 @@ def test_each_step_of_a_change_understands_the_one_before() -> None:
             assert one[0] in other
     assert [[each.number for each in step] for step in steps] == [[1], [1, 2], [2, 1], [2]]
     assert steps[2][0] == steps[3][0] == steps[1][1]
+
+
+def test_the_timeout_for_signing_starts_when_signing_does(tmp_path, monkeypatch):
+    """With an outdated clock in the event loop, the timeout could expire before the child had started."""
+    run, loop_times = gevent.subprocess.run, []
+
+    def run_and_record(*args, **kwargs):
+        loop_times.append(gevent.get_hub().loop.now())
+        return run(*args, **kwargs)
+
+    monkeypatch.setattr(gevent.subprocess, "run", run_and_record)
+    gevent.get_hub().loop.update_now()
+    began = time()
+    party(tmp_path, OLD)
+    assert loop_times[0] > began
 
 
 def test_a_secret_stands_for_the_same_ca_in_every_version() -> None:

@@ -65,6 +65,7 @@ class Places:
     ) -> dict[str, list[Address] | str]:
         """Return what each name stands for, or why it has no address, without those that take longer."""
         names = list(names)
+        gevent.get_hub().loop.update_now()  # `joinall` counts from the last time that the event loop ran
         gevent.joinall([self._look_ups.begin(name, partial(self._ask, name)) for name in names], within_s)
         return {name: self._found[name] for name in names if name in self._found}
 

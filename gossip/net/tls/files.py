@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from gevent import subprocess
+from gevent import get_hub, subprocess
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -128,6 +128,7 @@ def pem(certificates: Sequence[Shown]) -> str:
 def _signed(secrets: Sequence[Secret], host: str) -> str:
     """Return a new key and certificate, signed by the first secret, and the CAs of all, in PEM."""
     folders = "\n".join((str(_PACKAGE), *filter(None, sys.path)))
+    get_hub().loop.update_now()  # gevent counts this timeout from the last time that the event loop ran
     child = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _CHILD, folders, host],
         input=written(secrets).encode(),
