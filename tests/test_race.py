@@ -10,9 +10,10 @@ from shutil import which
 
 import pytest
 
+from gossip.config import screen
 from gossip.lab import output, race, race_table
 from gossip.lab.race import measure_crowd, measure_lives, measure_shell_memory
-from gossip.lab.race_table import Result, as_markdown, publish, summarise
+from gossip.lab.race_table import Result, as_markdown, publish, summary_as_markdown
 from gossip.lab.racers import (
     DEAD,
     SUSPECT,
@@ -187,6 +188,22 @@ def test_the_memory_of_a_node_with_a_shell_is_measured(monkeypatch):
     assert measure_shell_memory(gossipd().shell_command) > 20 * 2**20
 
 
+def expected_summary(report):
+    """Return the summary that agrees with the full table in a report, cell by cell."""
+    table = [line[1:-1].split("|") for line in report.splitlines() if line.startswith("|")]
+    head, _, *rows = ([cell.strip() for cell in line] for line in table)
+    size = head[1].rpartition(", ")[2]
+    columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
+    omitted = {row.what for row in race_table.ROWS.values() if not row.is_in_summary}
+    titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
+    lines = [
+        (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
+        for row in rows
+        if row[0] not in omitted
+    ]
+    return "\n".join(screen.markdown(titles, lines))
+
+
 def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
     page, readme, other = (tmp_path / name for name in ("PERFORMANCE.md", "README.md", "notes.md"))
     empty = "<!-- race -->\n<!-- end of race -->\n"
@@ -196,14 +213,14 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
     monkeypatch.setattr(race_table, "README", readme)
     figures = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
     ours, rival = system("gossipd", 0), system("Serf 0.8")
-    report = as_markdown(
-        [Result(ours, 20, figures), Result(rival, 20, {"cpu": [0.0005]}), Result(ours, 100, figures)], 0
-    )
+    results = [Result(ours, 20, figures), Result(rival, 20, {"cpu": [0.0005]}), Result(ours, 100, figures)]
+    report, summary = as_markdown(results, 0), summary_as_markdown(results, 0)
+    assert summary == expected_summary(report)
 
-    publish(other, report)
+    publish(other, report, summary)
     assert readme.read_text() == empty
 
-    publish(page, report)
+    publish(page, report, summary)
     assert report in page.read_text()
     assert readme.read_text().splitlines()[1:-1] == [
         "| 20 nodes | gossipd | Serf 0.8 |",
@@ -218,5 +235,5 @@ def test_the_readme_summarises_the_published_run_which_includes_serf():
         return path.read_text().partition("<!-- race -->")[2].partition("<!-- end of race -->")[0].strip()
 
     summary = table_in(race_table.README)
-    assert summary == summarise(table_in(race_table.PERFORMANCE_PAGE))
+    assert summary == expected_summary(table_in(race_table.PERFORMANCE_PAGE))
     assert "| Serf " in summary.splitlines()[0]

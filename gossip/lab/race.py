@@ -33,7 +33,7 @@ from gossip.config.secret_file import new_secret, written
 from gossip.lab import output
 from gossip.lab.load.tally import Usage, usage_of
 from gossip.lab.load.target import HOST, free_ports, process_group
-from gossip.lab.race_table import Figures, Result, as_markdown, publish
+from gossip.lab.race_table import Figures, Result, as_markdown, publish, summary_as_markdown
 from gossip.lab.racers import (
     DEAD,
     KINSHIP_PYTHON,
@@ -71,7 +71,7 @@ def main(argv: Sequence[str]) -> int:
     text = f"{output.machine(monotonic() - began)}\n\n{as_markdown(results, args.start)}\n\n{note}"
     screen.put([text])
     if args.write is not None:
-        publish(args.write, text)
+        publish(args.write, text, summary_as_markdown(results, args.start))
     return 0
 
 

@@ -1,6 +1,6 @@
 """The result tables of the comparison benchmark: the full table, and its summary in the README.
 
-The summary is derived from the full table, so the two cannot disagree.
+Both are written from the same results, so they cannot disagree.
 """
 
 from __future__ import annotations
@@ -83,42 +83,39 @@ def as_markdown(results: Sequence[Result], crowd: int) -> str:
     return "\n".join(screen.markdown(head, lines))
 
 
-def summarise(report: str) -> str:
-    """Return the README's table for a report that contains the full table.
-
-    It has the medians of the clusters of the first size, without the targets and the rows of minor interest.
-    """
-    table = [line[1:-1].split("|") for line in report.splitlines() if line.startswith("|")]
-    head, _, *rows = ([cell.strip() for cell in line] for line in table)
-    size = head[1].rpartition(", ")[2]
-    columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
-    omitted = {row.what for row in ROWS.values() if not row.is_in_summary}
-    titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
-    lines = [
-        (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
-        for row in rows
-        if row[0] not in omitted
-    ]
-    return "\n".join(screen.markdown(titles, lines))
+def summary_as_markdown(results: Sequence[Result], crowd: int) -> str:
+    """Return the README's table: the medians of the main rows, for the clusters of the first size."""
+    size = results[0].size
+    columns = [result for result in results if result.size == size]
+    head = (f"{size} nodes", *(column.system.name for column in columns))
+    lines = []
+    for name, row in ROWS.items():
+        found = [column.figures.get(name, ()) for column in columns]
+        if row.is_in_summary and any(found):
+            cells = (_format(row, median(values)) if values else "-" for values in found)
+            lines.append((row.what.format(crowd=crowd), *cells))
+    return "\n".join(screen.markdown(head, lines))
 
 
-def publish(page: Path, report: str) -> None:
-    """Write a report into a page. Writing the project's performance page also updates the README."""
+def publish(page: Path, report: str, summary: str) -> None:
+    """Write a report into a page. For the project's performance page, also put the summary in the README."""
     output.write(page, "race", report)
     if page.resolve() == PERFORMANCE_PAGE:
-        output.write(README, "race", summarise(report))
+        output.write(README, "race", summary)
+
+
+def _format(row: Row, value: float) -> str:
+    return "not in time" if value == inf else row.text(value)
 
 
 def _cell(row: Row, values: Sequence[float], target: int | None) -> str:
     """Write the median and, of several, the worst; in bold if it misses its target."""
     if not values:
         return "-"
-    middle, worst = (
-        "not in time" if value == inf else row.text(value) for value in (median(values), max(values))
-    )
+    middle = _format(row, median(values))
     if target is not None and median(values) > row.most[target]:
         middle = f"**{middle}**"
-    return middle if len(values) == 1 else f"{middle} ({worst})"
+    return middle if len(values) == 1 else f"{middle} ({_format(row, max(values))})"
 
 
 def _most(row: Row) -> str:
