@@ -159,7 +159,7 @@ class Hooks:
             case ev.BackInTouch():
                 self._is_cut_off = False
                 for address in self._held.keys() - self._unsteady:
-                    self._compare(address, "member-failed", self._held.pop(address))
+                    self._report_held_death(address)
             case ev.MemberUnsteady(address):
                 self._unsteady.add(address)
             case ev.MemberSteady(address):
