@@ -332,7 +332,7 @@ _ONE: Final = (3, 300.0, 14_400.0)
 _ALL: Final = {False: (20, 60.0, 600.0), True: (20, 300.0, 1800.0)}
 # The delay has reached its maximum long before this many alerts, so only the latest are remembered.
 BUDGET_ALERTS_MAX: Final = 40
-BUDGET_MEMBERS_MAX: Final = 20_000
+BUDGET_MEMBERS_MAX: Final = 20_000  # entries; the one that was charged longest ago is dropped first
 
 
 def _next_at(times: Collection[float], free: int, wait_s: float, longest_s: float) -> float:

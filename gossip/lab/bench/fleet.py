@@ -43,8 +43,8 @@ def measure(for_s: float = 30.0) -> list[Row]:
     rest, rss_mib = _among_members(0, for_s)
     news = f"CPU of {who} that is told {_WORDS_PER_S} signed words a second"
     return [
-        bounded(f"CPU of {who} at rest, over {for_s:.0f} s", [rest], _CPU_AT_REST, of_a_core),
-        bounded(f"RSS of {who} at rest", [rss_mib], _RSS_MIB, "{:.3g} MiB".format),
+        bounded(f"idle CPU of {who}, over {for_s:.0f} s", [rest], _CPU_AT_REST, of_a_core),
+        bounded(f"idle RSS of {who}", [rss_mib], _RSS_MIB, "{:.3g} MiB".format),
         bounded(news, [told], _CPU_TOLD, of_a_core),
     ]
 
@@ -92,7 +92,7 @@ def standstills() -> list[Row]:
         with spawned(_READ, 1, settings, signed=True, command=watched, control=control):
             return [
                 bounded(
-                    f"gossip stands still for {what}, {_READ:,} members",
+                    f"gossip pauses for {what}, {_READ:,} members",
                     [_longest(path, ask) for _ in range(_TIMES)],
                     _HELD_S,
                     ms,

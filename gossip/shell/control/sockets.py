@@ -30,7 +30,7 @@ from gossip.core.lines.address import Address, AddressError, read_address
 from gossip.core.lines.text import clean, printable
 
 SERVICE = Path("/run/gossipd/control.sock")  # as the unit has it
-SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory in which nodes are created and found
+SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory for default control sockets
 _BACKLOG = 16
 _PATH_BYTES_MAX = 103  # the strictest system allows 103 and a zero
 _LOCK_TRIES, _LOCK_EVERY_S = 50, 0.02  # another start holds it for a moment only
