@@ -1,4 +1,4 @@
-"""The core's caches and tables stay bounded, whatever peers send and however many members come and go."""
+"""The core's caches and tables stay bounded, whatever peers send and however many members join and leave."""
 
 from random import Random
 
