@@ -2,8 +2,9 @@
 FROM python:3.11-slim
 
 WORKDIR /opt/gossipd
-COPY requirements.txt requirements-dns.txt ./
-RUN ["pip", "install", "--no-cache-dir", "--disable-pip-version-check", "-r", "requirements.txt", "-r", "requirements-dns.txt"]
+COPY requirements.txt ./
+COPY requirements/dns.txt ./requirements/
+RUN ["pip", "install", "--no-cache-dir", "--disable-pip-version-check", "-r", "requirements.txt", "-r", "requirements/dns.txt"]
 COPY gossipd.py ./
 COPY config ./config
 COPY gossip ./gossip

@@ -119,7 +119,7 @@ $(VENV)/.installed: requirements.txt | $(BIN)/python
 	@$(BIN)/$(PIP) -r requirements.txt
 	@touch $@
 
-$(VENV)/.installed-extras: requirements-dns.txt requirements-templates.txt $(VENV)/.installed
+$(VENV)/.installed-extras: requirements/dns.txt requirements/templates.txt $(VENV)/.installed
 	@echo "installing what DNS and templates need ..."
 	@$(BIN)/$(PIP) $(patsubst %,-r %,$(filter %.txt,$^))
 	@touch $@
@@ -130,24 +130,24 @@ $(VENV)/.installed-gossipd: pyproject.toml $(VENV)/.installed-extras
 	@touch $@
 
 # Most of it is never imported, so Python compiles it when it is: that saves a third of the time.
-$(VENV)/.installed-dev: requirements-dev.txt $(VENV)/.installed-extras | $(BIN)/python
+$(VENV)/.installed-dev: requirements/dev.txt $(VENV)/.installed-extras | $(BIN)/python
 	@echo "installing what the tests need: a minute or two, and only this time ..."
-	@$(BIN)/$(PIP) --no-compile -r requirements-dev.txt
+	@$(BIN)/$(PIP) --no-compile -r requirements/dev.txt
 	@touch $@
 
-$(VENV)/.installed-fuzz: requirements-fuzz.txt $(VENV)/.installed-dev
-	@$(BIN)/$(PIP) -r requirements-fuzz.txt
+$(VENV)/.installed-fuzz: requirements/fuzz.txt $(VENV)/.installed-dev
+	@$(BIN)/$(PIP) -r requirements/fuzz.txt
 	@touch $@
 
 # The other racers stay out of the node's own environment.
-$(RACE)/.installed: requirements-race.txt | $(BIN)/python
+$(RACE)/.installed: requirements/race.txt | $(BIN)/python
 	@echo "installing into $(RACE) ..."
 	@$(BIN)/python -m venv --clear $(RACE)
-	@$(RACE)/bin/$(PIP) -r requirements-race.txt
+	@$(RACE)/bin/$(PIP) -r requirements/race.txt
 	@touch $@
 
 # The packages are those of Debian's Python, whatever runs the rest. Only a pip elsewhere can install them.
-$(DEB)/.installed: requirements.txt requirements-dns.txt requirements-templates.txt | $(BIN)/python
+$(DEB)/.installed: requirements.txt requirements/dns.txt requirements/templates.txt | $(BIN)/python
 	@$(DEB_PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "the package needs a Debian with Python 3.11 or later")'
 	@$(DEB_PYTHON) -m venv --clear --without-pip $(DEB)
 	@$(BIN)/python -m pip --python $(DEB)/bin/python install --quiet --disable-pip-version-check --no-compile $(patsubst %,-r %,$(filter %.txt,$^))

@@ -237,7 +237,7 @@ def test_without_a_package_there_is_a_one_line_hint(tmp_path: Path) -> None:
     assert (ended.returncode, ended.stdout) == (1, "")
     ended = _run(tmp_path, "follow", "--template", "nginx", "--output", "-", python=("-S",))
     assert ended.stderr.startswith("gossipd: No module named 'jinja2'; ")
-    assert ended.stderr.endswith(" -r requirements-templates.txt\n")
+    assert ended.stderr.endswith(" -r requirements/templates.txt\n")
 
 
 def test_windows_is_told_of_wsl() -> None:

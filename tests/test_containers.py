@@ -20,8 +20,9 @@ def service(name: str, key: str) -> Any:
 
 
 def test_what_the_image_installs_is_pinned() -> None:
-    (names,) = re.findall(r"^COPY (requirements.*) \./$", DOCKERFILE.read_text(), re.MULTILINE)
-    for file in names.split():
+    files = re.findall(r"^COPY (requirements\S*) ", DOCKERFILE.read_text(), re.MULTILINE)
+    assert files == ["requirements.txt", "requirements/dns.txt"]
+    for file in files:
         lines = (ROOT / file).read_text().splitlines()
         wanted = [line.partition(";")[0] for line in lines if line and not line.startswith(("#", "-r "))]
         assert wanted and all(re.fullmatch(r"[\w.]+==[\w.]+", line) for line in wanted)

@@ -418,7 +418,7 @@ def test_without_dnspython_it_says_what_to_install(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("gossip.config.setting_types.find_spec", lambda name: None)
     error = error_of(sets=["dns.listen=:5301"])
     assert error.startswith("--set dns.listen=:5301: needs dnspython; ")
-    assert error.endswith(" install -r requirements-dns.txt")
+    assert error.endswith(" install -r requirements/dns.txt")
 
 
 def test_no_tag_takes_the_name_of_an_address() -> None:

@@ -100,7 +100,7 @@ def test_dask_without_its_library_says_how_to_get_it(
 ) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
     assert cli.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
-    assert "pip install -r requirements-dask.txt" in capsys.readouterr().err
+    assert "pip install -r requirements/dask.txt" in capsys.readouterr().err
     monkeypatch.setattr(program, "_IS_INSTALLED", True)
     assert cli.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
     assert "pip install distributed" in capsys.readouterr().err

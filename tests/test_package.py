@@ -32,7 +32,7 @@ def pins(path: Path) -> dict[str, str]:
 
 def test_the_pinned_versions_are_ones_that_the_package_takes() -> None:
     extras = PROJECT["optional-dependencies"]
-    files = {path.stem.removeprefix("requirements-"): path for path in ROOT.glob("requirements-*.txt")}
+    files = {path.stem: path for path in ROOT.glob("requirements/*.txt")}
     assert set(files) - NOT_EXTRAS <= set(extras)
     wanted = {ROOT / "requirements.txt": PROJECT["dependencies"]}
     wanted |= {files[name]: extras[name] for name in extras if name in files}

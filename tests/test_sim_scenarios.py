@@ -197,7 +197,7 @@ def test_a_chart_without_its_library_says_how_to_get_it(
 ) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
     assert cli.main(["sim", "--nodes", "5", "--plot", "out.svg"]) == 2
-    assert "pip install -r requirements-plot.txt" in capsys.readouterr().err
+    assert "pip install -r requirements/plot.txt" in capsys.readouterr().err
 
 
 def test_a_chart_is_the_same_for_the_same_run(tmp_path: Path) -> None:

@@ -138,7 +138,7 @@ def fitted(text: str) -> str:
 
 def to_install(extra: str) -> str:
     """Return the command that installs the packages which only a part of gossipd needs."""
-    return _installer(_listed(f"requirements-{extra}.txt") or EXTRAS[extra])
+    return _installer(_listed(f"requirements/{extra}.txt") or EXTRAS[extra])
 
 
 def to_mend(module: str) -> str:

@@ -46,7 +46,12 @@ def built(source: Path) -> Path:
 @pytest.fixture(scope="module")
 def package() -> Path:
     """Give today's package: the one in dist/, if nothing has changed since."""
-    sources = [*own_files().values(), *(ROOT / "deb").iterdir(), *ROOT.glob("requirements*.txt")]
+    sources = [
+        *own_files().values(),
+        *(ROOT / "deb").iterdir(),
+        *ROOT.glob("requirements*.txt"),
+        *ROOT.glob("requirements/*.txt"),
+    ]
     changed = max(path.stat().st_mtime for path in sources if path.is_file())
     fresh = (path for path in ROOT.glob("dist/*.deb") if path.stat().st_mtime > changed)
     return next(fresh, None) or built(ROOT)
