@@ -17,7 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, Protocol, TypeVar
 
 from tests import nursery
 from tests.isolation import RUNTIME as RUNTIME
@@ -31,7 +31,13 @@ DEADLINE_S = 240.0  # how long anything may take on a busy machine before a test
 INTERVAL_S = 0.2
 
 Event = dict[str, Any]
-Spawn = Callable[..., Any]  # (kind, *args), a subclass of Process and what it takes after its home
+_P = TypeVar("_P", bound="Process")
+
+
+class Spawn(Protocol):
+    """Starts a subclass of `Process`. `args` are the constructor's arguments after `home`."""
+
+    def __call__(self, kind: type[_P], *args: Any, **popen: Any) -> _P: ...
 
 
 def settings(**values: object) -> list[str]:
