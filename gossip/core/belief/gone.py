@@ -20,7 +20,7 @@ from math import inf
 from random import Random
 from typing import Literal, get_args
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from gossip.core.lines.address import Address, Entry
 from gossip.core.lines.word import Word
@@ -44,7 +44,7 @@ class KeptBlacklisted(Struct):
     retry_at: float | None  # None: the user blocked it
     retries: int
     entry: Entry | None  # the last one believed, None if it never was a member
-    word: Word | None
+    word: Word | None = field(name="word")
     successor: Address | None = None  # a member that has taken its name since
 
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from math import ceil
-from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from gossip.core.effects import Instant
 from gossip.core.events import CallerProblem
@@ -35,7 +34,7 @@ class Identity(Struct, frozen=True):
 
     secret: bytes
     latest_ms: int  # none of its words is later
-    by_hand: Mapping[str, ByHand] = {}  # by setting, what the user changed
+    by_hand: Mapping[str, ByHand] = field(default_factory=dict, name="by_hand")  # by setting
     failing: tuple[Service, ...] = ()  # until they are checked again, nobody should think that they work
 
 
@@ -187,19 +186,39 @@ class OwnWord:
             self.secret = self._signatures.new_secret()
             time_ms = int(1000 * now.wall)
         self._latest_ms = time_ms
-        more = {"is_leaving": self._is_leaving, "since": self._since, "ill": self._ill}
-        word = self._signed(self._address, time_ms, **more)
+        word = self._signed(
+            self._address, time_ms, is_leaving=self._is_leaving, since=self._since, ill=self._ill
+        )
         if word.entry.beats(self._greatest_shown) or time_ms < 1000 * self._greatest_shown.timestamp:
             self._greatest_shown = word.entry
         return word
 
-    def _signed(self, address: Address, time_ms: int, **more: Any) -> Word:
-        """Sign a word with the state, name and tags that this node has now, and with `more` of `say`."""
-        node = self._settings.now.node
-        said = (self._state, node.name, self._tags, node.cluster, self.secret, self._signatures)
-        tls = self._settings.now.tls
-        more["takes_sealed"] = tls.mode != "off" and bool(tls.secret) and not tls.cert
-        return say(address, time_ms, *said, notifies=marks_of(self._settings.now.notify.urls), **more)
+    def _signed(
+        self,
+        address: Address,
+        time_ms: int,
+        *,
+        is_leaving: bool,
+        since: int | None = None,
+        ill: Ill | None = None,
+    ) -> Word:
+        """Sign a word with the state, name and tags that this node has now."""
+        settings = self._settings.now
+        return say(
+            address=address,
+            time_ms=time_ms,
+            state=self._state,
+            name=settings.node.name,
+            tags=self._tags,
+            cluster=settings.node.cluster,
+            secret=self.secret,
+            signatures=self._signatures,
+            is_leaving=is_leaving,
+            since=since,
+            ill=ill,
+            notifies=marks_of(settings.notify.urls),
+            takes_sealed=settings.tls.mode != "off" and bool(settings.tls.secret) and not settings.tls.cert,
+        )
 
     def latest_allowed_ms(self, now: Instant) -> int:
         """Return the latest time that this node may use. Others refuse words that are further ahead."""
