@@ -98,25 +98,31 @@ STRATEGIES: dict[str, Attack] = {}
 
 
 def attack(
-    summary: str, news: News | None = None, *, aliases: int = 0, **how: bool
+    name: str,
+    summary: str,
+    news: News | None = None,
+    *,
+    aliases: int = 0,
+    is_mute: bool = False,
+    is_eclipse: bool = False,
+    answers_ask_honestly: bool = True,
 ) -> Callable[[Answer], Answer]:
     """Make an attack of the function that answers callers; `how` has more fields of `Attack`."""
 
     def add(answer: Answer) -> Answer:
-        STRATEGIES[answer.__name__.rstrip("_")] = Attack(summary, answer, news, aliases, **how)
+        STRATEGIES[name] = Attack(summary, answer, news, aliases, is_mute, is_eclipse, answers_ask_honestly)
         return answer
 
     return add
 
 
-def lies(summary: str, *, beside_honest: bool = False) -> Callable[[Lies], Lies]:
+def lies(name: str, summary: str, *, beside_honest: bool = False) -> Callable[[Lies], Lies]:
     """Make an attack of the function that returns false entries. They go into answers and news."""
 
     def add(lies: Lies) -> Lies:
         def answer(scene: Scene) -> Iterator[Step]:
             yield scene.make_table([*(scene.others if beside_honest else ()), *lies(scene)])
 
-        name = lies.__name__.rstrip("_")
         STRATEGIES[name] = Attack(summary, answer, lambda scene: scene.make_news(lies(scene)))
         return lies
 
@@ -126,12 +132,12 @@ def lies(summary: str, *, beside_honest: bool = False) -> Callable[[Lies], Lies]
 # Answers that are no table, or one that no caller can use.
 
 
-@attack("answer with Pygossip's sentence, which isn't a table")
+@attack("garbage", "answer with Pygossip's sentence, which isn't a table")
 def garbage(scene: Scene) -> Iterator[Step]:
     yield b"Gossiping something adversarial:)\n"
 
 
-@attack("end the table in the middle of a line")
+@attack("truncate", "end the table in the middle of a line")
 def truncate(scene: Scene) -> Iterator[Step]:
     lines = scene.table.rstrip(b"\n").split(b"\n")
     # Cut the line of another node, if there is one. One bad line among good ones brings no strike.
@@ -140,13 +146,13 @@ def truncate(scene: Scene) -> Iterator[Step]:
     yield b"\n".join([*lines[:last], lines[last][: len(lines[last]) // 2]])
 
 
-@attack("send valid lines for ever")
+@attack("endless", "send valid lines for ever")
 def endless(scene: Scene) -> Iterator[Step]:
     yield scene.make_table(scene.others)
     yield from _invented_nets(scene)
 
 
-@attack("send the table one byte per second")
+@attack("drip", "send the table one byte per second")
 def drip(scene: Scene) -> Iterator[Step]:
     # Send this node's own line at once. A caller that gives up then has an entry, and counts no failure.
     start = scene.table.index(scene.own.line) + len(scene.own.line) + 1
@@ -156,7 +162,7 @@ def drip(scene: Scene) -> Iterator[Step]:
         yield scene.table[at : at + 1]
 
 
-@attack("accept callers and never answer", is_sociable=False)
+@attack("silent", "accept callers and never answer", answers_ask_honestly=False)
 def silent(scene: Scene) -> Iterator[Step]:
     while True:
         yield 60.0
@@ -165,7 +171,7 @@ def silent(scene: Scene) -> Iterator[Step]:
 FLOOD_LINES = 65_536
 
 
-@attack("send 65,536 lines, each for another member")
+@attack("flood", "send 65,536 lines, each for another member")
 def flood(scene: Scene) -> Iterator[Step]:
     nets = islice(_invented_nets(scene), FLOOD_LINES // _NET)
     own = scene.make_table(())
@@ -184,19 +190,19 @@ def _wrong(scene: Scene, stamp: Callable[[int], int]) -> Iterator[Entry]:
         yield Entry(address, stamp(timestamp), (state + 1 + int(9 * scene.rng.random())) % 10)
 
 
-@lies("give others wrong digits, stamped as far ahead as nodes accept")
+@lies("future", "give others wrong digits, stamped as far ahead as nodes accept")
 def future(scene: Scene) -> Iterator[Entry]:
     # An owner may refute only up to half of the skew ahead. Beyond that it has to wait for its clock.
     return _wrong(scene, lambda _: scene.latest)
 
 
 # With the honest lines most of the table is valid, which avoids a strike. The newer lies still win.
-@lies("give others wrong digits with the largest timestamp", beside_honest=True)
+@lies("max", "give others wrong digits with the largest timestamp", beside_honest=True)
 def max_(scene: Scene) -> Iterator[Entry]:
     return _wrong(scene, lambda _: _LARGEST_TIMESTAMP)
 
 
-@lies("give others the same wrong digits in every answer, stamped now")
+@lies("freeze", "give others the same wrong digits in every answer, stamped now")
 def freeze(scene: Scene) -> Iterator[Entry]:
     # Start from the digits before the attack, because by now this node itself may believe its lies.
     states = {entry.address: entry.state for entry in scene.before}
@@ -204,12 +210,12 @@ def freeze(scene: Scene) -> Iterator[Entry]:
         yield Entry(address, max(scene.now, timestamp), (states.get(address, state) + 1) % 10)
 
 
-@lies("give others wrong digits that just beat their own")
+@lies("forge", "give others wrong digits that just beat their own")
 def forge(scene: Scene) -> Iterator[Entry]:
     return _wrong(scene, lambda timestamp: min(timestamp + 1, scene.latest))
 
 
-@attack("keep sending the table from when the attack began", is_mute=True)
+@attack("stale", "keep sending the table from when the attack began", is_mute=True)
 def stale(scene: Scene) -> Iterator[Step]:
     own, *others = scene.before
     yield scene.make_table(others, own)
@@ -218,7 +224,7 @@ def stale(scene: Scene) -> Iterator[Step]:
 # Members that don't exist, or that are all the same one.
 
 
-@lies("add 1,024 members that don't exist", beside_honest=True)
+@lies("sybil", "add 1,024 members that don't exist", beside_honest=True)
 def sybil(scene: Scene) -> Iterator[Entry]:
     return _invented_entries(scene, 1024)
 
@@ -229,10 +235,11 @@ def _selves(scene: Scene) -> list[Entry]:
 
 # A newcomer that joins through one of them meets nobody else.
 @attack(
+    "sybil_listening",
     "answer as 32 more members, which list only each other",
     lambda scene: scene.make_news(_selves(scene)),
     aliases=32,
-    is_sociable=False,
+    answers_ask_honestly=False,
 )
 def sybil_listening(scene: Scene) -> Iterator[Step]:
     yield scene.make_table(_selves(scene)) + scene.make_news(_selves(scene))
@@ -242,6 +249,7 @@ def sybil_listening(scene: Scene) -> Iterator[Step]:
 
 
 @attack(
+    "slander",
     "say that all live members are suspect",
     lambda scene: scene.make_news((), (entry.address for entry in scene.others)),
 )
@@ -259,7 +267,7 @@ def _counterfeited(scene: Scene) -> bytes:
     return b"".join(lines)
 
 
-@attack("change digits in the signed words of others", _counterfeited)
+@attack("counterfeit", "change digits in the signed words of others", _counterfeited)
 def counterfeit(scene: Scene) -> Iterator[Step]:
     yield scene.make_table(scene.others) + _counterfeited(scene)
 
@@ -273,7 +281,7 @@ def _former(scene: Scene) -> bytes:
     return b"".join(word.line + b"\n" for word in scene.former[: scene.news_lines])
 
 
-@attack("send old words of others again", _former, is_mute=True)
+@attack("replay", "send old words of others again", _former, is_mute=True)
 def replay(scene: Scene) -> Iterator[Step]:
     yield scene.make_table(()) + _former(scene)
 
@@ -283,7 +291,9 @@ def _under_new_key(scene: Scene) -> bytes:
 
 
 # All others must ask the liar again and again.
-@attack("say its own word under another key each second", _under_new_key, is_sociable=False)
+@attack(
+    "new_keys", "say its own word under another key each second", _under_new_key, answers_ask_honestly=False
+)
 def new_keys(scene: Scene) -> Iterator[Step]:
     yield cluster_line(scene.cluster) + _under_new_key(scene) + scene.own.line + b"\n"
 
@@ -295,7 +305,7 @@ def _ever_newer(scene: Scene) -> bytes:
 
 
 # That keeps others busy, and crowds out their news.
-@attack("say ever newer words about itself", _ever_newer)
+@attack("babble", "say ever newer words about itself", _ever_newer)
 def babble(scene: Scene) -> Iterator[Step]:
     yield scene.make_table(scene.others) + _ever_newer(scene)
 
@@ -303,12 +313,12 @@ def babble(scene: Scene) -> Iterator[Step]:
 # What is withheld, and what harms a victim.
 
 
-@attack("pass nothing on", is_mute=True)
+@attack("mute", "pass nothing on", is_mute=True)
 def mute(scene: Scene) -> Iterator[Step]:
     yield cluster_line(scene.cluster) + SAME + b"\n" if scene.request else scene.make_table(())
 
 
-@attack("keep a stream to one victim, and pass nothing on", is_mute=True, is_besieging=True)
+@attack("surround", "keep a stream to one victim, and pass nothing on", is_mute=True, is_eclipse=True)
 def surround(scene: Scene) -> Iterator[Step]:
     return mute(scene)
 
@@ -317,7 +327,7 @@ def _raised(scene: Scene) -> list[Entry]:
     return [Entry(entry.address, max(scene.now, entry.timestamp), entry.state) for entry in scene.dead]
 
 
-@attack("list blacklisted members as alive", lambda scene: scene.make_news(_raised(scene)))
+@attack("resurrect", "list blacklisted members as alive", lambda scene: scene.make_news(_raised(scene)))
 def resurrect(scene: Scene) -> Iterator[Step]:
     yield scene.make_table([*_raised(scene), *scene.others])
 
@@ -331,7 +341,9 @@ def _baits(scene: Scene) -> list[Entry]:
 
 # If the victim is a member, a suspicion is one more reason to call it.
 @attack(
-    "list the victim's IP at ever other ports", lambda scene: scene.make_news(_baits(scene), [scene.victim])
+    "reflect",
+    "list the victim's IP at ever other ports",
+    lambda scene: scene.make_news(_baits(scene), [scene.victim]),
 )
 def reflect(scene: Scene) -> Iterator[Step]:
     yield scene.make_table([*_baits(scene), *scene.others])
@@ -378,7 +390,7 @@ def _exploits(scene: Scene) -> bytes:
     return scene.make_news(()) + b"\n".join(lines) + b"\n\n"
 
 
-@attack("hide escapes, JSON and control bytes among valid lines", _exploits)
+@attack("inject", "hide escapes, JSON and control bytes among valid lines", _exploits)
 def inject(scene: Scene) -> Iterator[Step]:
     # Repeat this node's own line after each bad one. A table of mostly bad lines would bring a strike.
     lines = [line for poison in _POISON for line in (poison, scene.own.line)]
@@ -388,7 +400,7 @@ def inject(scene: Scene) -> Iterator[Step]:
 # Another truth about itself for each caller.
 
 
-@attack("give each caller another digit for itself", is_sociable=False)
+@attack("equivocate", "give each caller another digit for itself", answers_ask_honestly=False)
 def equivocate(scene: Scene) -> Iterator[Step]:
     digit = scene.rng.randrange(10) if scene.one_host else (scene.own.state + sum(scene.caller.encode())) % 10
     yield scene.make_table(
@@ -403,7 +415,12 @@ def _is_framed(scene: Scene) -> bool:
 
 
 # With the liar's own entry that makes five false hints; three bring a strike.
-@attack("show one caller newer entries, so that it looks like a liar", aliases=4, is_sociable=False)
+@attack(
+    "frame",
+    "show one caller newer entries, so that it looks like a liar",
+    aliases=4,
+    answers_ask_honestly=False,
+)
 def frame(scene: Scene) -> Iterator[Step]:
     """That caller passes them on honestly. Others ask the liar, which denies them: it signed nothing."""
     own = scene.own

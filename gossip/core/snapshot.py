@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from gossip.core.belief.gone import GoneNode, KeptBlacklisted
 from gossip.core.belief.membership import Membership
@@ -23,7 +23,7 @@ class KeptMember(Struct, frozen=True):
     """A member: what was last believed of it, and where it was learned."""
 
     entry: Entry
-    word: Word | None
+    word: Word | None = field(name="word")
     source: str
 
 
@@ -40,10 +40,10 @@ class Snapshot(Struct, frozen=True):
     address: Address  # a node that has another one now has moved, and takes its leave from this one
     identity: Identity
     members: tuple[KeptMember, ...]
-    blacklist: tuple[KeptBlacklisted, ...]
+    blacklist: tuple[KeptBlacklisted, ...] = field(name="blacklist")
     messages: tuple[bytes, ...] = ()  # of users, that it may have obeyed
     history: tuple[Happening, ...] = ()
-    reported: Mapping[str, Any] = {}  # what people were told of outages, as `outages/notifier.py` writes it
+    reported: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
 
 
 def take(membership: Membership, own: OwnWord, messages: UserMessages, now: Instant) -> Snapshot:
@@ -61,9 +61,11 @@ def take(membership: Membership, own: OwnWord, messages: UserMessages, now: Inst
 
 def _moved(record: KeptBlacklisted, kind: type[Kind], by_s: float, word: Word | None) -> Kind:
     """Return a record as one of the other kind, by another clock."""
-    same = {name: getattr(record, name) for name in KeptBlacklisted.__struct_fields__}
-    retry_at = None if record.retry_at is None else record.retry_at + by_s
-    return kind(**{**same, "since": record.since + by_s, "retry_at": retry_at, "word": word})
+    converted = kind(**{name: getattr(record, name) for name in KeptBlacklisted.__struct_fields__})
+    converted.since = record.since + by_s
+    converted.retry_at = None if record.retry_at is None else record.retry_at + by_s
+    converted.word = word
+    return converted
 
 
 def _kept(word: Word | None) -> Word | None:

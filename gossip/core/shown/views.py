@@ -11,7 +11,6 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, cast
 
 from msgspec import Struct
-from msgspec.structs import asdict
 
 from gossip.core.belief.gone import Fate
 from gossip.core.effects import Instant
@@ -309,8 +308,13 @@ def _said_in(word: Word | None) -> dict[str, Any]:
     said["notifies"] = bool(word.notifies)
     if word.ill is None:
         return said
-    ill = asdict(word.ill)
-    return said | {"ill": ill.pop("why"), "ill_since": ill.pop("since"), **ill}
+    return said | {
+        "ill": word.ill.why,
+        "ill_since": word.ill.since,
+        "failing": word.ill.failing,
+        "more_failing": word.ill.more_failing,
+        "drained": word.ill.drained,
+    }
 
 
 def _since(at: float | None, now: Instant) -> float | None:

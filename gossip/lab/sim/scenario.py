@@ -20,7 +20,7 @@ from gossip.config.setting_types import types_of
 from gossip.config.text_file import Unreadable, read_toml
 from gossip.core.attacks import STRATEGIES
 from gossip.core.lines.address import Address, AddressError
-from gossip.core.lines.text import clean, printable, snake_case
+from gossip.core.lines.text import clean, printable
 from gossip.core.settings import Range, Settings
 
 _Share = Annotated[float, Range(0, 1)]
@@ -120,8 +120,17 @@ class Newcomers(Fault, frozen=True, kw_only=True):
     every_rounds: _Rounds = 0.0
 
 
-_ALL: Sequence[type[Fault]] = (Stop, Partition, Slow, Clog, Storm, Freeze, ClockJump, Newcomers)
-FAULTS = {snake_case(kind.__name__): kind for kind in _ALL}
+# By the `kind` of a [[fault]] table in a scenario file.
+FAULTS: dict[str, type[Fault]] = {
+    "stop": Stop,
+    "partition": Partition,
+    "slow": Slow,
+    "clog": Clog,
+    "storm": Storm,
+    "freeze": Freeze,
+    "clock_jump": ClockJump,
+    "newcomers": Newcomers,
+}
 
 
 class Scenario(Struct, frozen=True):
