@@ -22,7 +22,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from gossip.config import program
@@ -336,14 +335,87 @@ def _everywhere(port: str, join: Sequence[str]) -> tuple[str, str]:
     return listen, advertise
 
 
-def _late(module: str, name: str = "main", *more: object) -> Callable[[Sequence[str]], int]:
-    """Return a command whose module is imported when it runs."""
-    return lambda argv: int(getattr(import_module(f"gossip.{module}"), name)(argv, *more))
+def _run_follow(argv: Sequence[str]) -> int:
+    from gossip.discovery import follow
+
+    return follow.main(argv)
+
+
+def _run_doctor(argv: Sequence[str]) -> int:
+    from gossip.runtime import doctor
+
+    return doctor.main(argv, _planned)
+
+
+def _run_load(argv: Sequence[str]) -> int:
+    from gossip.lab.load import load_command
+
+    return load_command.main(argv)
+
+
+def _run_sim(argv: Sequence[str]) -> int:
+    from gossip.lab.sim import sim_command
+
+    return sim_command.main(argv)
+
+
+def _run_replay(argv: Sequence[str]) -> int:
+    from gossip.page import replay
+
+    return replay.main(argv)
+
+
+def _run_lesson(argv: Sequence[str]) -> int:
+    from gossip.lab import lesson
+
+    return lesson.main(argv)
+
+
+def _run_secret(argv: Sequence[str]) -> int:
+    from gossip.install import secret_commands
+
+    return secret_commands.secret(argv)
+
+
+def _run_pass(argv: Sequence[str]) -> int:
+    from gossip.install import secret_commands
+
+    return secret_commands.issue(argv)
+
+
+def _run_notify(argv: Sequence[str]) -> int:
+    from gossip.outages import send
+
+    return send.main(argv, _planned)
+
+
+def _run_install(argv: Sequence[str]) -> int:
+    from gossip.install import install_command
+
+    return install_command.install(argv)
+
+
+def _run_uninstall(argv: Sequence[str]) -> int:
+    from gossip.install import install_command
+
+    return install_command.uninstall(argv)
+
+
+def _run_roll(argv: Sequence[str]) -> int:
+    from gossip.install import roll
+
+    return roll.roll(argv)
+
+
+def _run_inventory(argv: Sequence[str]) -> int:
+    from gossip.install import inventory
+
+    return inventory.inventory(argv)
 
 
 _COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "call": _call,
-    "follow": _late("discovery.follow"),
+    "follow": _run_follow,
     "settings": partial(
         _print_named,
         "settings",
@@ -365,16 +437,16 @@ _COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "demo": _demo,
     "attach": _attach,
     "watch": partial(_attach, is_watch=True),
-    "doctor": _late("runtime.doctor", "main", _planned),
-    "load": _late("lab.load.load_command"),
-    "sim": _late("lab.sim.sim_command"),
-    "replay": _late("page.replay"),
-    "lesson": _late("lab.lesson"),
-    "secret": _late("install.secret_commands", "secret"),
-    "pass": _late("install.secret_commands", "issue"),
-    "notify": _late("outages.send", "main", _planned),
-    "install": _late("install.install_command", "install"),
-    "uninstall": _late("install.install_command", "uninstall"),
-    "roll": _late("install.roll", "roll"),
-    "inventory": _late("install.inventory", "inventory"),
+    "doctor": _run_doctor,
+    "load": _run_load,
+    "sim": _run_sim,
+    "replay": _run_replay,
+    "lesson": _run_lesson,
+    "secret": _run_secret,
+    "pass": _run_pass,
+    "notify": _run_notify,
+    "install": _run_install,
+    "uninstall": _run_uninstall,
+    "roll": _run_roll,
+    "inventory": _run_inventory,
 }

@@ -64,7 +64,8 @@ class Shipping:
 
     def _tell(self, event: Event) -> None:
         kind = next(kind for kind in CATALOGUE.values() if kind.event is type(event))
-        self.told.append((kind.name, {name: getattr(event, name) for name in kind.event.__struct_fields__}))
+        names = zip(event.__struct_encode_fields__, event.__struct_fields__, strict=True)
+        self.told.append((kind.name, {name: getattr(event, attribute) for name, attribute in names}))
 
 
 Ship = Callable[..., Shipping]

@@ -35,7 +35,7 @@ def test_the_first_few_pass_and_the_last_one_stands_for_the_rest() -> None:
 
 
 def test_no_report_of_a_loss_is_held_back_for_its_count_would_be_lost() -> None:
-    losses = [kind for kind in CATALOGUE.values() if "count" in kind.event.__struct_fields__]
+    losses = [kind for kind in CATALOGUE.values() if "count" in kind.event.__struct_encode_fields__]
     assert {kind.name for kind in losses} >= {"events_dropped", "spool_dropped"}
     assert [kind.name for kind in losses if kind.repeats] == []
 

@@ -67,6 +67,10 @@ class Finding(NamedTuple):
     found: str
     do: str = ""
 
+    def to_json(self) -> dict[str, str]:
+        """Return the finding with the keys that `doctor --json` prints."""
+        return {"verdict": self.verdict, "about": self.about, "found": self.found, "do": self.do}
+
 
 class Running(NamedTuple):
     pid: int
@@ -118,7 +122,7 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
         settings, running = _found(parser, args.socket, planned(options), is_planned=bool(options))
         findings, own = list(examine(settings, running)), str(advertised(settings))
     if args.json:
-        listed = [finding._asdict() for finding in findings]
+        listed = [finding.to_json() for finding in findings]
         put([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
         put(_report(own, running, findings))
