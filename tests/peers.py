@@ -25,8 +25,9 @@ import pytest
 
 from gossip.core.lines.address import Address
 from tests.ports import take
-from tests.processes import DEADLINE_S as PATIENCE_S
+from tests.processes import DEADLINE_S
 
+PATIENCE_S = DEADLINE_S
 Behaviour = Callable[[socket.socket, "Peer"], None]
 
 # For every module whose tests open sockets.
