@@ -35,8 +35,13 @@ def entry(own: Entry) -> Fields:
 
 def status(now: Status) -> Fields:
     """Return what `status` and a picture have of a node itself."""
-    of_node = ("members", "blacklisted", "strategy", "round", "trust")
-    return entry(now.own) | {name: getattr(now, name) for name in of_node}
+    return entry(now.own) | {
+        "members": now.members,
+        "blacklisted": now.blacklisted,
+        "strategy": now.strategy,
+        "round": now.round,
+        "trust": now.trust,
+    }
 
 
 def member(view: MemberView) -> Fields:
@@ -87,15 +92,24 @@ class Picture(msgspec.Struct, frozen=True):
     trust: str
     rows: tuple[MemberView, ...]
     convergence: ConvergenceView | None
-    gone: dict[Fate, int] = {}
+    gone: dict[Fate, int] = msgspec.field(default_factory=dict, name="gone")
 
 
 def take(console: Console) -> Picture:
     now, members, gone = console.status(), console.members(), console.blacklist()
     rows = *in_slices(members), *in_slices(gone)
-    own = status(now)
-    del own["timestamp"]
-    return Picture(**own, rows=rows, convergence=console.convergence(), gone={**now.gone})
+    return Picture(
+        address=str(now.own.address),
+        state=now.own.state,
+        members=now.members,
+        blacklisted=now.blacklisted,
+        strategy=now.strategy,
+        round=now.round,
+        trust=now.trust,
+        rows=rows,
+        convergence=console.convergence(),
+        gone={**now.gone},
+    )
 
 
 def row_of(console: Console, address: Address) -> MemberView:

@@ -8,6 +8,8 @@ from itertools import zip_longest
 from shlex import quote
 from time import localtime, strftime, time
 
+from msgspec.structs import astuple
+
 from gossip.config.loader import Shown
 from gossip.config.screen import each_aligned
 from gossip.core import events, user_messages
@@ -322,9 +324,15 @@ def laboratory(strategy: str | None, trust: str) -> tuple[str, str]:
     )
 
 
+def event_fields(event: events.Event) -> dict[str, object]:
+    """Return an event's values, in order, keyed by their released field names."""
+    return dict(zip(event.__struct_encode_fields__, astuple(event), strict=True))
+
+
 def event_line(event: events.Event, text: str) -> Line:
     """Return the line of an event, which stands out if the log would warn."""
-    about = (getattr(event, field, None) for field in ("setting", "member", "peer", "sender", "name"))
+    fields = event_fields(event)
+    about = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
     kind = SUSPECT if events.level_of(event) == "warning" else ""
     return Line(text, kind, tuple(str(each) for each in about if each))
 

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from gossip.config.loader import SETTINGS, doubts, listed
 from gossip.config.setting_types import read_seconds
@@ -76,7 +76,16 @@ _joins = partial(
 def _join(console: Console, args: list[str], *, json: bool = False) -> Result:
     report = console.join(_other(console, _newcomer(console, args[0]), "join"))
     is_in = report.state is not None
-    fields = asdict(report) | {"is_member": is_in}
+    fields = {
+        "address": report.address,
+        "failure": report.failure,
+        "state": report.state,
+        "entries": report.entries,
+        "is_blacklisted": report.is_blacklisted,
+        "against": report.against,
+        "detail": report.detail,
+        "is_member": is_in,
+    }
     unsaved = console.save() if is_in else ""
     return _answer(json, as_text.join_report(report), fields, ok=is_in, unsaved=unsaved)
 
@@ -292,7 +301,10 @@ def _tuned(tuned: Tuned, json: bool, refused: str = "") -> Result | None:
             {"setting": key, "value": without_secrets(value), "wanted": without_secrets(wanted)}
             for key, value, wanted in tuned.waiting
         ]
-        fields = {"changed": [each._asdict() for each in tuned.changed], "needs_restart": waiting}
+        changed = [
+            {"setting": key, "previous": previous, "value": value} for key, previous, value in tuned.changed
+        ]
+        fields = {"changed": changed, "needs_restart": waiting}
         return Result((as_json.line(fields),))
     lines = [*map(as_text.difference, tuned.changed)]
     lines += [f"{key}: needs a restart, still {setting_text(value)}" for key, value, _ in tuned.waiting]

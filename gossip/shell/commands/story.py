@@ -7,8 +7,6 @@ from datetime import UTC, datetime
 from time import localtime, strftime
 from typing import Any, NamedTuple
 
-from msgspec.structs import asdict
-
 from gossip.config.screen import aligned
 from gossip.core import events as ev
 from gossip.core.lines.address import Address
@@ -212,7 +210,8 @@ def is_news(event: ev.Event) -> bool:
 
 
 def subject(event: ev.Event, own: Address) -> Address:
-    found = (getattr(event, name, None) for name in ("member", "sender", "peer"))
+    values = as_text.event_fields(event)
+    found = (values.get(name) for name in ("member", "sender", "peer"))
     return next((value for value in found if isinstance(value, Address)), own)
 
 
@@ -221,12 +220,12 @@ def concerns(event: ev.Event, address: Address, own: Address) -> bool:
     if address == own and isinstance(event, _ABOUT_ITSELF):
         return True
     names = (address, str(address), ev.signed_through(address))
-    return any(value in names for value in asdict(event).values())
+    return any(value in names for value in as_text.event_fields(event).values())
 
 
 def as_line(event: ev.Event, address: Address, wall: float) -> str:
     """Render an event about an address: the time of day, what happened, and details."""
-    details = (_detail(field, value, address) for field, value in asdict(event).items())
+    details = (_detail(field, value, address) for field, value in as_text.event_fields(event).items())
     shown = ", ".join(filter(None, details))
     clock = strftime("%H:%M:%S", localtime(wall))
     what = _TITLES.get(name(event), name(event).replace("_", " "))

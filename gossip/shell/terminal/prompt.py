@@ -41,7 +41,7 @@ _SEARCHING, _NOTHING_FOUND = "search> ", "no such line> "
 _NEWS_EVERY_S = 0.1  # because each batch redraws the prompt
 _TOOLBAR_EVERY_S = 1.0
 _PATIENCE_S = 1.0  # longer than most commands take
-_OF_SETTINGS = tuple(f"{section}." for section in Settings.__struct_fields__)
+_OF_SETTINGS = tuple(f"{section}." for section in Settings.__struct_encode_fields__)
 
 
 class _Cleared(Exception):
