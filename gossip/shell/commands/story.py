@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from gossip.config.screen import aligned
 from gossip.core import events as ev
 from gossip.core.lines.address import Address
-from gossip.core.lines.text import count, snake_case
+from gossip.core.lines.text import count
 from gossip.core.shown import outage, plain
 from gossip.core.shown.history import Happening
 from gossip.core.shown.outage import Outage
@@ -240,7 +240,7 @@ def json_line(event: ev.Event, wall: float, own: Address) -> str:
 
 
 def name(event: ev.Event) -> str:
-    return snake_case(type(event).__name__)
+    return event.log_name
 
 
 def _detail(field: str, value: object, address: Address) -> str:
