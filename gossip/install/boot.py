@@ -207,9 +207,9 @@ def next_order(source: BinaryIO) -> dict[str, Any]:
     while True:
         order: dict[str, Any] = json.loads(source.readline() or "{}")  # nothing: the other side has given up
         if "node" in order:
-            say(answer_of(**order))
+            say(answer_of(order["node"], order["request"]))
         elif "new_secret" in order:
-            say(secret_of(**order))
+            say(secret_of(order["new_secret"], order["over"]))
         else:
             return order
 

@@ -25,9 +25,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from gossip.config.program import ROOT
 from gossip.core.lines.text import printable
-from gossip.install import InstallError
+from gossip.install import InstallError, boot
 from gossip.install.boot import HELLO
 
 _OPTIONS: Final = ("-oServerAliveInterval=5", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
@@ -91,13 +90,13 @@ class Facts(msgspec.Struct, frozen=True):
     suffix: str  # of the modules that its Python loads
     libc: str
     ip: str  # where ssh reached it
-    known_as: str  # the address of its node, or nothing
+    known_as: str = msgspec.field(name="known_as")  # the address of its node, or nothing
     programs: dict[str, str]  # the versions of this program that it has, by their folders
-    package: str  # the version of its Debian package, or nothing
-    runs: bool
-    is_open: bool  # it runs, and strangers can join, or could when it began to get a secret
+    package: str = msgspec.field(name="package")  # the version of its Debian package, or nothing
+    runs: bool = msgspec.field(name="runs")
+    is_open: bool = msgspec.field(name="is_open")  # anybody can join, or could before it got a secret
     boot_id: str  # another one after each start
-    free: int
+    free: int = msgspec.field(name="free")
 
 
 class Question(NamedTuple):
@@ -256,7 +255,7 @@ class Remote(Session):
     facts: Facts
 
     def __init__(self, where: str, ask: Ask, *, is_patient: bool = False) -> None:
-        self._boot = (ROOT / "gossip" / "install" / "boot.py").read_bytes()
+        self._boot = Path(boot.__file__).read_bytes()
         self._heard = b""
         self._is_sudo = False  # what comes is by sudo, which may ask
         self.report: dict[str, Any] = {}

@@ -292,16 +292,21 @@ def _failure(reason: str) -> str:
 # Metrics that show the current state of a node; a scrape looks them up.
 
 
-# What is known of each collector: the kind of metric, its name and meaning, and the field of ShipperView.
-_OF_SHIPPERS: Final = (
-    (GaugeMetricFamily, "lag_seconds", "Age of the oldest log line that hasn't arrived.", "lag_s"),
-    (GaugeMetricFamily, "lag_bytes", "Log bytes that haven't arrived.", "lag_bytes"),
-    (GaugeMetricFamily, "lag_lines", "Log lines that haven't arrived.", "lag_events"),
-    (CounterMetricFamily, "lines", "Log lines that arrived.", "sent"),
-    (CounterMetricFamily, "retries", "Attempts to send log lines after a failure.", "retries"),
-    (CounterMetricFamily, "lines_dropped", "Log lines lost because the spool was full.", "dropped"),
-    (CounterMetricFamily, "lines_refused", "Log lines that the collector rejected.", "refused"),
+# The metrics of each log shipper: type, name and help text. `_shipper_values` has the same order.
+_SHIPPER_METRICS: Final = (
+    (GaugeMetricFamily, "lag_seconds", "Age of the oldest log line that hasn't arrived."),
+    (GaugeMetricFamily, "lag_bytes", "Log bytes that haven't arrived."),
+    (GaugeMetricFamily, "lag_lines", "Log lines that haven't arrived."),
+    (CounterMetricFamily, "lines", "Log lines that arrived."),
+    (CounterMetricFamily, "retries", "Attempts to send log lines after a failure."),
+    (CounterMetricFamily, "lines_dropped", "Log lines lost because the spool was full."),
+    (CounterMetricFamily, "lines_refused", "Log lines that the collector rejected."),
 )
+
+
+def _shipper_values(view: ShipperView) -> tuple[float, ...]:
+    """Return a shipper's value for each row of `_SHIPPER_METRICS`."""
+    return view.lag_s, view.lag_bytes, view.lag_events, view.sent, view.retries, view.dropped, view.refused
 
 
 class Sources(Struct, frozen=True, eq=False):
@@ -387,10 +392,10 @@ class Sources(Struct, frozen=True, eq=False):
 
     def _of_shippers(self) -> Iterator[Metric]:
         shippers = self.shipping()
-        for kind, name, meaning, field in _OF_SHIPPERS:
+        for index, (kind, name, meaning) in enumerate(_SHIPPER_METRICS):
             family = kind(f"gossipd_ship_{name}", meaning, labels=["shipper"])
             for one in shippers:
-                family.add_metric([one.name], getattr(one, field))
+                family.add_metric([one.name], _shipper_values(one)[index])
             yield family
 
 
