@@ -69,23 +69,24 @@ class Incident(Struct, eq=False):
     left: when the machine of a service left in order.
     """
 
-    member: Address
-    service: str
-    is_silent: bool
-    began: float
-    since: float
-    noticed: float
-    times: int = 1
-    back: float | None = None
-    doubted: float | None = None
-    is_early: bool = False
-    is_few: bool = False
-    is_calm: bool = False
-    is_left_out: bool = False
-    after: float | None = None
-    is_over: bool = False
-    left: float | None = None
-    sent: dict[Kind, Sent] = field(default_factory=dict)
+    # The encoded names are part of the snapshot format.
+    member: Address = field(name="member")
+    service: str = field(name="service")
+    is_silent: bool = field(name="is_silent")
+    began: float = field(name="began")
+    since: float = field(name="since")
+    noticed: float = field(name="noticed")
+    times: int = field(default=1, name="times")
+    back: float | None = field(default=None, name="back")
+    doubted: float | None = field(default=None, name="doubted")
+    is_early: bool = field(default=False, name="is_early")
+    is_few: bool = field(default=False, name="is_few")
+    is_calm: bool = field(default=False, name="is_calm")
+    is_left_out: bool = field(default=False, name="is_left_out")
+    after: float | None = field(default=None, name="after")
+    is_over: bool = field(default=False, name="is_over")
+    left: float | None = field(default=None, name="left")
+    sent: dict[Kind, Sent] = field(default_factory=dict, name="sent")
 
     @property
     def mark(self) -> str:
@@ -141,10 +142,20 @@ class Incident(Struct, eq=False):
 
     def moved(self, by_s: float) -> Incident:
         """Return the same with other times, as clocks differ before and after a restart."""
-        fields = {name: getattr(self, name) for name in ("began", "noticed", "back", "after", "left")}
-        times = {name: at + by_s for name, at in fields.items() if at is not None}
-        sent = {kind: sent._replace(at=sent.at + by_s) for kind, sent in self.sent.items()}
-        return replace(self, **times, doubted=None, sent=sent)
+
+        def shift(at: float | None) -> float | None:
+            return None if at is None else at + by_s
+
+        return replace(
+            self,
+            began=self.began + by_s,
+            noticed=self.noticed + by_s,
+            back=shift(self.back),
+            doubted=None,
+            after=shift(self.after),
+            left=shift(self.left),
+            sent={kind: sent._replace(at=sent.at + by_s) for kind, sent in self.sent.items()},
+        )
 
 
 @lru_cache(maxsize=16_384)

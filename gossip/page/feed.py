@@ -14,7 +14,7 @@ from typing import Any
 import gevent
 import msgspec
 from gevent.event import Event as Flag
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from gossip.core.events import Event
 from gossip.core.shown.outage import lines_of
@@ -113,7 +113,7 @@ class Feed:
                 if spread is not None:
                     spread = replace(spread, since_s=0.0)
                 if spread is not None and spread != told:
-                    fields = asdict(spread)
+                    fields = msgspec.to_builtins(spread)
                     del fields["since_s"]
                     viewer.put(_line("spread", self._first, fields))
                     told = spread

@@ -43,7 +43,7 @@ class Machine(msgspec.Struct, frozen=True):
     state: int
     health: str
     rank: int
-    is_ill: bool
+    is_ill: bool = msgspec.field(name="is_ill")
     since: int | None = None
     note: str = ""
 
@@ -57,7 +57,7 @@ class Verdict(msgspec.Struct, frozen=True):
     headline: str
     detail: Sequence[str]
     title: str
-    is_ill: bool = False
+    is_ill: bool = msgspec.field(default=False, name="is_ill")
 
 
 class Machines:
