@@ -71,7 +71,7 @@ def _load(options: Options, interrupted: Event) -> Found:
     with node as (target, pid):
         if options.is_ramp:
             steps = climb(options, lambda step: measure(step, target, pid, interrupted), interrupted.is_set)
-            found = {"kept_up_with": kept_rate(steps), "steps": [step._asdict() for step in steps]}
+            found = {"kept_up_with": kept_rate(steps), "steps": [step.to_json() for step in steps]}
             return 0, found, ramp_lines(steps)
         summary = measure(options, target, pid, interrupted)
     return summary.exit_status, report.as_json(summary), report.as_lines(summary)
@@ -97,6 +97,17 @@ class Step(NamedTuple):
     p99: float
     is_kept: bool
     is_ours: bool  # the clients were too slow, not the node
+
+    def to_json(self) -> dict[str, object]:
+        """Return this step as it appears in the JSON report. The keys are a released interface."""
+        return {
+            "rate": self.rate,
+            "answered": self.answered,
+            "p50": self.p50,
+            "p99": self.p99,
+            "is_kept": self.is_kept,
+            "is_ours": self.is_ours,
+        }
 
 
 def climb(options: Options, run: Callable[[Options], Summary], is_over: Callable[[], bool]) -> list[Step]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -207,13 +207,9 @@ def as_json(summary: Summary) -> dict[str, Any]:
     for (kind, reason), count in sorted(whole.errors.items()):
         errors.setdefault(kind, {})[reason] = count
     used, waited = summary.own_shares
-    given = asdict(replace(options, shown=None)) | {  # with that key, anybody could join the cluster
-        "target": options.target and str(options.target),
-        "expected": [each.text for each in options.expected],
-    }
     return {
         "version": __version__,
-        "options": given,
+        "options": _options_to_json(options),
         "target": summary.target,
         "clients": dict(options.clients),
         "rate": options.rate,
@@ -252,6 +248,27 @@ def as_json(summary: Summary) -> dict[str, Any]:
         ],
         "interrupted": summary.interrupted,
         "notes": summary.notes,
+    }
+
+
+def _options_to_json(options: Options) -> dict[str, Any]:
+    """Return the `options` object of the JSON report. Its keys are a released interface."""
+    return {
+        "target": options.target and str(options.target),
+        "clients": dict(options.clients),
+        "pulls": options.pulls,
+        "duration_s": options.duration_s,
+        "rate": options.rate,
+        "timeout_s": options.timeout_s,
+        "warmup_s": options.warmup_s,
+        "processes": options.processes,
+        "members": options.members,
+        "settings": options.settings,
+        "expected": [each.text for each in options.expected],
+        "against": options.against,
+        "is_ramp": options.is_ramp,
+        "as_json": options.as_json,
+        "shown": None,  # never the credentials: anybody could join the cluster with that key
     }
 
 

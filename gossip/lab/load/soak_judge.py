@@ -47,6 +47,9 @@ class Growth(NamedTuple):
     def is_too_much(self) -> bool:
         return self.last > self.most
 
+    def to_json(self) -> dict[str, float]:
+        return {"first": self.first, "last": self.last, "most": self.most}
+
 
 @dataclass(slots=True)
 class Story:
@@ -137,7 +140,7 @@ class Story:
             "lost": dict(self.lost),
             "p99_ms_worst": self.p99_ms,
             "cpu_us_per_pull": round(self.cpu_us / max(1, self.connections), 1),
-            **{name: growth and growth._asdict() for name, growth in growths.items()},
+            **{name: growth and growth.to_json() for name, growth in growths.items()},
             "warnings": {name: count for (level, name), count in self.events.items() if level != "info"},
             "exit_status": self.exit_status if self.ended_early is None else self.ended_early,
         }
