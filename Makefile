@@ -3,7 +3,7 @@
 # make lesson  what gossip is, and what a lie does to it, in a browser (ARGS=--real shows simulated nodes)
 # make test   all tests
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
-# make test-portable  some tests again without what only Linux has, and as macOS does it (tests/portable/)
+# make test-portable  some tests again without what only Linux has, and as macOS does it (tests/support/portable/)
 # make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
 # make sim    200 random clusters with random faults, liars and settings, simulated (a minute; ARGS="--seeds 20")
 # make search  liars that nobody told how to lie search for a broken promise, until Ctrl-C (ARGS="--seeds 80" takes a minute)
@@ -57,7 +57,7 @@ test-quick: $(VENV)/.installed-dev
 	$(if $(TESTS_CHANGED),PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --dist loadfile $(TESTS_CHANGED) $(ARGS))
 
 test-portable: $(VENV)/.installed-dev
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(CURDIR)/tests/portable $(BIN)/python -m pytest -q -n 4 --dist loadfile \
+	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(CURDIR)/tests/support/portable $(BIN)/python -m pytest -q -n 4 --dist loadfile \
 		-m portable $$(grep -lr --include='test_*.py' 'mark\.portable' tests) $(ARGS)
 
 lint: $(VENV)/.installed-dev
@@ -69,19 +69,19 @@ types: $(VENV)/.installed-dev
 check: lint types test
 
 sim: $(VENV)/.installed
-	@$(BIN)/python -m gossip.lab.sim.search --clusters --seeds 200 $(ARGS)
+	@$(BIN)/python -m tools.search --clusters --seeds 200 $(ARGS)
 
 search: $(VENV)/.installed
-	@$(BIN)/python -m gossip.lab.sim.search $(ARGS)
+	@$(BIN)/python -m tools.search $(ARGS)
 
 fuzz: $(VENV)/.installed-fuzz
-	@$(BIN)/python -m tests.fuzz $(ARGS)
+	@$(BIN)/python -m tools.fuzz $(ARGS)
 
 soak: $(VENV)/.installed
-	@$(BIN)/python -m gossip.lab.load.soak $(ARGS)
+	@$(BIN)/python -m tools.soak.runner $(ARGS)
 
 bench: $(VENV)/.installed $(RACE)/.installed
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m gossip.lab.bench $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.bench $(ARGS)
 
 docs: $(VENV)/.installed
 	@$(BIN)/python -m gossip.log.event_docs
@@ -91,23 +91,23 @@ scorecard: $(VENV)/.installed
 	@$(BIN)/python gossipd.py sim --scorecard --worst docs/ATTACKS.md $(ARGS)
 
 figures: $(VENV)/.installed
-	@$(BIN)/python -m gossip.lab.sim.figures $(ARGS)
+	@$(BIN)/python -m tools.figures $(ARGS)
 
 race: $(VENV)/.installed $(RACE)/.installed
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m gossip.lab.race $(ARGS)
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.race.runner $(ARGS)
 
 hosts: $(VENV)/.installed-dev
-	@$(BIN)/python -m tests.hosts_table $(ARGS)
+	@$(BIN)/python -m tests.support.hosts.table $(ARGS)
 
 outages: $(VENV)/.installed-dev
-	@$(BIN)/python -m tests.outage_table $(ARGS)
+	@$(BIN)/python -m tests.support.alerts.outage_table $(ARGS)
 
 # One after the other: each starts programs that want a machine for themselves.
 outside: $(VENV)/.installed-dev
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(if $(findstring tests/,$(ARGS)),,tests/outside) $(ARGS)
 
 hosts-install: $(VENV)/.installed-dev
-	@$(BIN)/python -m tests.hosts_install $(ARGS)
+	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; v = sys.version_info; sys.exit(v < (3, 11) and f"gossipd needs Python 3.11 or later, found {v[0]}.{v[1]}; call make PYTHON=/path/to/python3.11")'

@@ -63,16 +63,16 @@ if sys.hexversion < 0x030B0000:
     sys.exit(f"gossipd needs Python 3.11 or later; this is {sys.version.split()[0]}")
 _IS_WHOLE = _find_package()
 
-from gossip.cli import main  # noqa: E402
-from gossip.config.program import to_mend  # noqa: E402
-from gossip.config.screen import complain, finish_output  # noqa: E402
+from gossip.cli.main import main  # noqa: E402
+from gossip.util.program import to_mend  # noqa: E402
+from gossip.util.terminal import complain, finish_output  # noqa: E402
 
 
 def patch() -> None:
     """Make blocking calls cooperative, including those of prompt_toolkit; nothing else patches."""
     is_load = sys.argv[1:2] == ["load"]  # its locust needs all; others import gevent's own `ssl`
     if not is_load:
-        from gossip.runtime import import_late
+        from gossip.agent import import_late
 
         import_late()
     from gevent import config, events, monkey

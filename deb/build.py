@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from gossip import __version__
-from gossip.config.program import ROOT, full_version
-from gossip.install.here import Place
-from gossip.install.plan import PACKAGE, Item
-from gossip.install.program_files import pins, version
-from gossip.install.system import System
+from gossip.deploy.layout import PACKAGE, Item
+from gossip.deploy.local_install import Place
+from gossip.deploy.program_files import pins, version
+from gossip.deploy.target import System
+from gossip.util.program import ROOT, full_version
 
 HERE: Final = Path(__file__).parent
 HOME: Final = Path(PACKAGE)

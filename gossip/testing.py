@@ -21,28 +21,33 @@ from typing import Any, cast
 
 from msgspec import to_builtins
 
+from gossip.api import Answer, Console
+from gossip.client.addresses import spread
+from gossip.client.arguments import merged
 from gossip.client.cluster import Cluster
-from gossip.client.events import Answers, Events
-from gossip.client.feed import lines_of
-from gossip.client.known import Known, Replica
+from gossip.client.connection import lines_of
+from gossip.client.events import Events
 from gossip.client.members import CLOSED, ENDED, GossipError, NodeFailed, NodeGone, Question
-from gossip.client.process import merged, spread
+from gossip.client.queries import Answers
+from gossip.client.replica import Replica
+from gossip.client.snapshot import Known
+from gossip.commands import overview
+from gossip.commands.as_text import kind_of
+from gossip.commands.registry import run
+from gossip.commands.trace import is_news, json_line, subject
 from gossip.config.loader import ConfigError, flat, load_settings
-from gossip.config.program import PYTHON
 from gossip.core.effects import Instant, Output
 from gossip.core.events import Event
-from gossip.core.lines.address import Address, Entry, is_within
-from gossip.core.lines.word import has_tags
-from gossip.core.shown.views import MemberView, Status, Story
 from gossip.core.user_messages import ANSWER_BYTES, too_long
-from gossip.lab.sim import world as sim
-from gossip.lab.sim.actor import EPOCH, Actor, Clock
-from gossip.lab.sim.network import between
-from gossip.shell.commands import as_json
-from gossip.shell.commands.as_text import kind_of
-from gossip.shell.commands.node_api import Answer, Console
-from gossip.shell.commands.registry import run
-from gossip.shell.commands.story import is_news, json_line, subject
+from gossip.core.views.models import MemberView, Status, Story
+from gossip.core.wire.address import Address, is_within
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.record import has_tags
+from gossip.sim import world as sim
+from gossip.sim.clock import EPOCH, Clock
+from gossip.sim.network import between
+from gossip.sim.node import Actor
+from gossip.util.program import PYTHON
 
 __all__ = ["World"]
 
@@ -232,12 +237,12 @@ class Node:
         """Take what the node tells, as a program gets it over the control socket."""
         if is_news(event):
             own, wall = self.actor.address, self._console.now.wall
-            row = as_json.row_of(cast(Console, self._console), subject(event, own))
+            row = overview.row_of(cast(Console, self._console), subject(event, own))
             told = {"event": json.loads(json_line(event, wall, own)), "member": to_builtins(row), "lost": 0}
             self._replica.take_event(told)
 
     def look(self) -> None:
-        picture = as_json.take(cast(Console, self._console))
+        picture = overview.take(cast(Console, self._console))
         self._replica.take_picture(to_builtins(picture.rows))
 
     def end(self) -> None:

@@ -17,12 +17,13 @@ import pytest
 from gevent import get_hub
 from xdist.scheduler import LoadFileScheduling
 
-from tests import isolation, line_schema
-from tests.controls import Serve, serving
-from tests.examples import same_each_time
-from tests.nodes import Start, running
-from tests.peers import no_descriptor_left
-from tests.processes import DEADLINE_S, Peer, Spawn, starting, wait_until
+from tests.support import isolation
+from tests.support.control_socket import Serve, serving
+from tests.support.daemons import Start, running
+from tests.support.hypothesis_profiles import same_each_time
+from tests.support.log import line_schema
+from tests.support.peers import no_descriptor_left
+from tests.support.processes import DEADLINE_S, Peer, Spawn, starting, wait_until
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

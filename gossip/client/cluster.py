@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import json
 import weakref
-from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from os import PathLike
 from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar, overload
 
-from gossip.client.events import Answers, Deadline, Events, Function, Stream
-from gossip.client.feed import dial
-from gossip.client.known import Claims, Known
-from gossip.client.members import Answer, GossipError, Member, Move, NoMember, Tags, TooFew
-from gossip.client.process import NodeProcess, merged, texts
+from gossip.client.arguments import merged, texts
+from gossip.client.connection import dial
+from gossip.client.events import Events
+from gossip.client.members import Answer, GossipError, Member, NoMember, Tags, TooFew
+from gossip.client.moves import Moves
+from gossip.client.process import NodeProcess
+from gossip.client.queries import Answers, Function
 from gossip.client.session import NodeSession, Session
-from gossip.shell.control.link import Link
+from gossip.client.snapshot import Known
+from gossip.client.timeouts import Deadline
+from gossip.control.client import Link
 
 _SHOWN_S = 1.0
 _NAMES_S = 0.1  # how long the names of members may hold up a program that doesn't wait
@@ -360,49 +363,3 @@ def _listed(tags: Mapping[str, object]) -> str:
 
 def _options(tags: Mapping[str, object]) -> list[str]:
     return [f"--tag={name}={value}" for name, value in texts(tags).items()]
-
-
-# Which keys change hands when members come and go.
-
-
-class Moves(Stream[Move]):
-    """Each change of a key's owner, from the moment this was made."""
-
-    def __init__(
-        self,
-        session: Session,
-        keys: Iterable[Any],
-        tags: Mapping[str, str],
-        wake: Callable[[], None] = lambda: None,
-        holds: object = None,
-    ) -> None:
-        """Watch these keys among the members with these tags; the rest is as in Events."""
-        self._session, self._tags = session, tags
-        self._keys = keys if isinstance(keys, Collection) else tuple(keys)
-        self._claims = Claims(max(10_000, 2 * len(self._keys)))
-        self._moves: deque[Move] = deque()
-        self._changed = Events(1, wake, tags, holds)  # only that something happens counts
-        session.add(self._changed)
-        self._last = session.known.chosen(tags).remembering(self._claims)
-
-    @property
-    def is_over(self) -> bool:  # type: ignore[override]
-        return self._changed.is_over
-
-    def take(self, timeout_s: float | None = None) -> Move | None:
-        deadline = Deadline(timeout_s)
-        while not self._moves:
-            if self._changed.take(deadline.left_s) is None:
-                return None
-            self._look()
-        return self._moves.popleft()
-
-    def _look(self) -> None:
-        before, now = self._last, self._session.known.chosen(self._tags).remembering(self._claims)
-        self._last = now
-        if before.members == now.members:
-            return
-        for key in list(self._keys):
-            old, new = before.owner(key), now.owner(key)
-            if old != new:
-                self._moves.append(Move(key, old, new))

@@ -2,38 +2,16 @@
 
 from __future__ import annotations
 
-import logging
-import math
 import os
-import re
 import threading
-import time
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone, Question
-
-
-def patience(timeout_s: float | None) -> float | None:
-    """Return a time to wait as locks take it: None is for ever, and so is infinity."""
-    if timeout_s is None or timeout_s == math.inf:
-        return None
-    return min(timeout_s, threading.TIMEOUT_MAX)
-
-
-class Deadline:
-    """The end of a time to wait, which may be None or infinity."""
-
-    def __init__(self, timeout_s: float | None) -> None:
-        self._at = math.inf if timeout_s is None else time.monotonic() + timeout_s
-
-    @property
-    def left_s(self) -> float:
-        """How long it still is; 0 if it is over."""
-        return max(0.0, self._at - time.monotonic())
-
+from gossip.client.callbacks import call
+from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone
+from gossip.client.timeouts import patience
 
 _WAKE = "the `wake` of events()"
 _Item = TypeVar("_Item")
@@ -116,51 +94,3 @@ class Events(Stream[Event]):
             if self._problem is not None:
                 raise type(self._problem)(*self._problem.args)
             return None
-
-
-Function = Callable[[Question], object]
-_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)  # as nodes take it
-
-
-class Answers:
-    """Functions by the name of what they answer. Each answers one question after the other."""
-
-    def __init__(self) -> None:
-        self._functions: dict[str, tuple[Function, threading.Lock]] = {}
-
-    @property
-    def names(self) -> list[str]:
-        return list(self._functions)
-
-    def add(self, name: str, function: Function) -> None:
-        """Let a function answer questions of this name, instead of an earlier one."""
-        if not _NAME.fullmatch(name):
-            raise ValueError(f"{name!r}: the name of a question has 1 to 64 letters, digits, or . _ : -")
-        self._functions[name] = function, threading.Lock()
-
-    def find(self, question: Question) -> tuple[str, str]:
-        """Return the answer to a question, or "" and why there is none."""
-        function, turn = self._functions[question.name]
-
-        def answer() -> str:
-            with turn:
-                found = function(question)
-            return "" if found is None else str(found)
-
-        text, problem = call(answer, f"the function that answers {question.name}")
-        return text or "", problem and f"its function failed: {problem}"
-
-
-# Calls functions that the program gave. Nothing that they do may end a thread of this library.
-
-LOG = logging.getLogger("gossip")
-_Result = TypeVar("_Result")
-
-
-def call(function: Callable[[], _Result], what: str) -> tuple[_Result | None, str]:
-    """Call a function, and return what it returns; if it fails, log `what` it was, and return how."""
-    try:
-        return function(), ""
-    except BaseException as error:  # also a sys.exit() in it
-        LOG.exception("%s failed", what)
-        return None, type(error).__name__

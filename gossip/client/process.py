@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import json
-import logging
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -19,56 +17,33 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from os import PathLike, fspath
-from pathlib import Path
-from time import monotonic
 from types import FrameType
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any
 
-from gossip.client.events import LOG
-from gossip.client.feed import dial, for_any_thread
-from gossip.client.members import NodeFailed, NodeGone, Refused
-from gossip.config.own_address import as_meant, everywhere, own_ip
-from gossip.config.program import PYTHON
-from gossip.shell.control.link import Link
+from gossip.client.addresses import _places, is_free, spread
+from gossip.client.arguments import Settings
+from gossip.client.callbacks import LOG
+from gossip.client.connection import dial, for_any_thread
+from gossip.client.members import NodeFailed, NodeGone
+from gossip.client.node_log import pass_on
+from gossip.client.subprocesses import command_of, last_line, wait_or_kill
+from gossip.control.client import Link
+from gossip.util.program import PYTHON
+
+# Signals.
+
+if TYPE_CHECKING:
+    from asyncio import Task
+
 
 _START_S = 60.0  # a busy machine needs long to start a program
 _POLL_S = 0.005
 _STOP_S = 65.0  # longer than node.shutdown_s may be
-_PORT_TRIES = 5
 _CLIENTS_MAX = 1000  # each process that is forked is one, too
 _running: set[NodeProcess] = set()  # those whose pipe is open here
-
-Settings = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
-
-
-def merged(
-    settings: Settings | None,
-    tags: Mapping[str, str] | None,
-    secret: str | PathLike[str] = "",
-    *,
-    join: str | Iterable[str] | None,
-    **node: object,
-) -> dict[str, Any]:
-    """Return all settings by section; what isn't empty overrides `settings`, such as `node` its section."""
-    node["join"] = [join] if isinstance(join, str) else list(join or ())
-    given: dict[str, Any] = dict(settings or {})
-    given["node"] = {**given.get("node", {}), **{key: value for key, value in node.items() if value}}
-    given["tags"] = {**given.get("tags", {}), **texts(tags or {})}
-    if secret:
-        given["tls"] = {**given.get("tls", {}), "secret": [fspath(secret)]}
-    return given
-
-
-def texts(tags: Mapping[str, object]) -> dict[str, str]:
-    """Return tags as nodes have them: all are text, and an empty one is none."""
-    for name in tags:
-        if "=" in name:
-            raise Refused(f"{name!r}: the name of a tag has no =")
-    return {name: "" if value is None else str(value) for name, value in tags.items()}
 
 
 class NodeProcess:
@@ -215,95 +190,6 @@ class NodeProcess:
             self._popen.returncode = 0  # it is no child of this process
 
 
-# Where a node listens.
-
-_RANGE = re.compile(r"(.*:)([0-9]{1,5})-([0-9]{1,5})")
-_PORT_MAX = 65_535
-
-
-def _places(node: Mapping[str, Any], has_secret: bool, names_s: float) -> Generator[tuple[str, str]]:
-    """Yield where to listen and what to advertise, one place after the other; `close` frees the last one."""
-    listen, advertise = as_meant(str(node.get("listen", ""))), as_meant(str(node.get("advertise", "")))
-    join = node["join"] if isinstance(node.get("join"), list) else []
-    if not listen:
-        ip = ip_towards(join, names_s) if join or has_secret else "127.0.0.1"
-        yield from ((free_address(ip), advertise) for _ in range(_PORT_TRIES))
-        return
-    places = [(text, advertise) for text in spread(listen)]
-    if listen.startswith(":") and not advertise:
-        ip = ip_towards(join, names_s)
-        places = [everywhere(text[1:], ip=ip) for text, _ in places]
-    if len(places) == 1:
-        yield places[0]
-        return
-    for place in places:
-        reserved = reserve(place[0]) if is_free(place[0]) else None
-        if reserved is not None:
-            with reserved:
-                yield place
-    yield from (place for place in places if is_free(place[0]))  # the start that had them may have failed
-
-
-def spread(text: str) -> list[str]:
-    """Return the addresses that a text such as `10.0.0.5:5001-5008` stands for; any other text is one."""
-    found = _RANGE.fullmatch(text)
-    if found is None:
-        return [text]
-    host, first, last = found[1], int(found[2]), int(found[3])
-    if not 0 < first <= last <= _PORT_MAX:
-        raise NodeFailed(f"{text}: expected the first and the last port, such as {host}5001-5008")
-    return [f"{host}{port}" for port in range(first, last + 1)]
-
-
-def ip_towards(peers: Sequence[str], patience_s: float) -> str:
-    """Return the IP from which this machine calls these peers.
-
-    If names are among them, a name server that doesn't answer holds nobody up for longer than this.
-    """
-    found: list[str] = []
-    looking = threading.Thread(target=lambda: found.append(own_ip(peers)), name="gossip names", daemon=True)
-    looking.start()
-    looking.join(patience_s)
-    return found[0] if found else own_ip()
-
-
-def free_address(ip: str) -> str:
-    with _socket_for(ip) as sock:
-        sock.bind((ip, 0))
-        port = sock.getsockname()[1]
-    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
-
-
-def is_free(address: str) -> bool:
-    host, _, port = address.rpartition(":")
-    ip = host.strip("[]")
-    with suppress(OSError, ValueError, OverflowError), _socket_for(ip) as sock:
-        socket.inet_pton(sock.family, ip)  # a name would be looked up
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        sock.bind((ip, int(port)))
-        return True
-    return False
-
-
-def reserve(address: str) -> socket.socket | None:
-    """Keep others off a port while a node starts there; return None if another program does so.
-
-    Several programs that start together so find a port each, at the first try. The reservation ends with the
-    socket. Only Linux has such names; elsewhere a node that finds its port taken starts again at the next.
-    """
-    sock = socket.socket(socket.AF_UNIX)
-    try:
-        sock.bind(f"\0gossipd {os.geteuid()} {address}")
-    except OSError:
-        sock.close()
-        return None
-    return sock
-
-
-def _socket_for(ip: str) -> socket.socket:
-    return socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)
-
-
 # What it says, and its end.
 
 
@@ -327,39 +213,6 @@ def leave_to_parent() -> None:
     for process in [each for each in list(_running) if not each.is_own]:
         process.leave_to_parent()
 
-
-_HEAD = ("ts", "level", "event", "node", "id", "repeated")
-_TOLD = ("member_blacklisted", "member_unreachable")  # the program hears of these by events()
-_REPEAT_S = 60.0  # a node says each time that a member to join can't be found
-
-
-def pass_on(sock: socket.socket) -> None:
-    """Log what a node writes to the other end, in a thread, until that is closed."""
-    threading.Thread(target=_read, args=(sock,), name="gossip log", daemon=True).start()
-
-
-def _read(sock: socket.socket) -> None:
-    told: dict[str, float] = {}  # what was logged lately, and when
-    with sock, sock.makefile("rb") as lines:
-        for line in lines:
-            try:
-                event = json.loads(line)
-                name, node, level = event["event"], event["node"], event["level"].upper()
-            except (ValueError, LookupError, TypeError):  # no event, so Python itself says it
-                LOG.error("%s", line.decode("utf-8", "replace").rstrip())
-                continue
-            details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _HEAD)
-            shown, now = f"{node}: {name.replace('_', ' ')}{details and ': '}{details}", monotonic()
-            told = {text: at for text, at in told.items() if now - at < _REPEAT_S}
-            if shown not in told:
-                told[shown] = now
-                LOG.log(logging.INFO if name in _TOLD else getattr(logging, level), "%s", shown)
-
-
-# Signals.
-
-if TYPE_CHECKING:
-    from asyncio import Task
 
 _last: set[Task[None]] = set()  # a loop alone doesn't keep its tasks
 
@@ -424,34 +277,3 @@ def _after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_after_fork)
-
-
-# A node as a process of its own: what starts it, what it said last, and its end.
-
-GOSSIPD: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
-
-
-def command_of(*arguments: str, program: Path = GOSSIPD) -> list[str]:
-    """Return what runs gossipd with these arguments, in the Python that runs now."""
-    return [_python(), str(program), *arguments]
-
-
-def _python() -> str:
-    """Return this Python; in a server that embeds it, such as uWSGI, `sys.executable` is that server."""
-    if "python" in os.path.basename(sys.executable or "") or "pypy" in os.path.basename(sys.executable or ""):
-        return sys.executable
-    return os.path.join(sys.exec_prefix, "bin", "python3")
-
-
-def last_line(said: bytes) -> str:
-    return said.decode("utf-8", "replace").strip().rpartition("\n")[2]
-
-
-def wait_or_kill(process: Any, within_s: float) -> int | None:
-    """Return the status of a process, gevent's or Python's, once it ends; None if it had to be killed."""
-    try:
-        return int(process.wait(within_s))
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
-        return None

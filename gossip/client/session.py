@@ -11,12 +11,15 @@ import sys
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from gossip.client.events import LOG, Answers, Events, patience
+from gossip.client.callbacks import LOG
+from gossip.client.events import Events
 from gossip.client.feed import Feed
-from gossip.client.known import Known
 from gossip.client.members import CLOSED, NodeGone
 from gossip.client.process import NodeProcess, leave_to_parent
-from gossip.shell.control.link import Link
+from gossip.client.queries import Answers
+from gossip.client.snapshot import Known
+from gossip.client.timeouts import patience
+from gossip.control.client import Link
 
 _ANSWER_S = 30.0
 

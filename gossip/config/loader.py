@@ -20,16 +20,18 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
-from gossip.config.program import PYTHON, SHIPPED, in_python
-from gossip.config.screen import cut, shown
 from gossip.config.setting_types import TAGS, WILDCARD, Number, SettingType, type_of_own, types_of
 from gossip.config.sinks import file_identity, identity, needs_spool
-from gossip.config.text_file import Unreadable, place, read_toml, slip_in_tag, slip_in_text
-from gossip.core.adversary import refusal
-from gossip.core.lines.address import Address, Networks, parse_cached
-from gossip.core.lines.text import clean, printable
-from gossip.core.lines.word import tags_problem, with_tags
+from gossip.core.adversary.controller import refusal
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings
+from gossip.core.text import clean, printable
+from gossip.core.wire.address import Address, Networks, parse_cached
+from gossip.core.wire.record import tags_problem, with_tags
+from gossip.util.formatting import cut, shown
+from gossip.util.paths import place
+from gossip.util.program import PYTHON, SHIPPED, in_python
+from gossip.util.text_file import Unreadable
+from gossip.util.toml_file import read_toml
 
 DEFAULT_FILE: Final[Path] = SHIPPED / "gossipd.toml"
 
@@ -360,32 +362,3 @@ def _suggestion(key: str) -> str:
         return f"did you mean {' or '.join(close)}?"
     names = [known.partition(".")[2] for known in SETTINGS if known.startswith(f"{section}.")]
     return f"expected one of {', '.join(names or _SECTIONS)}"
-
-
-# What is hardly meant.
-
-
-def doubts(settings: Settings) -> Iterator[str]:
-    """Yield a line for each setting that is valid, but hardly meant, with what may be."""
-    for name, value in settings.tags.items():
-        if meant := _setting_called(name, value, settings):
-            yield f"{cut(name)} = {shown(value)} stands below [tags]; did you mean {meant}?"
-        if slip := slip_in_tag(f"{name}={value}"):
-            yield f"tags.{cut(name)} = {shown(value)}: {slip}"
-    for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
-        for text in texts:
-            if slip := slip_in_text(text):
-                yield f"{key} = {shown(text)}: {slip}"
-
-
-def _setting_called(name: str, value: str, settings: Settings) -> str:
-    """Return the setting that a tag has the name and a possible value of, if it isn't set."""
-    for key in SETTINGS:
-        section, _, own = key.partition(".")
-        # `domain` and `level` are ordinary tags.
-        is_telling = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
-        if own == name and is_telling and value_of(settings, key) == value_of(Settings(), key):
-            with suppress(ConfigError):
-                checked(key, value)
-                return key
-    return ""

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from gossip.core.lines.address import AddressError, split_host_port, tidy_ip
-from gossip.core.lines.text import clean
+from gossip.core.text import clean
+from gossip.core.wire.address import AddressError, split_host_port, tidy_ip
 
 as_meant = tidy_ip  # for programs: reads an `ip:port` as their nodes do
 _ANYWHERE = ("192.0.2.1:9", "[2001:db8::1]:9")  # addresses for documentation, which are nobody's

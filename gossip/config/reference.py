@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gossip.config.screen import cut
+from gossip.util.formatting import cut
 
 FILE: Final = Path(__file__).with_name("reference.toml")
 PAGE_FILE: Final = Path(__file__).resolve().parents[2] / "docs" / "SETTINGS.md"

@@ -18,19 +18,22 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_typ
 
 from msgspec import Struct
 
+from gossip.config.checks import read_check
+from gossip.config.hooks import read_hook
 from gossip.config.own_address import ascii_name
-from gossip.config.program import to_install
-from gossip.config.screen import any_of, shown
+from gossip.config.receivers import read_recipient, without_key
 from gossip.config.secret_file import SECRET_BEGINS
 from gossip.config.sinks import identity, parse_sink
-from gossip.config.text_file import with_tilde
-from gossip.config.urls import read_check, read_hook, read_recipient, without_key
-from gossip.core.attacks import STRATEGIES
-from gossip.core.lines.address import Address, AddressError, NotIpPort, split_host_port, tidy, tidy_ip
-from gossip.core.lines.dialect import is_cluster_name
-from gossip.core.lines.text import Private, clean, is_encodable
-from gossip.core.lines.word import NAME_MAX
+from gossip.core.adversary.attacks import STRATEGIES
+from gossip.core.redaction import Private
 from gossip.core.settings import Range, Restart, read_level
+from gossip.core.text import clean, is_encodable
+from gossip.core.wire.address import Address, AddressError, NotIpPort, split_host_port, tidy, tidy_ip
+from gossip.core.wire.messages import is_cluster_name
+from gossip.core.wire.record import NAME_MAX
+from gossip.util.formatting import any_of, shown
+from gossip.util.paths import with_tilde
+from gossip.util.program import to_install
 
 TAGS, CHECKS = "tags.", "checks."  # tables whose names the user makes up
 WILDCARD: Final = re.compile(r"^(?:0\.0\.0\.0|\[::\]):")

@@ -17,9 +17,9 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
-from gossip.config.screen import any_of, cut, shown
 from gossip.config.urls import read_url
-from gossip.core.lines.text import unsecret
+from gossip.core.redaction import unsecret
+from gossip.util.formatting import any_of, cut, shown
 
 FACILITIES: Final = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),

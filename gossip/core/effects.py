@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from gossip.core.events import Event, PullFailed, PullFinished
 from gossip.core.events import Purpose as Purpose
-from gossip.core.lines.address import Address
+from gossip.core.wire.address import Address
 
 Step = bytes | float  # a part of a long answer: bytes to send, or seconds to wait
 

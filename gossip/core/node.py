@@ -12,17 +12,14 @@ from random import Random
 
 from gossip.core import events as ev
 from gossip.core import snapshot
-from gossip.core.adversary import Adversary
-from gossip.core.belief.beliefs import Beliefs
-from gossip.core.belief.fair_shares import Kind, Mention
-from gossip.core.belief.hearsay import Hearsay
-from gossip.core.belief.membership import Membership, health_told
-from gossip.core.belief.own_word import OwnWord
-from gossip.core.contact.calls import Calls
-from gossip.core.contact.join_schedule import JoinSchedule
-from gossip.core.contact.signs_of_life import SignsOfLife
-from gossip.core.contact.standing import Standing
-from gossip.core.contact.streams import Comparisons, Sender, Stream, Streams, compared
+from gossip.core.adversary.controller import Adversary
+from gossip.core.detection.indirect_probe import SignsOfLife
+from gossip.core.detection.self_check import Standing
+from gossip.core.dissemination.anti_entropy import Comparisons, compared
+from gossip.core.dissemination.broadcast import Sender
+from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.requests import Calls
+from gossip.core.dissemination.streams import Stream, Streams
 from gossip.core.effects import (
     AnswerAt,
     Call,
@@ -37,18 +34,24 @@ from gossip.core.effects import (
     Step,
     Timer,
 )
-from gossip.core.lines.address import Address
-from gossip.core.lines.dialect import ALIVE, ASK, COMPARED, END, PULL, SUSPECT, read_alive, read_hello
-from gossip.core.lines.text import without_secrets
-from gossip.core.lines.wire import Failure, Pulled
-from gossip.core.lines.word import NOTIFIES, WORD, Signatures, Word, tags_problem, with_tags
-from gossip.core.merge import Judged, Merge
+from gossip.core.handlers import Judged, Merge
+from gossip.core.membership.hearsay import Hearsay
+from gossip.core.membership.lifecycle import Membership, health_told
+from gossip.core.membership.local_node import OwnWord
+from gossip.core.membership.merge import Beliefs
+from gossip.core.membership.probe_queue import Kind, Mention
+from gossip.core.redaction import without_secrets
 from gossip.core.settings import LiveSettings, Settings, differences
-from gossip.core.shown.convergence import Convergence
-from gossip.core.shown.provenance import Provenance
-from gossip.core.shown.views import Shown
 from gossip.core.snapshot import Snapshot
 from gossip.core.user_messages import PROGRAMS, QUESTION, UserMessage, UserMessages, read_message
+from gossip.core.views.convergence import Convergence
+from gossip.core.views.node_views import Shown
+from gossip.core.views.provenance import Provenance
+from gossip.core.wire.address import Address
+from gossip.core.wire.messages import ALIVE, ASK, COMPARED, END, PULL, SUSPECT, read_alive, read_hello
+from gossip.core.wire.record import NOTIFIES, WORD, Word, tags_problem, with_tags
+from gossip.core.wire.reply import Failure, Pulled
+from gossip.core.wire.signing import Signatures
 
 _LOOK_AGAIN_S = 0.02
 _NEARLY_ALL_ASKED = 32  # nodes that wait to be asked

@@ -7,14 +7,15 @@ from typing import Any, TypeVar
 
 from msgspec import Struct, field
 
-from gossip.core.belief.gone import GoneNode, KeptBlacklisted
-from gossip.core.belief.membership import Membership
-from gossip.core.belief.own_word import Identity, OwnWord
 from gossip.core.effects import Instant
-from gossip.core.lines.address import Address, Entry
-from gossip.core.lines.word import Word, read_word
-from gossip.core.shown.history import Happening
+from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.local_node import Identity, OwnWord
+from gossip.core.membership.tombstones import GoneNode, KeptBlacklisted
 from gossip.core.user_messages import UserMessages
+from gossip.core.views.history import Happening
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.record import Word, read_word
 
 Kind = TypeVar("Kind", bound=KeptBlacklisted)
 

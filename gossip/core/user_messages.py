@@ -16,26 +16,17 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from gossip.core.belief.beliefs import Beliefs
-from gossip.core.belief.own_word import OwnWord
-from gossip.core.belief.table import digest_of
 from gossip.core.effects import Instant
 from gossip.core.events import MessageProblem
-from gossip.core.lines.address import Address, parse_cached
-from gossip.core.lines.dialect import PARTS
-from gossip.core.lines.text import printable
-from gossip.core.lines.word import (
-    KEY,
-    MORE,
-    SIGNATURE,
-    decoded,
-    encoded,
-    has_tags,
-    read_tags,
-    tags_problem,
-    tags_text,
-)
+from gossip.core.membership.local_node import OwnWord
+from gossip.core.membership.merge import Beliefs
+from gossip.core.membership.table import digest_of
 from gossip.core.settings import LiveSettings
+from gossip.core.text import printable
+from gossip.core.wire.address import Address, parse_cached
+from gossip.core.wire.messages import PARTS
+from gossip.core.wire.record import MORE, has_tags, read_tags, tags_problem, tags_text
+from gossip.core.wire.signing import KEY, SIGNATURE, decoded, encoded
 
 EVENT: Final = b"#event "
 QUESTION: Final = b"#question "

@@ -33,13 +33,13 @@ from dns.rdatatype import RdataType
 from gevent import Greenlet, socket
 from gevent.server import DatagramServer
 
-from gossip.core.lines.address import Address, is_loopback, port_of
-from gossip.core.lines.text import clean
+from gossip.api import RunningNode
 from gossip.core.settings import DnsSettings
-from gossip.core.shown.views import MemberView
-from gossip.net.listener import Patient, host_and_port, listening_socket
-from gossip.shell.commands.node_api import RunningNode
-from gossip.shell.slices import in_slices, work_in_slices
+from gossip.core.text import clean
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address, is_loopback, port_of
+from gossip.net.server import Patient, host_and_port, listening_socket
+from gossip.util.slices import in_slices, work_in_slices
 
 _HEADER_BYTES = 12
 QUERY_MAX = 512  # a name has at most 255 bytes; the rest is for EDNS

@@ -26,15 +26,17 @@ from secrets import token_hex
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from gossip.config.messages import Parser
-from gossip.config.program import shipped
-from gossip.config.screen import complain, discard
-from gossip.config.text_file import Unreadable, place, read_kept
-from gossip.core.lines.text import count, printable
+from gossip.config.arguments import Parser
+from gossip.control.call import DONE, NO_NODE, REFUSED, USAGE
+from gossip.control.client import LIVE, Link
+from gossip.control.progress import telling
+from gossip.control.sockets import Ambiguous, SocketError, reach
+from gossip.core.text import count, printable
 from gossip.discovery import Failed
-from gossip.shell.control.attach import DONE, NO_NODE, REFUSED, USAGE
-from gossip.shell.control.link import LIVE, Link, telling
-from gossip.shell.control.sockets import Ambiguous, SocketError, reach
+from gossip.util.paths import place
+from gossip.util.program import shipped
+from gossip.util.terminal import complain, discard
+from gossip.util.text_file import Unreadable, read_kept
 
 if TYPE_CHECKING:
     from gossip.discovery.templates import Template

@@ -18,18 +18,19 @@ from gevent import Greenlet, Timeout
 from gevent.event import AsyncResult
 from gevent.queue import Queue
 
-from gossip.config.screen import fitting
-from gossip.config.urls import MEMBER_EVENTS, read_hook
+from gossip.commands import as_json
+from gossip.config.hooks import MEMBER_EVENTS, read_hook
 from gossip.core import events as ev
-from gossip.core.belief.gone import LEFT
-from gossip.core.lines.address import Address, is_within
-from gossip.core.lines.text import printable
+from gossip.core.membership.tombstones import LEFT
 from gossip.core.settings import LiveSettings
-from gossip.core.shown.views import MemberView
-from gossip.discovery.programs import NotNow, run_program, without_passwords
-from gossip.net.questions import ANSWER_BYTES, NoAnswer
-from gossip.net.system import AGAIN_S
-from gossip.shell.commands import as_json
+from gossip.core.text import printable
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address, is_within
+from gossip.net.queries import ANSWER_BYTES, NoAnswer
+from gossip.util.child_process import NotNow, run_program
+from gossip.util.exhaustion import AGAIN_S
+from gossip.util.password_redaction import without_passwords
+from gossip.util.terminal import fitting
 
 _LOGGED_MAX = 200  # characters of what a program printed
 _KILL_S = 1.0  # what the system holds longer is left to it

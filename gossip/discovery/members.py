@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gossip.core.lines.address import Address, port_of
-from gossip.core.lines.text import clean
-from gossip.shell.control.link import LIVE
+from gossip.control.client import LIVE
+from gossip.core.text import clean
+from gossip.core.wire.address import Address, port_of
 
 _HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
@@ -114,7 +114,7 @@ def at_port(members: Iterable[Member], tag: str) -> list[Member]:
 
 def labels(member: Member) -> dict[str, str]:
     """Return what Prometheus can use in relabelling, as the page /sd has it."""
-    from gossip.core.shown.views import prometheus_labels  # 25 ms and 2 MiB; few templates call this
+    from gossip.core.views.models import prometheus_labels  # 25 ms and 2 MiB; few templates call this
 
     name = "" if member.name == member.id else member.name
     return prometheus_labels(member.id, name, member.state, member.health, member.tags)

@@ -17,11 +17,13 @@ from typing import Any
 import jinja2
 from jinja2.loaders import split_template_path
 
-from gossip.config.program import shipped
-from gossip.config.text_file import TEMPLATE_MAX, Unreadable, place, read_text, slip_in_tag
-from gossip.core.lines.text import printable
+from gossip.core.text import printable
 from gossip.discovery import Failed
 from gossip.discovery.members import at_port, labels, members_of, tagged
+from gossip.util.paths import place
+from gossip.util.program import shipped
+from gossip.util.text_file import TEMPLATE_MAX, Unreadable, read_text
+from gossip.util.typos import slip_in_tag
 
 _HARMLESS = frozenset("_.:/+,=-[]")  # besides letters and digits; [] are for IPv6 addresses
 _BEGIN = re.compile(r"^# gossipd: begin\r?\n", re.MULTILINE)

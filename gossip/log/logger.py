@@ -33,13 +33,13 @@ from structlog._log_levels import add_log_level
 from structlog.exceptions import DropEvent
 from structlog.typing import EventDict, Processor
 
-from gossip.config.screen import escaped
 from gossip.core.events import Event, json_fields, level_of
-from gossip.core.lines.address import Address
-from gossip.core.lines.text import encodable
 from gossip.core.settings import LEVELS, LogSettings, Module, read_levels
-from gossip.log.daemon_events import CATALOGUE, Kind
+from gossip.core.text import encodable
+from gossip.core.wire.address import Address
+from gossip.log.catalogue import CATALOGUE, Kind
 from gossip.log.writer import LineSink
+from gossip.util.terminal import escaped
 
 CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer that one can `stop`
 

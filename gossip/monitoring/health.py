@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from gossip.api import RunningNode
+from gossip.commands.as_text import clock_text
 from gossip.core.events import Event, JoinAnswered, JoinFailed, PullFailed, PullFinished
-from gossip.core.lines.text import count
 from gossip.core.settings import LiveSettings
-from gossip.net.tls.problem import TlsReason
-from gossip.shell.commands.as_text import clock_text
-from gossip.shell.commands.node_api import RunningNode
+from gossip.core.text import count
+from gossip.net.tls.errors import TlsReason
 
 BEAT_S = 1.0
 _STILL_S_MIN, _STILL_ROUNDS = 10.0, 3

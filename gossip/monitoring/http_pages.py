@@ -5,10 +5,8 @@ Web pages of other sites can't read them.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Collection, Iterator, Mapping
-from ipaddress import ip_address
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -16,14 +14,14 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.openmetrics import exposition as openmetrics
 
-from gossip.core.lines.address import Address, port_of
-from gossip.core.lines.text import printable, two_tags
-from gossip.core.lines.word import has_tags
-from gossip.core.shown.views import MemberView, former, prometheus_labels, usable
+from gossip.api import RunningNode
+from gossip.commands import as_json, overview
+from gossip.core.text import printable, two_tags
+from gossip.core.views.models import MemberView, former, prometheus_labels, usable
+from gossip.core.wire.address import Address, port_of
+from gossip.core.wire.record import has_tags
 from gossip.monitoring.health import Health
-from gossip.shell.commands import as_json
-from gossip.shell.commands.node_api import RunningNode
-from gossip.shell.slices import in_slices
+from gossip.util.slices import in_slices
 
 _TEXT = "text/plain; charset=utf-8"
 _SHOWN_MAX = 60
@@ -84,7 +82,7 @@ class Pages:
         return make(query, accept)
 
     def _index(self, query: str, accept: str) -> Page:
-        name, address = as_json.own_name(self._node), self._node.status().own.address
+        name, address = overview.own_name(self._node), self._node.status().own.address
         return Page("200 OK", _INDEX.format(node=f"{name} {address}".lstrip()).encode())
 
     def _metrics(self, query: str, accept: str) -> Page:
@@ -151,43 +149,3 @@ def _says(status: str, line: str) -> Page:
 def _shown(text: str) -> str:
     """Return text from a caller as printable ASCII, cut to a safe length."""
     return printable(ascii(text[:_SHOWN_MAX])[1:-1], _SHOWN_MAX)
-
-
-_PORT: Final = re.compile(r":\d+\Z")
-# Browsers send the first one always, and no script can keep them from it.
-_SIGNS: Final = ("HTTP_ACCEPT_LANGUAGE", "HTTP_ORIGIN", "HTTP_REFERER", "HTTP_SEC_FETCH_SITE")
-_TELLS_NOTHING: Final = "/healthz"  # of the members; and those who watch it may look like browsers
-_NAME_MAX: Final = 60
-
-
-def refusal(environ: Mapping[str, Any], names: Collection[str]) -> Page | None:
-    """Return the answer to a request that another site's page may have made, or None if all is well."""
-    path, asked = environ["PATH_INFO"], environ.get("HTTP_HOST", "")
-    if path == _TELLS_NOTHING or not (path.startswith("/page/") or _is_browser(environ)):
-        return None
-    if not _is_own(asked, names):
-        name = printable(ascii(_PORT.sub("", asked))[1:-1], _NAME_MAX)
-        how = f"add {name} to http.names" if name else "say by which name"
-        return Page("421 Misdirected Request", f"open this page by an IP address, or {how}\n".encode())
-    site = environ.get("HTTP_SEC_FETCH_SITE", "none")
-    is_link = environ.get("HTTP_SEC_FETCH_MODE") == "navigate" and not path.startswith("/page/")
-    origin = environ.get("HTTP_ORIGIN", f"http://{asked}").partition("://")[2]
-    if (site in ("none", "same-origin") or is_link) and origin == asked:
-        return None
-    return Page("403 Forbidden", b"another site's page asked for this\n")
-
-
-def _is_browser(environ: Mapping[str, Any]) -> bool:
-    is_named_so = environ.get("HTTP_USER_AGENT", "").startswith("Mozilla/")
-    return is_named_so or any(sign in environ for sign in _SIGNS)
-
-
-def _is_own(asked: str, names: Collection[str]) -> bool:
-    name = _PORT.sub("", asked).lower()
-    if name == "localhost" or name in map(str.lower, names):
-        return True
-    try:
-        ip_address(name.strip("[]"))
-    except ValueError:
-        return False
-    return True

@@ -18,12 +18,12 @@ from gevent import Greenlet, GreenletExit, Timeout
 from gevent.pool import Pool
 from gevent.pywsgi import WSGIHandler, WSGIServer
 
-from gossip.core.lines.address import Address
 from gossip.core.settings import HttpSettings
+from gossip.core.wire.address import Address
 from gossip.monitoring.health import BEAT_S
 from gossip.monitoring.http_pages import Page
-from gossip.net.listener import Patient, host_and_port, listening_socket
-from gossip.shell.slices import work_in_slices
+from gossip.net.server import Patient, host_and_port, listening_socket
+from gossip.util.slices import work_in_slices
 
 _BACKLOG = 64
 _STOP_S = 0.2  # for unfinished answers at the end

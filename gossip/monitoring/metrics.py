@@ -24,13 +24,13 @@ from prometheus_client.core import (
 )
 from prometheus_client.utils import floatToGoString
 
+from gossip.api import RunningNode
 from gossip.core import events as ev
-from gossip.core.belief.gone import FATES
 from gossip.core.effects import Purpose
-from gossip.core.lines.wire import Reason
+from gossip.core.membership.tombstones import FATES
 from gossip.core.settings import Settings
-from gossip.core.shown.views import DEAD_NAMED
-from gossip.shell.commands.node_api import RunningNode
+from gossip.core.views.node_views import DEAD_NAMED
+from gossip.core.wire.legacy_table import Reason
 
 if TYPE_CHECKING:
     from gossip.log.ship.shipper import ShipperView

@@ -17,12 +17,12 @@ import gevent
 from gevent import Greenlet, socket
 from msgspec import Struct
 
-from gossip.core.lines.text import count
+from gossip.api import RunningNode
+from gossip.commands import as_text
+from gossip.core.text import count
 from gossip.log.daemon_events import ManagerUnreachable
 from gossip.log.logger import NodeLog
 from gossip.monitoring.health import BEAT_S, Health
-from gossip.shell.commands import as_text
-from gossip.shell.commands.node_api import RunningNode
 
 _SEND_S = 1.0
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import Any
 
 import gevent
 from gevent import Greenlet, socket
@@ -25,84 +25,18 @@ from gevent.monkey import get_original
 from gevent.server import StreamServer
 
 from gossip.core.effects import BufferedReply, Step
-from gossip.core.lines.dialect import REQUEST_BYTES
 from gossip.core.settings import ListenerSettings
+from gossip.core.wire.messages import REQUEST_BYTES
 from gossip.net.reply_memory import ReplyMemory
-from gossip.net.system import SPEAKS_AT_ONCE, open_files_max, prefer
-
-
-class _One(NamedTuple):
-    sock: _socket.socket
-    about: str
-    until: float
-
-
-class Held:
-    """Some connections, each with a text about it.
-
-    When something has come, `is_over(sock)` tells whether that ends the wait. `on_end(sock, about)` gets each
-    connection after its wait, also if the time was up.
-    """
-
-    def __init__(
-        self,
-        loop: Any,
-        look_every_s: float,
-        wait_s: float,
-        is_over: Callable[[_socket.socket], bool],
-        on_end: Callable[[_socket.socket, str], object],
-    ) -> None:
-        self._timer = loop.timer(look_every_s, repeat=look_every_s)
-        self._wait_s = wait_s
-        self._is_over = is_over
-        self._on_end = on_end
-        # gevent's versions are made for waiting. `poll` takes longer with many connections.
-        self._ready = get_original("select", "epoll" if SPEAKS_AT_ONCE else "poll")()
-        self._held: dict[int, _One] = {}  # by descriptor, the longest first
-
-    def __len__(self) -> int:
-        return len(self._held)
-
-    def add(self, sock: _socket.socket, about: str = "") -> None:
-        """Wait for something to come on this connection."""
-        if not self._held:
-            self._timer.start(self._look)
-        self._ready.register(sock.fileno(), select.POLLIN)
-        self._held[sock.fileno()] = _One(sock, about, monotonic() + self._wait_s)
-
-    def end_longest(self) -> None:
-        self._end(next(iter(self._held)))
-
-    def close(self) -> None:
-        """End all waits; don't add any after this."""
-        self._timer.stop()
-        while self._held:
-            self.end_longest()
-        if SPEAKS_AT_ONCE:
-            self._ready.close()
-
-    def _end(self, fd: int) -> None:
-        one = self._held.pop(fd)
-        self._ready.unregister(fd)
-        self._on_end(one.sock, one.about)
-
-    def _look(self) -> None:
-        for fd, _ in self._ready.poll(0):
-            if self._is_over(self._held[fd].sock):
-                self._end(fd)
-        now = monotonic()
-        while self._held and next(iter(self._held.values())).until <= now:
-            self.end_longest()
-        if not self._held:
-            self._timer.stop()
-
+from gossip.net.server import _BACK_OFF_S
+from gossip.net.waiting import Held
+from gossip.util.system import SPEAKS_AT_ONCE, open_files_max, prefer
 
 Answer = bytes | Iterator[Step]
 OnStream = Callable[[Any, str, bytes, frozenset[str] | None], None]
 _CHUNK, _CHUNKS_READ_OUT = 16_384, 8
 _CALLERS_A_TURN, _BYTES_A_TURN = 100, 1024 * 1024
 _EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
-_BACK_OFF_S = 0.1
 _CROWD = 256  # with this many held callers or more, the system buffers less for each
 _EXHAUSTED_LOGGED_EVERY_S = 60.0
 _OTHER_DESCRIPTORS = 128  # for pulls, streams, files and the event loop
@@ -112,47 +46,6 @@ _SPEAK_EVERY_S, _SPEAK_S = 0.001, 0.01  # the time that a caller has for its lin
 _SILENT_MAX = 256  # callers who have that time at once
 _CHANCES = 2  # a second, for an IP of which no line has come late so far
 _IPS_MAX = 4096
-
-
-def listening_socket(host: str, port: int, backlog: int) -> socket.socket:
-    """Return a listening socket, or raise OSError. A wildcard IPv6 socket also accepts IPv4 callers."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    sock = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, host != "::")
-        sock.bind((host, port))
-        sock.listen(backlog)
-    except BaseException:
-        sock.close()
-        raise
-    return sock
-
-
-def host_and_port(listen: str) -> tuple[str, int]:
-    """Return the IP and port that a setting such as `http.listen` names; `:port` is one of loopback."""
-    host, _, port = listen.rpartition(":")
-    return host.strip("[]") or "127.0.0.1", int(port)
-
-
-class Patient(StreamServer):  # type: ignore[misc]
-    """A server that waits a moment when descriptors run out, because that is no bug.
-
-    `on_crash` gets every greenlet that a bug has stopped.
-    """
-
-    on_crash: Callable[[Greenlet], None]
-
-    def do_read(self) -> Any:
-        try:
-            return super().do_read()
-        except OSError as error:
-            if self.is_fatal_error(error):
-                raise
-            self.stop_accepting()
-            gevent.spawn_later(_BACK_OFF_S, self._start_accepting_if_started).link_exception(self.on_crash)
-            return None
 
 
 class Listener(StreamServer):  # type: ignore[misc]

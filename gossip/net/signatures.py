@@ -1,4 +1,4 @@
-"""Ed25519 signatures by libsodium, as the core wants them (`gossip/core/lines/word.py`)."""
+"""Ed25519 signatures by libsodium, as the core wants them (`gossip/core/wire/record.py`)."""
 
 from __future__ import annotations
 

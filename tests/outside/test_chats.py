@@ -16,8 +16,17 @@ from typing import Any
 import pytest
 
 from tests.outside.programs import conda, debian
-from tests.processes import GOSSIPD, HOST, LoudNode, Spawn, environment, free_ports, settings, wait_until
-from tests.tls_files import authority
+from tests.support.processes import (
+    GOSSIPD,
+    HOST,
+    LoudNode,
+    Spawn,
+    environment,
+    free_ports,
+    settings,
+    wait_until,
+)
+from tests.support.tls import authority
 
 TEXT_BYTES = 4096  # longer messages become files, where these are allowed
 MACHINES, SERVICES = 7, 6

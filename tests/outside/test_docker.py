@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.outside.programs import KEPT, as_root, conda, debian, fetched
-from tests.processes import ROOT, wait_until
+from tests.support.processes import ROOT, wait_until
 
 NETWORK = f"gossipd-docker-{os.getpid()}"
 NODES = [f"node{number}" for number in range(1, 6)]

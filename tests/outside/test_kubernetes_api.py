@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.outside.programs import conda
-from tests.processes import ROOT, free_ports, wait_until
+from tests.support.processes import ROOT, free_ports, wait_until
 
 FILE = ROOT / "config" / "kubernetes.yaml"
 

@@ -18,10 +18,10 @@ from typing import Any
 
 import pytest
 
-from tests.collectors import SAMPLES, Ship, as_lines, every_event, send_all, shipping
 from tests.outside.programs import KEPT, conda
-from tests.peers import until
-from tests.processes import HOST, free_ports, wait_until
+from tests.support.log.collectors import SAMPLES, Ship, as_lines, every_event, send_all, shipping
+from tests.support.peers import until
+from tests.support.processes import HOST, free_ports, wait_until
 
 EVENTS = {event["id"]: event for event in every_event()}
 # Elasticsearch can't have a tag or check `app` beside `app.a` until somebody chooses another type for them.

@@ -13,7 +13,7 @@ from dns import query
 from dns.message import make_query
 from packaging.requirements import Requirement
 
-from tests.processes import (
+from tests.support.processes import (
     DEADLINE_S,
     HOST,
     PATIENT,
@@ -25,7 +25,7 @@ from tests.processes import (
     settings,
     wait_until,
 )
-from tests.terminals import Terminal
+from tests.support.terminal.emulator import Terminal
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DEPENDENCIES = PYPROJECT["project"]["dependencies"]

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip.install.plan import COPIED
-from gossip.install.program_files import own_files
-from tests.outside.machines import Machine, Site, machines
-from tests.processes import ROOT, wait_until
+from gossip.deploy.layout import COPIED
+from gossip.deploy.program_files import own_files
+from tests.support.deploy.containers import Machine, Site, machines
+from tests.support.processes import ROOT, wait_until
 
 DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.machines import Machine, Site, machines
 from tests.outside.programs import KEPT, debian, fetched
-from tests.processes import wait_until
-from tests.samples import shipped
+from tests.support.deploy.containers import Machine, Site, machines
+from tests.support.doc_samples import shipped
+from tests.support.processes import wait_until
 
 pytestmark = pytest.mark.long
 ANSIBLE = "ansible-core==2.19.15"

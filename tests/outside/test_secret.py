@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.outside.machines import machines
-from tests.processes import wait_until
+from tests.support.deploy.containers import machines
+from tests.support.processes import wait_until
 
 
 def test_a_cluster_is_closed_and_its_secret_replaced_though_a_machine_fails() -> None:

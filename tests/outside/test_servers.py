@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from gossip import Cluster, MemberDead, MemberLeft
-from tests.library import warm_nodes
 from tests.outside.programs import KEPT, fetched
-from tests.processes import DEADLINE_S, ROOT, RUNTIME, free_ports, wait_until
+from tests.support.library import warm_nodes
+from tests.support.processes import DEADLINE_S, ROOT, RUNTIME, free_ports, wait_until
 
 PACKAGES = (
     "gevent==26.9.0",

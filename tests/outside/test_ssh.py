@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.machines import Site, machines
 from tests.outside.test_machines import built
-from tests.processes import ROOT, wait_until
-from tests.terminals import Terminal
+from tests.support.deploy.containers import Site, machines
+from tests.support.processes import ROOT, wait_until
+from tests.support.terminal.emulator import Terminal
 
 # Other ways to the first machine: its key has changed, it is unknown, or it is behind a jump host.
 WAYS = """

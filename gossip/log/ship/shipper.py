@@ -24,17 +24,17 @@ from gevent import Greenlet, Timeout
 from gevent.event import Event as Flag
 from msgspec import Struct
 
-from gossip.config.data_folder import set_aside
+from gossip.config.data_dir import set_aside
 from gossip.config.sinks import Sink
 from gossip.core.events import Event
-from gossip.core.lines.text import reason_of
 from gossip.core.settings import LogSettings
+from gossip.core.text import reason_of
 from gossip.log import daemon_events
 from gossip.log.ship import spool as files
 from gossip.log.ship.formats import encode, head_of, unix_ns
 from gossip.log.ship.spool import Offset, Point, Spool
 from gossip.log.ship.transports import REFUSALS, TimedOut, TooLong, Unsent, transport
-from gossip.log.writer import OwnThread
+from gossip.log.worker_thread import OwnThread
 
 _FAR_LINES: Final = 10_000
 _DOUBLINGS_MAX: Final = 64

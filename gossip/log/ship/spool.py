@@ -25,13 +25,14 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from gossip.config.data_folder import Lock, left_by_former, set_aside, usable
+from gossip.config.data_dir import Lock, left_by_former, set_aside, usable
 from gossip.config.sinks import Sink
-from gossip.core.lines.address import Address
-from gossip.core.lines.text import reason_of
+from gossip.core.text import reason_of
+from gossip.core.wire.address import Address
 from gossip.log.daemon_events import SpoolDamaged
-from gossip.log.writer import Destination, OutletError
-from gossip.net.system import lacking
+from gossip.log.destinations import Destination
+from gossip.log.writer import OutletError
+from gossip.util.exhaustion import lacking
 
 _SEGMENTS: Final = 16  # in a full spool; to make room, the whole oldest one is deleted
 _SEGMENT_MIN_BYTES, _SEGMENT_MAX_BYTES = 64 * 1024, 8 * 1024 * 1024

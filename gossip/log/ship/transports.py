@@ -28,11 +28,12 @@ from gevent import Timeout, socket, ssl
 from gevent.socket import wait_write
 
 from gossip.config.sinks import Sink
-from gossip.config.text_file import Unreadable, place, read_pem, read_text
-from gossip.net import names
+from gossip.net import resolver
 from gossip.net.bounded_response import BoundedResponse
 from gossip.net.https import seconds_until, secured, trusting
-from gossip.net.system import prefer, unacknowledged
+from gossip.util.paths import place
+from gossip.util.system import prefer, unacknowledged
+from gossip.util.text_file import Unreadable, read_pem, read_text
 
 REFUSALS: Final = frozenset({400, 413, 422})  # caused by the events; after other statuses, try again
 _BROKEN: Final = (ConnectionError, ssl.SSLError)
@@ -243,7 +244,7 @@ def transport(sink: Sink) -> Transport:
 
 _READ_BYTES: Final = 65_536
 _READS_MAX: Final = 16
-_look_ups: Final = names.LookUps()
+_look_ups: Final = resolver.LookUps()
 
 
 def connect(sink: Sink) -> Any:
@@ -278,7 +279,7 @@ def _context(sink: Sink) -> ssl.SSLContext:
 
 def addresses(sink: Sink, kind: int) -> list[Any]:
     """Look up a sink's host, and return what `getaddrinfo` returns; raises OSError."""
-    look_up = partial(names.addresses, sink.host, sink.port, kind)
+    look_up = partial(resolver.addresses, sink.host, sink.port, kind)
     return list(_look_ups.result((sink.host, sink.port, kind), look_up))
 
 

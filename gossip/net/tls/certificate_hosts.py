@@ -7,8 +7,8 @@ from time import monotonic
 
 from gevent import Timeout
 
-from gossip.core.lines.address import AddressError
-from gossip.net.names import LookUps, is_unanswered, resolve
+from gossip.core.wire.address import AddressError
+from gossip.net.resolver import LookUps, is_unanswered, resolve
 from gossip.net.tls.der import Certificate
 
 _NAMES_ASKED = 4  # per certificate, because each look-up may take a while

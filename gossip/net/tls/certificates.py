@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
-from gossip.core.lines.text import printable
+from gossip.core.text import printable
 from gossip.net.tls.der import TEXT_MAX, Certificate, read_certificate
-from gossip.net.tls.problem import TlsProblem, TlsReason
+from gossip.net.tls.errors import TlsProblem, TlsReason
 
 _CA_NAME: Final = re.compile(r"CN=gossipd secret (([0-9]+) \([0-9a-f]{8}\))", re.ASCII)
 _NAMES_SHOWN = 4

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from gossip.core.lines.text import printable
+from gossip.core.text import printable
 
 TEXT_MAX: Final = 120  # for text that others chose
 _SUBJECT_ALT_NAME: Final = "2.5.29.17"

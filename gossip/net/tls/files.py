@@ -19,12 +19,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.config.secret_file import PASS_BEGINS, UNFINISHED, Secret, read_secrets, written
-from gossip.config.text_file import SECRET_MAX, Unreadable, read_pem, read_text
-from gossip.core.lines.text import printable
 from gossip.core.settings import TlsSettings
+from gossip.core.text import printable
 from gossip.net.tls.certificates import is_newer
 from gossip.net.tls.der import TEXT_MAX, Certificate, read_certificate
 from gossip.net.tls.sealed import key_of
+from gossip.util.text_file import SECRET_MAX, Unreadable, read_pem, read_text
 
 _PACKAGE: Final = Path(__file__).resolve().parents[2]
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)

@@ -11,13 +11,13 @@ from contextlib import contextmanager
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.core.lines.text import printable
 from gossip.core.settings import TlsSettings
+from gossip.core.text import printable
 from gossip.net.tls.certificates import refused, secret_of
 from gossip.net.tls.der import TEXT_MAX, Certificate
+from gossip.net.tls.errors import TlsProblem, TlsReason
 from gossip.net.tls.files import Own, Shown, TlsFileError, pem, read_files
 from gossip.net.tls.issuer import is_issued_by
-from gossip.net.tls.problem import TlsProblem, TlsReason
 
 _FLIGHTS_MAX = 8  # a handshake takes three
 _HANDSHAKE, _CERTIFICATE = 22, 11  # a record, and a message in it

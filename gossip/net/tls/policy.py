@@ -23,27 +23,24 @@ from weakref import WeakSet
 from gevent import socket
 
 from gossip.core.events import Event
-from gossip.core.lines.address import Address
 from gossip.core.settings import TlsSettings
+from gossip.core.wire.address import Address
 from gossip.net.tls.certificate_hosts import Names
 from gossip.net.tls.certificates import is_for_any_address, secret_of, utc, wrong_name
+from gossip.net.tls.connection import TlsStream
 from gossip.net.tls.der import Certificate
-from gossip.net.tls.files import TlsFileError
-from gossip.net.tls.identity import Identity, OutOfDate, load
-from gossip.net.tls.problem import (
-    NOT_FROM,
-    PlainPeer,
+from gossip.net.tls.errors import NOT_FROM, PlainPeer, TlsProblem, TlsReason
+from gossip.net.tls.events import (
     TlsCertificate,
     TlsCertificateExpiring,
     TlsCertificateOutOfDate,
     TlsNamesUnanswered,
-    TlsProblem,
-    TlsReason,
     TlsRefused,
     TlsReloadFailed,
 )
+from gossip.net.tls.files import TlsFileError
+from gossip.net.tls.identity import Identity, OutOfDate, load
 from gossip.net.tls.sealed import SEALED, Request, SealedCall, answer_to, seal
-from gossip.net.tls.stream import TlsStream
 
 _DAY_S = 86_400.0
 _LOOK_EVERY_S = 600.0  # some certificates live for hours, and what renews them may not know of this node

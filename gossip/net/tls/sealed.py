@@ -23,12 +23,12 @@ from nacl.bindings import (
 )
 from nacl.exceptions import CryptoError
 
-from gossip.core.lines.dialect import ASK, PULL, REQUEST_BYTES
-from gossip.net.system import seconds_left
-from gossip.net.tls.problem import TlsProblem, TlsReason
+from gossip.core.wire.messages import ASK, PULL, REQUEST_BYTES
+from gossip.net.tls.errors import TlsProblem, TlsReason
+from gossip.util.system import seconds_left
 
 if TYPE_CHECKING:
-    from gossip.net.caller import Source
+    from gossip.net.connection import Source
 
 SEALED: Final = b"#sealed "
 _PURPOSE: Final = b"gossipd call"

@@ -1,0 +1,210 @@
+"""`--check-config`: checks everything that a start would read or need; it starts nothing and writes nothing.
+
+It doesn't check what may change before the start: free ports, locks, and the addresses of host names.
+`gossipd doctor` looks at these, too, and says what would be better.
+Keys that every user of this machine can read are found here.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from gossip.agent.tls_setup import read_tls
+from gossip.config.checks import read_check
+from gossip.config.hooks import read_hook
+from gossip.config.loader import DEFAULT_FILE, SETTINGS, ConfigError, advertised, load_settings, value_of
+from gossip.config.receivers import read_recipient
+from gossip.config.sinks import needs_spool, parse_sink
+from gossip.core.redaction import setting_text, without_secrets
+from gossip.core.settings import Settings, differences
+from gossip.core.text import reason_of
+from gossip.log.catalogue import check_names
+from gossip.log.daemon_events import KeyExposed
+from gossip.util.formatting import shown
+from gossip.util.paths import place
+from gossip.util.program import fitted
+
+_OF_CONTAINER = "/run/secrets"  # what Docker puts there only this container sees
+
+
+def exposed_keys(settings: Settings, file: str | None = None) -> Iterator[KeyExposed]:
+    """Yield the keys in files that others may read. Those in `node.data_dir` are always private.
+
+    The settings' own `file` counts, too, if a URL or a command in it has a key.
+    """
+    for setting, name in (*_keys(settings), *_keys_in(file, settings)):
+        with suppress(OSError, ValueError):  # what can't be read is told where it is needed
+            path = Path(os.path.realpath(place(name)))  # a link's own folder guards nothing
+            # A certificate's key is copied to other places, with its mode: no private folder excuses that.
+            is_open = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(_OF_CONTAINER)
+            if is_open and (setting == "tls.key" or all(map(_may_enter, path.parents))):
+                yield KeyExposed(setting, str(path), f"chmod o-rwx {shlex.quote(str(path))}")
+
+
+def _keys(settings: Settings) -> Iterator[tuple[str, str]]:
+    for path in settings.tls.secret:
+        yield "tls.secret", path
+    if settings.tls.mode != "off" and settings.tls.key:
+        yield "tls.key", settings.tls.key
+    for sink in map(parse_sink, settings.log.sinks):
+        # A certificate without a key has one in its own file.
+        for option in ("key" if sink.option("key") else "cert", "authorization"):
+            if file := sink.option(option):
+                yield f"log.sinks, option {option}", file
+
+
+def _may_enter(folder: Path) -> bool:
+    return bool(folder.stat().st_mode & stat.S_IXOTH)
+
+
+def _keys_in(file: str | None, settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield the first setting in the settings' file that isn't shown to people as it is."""
+    if _private(settings):  # or else the file needn't be read again
+        with suppress(ConfigError):  # it has changed
+            if setting := _private(load_settings(file)):
+                yield setting, str(file or DEFAULT_FILE)
+
+
+def _private(settings: Settings) -> str:
+    changed = differences(Settings(), settings)
+    return next((each.setting for each in changed if without_secrets(each.value) != each.value), "")
+
+
+CLOSE_IT = (
+    "close it with a secret: `gossipd.py secret > cluster.secret`, and --secret cluster.secret at every node"
+)
+_FOLLOWED_BY = ("http.listen", "dns.listen", "hooks.run")
+
+
+def check(settings: Settings, file: str | None = None) -> list[str]:
+    """Return a report on the settings of a `file`; raise ConfigError if a start or a program would fail."""
+    check_names(settings.log.leave_out, ConfigError)
+    own = advertised(settings)
+    read_tls(settings.tls, own, lambda _: None)
+    for name, text, problem_of, what in _needed(settings):
+        try:
+            why = problem_of(what)
+        except (OSError, ValueError) as error:  # a folder that this user may not enter; a NUL
+            why = f"cannot be used ({reason_of(error)})"
+        except RuntimeError as error:  # ~user doesn't exist
+            why = str(error)
+        if why:
+            raise ConfigError(f"{name} = {shown(text)}: {why}")
+    changed = [f"{each.setting} = {setting_text(each.value)}" for each in differences(Settings(), settings)]
+    report = [f"OK: a node known as {own}", *changed]
+    if is_open(settings):
+        report.append(f"careful: {open_to_all(settings)}; {fitted(CLOSE_IT)}")
+    return [*report, *(f"careful: {exposed(key)}" for key in exposed_keys(settings, file))]
+
+
+def exposed(key: KeyExposed) -> str:
+    return f"{key.setting}: the mode of {key.path} lets every user read it; {key.mend}"
+
+
+def followed_by(settings: Settings) -> list[str]:
+    """Return the settings by which other programs follow the members."""
+    return [key for key in _FOLLOWED_BY if key in SETTINGS and value_of(settings, key)]
+
+
+def is_open(settings: Settings) -> bool:
+    """Return whether strangers elsewhere can join this node."""
+    is_closed = settings.tls.mode == "require" or settings.gossip.allow
+    return not (is_closed or advertised(settings).is_loopback)
+
+
+def open_to_all(settings: Settings) -> str:
+    """Say what it means that the node is open."""
+    found = "anybody who can reach this node can become a member"
+    if followed := followed_by(settings):
+        found += f", and other programs hear of it by {' and '.join(followed)}"
+    return found
+
+
+def _needed(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str], str]]:
+    """Yield what a start or a program needs.
+
+    That is a setting, its text, and a function that returns why what it gets can't be used, or nothing.
+    """
+    if (file := settings.log.file) not in ("", "-"):
+        yield "log.file", file, _file_problem, file
+    for sink in map(parse_sink, settings.log.sinks):
+        if sink.kind == "file":
+            yield "log.sinks", sink.target, _file_problem, sink.target
+        for option in ("ca", "cert", "key", "authorization"):
+            if file := sink.option(option):
+                yield f"log.sinks, option {option}", file, _key_problem, file
+    if folder := settings.node.data_dir:
+        yield "node.data_dir", folder, _folder_problem, folder
+    if (folder := settings.log.spool_dir) and needs_spool(settings.log.sinks):
+        yield "log.spool_dir", folder, _folder_problem, folder
+    for text in settings.hooks.run:
+        yield "hooks.run", text, _program_problem, read_hook(text).program[0]
+    for recipient in map(read_recipient, settings.notify.urls):
+        yield "notify.urls", recipient.name, _program_problem, next(iter(recipient.program), "")
+    for name, text in settings.checks.items():
+        program = read_check(text).program if text else ()
+        yield f"checks.{name}", text, _program_problem, next(iter(program), "")
+    if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
+        yield "control.socket", socket, _socket_problem, socket
+
+
+def _mode(path: Path) -> int:
+    """Return the kind and rights of a file, or 0 if there is none; raise OSError if this user may not look.
+
+    From Python 3.14, `Path.exists()` calls that missing, too.
+    """
+    try:
+        return path.stat().st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return 0
+
+
+def _why_not_in(folder: Path) -> str:
+    return "this user may not write in its folder" if folder.is_dir() else "its folder is missing"
+
+
+def _file_problem(text: str) -> str:
+    path = Path(text).expanduser()
+    mode = _mode(path)
+    if stat.S_ISDIR(mode):
+        return "is a folder; expected a file"
+    if os.access(path if mode else path.parent, os.W_OK):
+        return ""
+    return f"cannot be opened ({'this user may not write it' if mode else _why_not_in(path.parent)})"
+
+
+def _key_problem(text: str) -> str:
+    path = Path(text).expanduser()
+    is_usable = path.is_file() and os.access(path, os.R_OK)
+    return "" if is_usable else "expected a file that this user may read"
+
+
+def _folder_problem(text: str) -> str:
+    """Return why a folder isn't there and can't be made, as a start would do, either."""
+    path = Path(text).expanduser().absolute()
+    there = next(folder for folder in (path, *path.parents) if _mode(folder))
+    if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
+        return ""
+    which = "it" if there == path else setting_text(str(there))
+    why = f"this user may not write in {which}" if there.is_dir() else f"{which} is not a folder"
+    return f"cannot be used ({why})"
+
+
+def _program_problem(program: str) -> str:
+    is_there = not program or shutil.which(program) is not None
+    return "" if is_there else f"found no program {shown(program)} that this user may run"
+
+
+def _socket_problem(text: str) -> str:
+    path = Path(text).expanduser()
+    mode = _mode(path)
+    if mode and not stat.S_ISSOCK(mode):
+        return "is not a socket; choose another path"
+    may_listen = os.access(path.parent, os.W_OK | os.X_OK)
+    return "" if may_listen else f"cannot listen there ({_why_not_in(path.parent)})"

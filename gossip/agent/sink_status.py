@@ -1,0 +1,46 @@
+"""TODO: split from gossip/agent/services.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from gossip.config.sinks import is_local
+from gossip.core.events import Event
+from gossip.core.settings import LogSettings
+from gossip.core.text import printable
+from gossip.log import daemon_events
+from gossip.log.logger import NodeLog
+
+if TYPE_CHECKING:
+    pass
+
+
+# Tells people on this machine when a sink takes no events: what the log says of that doesn't arrive.
+
+
+class Collectors:
+    """The sinks that take no events now, and why. `tell` shows a line to the user of this process."""
+
+    def __init__(self, log: NodeLog, tell: Callable[[str], None]) -> None:
+        self._log = log
+        self.tell = tell
+        self.failing: dict[str, str] = {}
+
+    def emit(self, event: Event) -> None:
+        self._log.emit(event)
+        match event:
+            case daemon_events.ShippingFailed(sink, reason):
+                self.failing[sink] = printable(reason)
+                fate = "are lost" if is_local(sink) else "wait in the spool"
+                self.tell(f"{sink} takes no events: {printable(reason)}; they {fate}")
+            case daemon_events.ShippingResumed(sink):
+                self.failing.pop(sink, None)
+                self.tell(f"{sink} takes events again")
+            case daemon_events.EventRefused(sink, reason, _, name, path):
+                self.tell(f"{sink} refuses an event {name}, which is in {path} now: {printable(reason)}")
+
+
+def is_log_output(log: LogSettings) -> bool:
+    """Return whether the log itself is this process's output, so that everything is told there already."""
+    return log.file == "-" or not {"stdout", "stderr"}.isdisjoint(log.sinks)

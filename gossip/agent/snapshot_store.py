@@ -1,0 +1,222 @@
+"""The snapshot of a node on disk: `Store` is its file, and `Keeper` saves to it while the node runs.
+
+The file has two lines: a header with the digest of the second line, and the snapshot as JSON. Only this user
+can read it, because the node's secret key is in it. A crash at any moment leaves a file that loads. A damaged
+file is renamed, never overwritten.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import gevent
+import msgspec
+from gevent import Greenlet
+from gevent.event import Event as Flag
+
+from gossip.config.data_dir import Lock, set_aside, usable
+from gossip.core.snapshot import Snapshot
+from gossip.core.text import reason_of
+from gossip.core.wire.address import Address
+from gossip.log import daemon_events
+from gossip.log.logger import NodeLog
+from gossip.util.exhaustion import in_thread
+
+if TYPE_CHECKING:
+    pass
+
+
+_FORMAT = "gossipd snapshot"
+_VERSION = 2
+_AFTER_S = 1.0
+_RETRY_S = _PATIENCE_S = 5.0
+
+
+class StoreError(Exception):
+    """The data folder can't be used; the text is one line for the user."""
+
+
+class DamagedFile(Exception):
+    """The file wasn't a usable snapshot, and was renamed to `aside`."""
+
+    def __init__(self, reason: str, aside: Path) -> None:
+        super().__init__(reason)
+        self.aside = aside
+
+
+class _Header(msgspec.Struct, forbid_unknown_fields=True):
+    format: str
+    version: int
+    sha256: str
+
+
+class Store:
+    """The snapshot file of one node; it is locked until `close`."""
+
+    def __init__(self, folder: str, address: Address) -> None:
+        """Create the folder if it is missing, and lock the file; raise StoreError if that fails."""
+        self.address = address
+        in_use = f"another process runs {address} on it; stop that one, or choose another folder or address"
+        with usable("node.data_dir", folder, in_use, StoreError):
+            self.folder = Path(folder).expanduser()
+            self.path = self.folder / f"{address.file_name}.json"
+            self._lock = Lock(self.path.with_suffix(".lock"))
+            with suppress(OSError):  # another user's file, or none
+                self.path.chmod(0o600)  # a backup may have come back without modes
+
+    def load(self) -> Snapshot | None:
+        """Return the snapshot, or None if there is no file. It may be from before the node's address changed.
+
+        Rename a damaged file and raise DamagedFile; raise StoreError if the file can't be read or renamed.
+        """
+        try:
+            data = self.path.read_bytes()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise StoreError(f"{self.path}: cannot be read ({error.strerror})") from None
+        try:
+            return self._parse(data)
+        except (ValueError, msgspec.MsgspecError) as error:
+            reason = str(error)
+        try:
+            aside = set_aside(self.path)
+        except OSError as error:
+            raise StoreError(f"{self.path}: damaged, cannot be set aside ({error.strerror})") from None
+        raise DamagedFile(reason, aside)
+
+    def take(self, other: Store) -> None:
+        """Take over another one's file, in one step; raise StoreError."""
+        try:
+            os.replace(other.path, self.path)
+        except OSError as error:
+            raise StoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
+        with suppress(OSError):  # a power cut may undo the renaming, and the next start do it again
+            other.path.with_suffix(".lock").unlink()
+
+    def save(self, snapshot: Snapshot) -> None:
+        """Write the snapshot, or raise OSError. A crash leaves either the old file or the new one."""
+        body = msgspec.json.encode(snapshot)
+        header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
+        temporary = self.path.with_suffix(".tmp")
+        temporary.unlink(missing_ok=True)  # somebody may have opened the one that a crash left
+        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with os.fdopen(fd, "wb") as file:
+            file.write(header + b"\n" + body + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(temporary, self.path)
+        folder = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+
+    def close(self) -> None:
+        """Release the lock; a second call does nothing."""
+        self._lock.release()
+
+    def _parse(self, data: bytes) -> Snapshot:
+        head, _, body = data.partition(b"\n")
+        header = msgspec.json.decode(head, type=_Header)
+        if header.format != _FORMAT or header.version != _VERSION:
+            raise ValueError(f"it is {header.format!a} version {header.version}, not {_FORMAT!a} {_VERSION}")
+        body = body.removesuffix(b"\n")
+        if hashlib.sha256(body).hexdigest() != header.sha256:
+            raise ValueError("its digest does not match")
+        snapshot = msgspec.json.decode(body, type=Snapshot)
+        addresses = [member.entry.address for member in snapshot.members]
+        addresses += [record.address for record in snapshot.blacklist]
+        for address in [*addresses, *(happening.member for happening in snapshot.history)]:
+            Address.parse(str(address))
+        return snapshot
+
+
+class Keeper:
+    """Saves the snapshots that `take` returns, a second after something changed, and when the node stops.
+
+    A thread writes them, so a slow disk delays nothing else. After a failure the keeper tries again, and logs
+    only the first one. `problem` says why the last one couldn't be saved, or nothing.
+    """
+
+    def __init__(
+        self, store: Store, take: Callable[[], Snapshot], log: NodeLog, on_crash: Callable[[Greenlet], None]
+    ) -> None:
+        self._store = store
+        self._take = take
+        self._log = log
+        self._on_crash = on_crash
+        self._is_due = self._is_closing = False
+        self._hurry = Flag()  # ends the wait before a save
+        self._waiting: list[Flag] = []  # for the next one
+        self._saver: Greenlet | None = None
+        self.problem = ""
+
+    def ask(self) -> None:
+        """Save soon; after `close` not at all. Never blocks."""
+        if self._is_closing:
+            return
+        self._is_due = True
+        # One save at a time, or a disk that hangs would use up all threads.
+        if self._saver is None or self._saver.ready():
+            self._saver = gevent.spawn(self._save_while_due)
+            self._saver.link_exception(self._on_crash)
+
+    def save(self) -> str:
+        """Save now, and return why that failed, or nothing. Don't wait long for a slow disk."""
+        if not self._is_closing:
+            self.ask()
+            self._waiting.append(saved := Flag())
+            self._hurry.set()
+            saved.wait(_PATIENCE_S)
+        return self.problem
+
+    def close(self, within_s: float) -> None:
+        """Save for the last time, within `within_s`, and release the lock."""
+        if self._is_closing:
+            return
+        self.ask()  # this save follows one that is still running
+        self._is_closing = True
+        self._hurry.set()
+        assert self._saver is not None
+        self._saver.join(within_s)
+        if self._saver.ready():
+            self._store.close()
+        else:  # Keep the lock until the process ends, because the write may still happen.
+            self._saver.kill(block=False)
+            self._note(OSError(f"not within {within_s:.1f} s"))
+
+    def abandon(self) -> None:
+        self._is_closing = True
+        self._store.close()
+
+    def _save_while_due(self) -> None:
+        while self._is_due:
+            self._hurry.wait(_RETRY_S if self.problem else _AFTER_S)
+            self._hurry.clear()
+            is_last, waiting = self._is_closing, self._waiting
+            self._is_due, self._waiting = False, []  # a change from here on needs another save
+            problem = None
+            try:
+                in_thread(gevent.get_hub().threadpool, self._store.save, self._take())
+            except OSError as error:
+                problem = error
+            self._note(problem)
+            for saved in waiting:
+                saved.set()
+            if is_last:
+                return
+            self._is_due = self._is_due or bool(self.problem)
+
+    def _note(self, error: OSError | None) -> None:
+        path, before = str(self._store.path), self.problem
+        self.problem = "" if error is None else f"{path}: {reason_of(error)}"
+        if error is not None and not before:
+            self._log.emit(daemon_events.SnapshotFailed(path, reason_of(error)))
+        elif error is None and before:
+            self._log.emit(daemon_events.SnapshotRecovered(path))

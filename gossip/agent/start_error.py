@@ -1,0 +1,40 @@
+"""TODO: split from gossip/agent/services.py."""
+
+from __future__ import annotations
+
+import errno
+from typing import TYPE_CHECKING, Final
+
+from gossip.control import sockets
+from gossip.util.program import command, option
+
+if TYPE_CHECKING:
+    pass
+
+
+class StartError(Exception):
+    """The process can't start. The text for the user says what was `found` and, perhaps, what to `do`."""
+
+    def __init__(self, found: str, do: str = "") -> None:
+        super().__init__(f"{found}; {do}" if do else found)
+        self.found, self.do = found, do
+
+
+_NOT_LISTENING: Final = {
+    errno.EADDRINUSE: ("the port is in use", "stop {}, or choose another with"),
+    errno.EADDRNOTAVAIL: ("this machine has no such address", "choose one of its own with"),
+    errno.EACCES: ("not allowed to listen there", "choose a port from 1024 on with"),
+}
+
+
+def not_listening(key: str, where: str, error: OSError) -> StartError:
+    """Return why a node can't listen where a setting says, and how to give it another value."""
+    listen = where if key == "node.listen" else f"{key} = {where}"
+    if error.errno not in _NOT_LISTENING:
+        return StartError(f"{listen}: cannot listen there ({error.strerror or error})")
+    found, do = _NOT_LISTENING[error.errno]
+    name = sockets.running_at(where) if error.errno == errno.EADDRINUSE else ""
+    there = (
+        f"your node {name}, open its shell with `{command()} attach {name}`" if name else "what listens there"
+    )
+    return StartError(f"{listen}: {found}", f"{do.format(there)} {option(key)}")

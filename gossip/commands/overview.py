@@ -1,0 +1,69 @@
+"""TODO: split from gossip/commands/as_json.py."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import msgspec
+
+from gossip.api import Console
+from gossip.commands import notices
+from gossip.commands.as_text import Line, shown
+from gossip.core.events import Event
+from gossip.core.membership.tombstones import Fate
+from gossip.core.views.models import ConvergenceView, MemberView
+from gossip.core.wire.address import Address
+from gossip.util.slices import in_slices
+
+# A snapshot of a node as data: what `watch` shows, and what the control socket sends for it.
+
+
+class Picture(msgspec.Struct, frozen=True):
+    """A node and its last state change; `rows` has the node itself, other members, and blacklisted nodes."""
+
+    address: str
+    state: int
+    members: int
+    blacklisted: int
+    strategy: str | None
+    round: int
+    trust: str
+    rows: tuple[MemberView, ...]
+    convergence: ConvergenceView | None
+    gone: dict[Fate, int] = msgspec.field(default_factory=dict, name="gone")
+
+
+def take(console: Console) -> Picture:
+    now, members, gone = console.status(), console.members(), console.blacklist()
+    rows = *in_slices(members), *in_slices(gone)
+    return Picture(
+        address=str(now.own.address),
+        state=now.own.state,
+        members=now.members,
+        blacklisted=now.blacklisted,
+        strategy=now.strategy,
+        round=now.round,
+        trust=now.trust,
+        rows=rows,
+        convergence=console.convergence(),
+        gone={**now.gone},
+    )
+
+
+def row_of(console: Console, address: Address) -> MemberView:
+    """Return the row of any address, whatever became of it."""
+    return console.explain(address).row or MemberView(str(address), status="unknown")
+
+
+def news(console: Console, event: Event) -> Line | None:
+    """Render an event as a line above the prompt, or return None if a user needn't know."""
+    return notices.news(event, partial(row_of, console))
+
+
+def own_name(console: Console) -> str:
+    return row_of(console, console.status().own.address).name or ""
+
+
+def own_title(console: Console) -> str:
+    """Return the node's name as a screen shows it, or else its address."""
+    return shown(own_name(console)) or str(console.status().own.address)

@@ -1,0 +1,161 @@
+"""Switches this node's lies on and off. The attacks themselves are in `attacks.py`.
+
+A lying node pulls and believes like any other. Only its answers and replies come from the attack.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from hashlib import blake2b
+from itertools import islice
+from random import Random
+
+from msgspec import Struct
+
+from gossip.core import events as ev
+from gossip.core.adversary.attacks import STRATEGIES, Attack, Scene
+from gossip.core.effects import AnswerAt, Effect, Instant, Output, Step
+from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.local_node import OwnWord
+from gossip.core.settings import AdversarySettings, LiveSettings, Settings
+from gossip.core.wire.address import Address, split_host_port
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.messages import ASK
+from gossip.core.wire.record import Word, say
+from gossip.core.wire.signing import Signatures
+
+HARMLESS = "garbage"  # the original program's attack, which needs no permission
+_NEWS_LINES = 64  # each is signed
+_FIRST_PORT, _PORTS = 1024, 65_536 - 1024  # those that need no privilege
+
+
+def refusal(settings: Settings, strategy: str) -> str | None:
+    """Return what must change before this strategy may run, or None.
+
+    Attacks are for experiments on one machine. Only the harmless one, which the original program has, too,
+    may reach other machines without `adversary.allow_remote`.
+    """
+    if strategy == HARMLESS or settings.adversary.allow_remote:
+        return None
+    for key, address in (("listen", settings.node.listen), ("advertise", settings.node.advertise)):
+        if address and not Address(split_host_port(address)[0].strip("[]"), 1).is_loopback:
+            return f"a node.{key} on loopback for {strategy}, not {address}, or adversary.allow_remote = true"
+    victim = settings.adversary.victim
+    if strategy == "reflect" and not Address.parse(victim).is_loopback:
+        return f"an adversary.victim on loopback, not {victim}, or adversary.allow_remote = true"
+    return None
+
+
+def summaries(settings: AdversarySettings) -> Mapping[str, str]:
+    """Return what each strategy does, by name. The configured one comes first."""
+    return {name: STRATEGIES[name].summary for name in dict.fromkeys([settings.strategy, *STRATEGIES])}
+
+
+class Adversary(Struct, eq=False):
+    """The attack that this node runs, if any, and what the attack needs to know."""
+
+    _settings: LiveSettings
+    _membership: Membership
+    _own: OwnWord
+    _signatures: Signatures
+    _rng: Random
+    strategy: str | None = None
+    aliases: tuple[Address, ...] = ()
+    _attack: Attack | None = None
+    _before: tuple[Entry, ...] = ()  # the table when the attack began
+    _others: list[Entry] = []
+    _words: list[Word] = []
+    _former: dict[tuple[Address, bytes], Word] = {}
+    _others_version: int = -1  # the table's version that `_others` was taken from
+
+    def __post_init__(self) -> None:
+        if self._settings.now.adversary.on:
+            self._switch(self._settings.now.adversary.strategy)
+
+    def set(self, strategy: str | None) -> Output:
+        if strategy is not None and strategy not in STRATEGIES:
+            raise ValueError(f"no such strategy: {strategy}")
+        if strategy == self.strategy:
+            return Output()
+        aliases = self.aliases
+        self._switch(strategy)
+        orders: list[Effect] = [AnswerAt(self.aliases)] if self.aliases != aliases else []
+        return Output(orders, [ev.AdversarySet(strategy)])
+
+    def answer(self, caller: str, request: bytes, now: Instant) -> Iterator[Step] | None:
+        """Return a lie for a caller (its IP), or None for the truth: most liars answer `#ask` honestly."""
+        if self._attack is None or (request == ASK and self._attack.is_sociable):
+            return None
+        return self._attack.answer(self._scene(caller, request, now))
+
+    def news(self, now: Instant) -> bytes:
+        say = self._attack.news if self._attack is not None else None
+        return say(self._scene("", b"", now)) if say is not None else b""
+
+    def besieged(self) -> Address | None:
+        """Return the member to which the attack keeps a stream: the victim, or the same one for all liars."""
+        members = self._membership.table.members
+        if self._attack is None or not self._attack.is_besieging or not members:
+            return None
+        victim = Address.parse(self._settings.now.adversary.victim)
+        return victim if victim in members else min(members)
+
+    def withholds(self, line: bytes) -> bool:
+        """Tell whether the attack keeps a line to itself, that an honest node would send."""
+        is_mute = self._attack is not None and self._attack.is_mute
+        return is_mute and line != self._own.word.line
+
+    def _switch(self, strategy: str | None) -> None:
+        self.strategy = strategy
+        self._attack = STRATEGIES[strategy] if strategy is not None else None
+        table = self._membership.table
+        self._before = (table.own.entry, *(member.entry for member in table.members.values()))
+        self._former = {}
+        self.aliases = self._next_free(self._attack.aliases) if self._attack is not None else ()
+        self._others_version = -1
+
+    def _next_free(self, number: int) -> tuple[Address, ...]:
+        """Return addresses on the next ports of this IP where this node knows of no other node."""
+        own = self._membership.table.own.address
+        ports = (_FIRST_PORT + (own.port - _FIRST_PORT + step) % _PORTS for step in range(1, _PORTS))
+        free = (each for each in map(partial(Address, own.host), ports) if not self._membership.known(each))
+        return tuple(islice(free, number))
+
+    def _scene(self, caller: str, request: bytes, now: Instant) -> Scene:
+        table, settings = self._membership.table, self._settings.now
+        if table.version != self._others_version:
+            others = [each for each in table.members.values() if each.entry.address not in self.aliases]
+            self._others = [member.entry for member in others]
+            self._words = [member.word for member in others if member.word is not None]
+            self._former |= {(word.address, word.key): word for word in self._words}
+            while len(self._former) > 2 * settings.gossip.max_members:
+                del self._former[next(iter(self._former))]
+            self._others_version = table.version
+        return Scene(
+            own=table.own.entry,
+            others=self._others,
+            words=self._words,
+            former=[word for word in self._former.values() if word.line not in table.lines],
+            table=table.render(),
+            before=self._before,
+            dead=[record.entry for record in self._membership.gone if record.entry is not None],
+            aliases=self.aliases,
+            victim=Address.parse(settings.adversary.victim),
+            cluster=settings.node.cluster,
+            caller=caller,
+            request=request,
+            wall=now.wall,
+            latest=int(now.wall + settings.gossip.max_clock_skew_s),
+            news_lines=_NEWS_LINES,
+            word=table.own.line,
+            forge=self._forge,
+            rng=self._rng,
+        )
+
+    def _forge(self, entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
+        cluster, secret = self._settings.now.node.cluster, self._own.secret
+        if key:
+            secret = blake2b(key.encode("ascii"), key=secret, digest_size=32).digest()
+        time_ms = 1000 * max(1, entry.timestamp) + later_ms
+        return say(entry.address, time_ms, entry.state, "", {}, cluster, secret, self._signatures).line

@@ -1,1 +1,0 @@
-"""Who is believed, and who is alive."""

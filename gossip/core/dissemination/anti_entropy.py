@@ -1,0 +1,88 @@
+"""TODO: split from gossip/core/dissemination/streams.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from msgspec import Struct
+
+from gossip.core.dissemination.streams import Streams
+from gossip.core.membership.table import Table
+from gossip.core.settings import LiveSettings
+from gossip.core.wire.address import Address
+from gossip.core.wire.messages import COMPARED
+
+# Pulls without a call. By TLS each call is a handshake, so a node rather asks on a stream that is open.
+#
+#     #pull DIGESTS [EVENTS]       do you hold what I hold? The fields are those of a call
+#     #compared same|other         yes, or no: then the peer is called
+#
+# Every fourth round is a call all the same, so that each member has its turn. A node asks only on streams
+# that it dialled, because a liar chooses whom it dials itself. Peers of earlier versions don't answer: they
+# are called. So is somebody in each round while a member speaks only the classic table, as its news comes by
+# calls.
+
+_CALL_EVERY_ROUNDS = 4
+_SAME = b"same"
+
+
+class Comparisons(Struct, eq=False):
+    """Knows on which streams this node has asked, and who answers there."""
+
+    _settings: LiveSettings
+    _streams: Streams
+    _table: Table
+    _rng: Random
+    _asked: set[int] = set()  # an answer is due
+    _silent: set[int] = set()  # none came
+    _able: set[Address] = set()  # these peers have answered
+
+    def begin_round(self, nth: int, is_free: Callable[[Address], bool]) -> int | None:
+        """Return the stream on which to ask in this round, or None if somebody should be called."""
+        if self._settings.now.tls.mode == "off":
+            return None
+        was_in_vain = bool(self._asked)
+        self._silent = (self._silent | self._asked) & set(self._streams)
+        self._able &= self._table.speakers - {self._peer_of(number) for number in self._asked}
+        self._asked.clear()
+        has_classic = len(self._table.speakers) < len(self._table.members)
+        if was_in_vain or has_classic or nth % _CALL_EVERY_ROUNDS == 0:
+            return None
+        free = [number for number in self._streams if self._may_ask(number, is_free)]
+        if not free:
+            return None
+        number = self._rng.choice(free)
+        self._asked.add(number)
+        return number
+
+    def begin_stream(self, number: int) -> bool:
+        """Return whether to ask on a stream that was just dialled, instead of calling its peer."""
+        is_able = self._peer_of(number) in self._able
+        if is_able:
+            self._asked.add(number)
+        return is_able
+
+    def differs(self, line: bytes, number: int) -> bool | None:
+        """Return whether a peer says that it holds something else; None if it wasn't asked."""
+        stream = self._streams.get(number)
+        if stream is None or number not in self._asked:
+            return None
+        self._asked.remove(number)
+        self._able.add(stream.peer)
+        return line.removeprefix(COMPARED).split(b" ")[0] != _SAME
+
+    def _peer_of(self, number: int) -> Address | None:
+        stream = self._streams.get(number)
+        return None if stream is None else stream.peer
+
+    def _may_ask(self, number: int, is_free: Callable[[Address], bool]) -> bool:
+        stream = self._streams.get(number)
+        return (
+            stream is not None and stream.is_dialled and number not in self._silent and is_free(stream.peer)
+        )
+
+
+def compared(*, is_same: bool) -> bytes:
+    """Return the answer on a stream, with its newline."""
+    return COMPARED + (_SAME if is_same else b"other") + b"\n"

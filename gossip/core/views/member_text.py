@@ -1,0 +1,264 @@
+"""How members are, and what happened to them, in words for people who don't know gossip.
+
+The page, the shell's `explain` and messages to people take their words from here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from gossip.core.membership.tombstones import LEFT, Fate
+from gossip.core.text import count, printable
+from gossip.core.views.history import DAY_S, Happening, Kind
+from gossip.core.views.models import MemberView, Story
+from gossip.core.wire.health_tags import Service
+
+A_SERVICE: Final = "a service"  # that fails, if its machine has no room for names
+When = Callable[[float, float], str]  # says when something was, given the time now
+_REASON_MAX = 200
+_MINUTE_S, _HOUR_S = 60, 3600
+
+
+class Condition(NamedTuple):
+    """How a member is.
+
+    word: it reads well after "has been", as in "has been dead for 4 minutes".
+    note: why, in a few words.
+    meaning: what somebody who has just been woken should make of it, in a sentence.
+    """
+
+    word: str
+    note: str = ""
+    meaning: str = ""
+
+
+WELL: Final = Condition("well")
+# All that a member can be, the worst first.
+LOST: Final = ("dead", "cut off", "silent", "shut out")  # it does no work that others see
+ILL: Final = (*LOST, "failing", "unsteady")  # somebody should look after it
+IDLE: Final = (*ILL, "drained", "blocked")  # others should not rely on it
+ORDER: Final = (*ILL, "drained", "distrusted", "out of reach", "in doubt", "blocked", "away", "well")
+# Why a call failed: of one, of several, and what to make of it.
+_CAUSES: Final = {
+    "refused": ("refuses connections", "refuse connections"),
+    "timeout": ("doesn't answer", "don't answer"),
+    "unreachable": ("can't be reached", "can't be reached"),
+    "reset": ("breaks off connections", "break off connections"),
+}
+_MEANINGS: Final = {
+    "refused": "It refuses connections: the machine runs, but gossipd on it doesn't.",
+    "timeout": "It doesn't answer: the machine or the network to it is down, or gossipd on it hangs.",
+    "unreachable": "There is no way to it: the machine is down, or the network to it.",
+    "reset": "It takes connections and breaks them off: something else may listen there.",
+}
+_OUT_OF_REACH = (
+    "Others reach it, but this node doesn't: look for a firewall or a broken link between the two."
+)
+_SHUT_OUT = "It spread lies, so nobody listens to it: perhaps another program or an attacker has its address."
+_DISTRUSTED = (
+    "It said something false: it may lie, or its clock may be wrong. Nobody believes it about others."
+)
+_IN_DOUBT = "It doesn't answer just now: within seconds it is well or dead."
+_UNSTEADY = "It dies and comes back all the time: look for a crash loop, a bad cable or too much work."
+_HAPPENED: Final = {
+    "started": "started",
+    "joined": "joined",
+    "misbehaving": "spread lies, and {is} shut out",
+    "left": "left",
+    "back": "{is} back after {lasted}",
+    "steady": "{is} steady again after {lasted}",
+    "unsteady": "{comes} and {goes}: {detail} times within five minutes",
+    "unreachable": "{is} out of reach from here, but others reach {it}",
+    "false": "said something false",
+    "state": "{has} state {detail}",
+    "described": "{has} {detail}",
+    "well": "{is} well again after {lasted}",
+    "blocked": "{was} blocked by hand",
+    "unblocked": "{is} no longer blocked",
+    "event": "sent the event {detail}",
+    "cut off": "lost {detail} machines at once: probably it is cut off itself",
+    "in touch": "{is} back in touch after {lasted}",
+}
+_ONE: Final = {word: word for word in ("is", "has", "was", "comes", "goes", "it")}
+_SEVERAL: Final = {"is": "are", "has": "have", "was": "were", "comes": "come", "goes": "go", "it": "them"}
+_TIMES: Final = {1: "once", 2: "twice"}
+_TROUBLES: Final[Mapping[Kind, str]] = {"restarted": "was restarted", "dead": "died", "left": "left"}
+
+
+def fate(became: Fate, reason: str) -> Condition:
+    if became == "misbehaving":
+        return Condition("shut out", "spread lies", _SHUT_OUT)
+    if became == "blocked":
+        return Condition("blocked", "by hand", "Somebody blocked it by hand.")
+    why = printable(reason, _REASON_MAX)
+    if became == "left" and reason not in ("", LEFT):
+        return Condition("away", f"was {why}", f"It is dead, and was {why}: that machine has its name now.")
+    if became == "left":
+        return Condition("away", "left", "It said that it leaves, as in an orderly stop.")
+    note = _CAUSES[reason][0] if reason in _CAUSES else f"can't be called: {why}"
+    return Condition("dead", note, _MEANINGS.get(reason, stopped(f"It {note}")))
+
+
+def cause(reason: str, *, is_many: bool = False) -> str:
+    """Say why a call failed, as in "it refuses connections"."""
+    if reason not in _CAUSES:
+        return printable(reason, _REASON_MAX)
+    return f"{'they' if is_many else 'it'} {_CAUSES[reason][is_many]}"
+
+
+def condition(view: MemberView) -> Condition:
+    why = _what_fails(view)
+    if view.drained is not None and view.fate in (None, "dead"):
+        off = fate("dead", view.blacklisted or "").note if view.fate else ""
+        note = "; ".join(filter(None, [view.drained or "by hand", why, off]))
+        return Condition(
+            "drained", note, stopped(": ".join(filter(None, ["Somebody drained it", view.drained])))
+        )
+    if view.fate is not None:
+        return fate(view.fate, view.blacklisted or "")
+    if view.ill is not None:
+        return Condition("failing", why, stopped(f"The machine lives, but it says that {why}"))
+    if view.unsteady_s is not None:
+        return Condition("unsteady", "comes and goes", _UNSTEADY)
+    if view.distrusted_s is not None or view.strikes or view.contradicts:
+        return Condition("distrusted", "said something false", _DISTRUSTED)
+    if view.unreachable_s is not None:
+        return Condition("out of reach", "can't be called from here", _OUT_OF_REACH)
+    return Condition("in doubt", "doesn't answer just now", _IN_DOUBT) if view.failures else WELL
+
+
+def failing(view: MemberView) -> Sequence[Service]:
+    """Return the services that fail. If none has a name, one stands for all, with what the member says."""
+    if view.failing or not view.more_failing:
+        return view.failing
+    return [Service(A_SERVICE, view.ill_since or 0, view.ill or "")]
+
+
+def services(view: MemberView) -> dict[str, str]:
+    return {each.name: each.why for each in failing(view)}
+
+
+def _what_fails(view: MemberView) -> str:
+    return wrong(services(view), max(0, view.more_failing - (not view.failing)))
+
+
+def out_of_use(view: MemberView) -> str:
+    """Say why a member's machine should not be used: "drained: new disk", "web fails: HTTP 503"."""
+    drained = "" if view.drained is None else f"drained{view.drained and f': {view.drained}'}"
+    return "; ".join(filter(None, [drained, _what_fails(view)])) or view.ill or ""
+
+
+def wrong(failing: Mapping[str, str], more: int = 0) -> str:
+    """Say which services fail, and why: "web fails: HTTP 503", "web (HTTP 503), db and 3 others fail"."""
+    if not failing:
+        return count(more, "service fails", "services fail") if more else ""
+    if len(failing) == 1 and not more:
+        return "".join(f"{name} fails{why and f': {why}'}" for name, why in failing.items())
+    named = [f"{name} ({why})" if why else name for name, why in failing.items()]
+    return f"{listed([*named, *([count(more, 'other service', 'others')] if more else [])])} fail"
+
+
+def listed(names: Sequence[str]) -> str:
+    return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
+
+
+def unfit(failing: Mapping[str, str], more: int, drained: str | None, *, is_many: bool = False) -> str:
+    """Say why a machine should not be used: "is drained: new disk", "says that web fails: HTTP 503"."""
+    said = [] if drained is None else [f"is drained{drained and f': {drained}'}"]
+    if failing or more:
+        said.append(f"{'say' if is_many else 'says'} that {wrong(failing, more)}")
+    return "; ".join(said)
+
+
+def since(view: MemberView, well_since: float | None, wall: float) -> float | None:
+    """Return when a node's condition began, in Unix seconds; None if nobody knows."""
+    if view.ill_since is not None and (view.gone_s is None or view.drained is not None):
+        return view.ill_since
+    for lasts_s in (view.gone_s, view.unsteady_s, view.unreachable_s):
+        if lasts_s is not None:
+            return wall - lasts_s
+    if condition(view) is not WELL:
+        return None
+    return max(filter(None, (view.started, well_since)), default=None)
+
+
+def when(at: float, wall: float) -> str:
+    """Say when something was within the last day: "at 14:03 UTC" or "yesterday at 14:03 UTC"."""
+    return f"{'yesterday ' if at // DAY_S < wall // DAY_S else ''}at {clock(at)} UTC"
+
+
+def story(found: Story, when: When = when, among: Condition | None = None) -> list[str]:
+    """Tell in sentences how a node is, since when and why, and what it did before; nothing of strangers.
+
+    `when` says a time as people have it on their clocks; by default in UTC. `among` is how the node is in
+    the light of the others (`outage.conditions`), if they tell more.
+    """
+    view = found.row
+    if view is None:
+        return []
+    how, lasts_s = condition(view), view.gone_s
+    if view.fate is not None:
+        how = among or how
+        if view.state is None and how.word == "dead":  # a mistyped address, for example
+            return [f"{found.address} has never been a member.", how.meaning]
+    elif (at := since(view, found.well_since, found.wall)) is not None:
+        lasts_s = found.wall - at
+    name = printable(view.name or "")
+    who = f"{name} ({found.address})" if name else str(found.address)
+    who += ", this node itself," if view.is_own else ""
+    lasts = f"is {how.word}" if lasts_s is None else f"has been {how.word} for {duration(lasts_s)}"
+    kinds = Counter(each.kind for each in found.happened)
+    kinds["dead"] -= how.word in LOST
+    kinds["left"] -= how.word == "away"
+    before = [f"joined {when(each.at, found.wall)}" for each in found.happened if each.kind == "joined"][:1]
+    for kind, did in _TROUBLES.items():
+        if (number := kinds[kind]) > 0:
+            before.append(f"{did} {_TIMES.get(number, f'{number} times')}")
+    day = [f"Within the last day it {listed(before)}."] if before else []
+    return [f"{who} {lasts}.", *filter(None, [how.meaning]), *day]
+
+
+def what(happening: Happening, *, is_many: bool = False) -> str:
+    """Say what happened, as it follows the member's name, or "3 machines" if it happened to several."""
+    kind, detail, words = happening.kind, happening.detail, _SEVERAL if is_many else _ONE
+    lasted = "" if happening.after_s is None else duration(happening.after_s)
+    if kind == "dead":
+        return f"{words['is']} dead: {cause(detail, is_many=is_many)}"
+    if kind == "ill":
+        return unfit(happening.failing, happening.more_failing, happening.drained, is_many=is_many)
+    if kind == "restarted":
+        return f"restarted, away for {lasted}" if lasted else "restarted"
+    if kind == "unblocked" and detail:
+        return f"{words['was']} forgotten by hand"
+    said = "{is} called {detail}" if happening.is_renamed else _HAPPENED[kind]
+    return said.format(**words, detail=detail, lasted=lasted)
+
+
+def duration(seconds: float) -> str:
+    """Say a time span as people do: "a few seconds", "40 seconds", "4 minutes"."""
+    if seconds < 10:
+        return "a few seconds"
+    if seconds < _MINUTE_S:
+        return f"{seconds // 10 * 10:.0f} seconds"
+    if seconds < 100 * _MINUTE_S:
+        return count(int(seconds // _MINUTE_S), "minute", "minutes")
+    if seconds < 2 * DAY_S:
+        return count(round(seconds / _HOUR_S), "hour", "hours")
+    return count(round(seconds / DAY_S), "day", "days")
+
+
+def stopped(sentence: str) -> str:
+    """Return a sentence with a full stop, unless what a check printed ends with one."""
+    return sentence if sentence.endswith((".", "!", "?", "\uff01", "\u2026")) else f"{sentence}."
+
+
+def moment(at: float, wall: float) -> str:
+    """Return the time of day. Alone it would soon mislead: "14:03 UTC, 20 hours ago"."""
+    return f"{clock(at)} UTC{f', {duration(wall - at)} ago' if wall - at >= DAY_S / 2 else ''}"
+
+
+def clock(at: float) -> str:
+    minutes = int(at % DAY_S) // _MINUTE_S
+    return f"{minutes // 60:02}:{minutes % 60:02}"

@@ -1,0 +1,146 @@
+"""`gossipd.py lesson`: what gossip is, and what a lie does to it, for people who know nothing of either.
+
+The page plays by itself: its model is `gossip/web/static/talks.js`. With `--real` two clusters of real nodes
+are simulated instead.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+from functools import cache, partial
+from html import escape
+from pathlib import Path
+from random import Random
+from typing import Literal
+from urllib.parse import urljoin, urlsplit
+
+import msgspec
+
+from gossip.config.arguments import Parser
+from gossip.config.loader import ConfigError
+from gossip.core import settings as given
+from gossip.core.settings import NodeSettings, Settings
+from gossip.core.wire.address import Address
+from gossip.sim.plot import flood
+from gossip.sim.recorder import Recorder
+from gossip.sim.scenario import Links
+from gossip.sim.world import World
+from gossip.util import program
+from gossip.util.terminal import put
+from gossip.web import standalone
+from gossip.web.standalone import bundle
+
+_PICTURE = program.PAGES / "lesson.png"  # made by tests/support/web/screenshots.py
+_WIDTH, _HEIGHT = 2400, 1260
+_REAL = b"<code>gossipd lesson --real</code>"  # in the page
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = Parser(prog="gossipd.py lesson", description="Show what gossip is, and what a lie does to it.")
+    parser.add_argument(
+        "--real", action="store_true", help="show two clusters of real nodes, simulated, with the same liar"
+    )
+    standalone.add_arguments(parser)
+    parser.add_argument(
+        "--url",
+        metavar="URL",
+        help="where the file of --html will be on the web: chats then show a picture with the link, which is "
+        "written beside the file",
+    )
+    args = parser.parse_args(argv)
+    if args.url is not None:
+        _check_url(parser, args)
+    if args.real:
+        return standalone.show(real_page(), args)
+    page = bundle("lesson", {})
+    if args.html is None:
+        return standalone.show(page.replace(_REAL, b'<a href="?real">open it</a>'), args, {"real": real_page})
+    if args.url is not None:
+        picture = args.html.with_suffix(".png")
+        page = page.replace(b"</title>\n", b"</title>\n" + _preview(args.url, picture.name), 1)
+        _copy_picture(picture)
+    return standalone.show(page, args)
+
+
+def _check_url(parser: Parser, args: argparse.Namespace) -> None:
+    if args.real or args.html in (None, Path("-")):
+        parser.error("--url is for the lesson in a file: add --html FILE, and leave out --real")
+    parts = urlsplit(args.url)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        parser.error(f"--url is a whole address, such as https://example.org/lesson.html; found {args.url!r}")
+
+
+def _preview(url: str, picture: str) -> bytes:
+    """Return what chats look for. They take no picture from within a page, and only a whole address."""
+    size = {"og:image:width": f"{_WIDTH}", "og:image:height": f"{_HEIGHT}"}
+    told = {"og:url": url, "og:image": urljoin(url, picture), **size}
+    lines = [f'<meta property="{name}" content="{escape(value)}">\n' for name, value in told.items()]
+    return "".join([*lines, '<meta name="twitter:card" content="summary_large_image">\n']).encode()
+
+
+def _copy_picture(file: Path) -> None:
+    try:
+        file.write_bytes(_PICTURE.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"--url: {file} can't be written ({error.strerror})") from None
+    put([f"{file}: the picture for chats; put it beside the page"])
+
+
+# The real nodes: two clusters side by side. In one, nodes believe what they hear. Both have the same seed and
+# the same liar. The words are in `gossip/web/static/real.js`.
+
+Trust = Literal["hearsay", "verify"]
+TRUSTS: tuple[Trust, ...] = ("hearsay", "verify")  # left and right
+_NAMES = "Ann Ben Cleo Dan Eli Finn Gus Hana Ida Jon Kim Leo Mia Ned Ola Pia Raj Sam Tom Uma"
+NAMES = _NAMES.split()
+_SEED = 4
+_DIALLED = 2
+_LINKS = Links(delay_low_s=0.2, delay_high_s=0.8)  # so slow that the eye can follow
+_WARM_UP_S = 40.0  # until all know each other; the lesson begins then
+CHANGES = ((2.0, "Ann", 7), (10.0, "Ida", 2), (30.0, "Ann", 4))  # when, whose number, and the new one
+_LIAR, _LIES_FROM_S = "Leo", 20.0
+_ENDS_S = 40.0
+
+
+@cache
+def play(trust: Trust) -> bytes:
+    """Play the story in one of the two clusters, and return the log of all its nodes."""
+    world, rng = World(_SEED, _LINKS), Random(_SEED)
+    addresses = [Address(f"10.0.0.{number}", 5001) for number in range(1, len(NAMES) + 1)]
+    for at, (name, address) in enumerate(zip(NAMES, addresses, strict=True)):
+        # It joins a node that is far away on the ring, so that words are seen to travel.
+        join = (str(addresses[at - 7]),)
+        node = NodeSettings(listen=str(address), join=join, name=name, state=rng.randrange(10))
+        world.add(_settings(node, trust), address)
+    world.run_until(_WARM_UP_S)
+    lines: list[bytes] = []
+    Recorder(world, lines.append)
+    for after_s, name, state in CHANGES:
+        world.at(_WARM_UP_S + after_s, partial(_change, world, addresses[NAMES.index(name)], state))
+    liar = world.actors[addresses[NAMES.index(_LIAR)]]
+    world.at(_WARM_UP_S + _LIES_FROM_S, lambda: world.carry_out(liar, liar.node.adversary.set("forge")))
+    world.run_until(_WARM_UP_S + _ENDS_S)
+    return b"".join(lines)
+
+
+def _change(world: World, address: Address, state: int) -> None:
+    actor = world.actors[address]
+    world.carry_out(actor, actor.node.set_state(state, world.instant(actor)))
+
+
+def _settings(node: NodeSettings, trust: Trust) -> Settings:
+    return Settings(
+        node=node,
+        gossip=given.GossipSettings(trust=trust, interval_s=4.0),
+        streams=given.StreamSettings(dialled=_DIALLED, renew_s=600.0),
+        # On such slow links nobody is to be called dead.
+        suspicion=given.SuspicionSettings(first_answer_s=10.0, silent_s=60.0),
+        pull=given.PullSettings(quiet_s=5.0, pull_timeout_s=30.0),
+    )
+
+
+def real_page() -> bytes:
+    curve = flood(len(NAMES), _DIALLED, _LINKS)
+    logs = {f"{trust}-log": play(trust) for trust in TRUSTS}
+    return bundle("real", {**logs, "theory": msgspec.json.encode(curve)})

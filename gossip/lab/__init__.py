@@ -1,1 +1,0 @@
-"""What no running node needs: the simulator, the load generator, the benchmarks and the demo."""

@@ -1,0 +1,118 @@
+"""The clients of `gossipd.py load` as users of Locust, which runs them on many machines.
+
+Its requests are the pulls. As in `load`, clients that misbehave count neither for speed nor for latency.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from random import Random
+from time import monotonic
+from typing import Any
+
+import gevent
+from locust import User, events, stats, task
+from locust.env import Environment
+
+from gossip.config.arguments import Parser
+from gossip.core.wire.address import Address
+from gossip.load.clients import KINDS, PULLING, Load
+from gossip.load.options import add_client_arguments, parse_mix, parse_target, shares
+from gossip.load.tally import AFTER_ERROR_S, BadTable, reason_of
+
+
+def _percentiles_of_csv(
+    csv: stats.StatsCSV, entry: stats.StatsEntry, use_current: bool = False
+) -> Sequence[object]:
+    if not entry.num_requests:
+        return csv.percentiles_na
+    is_cached = use_current and entry.use_response_times_cache
+    found = entry.get_current_response_time_percentile if is_cached else entry.get_response_time_percentile
+    return [found(share) or 0 for share in csv.percentiles_to_report]
+
+
+def _percentiles_of_table(entry: stats.StatsEntry) -> str:
+    times = (f"{entry.get_response_time_percentile(share):6g}" for share in stats.PERCENTILES_TO_REPORT)
+    what = f"{entry.method or '':{stats.STATS_TYPE_WIDTH}} {entry.name:{stats.STATS_NAME_WIDTH}}"
+    return f"{what} {entry.num_requests:8} {' '.join(times)}"
+
+
+# Locust would write 0.4 ms as 0.
+stats.bucket_response_time = lambda ms: float(f"{ms:.3g}")  # type: ignore[assignment,return-value]
+stats.StatsCSV._percentile_fields = _percentiles_of_csv  # type: ignore[assignment,method-assign]
+stats.StatsEntry.percentile = _percentiles_of_table  # type: ignore[assignment,method-assign]
+
+
+class Client(User):
+    """One client. It does again and again what its kind does."""
+
+    abstract = True
+    kind: str
+
+    def on_start(self) -> None:
+        self._load = _load(_target(self.environment), self.environment.parsed_options.timeout_s)
+
+    @task
+    def act(self) -> None:
+        """Do it once, and report it if it is a pull. Only an answered pull has a latency."""
+        began, problem = monotonic(), None
+        try:
+            KINDS[self.kind](self._load)
+        except (OSError, BadTable) as error:
+            problem = reason_of(error)
+        if self.kind in PULLING:
+            self.environment.events.request.fire(
+                request_type="pull",
+                name=self.kind,
+                response_time=None if problem else 1000 * (monotonic() - began),
+                response_length=0 if problem else len(self._load.checkers[self.kind].known),
+                exception=problem,
+                context={},
+            )
+        if problem:
+            gevent.sleep(AFTER_ERROR_S)
+
+
+# Locust runs the classes that it finds here. It shows their names, which are those that `load` has.
+CLIENTS: dict[str, type[Client]] = {kind: type(kind, (Client,), {"kind": kind}) for kind in KINDS}
+globals().update(CLIENTS)
+
+
+@cache
+def _load(target: Address, timeout_s: float) -> Load:
+    load = Load(target, timeout_s, Random())
+    gevent.spawn(load.reap)
+    return load
+
+
+def _target(environment: Environment) -> Address:
+    """Return the node to load; raise ValueError if an argument, or a field of the web page, is wrong."""
+    options: Any = environment.parsed_options
+    parse_mix(options.mix)
+    return parse_target("--host", environment.host or "", allow_remote=options.allow_remote)
+
+
+def check_arguments(environment: Environment, **_: object) -> None:
+    """End the process with one line if an argument is wrong. A worker gets them from the master later."""
+    options: Any = environment.parsed_options
+    if not options.worker:
+        try:
+            _target(environment)
+        except ValueError as error:
+            Parser().error(str(error))
+
+
+def share_out(environment: Environment, **_: object) -> None:
+    """Weigh the kinds so that each gets as many users as `load` would give it."""
+    options: Any = environment.parsed_options
+    runner: Any = environment.runner
+    mix = parse_mix(options.mix)
+    counts = shares(mix, max(len(mix), runner.target_user_count))
+    for kind, client in CLIENTS.items():
+        client.weight = counts.get(kind, 0)
+
+
+events.init_command_line_parser.add_listener(add_client_arguments)
+events.init.add_listener(check_arguments)
+events.test_start.add_listener(share_out)

@@ -1,0 +1,216 @@
+"""Reads the arguments of the load generator, and checks them."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from gossip.config.arguments import Parser, whole
+from gossip.config.loader import load_settings
+from gossip.config.own_address import own_ip
+from gossip.core.wire.address import Address, AddressError, read_address
+from gossip.load.clients import KINDS, MISBEHAVING, PULLING, Credentials
+from gossip.load.report import TIMES, Expectation, Options
+
+_PULLS, _MEMBERS = 100_000, 250
+_EPILOG = f"""\
+A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest reads the
+classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING)}."""
+
+
+# What a load has to reach.
+
+_PATTERN: Final = re.compile(r"\s*([a-z][a-z0-9.]*)\s*([<>]=?)\s*(\d+(?:\.\d+)?)\s*([a-zµ/%]*)\s*")
+_UNITS: Final[Mapping[str, Mapping[str, float]]] = {
+    **dict.fromkeys(("p50", "p90", "p99", "p99.9", "max", "mean", "cpu"), TIMES),
+    "rate": {"": 1.0, "/s": 1.0},
+    "failed": {"": 1.0, "%": 1.0},
+}
+
+
+def _expectation(text: str) -> Expectation:
+    found = _PATTERN.fullmatch(text)
+    units = None if found is None else _UNITS.get(found[1])
+    if found is None or units is None:
+        raise argparse.ArgumentTypeError(
+            f"{text!r}: expected {', '.join([*_UNITS][:-1])} or failed with a limit, as in p99<20ms"
+        )
+    name, compare, limit, unit = found.groups()
+    if unit not in units:
+        shown = " or ".join(unit or "no unit" for unit in units)
+        raise argparse.ArgumentTypeError(f"{text!r}: expected {shown} after {limit}")
+    return Expectation(text.strip(), name, compare, float(limit), unit)
+
+
+# The arguments.
+
+
+def above_0(text: str) -> float:
+    with suppress(ValueError):
+        if 0 < (number := float(text)) < float("inf"):
+            return number
+    raise argparse.ArgumentTypeError(f"expected a number above 0, found {text!r}")
+
+
+def parse(argv: Sequence[str]) -> Options:
+    """Read the arguments. A mistake prints one line and ends the process with status 2."""
+    parser = _parser()
+    args = parser.parse_args(argv)
+    try:
+        return _options(args)
+    except ValueError as error:
+        parser.error(str(error))
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = Parser(
+        prog="gossipd.py load",
+        usage="gossipd.py load {TARGET | --spawn} [options]",
+        description="Call one node with many clients at once.",
+        epilog=_EPILOG,
+    )
+    add, many = parser.add_argument, whole(1, 2**63)
+    add("target", nargs="?", metavar="TARGET", help="a running node, such as 127.0.0.1:5001")
+    add("--spawn", action="store_true", help="start a node, call it and stop it")
+    members = f"members in that node's table (default {_MEMBERS})"
+    add("--members", type=whole(1, 100_000), metavar="N", help=members)
+    setting = "a setting for that node; repeatable"
+    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=setting)
+    clients = "clients at the same time (default 1000)"
+    add("--clients", type=whole(1, 1_000_000), default=1000, metavar="N", help=clients)
+    length = parser.add_mutually_exclusive_group()
+    length.add_argument("--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_PULLS})")
+    length.add_argument("--duration-s", type=above_0, metavar="S", help="stop after S seconds")
+    add("--rate", type=above_0, metavar="R", help="start R pulls a second, whether or not the node keeps up")
+    add("--warmup-s", type=float, default=0.0, metavar="S", help="pull for S seconds before anything counts")
+    processes = "run the clients in N processes (default: one for each core)"
+    add("--processes", type=whole(1, 1000), default=os.cpu_count() or 1, metavar="N", help=processes)
+    ramp = "raise the rate until the node no longer keeps up; --rate is the first, each lasts --duration-s"
+    add("--ramp", action="store_true", help=ramp)
+    against = "load this version and another in turns, and say whether they differ by more than noise"
+    add("--against", metavar="COMMIT|FOLDER", default="", help=against)
+    expect = "end with status 3 unless the load reaches it, such as 'p99<20ms' or 'rate>5000'; repeatable"
+    add("--expect", type=_expectation, metavar="LIMIT", action="append", default=[], help=expect)
+    add("--secret", metavar="FILE", help="the secret of the node's cluster, or a pass")
+    add_client_arguments(parser)
+    add("--json", action="store_true", help="print the summary as one JSON object")
+    return parser
+
+
+def add_client_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments that don't depend on who runs the clients, this program or Locust."""
+    add, timeout = parser.add_argument, "a pull fails after S seconds (default 10)"
+    add("--mix", metavar="KIND=WEIGHT,...", default="honest=1", help="kinds of clients")
+    add("--timeout-s", type=above_0, default=10.0, metavar="S", help=timeout)
+    add("--allow-remote", action="store_true", help="allow a TARGET on another machine")
+
+
+def _options(args: argparse.Namespace) -> Options:
+    """Build the record; raise ValueError that says which arguments don't fit together."""
+    if not 0 <= args.warmup_s < float("inf"):
+        raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
+    pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _PULLS
+    clients = shares(parse_mix(args.mix), args.clients)
+    if (pulls is not None or args.against) and not any(kind in clients for kind in PULLING):
+        other = "" if args.against else ", or give --duration-s"
+        raise ValueError(f"nobody pulls in --mix {args.mix!r}: add honest=1{other}")
+    target = _target(args)
+    secret = "" if args.against else args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
+    own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
+    return Options(
+        target=target,
+        clients=clients,
+        pulls=pulls,
+        duration_s=args.duration_s,
+        rate=args.rate,
+        timeout_s=args.timeout_s,
+        warmup_s=args.warmup_s,
+        processes=args.processes,
+        members=args.members or _MEMBERS,
+        settings=(*own_settings, *args.set),
+        expected=tuple(args.expect),
+        against=args.against,
+        is_ramp=args.ramp,
+        as_json=args.json,
+        shown=_shown(secret, target) if secret else None,
+    )
+
+
+def _shown(secret: str, target: Address | None) -> Credentials:
+    from gossip.net.tls.files import TlsFileError, in_pem  # 20 ms and 2 MiB
+
+    try:
+        return Credentials(*in_pem(secret, "127.0.0.1" if target is None else own_ip([str(target)])))
+    except TlsFileError as error:
+        raise ValueError(str(error)) from None
+
+
+def _target(args: argparse.Namespace) -> Address | None:
+    if args.against:
+        if args.target or args.ramp or args.pulls or args.expect or args.secret:
+            others = "TARGET, --ramp, --pulls, --expect and --secret"
+            raise ValueError(f"--against starts both nodes itself, without {others}")
+        return None
+    if args.ramp and (args.pulls or args.expect):
+        raise ValueError("--ramp takes neither --pulls nor --expect")
+    if args.spawn == (args.target is not None):
+        raise ValueError("give either a TARGET such as 127.0.0.1:5001 or --spawn")
+    if args.spawn:
+        return None
+    if args.members is not None or args.set:
+        raise ValueError("--members and --set need --spawn")
+    return parse_target("TARGET", args.target, allow_remote=args.allow_remote)
+
+
+def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
+    """Read the node to load from the argument of that name; raise ValueError that says what is wrong."""
+    try:
+        target = read_address(text)
+    except AddressError as error:
+        raise ValueError(f"{name} {text!r}: {error}") from None
+    if not target.is_loopback and not allow_remote:
+        raise ValueError(
+            f"{name} {target} isn't on this machine (127.0.0.0/8 or [::1]): load only what is yours, "
+            "and confirm that with --allow-remote"
+        )
+    return target
+
+
+def parse_mix(text: str) -> dict[str, int]:
+    """Read `kind=weight,...` and drop weights of 0; raise ValueError that says what is wrong."""
+    mix: dict[str, int] = {}
+    for part in text.split(","):
+        kind, _, weight = part.partition("=")
+        if kind not in KINDS:
+            raise ValueError(f"--mix: expected one of {', '.join(KINDS)}, found {kind!r}")
+        if kind in mix:
+            raise ValueError(f"--mix: {kind} appears twice")
+        if not (weight.isascii() and weight.isdigit() and len(weight) < 10):
+            raise ValueError(f"--mix: {kind}: expected a whole number as weight, found {weight!r}")
+        mix[kind] = int(weight)
+    mix = {kind: weight for kind, weight in mix.items() if weight}
+    if not mix:
+        raise ValueError("--mix: every weight is 0")
+    return mix
+
+
+def shares(mix: Mapping[str, int], clients: int) -> dict[str, int]:
+    """Divide the clients among the kinds by weight, at least one each; raise ValueError for too few."""
+    if clients < len(mix):
+        raise ValueError(f"--clients {clients} is too few for a mix of {len(mix)} kinds")
+    free, weights = clients - len(mix), sum(mix.values())
+    exact = {kind: clients * weight / weights for kind, weight in mix.items()}
+    given = dict.fromkeys(mix, 1)
+    # Hand out the whole parts first: one client at a time would be slow for many clients.
+    for kind in sorted(mix, key=lambda kind: -exact[kind]):
+        more = min(free, max(0, int(exact[kind]) - 1))
+        given[kind] += more
+        free -= more
+    for kind in sorted(mix, key=lambda kind: given[kind] - exact[kind])[:free]:
+        given[kind] += 1
+    return given

@@ -1,0 +1,180 @@
+"""The node to load: one that runs already, or one of its own with invented members."""
+
+from __future__ import annotations
+
+import os
+import random
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from glob import iglob
+from hashlib import sha256
+from ipaddress import ip_address
+from pathlib import Path
+from time import monotonic, time
+
+import gevent
+from gevent import socket
+
+from gossip.agent.snapshot_store import Store
+from gossip.client.subprocesses import command_of, last_line, wait_or_kill
+from gossip.core.membership.local_node import Identity
+from gossip.core.settings import Settings
+from gossip.core.snapshot import KeptMember, Snapshot
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.record import Word, say
+from gossip.net.signatures import Ed25519
+
+HOST = "127.0.0.1"
+_FIRST_PORT, _LAST_PORT = 10_000, 18_000  # below the system's ephemeral ports, and those of our tests
+_START_S, _STOP_S = 30.0, 10.0
+_LISTEN = "0A"
+_BACKLOG_MAX, _CALLERS_MAX = 65_535, 100_000
+
+
+class TargetError(Exception):
+    """There is no node to pull from; the text is one line for the user."""
+
+
+def listening_pid(target: Address) -> int | None:
+    """Return the process that listens at an address of this machine, or None if it can't be found."""
+    inodes = {f"socket:[{inode}]" for inode in _listening_inodes(target)}
+    for file in iglob("/proc/[0-9]*/fd/*") if inodes else ():
+        with suppress(OSError):  # it has ended, or belongs to another user
+            if os.readlink(file) in inodes:
+                return int(file.split("/")[2])
+    return None
+
+
+def _listening_inodes(target: Address) -> Iterator[str]:
+    # For addresses other than loopback, a socket on every interface may not be the target's.
+    hosts = {_hex(host) for host in (target.host, *(("::", "0.0.0.0") if target.is_loopback else ()))}
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        with suppress(OSError):
+            for row in Path(table).read_text("utf-8").splitlines()[1:]:
+                fields = row.split()
+                host, _, port = fields[1].partition(":")
+                if fields[3] == _LISTEN and int(port, 16) == target.port and host in hosts:
+                    yield fields[9]
+
+
+def _hex(host: str) -> str:
+    """Write an IP as /proc/net/tcp does: words of four bytes, each in the machine's byte order."""
+    packed = ip_address(host).packed
+    words = (packed[at : at + 4] for at in range(0, len(packed), 4))
+    return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words)
+
+
+def free_ports(count: int) -> list[int]:
+    """Return free ports on loopback, below the system's ephemeral ports."""
+    found: list[int] = []
+    for port in random.sample(range(_FIRST_PORT, _LAST_PORT), _LAST_PORT - _FIRST_PORT):
+        with socket.socket() as sock, suppress(OSError):
+            sock.bind((HOST, port))
+            found.append(port)
+        if len(found) == count:
+            return found
+    raise TargetError(f"found only {len(found)} of {count} free ports on {HOST}")
+
+
+@cache
+def process_group() -> subprocess.Popen[bytes]:
+    """Return the leader of a process group that is killed when this process ends, however it does.
+
+    The system closes the pipe then. SIGKILL also ends what is stopped, and other programs than ours.
+    """
+    none = subprocess.DEVNULL
+    command = ("sh", "-c", "read _; kill -9 0")
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=none, stderr=none, process_group=0)
+
+
+@contextmanager
+def spawned(
+    members: int,
+    clients: int,
+    settings: Sequence[str],
+    now: int | None = None,
+    *,
+    signed: bool = False,
+    command: Sequence[str] = (),
+    control: str = "",
+) -> Iterator[tuple[Address, int]]:
+    """Run a node that knows this many members, itself included; yield its address and process id.
+
+    `now` is when it heard of its members, in Unix seconds. With `signed` it holds the words of `word_of`.
+    `command` runs another gossipd; `control` is the path of its control socket, if it shall have one.
+    """
+    with tempfile.TemporaryDirectory(prefix="gossipd-load-") as name:
+        folder, address = Path(name), Address(HOST, *free_ports(1))
+        _write_members(folder, address, members, int(time()) if now is None else now, signed=signed)
+        arguments = ["--no-shell", "--listen", str(address), "--log-file", str(folder / "events.jsonl")]
+        for setting in (*_settings(folder, members, clients), f"control.socket={control}", *settings):
+            arguments += ["--set", setting]
+        with (folder / "stderr").open("wb") as stderr:
+            node = subprocess.Popen(
+                [*(command or command_of()), *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=stderr,
+                env={name: value for name, value in os.environ.items() if name != "GOSSIPD_SECRET_FILE"},
+                process_group=process_group().pid,  # Ctrl-C isn't for the node
+            )
+        try:
+            _wait_until_up(node, address, control, folder / "stderr")
+            yield address, node.pid
+        finally:
+            node.terminate()
+            wait_or_kill(node, _STOP_S)
+
+
+def _settings(folder: Path, members: int, clients: int) -> list[str]:
+    """Return settings that keep members which never answer, and accept every caller."""
+    usual = Settings()
+    return [
+        f"node.data_dir={folder}",
+        "node.shutdown_s=1.0",
+        "gossip.interval_s=3600.0",
+        f"gossip.max_members={max(usual.gossip.max_members, members)}",
+        f"listener.backlog={min(_BACKLOG_MAX, max(usual.listener.backlog, 2 * clients))}",
+        f"listener.max_callers={min(_CALLERS_MAX, max(usual.listener.max_callers, 2 * clients))}",
+    ]
+
+
+def invented_members(members: int, now: int) -> list[Entry]:
+    """Invent members with loopback addresses: pulls from them stay on this machine and fail at once."""
+    hosts = (f"127.{100 + n // 62_500}.{n // 250 % 250}.{n % 250 + 1}" for n in range(members))
+    return [Entry(Address(host, 7000), now - n % 86_400, n % 10) for n, host in enumerate(hosts)]
+
+
+def word_of(member: Entry, time_ms: int = 0) -> Word:
+    """Return what an invented member signs; without `time_ms` it says so since it took its state."""
+    secret = sha256(str(member.address).encode("ascii")).digest()
+    time_ms = time_ms or 1000 * member.timestamp
+    return say(member.address, time_ms, member.state, "", {}, "", secret, Ed25519())
+
+
+def _write_members(folder: Path, own: Address, members: int, now: int, *, signed: bool) -> None:
+    others = invented_members(members - 1, now)
+    kept = tuple(KeptMember(entry, word_of(entry) if signed else None, "load") for entry in others)
+    store = Store(str(folder), own)
+    try:
+        store.save(Snapshot(own, Identity(Ed25519().new_secret(), 1000 * now), kept, ()))
+    finally:
+        store.close()
+
+
+def _wait_until_up(node: subprocess.Popen[bytes], address: Address, control: str, stderr: Path) -> None:
+    deadline = monotonic() + _START_S
+    while monotonic() < deadline:
+        if node.poll() is not None:
+            reason = last_line(stderr.read_bytes())
+            raise TargetError(f"the spawned node ended with status {node.returncode}: {reason}")
+        with suppress(OSError), socket.create_connection(tuple(address), timeout=1.0):
+            if not control or os.path.exists(control):  # that opens last
+                return
+        gevent.sleep(0.02)
+    raise TargetError(f"the spawned node did not listen on {address} within {_START_S:.0f} s")

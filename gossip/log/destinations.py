@@ -1,0 +1,173 @@
+"""TODO: split from gossip/log/writer.py."""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+from gevent.monkey import get_original
+
+from gossip.core.settings import LogSettings
+from gossip.log.ship.formats import head_of, unix_ns
+
+
+class Destination(Protocol):
+    """Where a Writer writes. Its thread calls `put` and `close`."""
+
+    def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
+        """Write lines until done, an error, or `stopped`; return how many were taken, and the error."""
+
+    def reopen(self) -> None:
+        """Open the path again before the next line, if this is a file: somebody has moved it."""
+        return
+
+    def close(self) -> None:
+        """Release everything."""
+
+
+_POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
+# gevent's own would start a second hub in the thread. os.write is never patched.
+_native_poll: Callable[[], select.poll] = get_original("select", "poll")
+
+
+class Descriptor(Destination):
+    """A file descriptor as a destination; `close` closes it."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._torn = _ending(fd, f"/dev/fd/{fd}")  # what a line lacks that was begun
+
+    def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
+        """Finish a line that was begun, then write others; a line that was cut counts as taken."""
+        done = 0
+        while self._torn or (done < len(lines) and not stopped()):
+            chunk = self._torn
+            if not chunk:
+                chunk = _chunk(lines, done)
+                try:
+                    self._make_room(len(chunk))
+                except OSError as error:
+                    return done, error
+                chunk = self._torn + chunk
+            rest, failure = _write_all(self._fd, chunk, stopped)
+            sent = chunk[: len(chunk) - len(rest)]
+            if sent:
+                is_cut = not sent.endswith(b"\n")
+                done += sent.count(b"\n") + is_cut - bool(self._torn)
+                self._torn = rest[: rest.index(b"\n") + 1] if is_cut else b""
+            if rest:
+                return done, failure
+        return done, None
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+    def _make_room(self, size: int) -> None:
+        """Prepare for so many bytes; raises OSError."""
+
+
+class LogFile(Descriptor):
+    """A file to append to. With `settings` it rotates: by size and age, `log` becomes `log.1` and so on."""
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        settings: LogSettings | None = None,
+        now: Callable[[], float] = time.time,
+    ) -> None:
+        self._path, self._settings, self._now = Path(path).expanduser(), settings, now
+        self._fd = -1
+        self._open()
+
+    def reopen(self) -> None:
+        self._is_stale = True
+
+    def _open(self) -> None:
+        self._is_stale = False  # first, as the file may be moved again meanwhile
+        # Non-blocking only while opening: a named pipe without a reader then is an error instead of a hang.
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
+        try:
+            fd = os.open(self._path, flags, 0o644)
+        except OSError:
+            self._is_stale = True  # try again, or the next lines go into the file that was moved
+            raise
+        os.set_blocking(fd, True)
+        if self._fd >= 0:
+            os.close(self._fd)
+        self._fd, self._torn = fd, _ending(fd, self._path)
+        self._born = self._now()
+        # /dev/stdout may be a regular file, but not one that we may move.
+        is_ours = self._path.is_file() and not self._path.is_relative_to("/dev")
+        self._limits = self._settings if is_ours else None
+        if self._limits is not None:
+            with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
+                self._born = unix_ns(head_of(file.readline(65_536)).ts) / 1e9 or self._born
+
+    def _make_room(self, size: int) -> None:
+        if self._is_stale:
+            self._open()
+        elif self._limits is not None and (written := os.fstat(self._fd).st_size):
+            now, max_age_s = self._now(), self._limits.rotate_max_age_s
+            self._born = min(self._born, now)  # if the clock was set back, don't wait for years
+            if written + size > self._limits.rotate_max_bytes or 0 < max_age_s <= now - self._born:
+                self._rotate(self._limits.rotate_keep)
+
+    def _rotate(self, keep: int) -> None:
+        """Move each file to the next number, up to the first free one; if none is free, drop the oldest file.
+
+        So if a rotation fails half-way, the next one completes it, and no file is lost. If the file can't be
+        moved, it keeps growing: events matter more than its size.
+        """
+        if self._path.exists():
+            path = self._path.resolve()  # the file, not a link to it
+            names = [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, keep + 1))]
+            free = next((number for number in range(1, keep) if not names[number].exists()), keep)
+            try:
+                for number in range(free, 0, -1):
+                    os.replace(names[number - 1], names[number])
+            except OSError:  # this user can't write to the folder
+                return
+        self._open()
+
+
+def _ending(fd: int, name: str | Path) -> bytes:
+    """Return a newline if the last line of an open file lacks its own, because the disk was full or so."""
+    size = os.fstat(fd).st_size  # 0 for a pipe or a terminal
+    with suppress(OSError):
+        if size and os.path.samestat(os.fstat(fd), os.stat(name)):
+            reader = os.open(name, os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                return b"" if os.pread(reader, 1, size - 1) == b"\n" else b"\n"
+            finally:
+                os.close(reader)
+    return b""
+
+
+def _chunk(lines: Sequence[bytes], start: int) -> bytes:
+    """Return a run of lines within PIPE_BUF, which a pipe takes whole or not at all, or one longer line."""
+    end, size = start + 1, len(lines[start])
+    while end < len(lines) and size + len(lines[end]) <= select.PIPE_BUF:
+        size += len(lines[end])
+        end += 1
+    return b"".join(lines[start:end])
+
+
+def _write_all(fd: int, data: bytes, stopped: Callable[[], bool]) -> tuple[bytes, OSError | None]:
+    """Write `data`; return what was not written, and the error that prevented it."""
+    while data:
+        try:
+            data = data[os.write(fd, data) :]
+        except BlockingIOError:  # another process with the same terminal or pipe made it non-blocking
+            if stopped():
+                return data, None
+            poller = _native_poll()
+            poller.register(fd, select.POLLOUT)
+            poller.poll(_POLL_MS)
+        except OSError as error:
+            return data, error
+    return data, None

@@ -1,0 +1,161 @@
+"""Write events to `log.file` and to every sink, with one `write` that never blocks."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import gevent
+from gevent import Greenlet
+
+from gossip.config.loader import advertised
+from gossip.config.sinks import names_of, parse_sink
+from gossip.core.settings import Settings
+from gossip.core.text import reason_of
+from gossip.log.catalogue import check_names
+from gossip.log.daemon_events import ShippingFailed, ShippingResumed
+from gossip.log.destinations import LogFile
+from gossip.log.writer import LineSink, OutletError, Writer, open_destination
+
+if TYPE_CHECKING:
+    from gossip.log.ship.shipper import Emit, Shipper, ShipperView
+    from gossip.log.ship.spool import Spool
+
+_LINGER_S: Final = 0.02  # so lines share a trip to the spool; `kill -9` loses at most the lines of this time
+
+
+class Outlet:
+    def __init__(
+        self, sinks: Sequence[LineSink], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
+    ) -> None:
+        self.render_dropped: Callable[[int], bytes] | None = None
+        self._sinks, self._spool, self._shippers = sinks, spool, shippers
+        self._writers = [sink for sink in sinks if isinstance(sink, Writer)]
+        for writer in self._writers:
+            writer.render_dropped = self._report
+
+    @property
+    def dropped(self) -> int:
+        """How many lines were dropped since the start, over all destinations."""
+        return sum(writer.dropped for writer in self._writers)
+
+    def write(self, line: bytes) -> None:
+        for sink in self._sinks:
+            sink.write(line)
+
+    def ship(self, emit: Emit, crashed: Callable[[Greenlet], None]) -> None:
+        """Start shipping. `emit` logs trouble; `crashed` gets every greenlet that a bug has stopped."""
+
+        def tell(name: str, failure: OSError | None) -> None:
+            emit(ShippingFailed(name, reason_of(failure)) if failure else ShippingResumed(name))
+
+        for writer in self._writers:
+            writer.greenlet.link_exception(crashed)
+            writer.follow(partial(tell, writer.name))
+        for shipper in self._shippers:
+            shipper.start(emit).link_exception(crashed)
+
+    def reopen(self) -> None:
+        """Reopen all log files, because somebody has moved them; call it on SIGHUP."""
+        for writer in self._writers:
+            writer.reopen()
+
+    def shippers(self) -> Sequence[ShipperView]:
+        return [shipper.view() for shipper in self._shippers]
+
+    def close(self, timeout_s: float) -> None:
+        """Write and ship everything, for at most `timeout_s`; the next start ships the rest."""
+        deadline = time.monotonic() + timeout_s
+        gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in self._writers], raise_error=True)
+        for shipper in self._shippers:
+            shipper.finish()
+        greenlets = [shipper.greenlet for shipper in self._shippers if shipper.greenlet is not None]
+        gevent.joinall(greenlets, timeout=max(0.0, deadline - time.monotonic()))
+        for shipper in self._shippers:
+            shipper.close()
+        if self._spool is not None:
+            self._spool.release()
+
+    def _report(self, count: int) -> bytes:
+        assert self.render_dropped is not None, "the log that writes to it sets this"
+        return self.render_dropped(count)
+
+
+def open_outlet(
+    settings: Settings, *, no_shell: bool, at_terminal: bool, above_prompt: LineSink | None
+) -> Outlet | None:
+    """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
+
+    Lines that would be written over the prompt of a terminal go to `above_prompt`. Raises OutletError.
+    """
+    log = settings.log
+    check_names(log.leave_out, OutletError)
+    sinks = [parse_sink(text) for text in log.sinks]
+    into: list[LineSink] = [] if above_prompt is None else [above_prompt]
+    if (log.file or not sinks) and not (above_prompt is not None and is_shown(log.file)):
+        with _opening(f"log.file = {log.file!r}"):
+            writer = open_destination(
+                log.file, no_shell=no_shell, at_terminal=at_terminal, max_events=log.buffer_max_events
+            )
+        into += [] if writer is None else [writer]
+    for sink in sinks:
+        if sink.is_local and not (above_prompt is not None and is_shown(sink.name)):
+            with _opening(f"log.sinks: {sink.name!r}"):
+                is_file, number = sink.kind == "file", 1 if sink.kind == "stdout" else 2
+                to = LogFile(sink.target, log) if is_file else os.dup(number)
+            into.append(Writer(to, log.buffer_max_events, name=sink.name))
+    remote = [sink for sink in sinks if not sink.is_local]
+    if not remote:
+        return Outlet(into) if into else None
+    from gossip.log.ship.shipper import Shipper
+    from gossip.log.ship.spool import Spool, forget_others, take_along
+
+    folder = spool_folder(settings)
+    if not log.spool_dir:
+        take_along(folder, advertised(settings), log.spool_max_bytes, remote)
+    spool = Spool(folder, log.spool_max_bytes)
+    shippers = [Shipper(name, sink, spool, log) for name, sink in zip(names_of(remote), remote, strict=True)]
+    forget_others(spool.folder, [sink.key for sink in remote])  # now that positions have today's names
+    spool.readers = lambda: [shipper.saved_at for shipper in shippers]
+
+    def notice() -> None:
+        for shipper in shippers:
+            shipper.notice()
+
+    into.append(Writer(spool, log.buffer_max_events, _LINGER_S, notice, f"file:{folder}"))
+    return Outlet(into, spool, shippers)
+
+
+@contextmanager
+def _opening(what: str) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, RuntimeError) as error:  # it is a RuntimeError if there is no such ~user
+        raise OutletError(f"{what}: cannot be opened ({reason_of(error)})") from None
+
+
+def spool_folder(settings: Settings) -> Path:
+    """Return the spool's folder: `log.spool_dir`, or else a folder for this node in `node.data_dir`."""
+    if settings.log.spool_dir:
+        return Path(settings.log.spool_dir)
+    return Path(settings.node.data_dir, f"{advertised(settings).file_name}.spool")
+
+
+def is_shown(file: str) -> bool:
+    """Return whether a `log.file` or a local sink is the same terminal as standard output."""
+    if file == "":
+        return False
+    if file in ("-", "stdout"):
+        return True
+    if file == "stderr":
+        return sys.stderr is not None and sys.stderr.isatty()
+    try:
+        return os.path.samefile(os.path.expanduser(file.removeprefix("file:")), sys.stdout.fileno())
+    except (OSError, ValueError):  # no such file yet
+        return False

@@ -1,0 +1,59 @@
+"""TODO: split from gossip/log/writer.py."""
+
+from __future__ import annotations
+
+from _queue import SimpleQueue  # gevent replaces the one in `queue` by one for greenlets
+from collections import deque
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from gevent import get_hub
+from gevent.hub import Waiter
+from gevent.monkey import get_original
+
+T = TypeVar("T")
+_start: Callable[..., int] = get_original("_thread", "start_new_thread")
+
+
+class OwnThread:
+    """Runs from the start on, as no thread may start later. Calls have their turn in the order of coming."""
+
+    def __init__(self) -> None:
+        self._calls: SimpleQueue[tuple[Callable[[], object], Any] | None] = SimpleQueue()
+        self._results: deque[tuple[Any, object, BaseException | None]] = deque()
+        self._open = 0
+        self._has_results = get_hub().loop.async_()
+        _start(self._run, ())
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Return what a function returns, or raise what it raises. Other greenlets run meanwhile."""
+        waiter = Waiter()
+        if not self._open:
+            self._has_results.start(self._deliver)
+        self._open += 1
+        self._calls.put((function, waiter))
+        return waiter.get()  # type: ignore[no-any-return]
+
+    def end(self) -> None:
+        """End the thread after all calls, without waiting."""
+        self._calls.put(None)
+
+    def _run(self) -> None:
+        while (call := self._calls.get()) is not None:
+            function, waiter = call
+            try:
+                self._results.append((waiter, function(), None))
+            except BaseException as error:  # noqa: BLE001 - raised again where it was called
+                self._results.append((waiter, None, error))
+            self._has_results.send()
+
+    def _deliver(self) -> None:
+        while self._results:
+            waiter, value, error = self._results.popleft()
+            self._open -= 1
+            if not self._open:
+                self._has_results.stop()
+            if error is None:
+                waiter.switch(value)
+            else:
+                waiter.throw(error)

@@ -1,0 +1,53 @@
+"""TODO: split from gossip/net/listener.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import gevent
+from gevent import Greenlet, socket
+from gevent.server import StreamServer
+
+_BACK_OFF_S = 0.1
+
+
+def listening_socket(host: str, port: int, backlog: int) -> socket.socket:
+    """Return a listening socket, or raise OSError. A wildcard IPv6 socket also accepts IPv4 callers."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, host != "::")
+        sock.bind((host, port))
+        sock.listen(backlog)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+def host_and_port(listen: str) -> tuple[str, int]:
+    """Return the IP and port that a setting such as `http.listen` names; `:port` is one of loopback."""
+    host, _, port = listen.rpartition(":")
+    return host.strip("[]") or "127.0.0.1", int(port)
+
+
+class Patient(StreamServer):  # type: ignore[misc]
+    """A server that waits a moment when descriptors run out, because that is no bug.
+
+    `on_crash` gets every greenlet that a bug has stopped.
+    """
+
+    on_crash: Callable[[Greenlet], None]
+
+    def do_read(self) -> Any:
+        try:
+            return super().do_read()
+        except OSError as error:
+            if self.is_fatal_error(error):
+                raise
+            self.stop_accepting()
+            gevent.spawn_later(_BACK_OFF_S, self._start_accepting_if_started).link_exception(self.on_crash)
+            return None

@@ -1,0 +1,364 @@
+"""Streams: connections that stay open, on which both sides send lines whenever they have news.
+
+A node has about eight of them, mostly idle, and a machine may run a hundred nodes. So all streams of a
+process share one timer. On Linux a sign of life doesn't even wake the process: the timer finds it.
+
+While many lines come, a timer looks for them, too: each piece of news comes on several streams at almost the
+same time, and to wake up costs as much as to take it.
+"""
+
+from __future__ import annotations
+
+import _socket
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from math import ceil
+from time import monotonic
+from typing import TYPE_CHECKING, cast
+
+from gevent import get_hub, socket
+from gevent.hub import Waiter
+
+from gossip.core.settings import PullSettings, StreamSettings
+from gossip.core.wire.address import Address
+from gossip.net.client import connect, read_away
+from gossip.net.connection import Connection as Connection
+from gossip.net.tls.errors import TlsProblem
+from gossip.util.system import prefer, seconds_left
+
+if TYPE_CHECKING:
+    from gossip.net.tls.connection import TlsStream
+    from gossip.net.tls.policy import Tls
+
+_CHUNK = 16_384
+_READ, _WRITE = 1, 2  # events of libev
+_LINE_BYTES_MAX = 1024
+_SIGN = b"\n"
+_SHORTEST_LINE = 12
+_RECORD = 22  # what TLS adds to a sign of life, at most 29
+_SIGN_EVERY_S = 1.0
+_SIGNS_IN_SILENCE = 2.5  # a sign that comes a little late must not end a stream
+_LINGER_TICKS = 2  # how long a closed stream waits for the peer to close its side
+_QUIET = b"quiet"  # wakes the greenlet without any data
+_QUIET_PART = 0.6  # of `streams.silent_s`
+_LATE_TICKS = 0.05  # a sign that was due at the moment of a tick may come a little later
+_MANY_LINES = 200  # a second; people and machines that change now and then cause fewer
+_LOOK_EVERY_S = 0.02  # while so many come
+
+
+def open_stream(
+    peer: Address,
+    hello: bytes,
+    settings: StreamSettings,
+    timeout_s: float,
+    source: str | None,
+    tls: Tls | None = None,
+) -> Channel:
+    """Call `peer`, say `hello` (one line without its newline), and return the stream once the peer took it.
+
+    Raise OSError if it didn't. What the peer answered is the first that `run` delivers.
+    """
+    deadline = monotonic() + timeout_s
+    connection = connect(peer, hello, deadline, source, tls)
+    try:
+        return Channel(connection, settings, _first_lines(connection, deadline))
+    except BaseException:
+        connection.close()
+        raise
+
+
+def _first_lines(connection: Connection, deadline: float) -> bytes:
+    """Read until there is a whole line besides the cluster's name; raise OSError if it is an entry."""
+    data = b""
+    while len(data) <= 2 * _LINE_BYTES_MAX:
+        connection.settimeout(seconds_left(deadline))
+        chunk = connection.recv(_CHUNK)
+        if not chunk:
+            raise ConnectionResetError("it ended the connection")
+        data += chunk
+        said = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
+        if said and not said.startswith(b"#"):
+            read_away(connection, data, PullSettings(), deadline)
+            raise OSError("it answered with its table: the hello came too late")
+        if b"\n" in said:
+            return data
+    raise OSError("its first line has no end")
+
+
+class Channel:
+    """An open stream. It takes over the connection, and `run` closes it: call that once in any case.
+
+    Little is read as long as it is not proven who the peer is.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        settings: StreamSettings,
+        first: bytes = b"",
+        is_proven: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._tls = None if isinstance(connection, socket.socket) else cast("TlsStream", connection)
+        ours = connection if self._tls is None else self._tls.sock
+        assert isinstance(ours, socket.socket)
+        prefer(ours, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # A plain socket: gevent's is made for waiting, and here only the event loop waits.
+        self._sock = _socket.socket(ours.family, ours.type, ours.proto, ours.detach())
+        if self._tls is not None:
+            self._tls.sock = self._sock  # so that it can end it
+        self._rest = first  # what has come since the last whole line
+        self._unsent = bytearray()
+        self._unsent_max = settings.queue_max_bytes
+        tick_s = min(_SIGN_EVERY_S, settings.silent_s / _SIGNS_IN_SILENCE)
+        self._ticker = _ticker(tick_s)
+        # What a tick finds may have come up to a tick before.
+        self._silent_ticks_max = ceil(settings.silent_s / tick_s)
+        self._quiet_ticks = round(_QUIET_PART * settings.silent_s / tick_s + 0.5)
+        self._silent_ticks = 0
+        self._is_proven = is_proven
+        self._bytes_a_tick = self._bytes_left = round(settings.read_bytes_a_second * tick_s)
+        # All callers that may be anybody get as much as one member.
+        self._bytes_of_anybody = self._bytes_a_tick // max(1, settings.accepted_max)
+        self._is_resting = False
+        self._is_waiting = False  # for data
+        self._is_closed = False
+        self._linger_ticks_left = _LINGER_TICKS
+        self._arrived = Waiter()
+        self._least = 1  # as many bytes wake this process
+        self._loop = get_hub().loop
+        self._readable = self._loop.io(self._sock.fileno(), _READ)
+        self._writable = self._loop.io(self._sock.fileno(), _WRITE)
+
+    def send(self, data: bytes) -> bool:
+        """Send whole lines without waiting.
+
+        Return False if more than `streams.queue_max_bytes` wait to be sent: then close the stream.
+        """
+        if self._is_closed:
+            return True
+        if not self._unsent:
+            self._loop.run_callback(self._flush)  # one write for all lines that are sent until then
+        self._unsent += data if self._tls is None else self._tls.seal(data)
+        if len(self._unsent) > self._unsent_max:
+            self._flush()
+        return len(self._unsent) <= self._unsent_max
+
+    def run(
+        self, on_lines: Callable[[list[bytes]], object], on_quiet: Callable[[], object] = lambda: None
+    ) -> None:
+        """Pass on the lines that come, without their newlines, until the stream ends; tell when it is quiet.
+
+        It ends when either side closes it, when it breaks, after `streams.silent_s` without a heartbeat,
+        when a heartbeat no longer fits into the send queue, and at a line of more than 1,024 bytes.
+        """
+        self._ticker.add(self)
+        self._allow()
+        try:
+            if self._is_closed:  # refused
+                return
+            data: bytes | None = b"" if self._tls is None else self._tls.unseal(b"")
+            while data is not None:
+                *lines, self._rest = (self._rest + data).split(b"\n")
+                if max(map(len, lines), default=0) > _LINE_BYTES_MAX or len(self._rest) > _LINE_BYTES_MAX:
+                    return
+                news = [line for line in lines if line]
+                if news and not self._is_closed:
+                    self._ticker.lines += len(news)
+                    on_lines(news)
+                if self._has_peer_closed():
+                    return
+                if self._bytes_left <= 0:  # one peer must not keep this node busy
+                    self._is_resting = True
+                    self._arrived.get()
+                    self._arrived.clear()
+                if self._linger_ticks_left <= 0:
+                    return
+                data = self._next()
+                while data is _QUIET:
+                    on_quiet()
+                    data = self._next()
+        except TlsProblem:  # what came with the first line is not TLS
+            return
+        finally:
+            self.close()
+            self._ticker.discard(self)
+            self._readable.close()
+            self._writable.close()
+            self._sock.close()
+
+    def _has_peer_closed(self) -> bool:
+        return self._tls is not None and self._tls.has_peer_closed
+
+    def _next(self) -> bytes | None:
+        """Wait for the next plaintext, which may be empty, or for `_QUIET`; return None at the end."""
+        self._wake_at(1 if self._rest else _SHORTEST_LINE if self._tls is None else _SHORTEST_LINE + _RECORD)
+        self._is_waiting = True
+        self.listen()
+        data: bytes | None = self._arrived.get()
+        self._arrived.clear()
+        return data
+
+    def listen(self) -> None:
+        """Have the event loop tell what comes, unless the ticker looks often."""
+        if self._ticker.looks_often:
+            self._readable.stop()
+        elif self._is_waiting:
+            self._readable.start(self._read)
+
+    def look(self) -> None:
+        if self._is_waiting:
+            self._read()
+
+    def _wake_at(self, least: int) -> None:
+        """Let fewer bytes wait for `tick`, where the system can do that."""
+        if least != self._least and sys.platform == "linux":
+            self._least = least
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
+
+    def close(self) -> None:
+        """End this side after what was sent so far, without waiting; `run` then returns within a moment.
+
+        It first reads what the other side still sends, because closing over unread bytes would reset the
+        connection, and the other side could lose the last lines.
+        """
+        if self._is_closed:
+            return
+        if self._tls is not None:
+            self._unsent += self._tls.seal_end()
+        self._flush()
+        self._is_closed = True
+        self._unsent.clear()
+        self._writable.stop()
+        with suppress(OSError):  # the other side is gone
+            self._sock.shutdown(socket.SHUT_WR)
+
+    def tick(self) -> bool:
+        """Look for silence, and send a sign of life.
+
+        Return whether the other side is quiet, unless `look_again` soon finds a sign that was late.
+        Counting ticks instead of seconds leaves out the time during which this process stood still.
+        """
+        self._allow()
+        if self._is_closed:
+            self._linger_ticks_left -= 1
+        if self._is_resting:
+            self._is_resting = False
+            self._arrived.switch(b"")
+        self.look()
+        self._silent_ticks += self._is_waiting
+        is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
+        if is_over and self._is_waiting:
+            self._wake(None)
+        elif not self.send(_SIGN):
+            self.close()
+        return self._is_quiet()
+
+    def look_again(self) -> None:
+        """Tell that the other side is quiet, if nothing has come since the last tick."""
+        self.look()
+        if self._is_quiet():
+            self._wake(_QUIET)
+
+    def _is_quiet(self) -> bool:
+        return self._silent_ticks == self._quiet_ticks and self._is_waiting and not self._is_closed
+
+    def _allow(self) -> None:
+        self._bytes_left = self._bytes_a_tick if self._is_proven() else self._bytes_of_anybody
+
+    def _read(self) -> None:
+        """Read what has come, in the event loop, and wake the greenlet unless it is only a sign of life."""
+        try:
+            size = min(_CHUNK, max(_LINE_BYTES_MAX, self._bytes_left))
+            received = self._sock.recv(size, socket.MSG_DONTWAIT)
+            data = received if self._tls is None else self._tls.unseal(received)
+            if received and not data:  # part of a TLS record; the rest may be short
+                self._wake_at(1)
+        except BlockingIOError:
+            return
+        except OSError:
+            received = b""
+        if not received:
+            self._wake(None)
+            return
+        self._silent_ticks = 0
+        self._bytes_left -= len(received)  # heartbeats and TLS records without data count, too
+        is_only_heartbeat = not self._rest and not data.strip(_SIGN)
+        if not is_only_heartbeat or self._bytes_left <= 0 or self._has_peer_closed():
+            self._wake(data)
+
+    def _wake(self, data: bytes | None) -> None:
+        self._is_waiting = False
+        self._readable.stop()
+        self._arrived.switch(data)
+
+    def _flush(self) -> None:
+        try:
+            del self._unsent[: self._sock.send(self._unsent, socket.MSG_DONTWAIT) if self._unsent else 0]
+        except BlockingIOError:
+            pass
+        except OSError:
+            self._unsent.clear()  # the connection is broken, as `_read` will notice
+        if self._unsent and not self._writable.active:
+            self._writable.start(self._flush)
+        elif not self._unsent:
+            self._writable.stop()
+
+
+class _Ticker:
+    """One timer for all streams of this process that tick equally often.
+
+    `lines` have come on them since the last tick. If they are many, it `looks_often`.
+    """
+
+    def __init__(self, every_s: float) -> None:
+        self._every_s = every_s
+        self._timer = get_hub().loop.timer(every_s, repeat=every_s)
+        self._soon = self._often = get_hub().loop.timer(0)
+        self._channels: set[Channel] = set()
+        self.lines = 0
+        self.looks_often = False
+
+    def add(self, channel: Channel) -> None:
+        if not self._channels:
+            self._timer.start(self._tick)
+        self._channels.add(channel)
+
+    def discard(self, channel: Channel) -> None:
+        self._channels.discard(channel)
+        if not self._channels:
+            self._timer.stop()
+            self._look_often(False)
+
+    def _tick(self) -> None:
+        self._look_often(self.lines > _MANY_LINES * self._every_s)
+        self.lines = 0
+        quiet = [channel for channel in list(self._channels) if channel.tick()]
+        if quiet:
+            self._soon.close()  # a timer of libev keeps its first delay
+            self._soon = get_hub().loop.timer(_LATE_TICKS * self._every_s)
+            self._soon.start(self._look_again, quiet)
+
+    def _look_often(self, is_to: bool) -> None:
+        if is_to == self.looks_often:
+            return
+        self.looks_often = is_to
+        self._often.close()
+        if is_to:
+            self._often = get_hub().loop.timer(_LOOK_EVERY_S, repeat=_LOOK_EVERY_S)
+            self._often.start(self._look)
+        for channel in self._channels:
+            channel.listen()
+
+    def _look(self) -> None:
+        for channel in list(self._channels):
+            channel.look()
+
+    def _look_again(self, quiet: list[Channel]) -> None:
+        for channel in quiet:
+            if channel in self._channels:
+                channel.look_again()
+
+
+_ticker = cache(_Ticker)

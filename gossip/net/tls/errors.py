@@ -1,0 +1,56 @@
+"""TODO: split from gossip/net/tls/events.py."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+# A listener that requires TLS sends this to a plain-text caller, which skips it as a comment in the table.
+REQUIRED = b"#tls required\n"
+# A caller whose pass isn't for its IP gets this, with the IP, which address translation may hide from it.
+NOT_FROM = b"#tls not from "
+
+
+class TlsReason(StrEnum):
+    """What was wrong. The first ones are about the other side's certificate."""
+
+    OTHER_SECRET = "tls_other_secret"
+    WRONG_CA = "tls_wrong_ca"
+    EXPIRED = "tls_expired"
+    NOT_YET_VALID = "tls_not_yet_valid"
+    WRONG_NAME = "tls_wrong_name"
+    NAME_UNANSWERED = "tls_name_unanswered"  # no name server says whether it is for that IP
+    WRONG_PURPOSE = "tls_wrong_purpose"
+    BAD_CERTIFICATE = "tls_bad_certificate"
+    NO_CERTIFICATE = "tls_no_certificate"
+    REJECTED = "tls_rejected"  # the other side does not accept ours
+    PLAIN_PEER = "tls_plain_peer"
+    NO_ANSWER = "tls_no_answer"  # to a ClientHello: the peer is stopping, or it speaks plain text
+    PLAIN_CALLER = "tls_plain_caller"
+    REQUIRED = "tls_required"  # this node speaks plain text, and the peer TLS only
+    HANDSHAKE = "tls_handshake"
+
+
+OTHER_WAY: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO_ANSWER, TlsReason.REQUIRED})
+
+
+class TlsProblem(OSError):
+    """A TLS connection failed. `reason` is the code, `detail` the full text.
+
+    The other side is at fault, but for NAME_UNANSWERED.
+    """
+
+    def __init__(self, reason: TlsReason, detail: str) -> None:
+        super().__init__(detail)
+        self.reason = reason
+        self.detail = detail
+
+
+class PlainPeer(TlsProblem):
+    """A peer answered a ClientHello in plain text; `received` is the beginning of the answer."""
+
+    def __init__(self, received: bytes) -> None:
+        super().__init__(
+            TlsReason.PLAIN_PEER,
+            "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode",
+        )
+        self.received = received

@@ -1,0 +1,57 @@
+"""Why a TLS connection failed: a short code for programs, and a sentence for people."""
+
+from __future__ import annotations
+
+from gossip.core.events import Event
+
+
+class TlsCertificate(Event, module="tls"):
+    """This node uses this certificate from now on, and trusts these CAs."""
+
+    mode: str
+    subject: str
+    issuer: str
+    names: tuple[str, ...]
+    not_after: str
+    ca: tuple[str, ...]
+
+
+class TlsCertificateExpiring(Event, module="tls", level="warning", repeats=("subject",)):
+    """This node's certificate expires soon, or has expired. Logged once a day."""
+
+    subject: str
+    not_after: str
+    days_left: float
+
+
+class TlsCertificateOutOfDate(Event, module="tls", level="warning"):
+    """This node's certificate isn't valid at its start: it has expired, or this machine's clock is wrong.
+
+    The node goes on. Others accept it once the clock is right, or after a `reload` with a valid certificate.
+    """
+
+    reason: str
+
+
+class TlsNamesUnanswered(Event, module="tls", level="warning"):
+    """This machine can't tell whether the names in this node's certificate are for its IP. The node goes on.
+
+    No name server answers, or the names lead to the machine itself.
+    """
+
+    names: tuple[str, ...]
+    host: str
+
+
+class TlsReloadFailed(Event, module="tls", level="error", repeats=("reason",)):
+    """One of the files can't be used; the node continues with the old ones."""
+
+    reason: str
+
+
+class TlsRefused(Event, module="tls", level="warning", repeats=("caller", "reason")):
+    """A caller was refused. Logged once a minute for each caller (an IP) and reason."""
+
+    caller: str
+    reason: str
+    detail: str

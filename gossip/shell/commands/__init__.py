@@ -1,5 +1,0 @@
-"""What can be done with a node. Importing this registers all commands."""
-
-from gossip.shell.commands import change, pull, show
-
-__all__ = ["change", "pull", "show"]

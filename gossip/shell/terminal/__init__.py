@@ -1,1 +1,0 @@
-"""The prompt, `watch`, and commands from a pipe."""

@@ -1,0 +1,218 @@
+"""`watch`: a live view of a node in full screen, in place of the prompt.
+
+It runs in the main greenlet. Another greenlet asks for a picture of the node every second, so that the keys
+work even if a node behind a control socket doesn't answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import codecs
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import gevent
+from gevent.pool import Group
+from prompt_toolkit.application import Application, run_in_terminal
+from prompt_toolkit.filters import Condition
+from prompt_toolkit.formatted_text import StyleAndTextTuples
+from prompt_toolkit.input import Input
+from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
+from prompt_toolkit.keys import Keys
+from prompt_toolkit.layout import FormattedTextControl, Layout, Window
+from prompt_toolkit.output import Output
+from prompt_toolkit.styles import Style
+
+from gossip.commands.overview import Picture
+from gossip.core.text import count
+from gossip.shell.remote import Shell
+from gossip.shell.terminal import suspend
+from gossip.shell.watch_view import FILTER_MAX, HELP, Page, View, frame
+from gossip.util.terminal import fitting
+
+_EVERY_S = 1.0
+_SHARE = 0.2  # of the time, at most, the node makes pictures: of 10,000 members that takes a while
+_FEED_MAX = 200
+_LEFT_BEHIND = 10  # lines of news that stay on the screen after it
+ESCAPE_S = 0.05  # after an Esc; other keys send more characters by then
+_FAR = 1 << 30
+
+WATCH_STYLE = {
+    "watch.title": "reverse",
+    "watch.title.adversarial": "reverse ansired",
+    "watch.spread": "bold",
+    "watch.header": "bold underline",
+    "watch.suspect": "ansimagenta",
+    "watch.suspect.selected": "reverse",
+    "watch.blacklisted": "ansired",
+    "watch.blacklisted.selected": "reverse",
+    "watch.row.selected": "reverse",
+    "watch.position": "bold",
+    "watch.filter": "reverse",
+    "watch.keys": "reverse",
+}
+
+
+class Watch:
+    """The view; `run` shows it until the user leaves or another greenlet closes it."""
+
+    def __init__(self, shell: Shell, input: Input, output: Output, wanted: str = "") -> None:
+        self._shell = shell
+        self.view = View(filter=wanted[:FILTER_MAX])
+        self._picture: Picture | None = None
+        self._feed: deque[str] = deque(maxlen=_FEED_MAX)
+        self._news_shown = 0
+        self._answered_at = time.monotonic()
+        self._is_closing = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._greenlets = Group()
+        self._encoding = codecs.lookup(output.encoding()).name
+        self._app: Application[None] = Application(
+            layout=Layout(Window(FormattedTextControl(self._text, focusable=True), always_hide_cursor=True)),
+            key_bindings=_key_bindings(self),
+            style=Style.from_dict(WATCH_STYLE),
+            full_screen=True,
+            input=input,
+            output=output,
+        )
+        self._app.ttimeoutlen = ESCAPE_S
+
+    def run(self) -> Sequence[str]:
+        """Show the view until it ends; return what the prompt then prints about the news meanwhile."""
+        asyncio.run(self._run())
+        latest = list(self._feed)[-_LEFT_BEHIND:]
+        left_out = self._news_shown - len(latest)
+        return [f"({count(left_out, 'line', 'lines')} of news shown by watch)"] * (left_out > 0) + latest
+
+    def tell(self, line: str) -> None:
+        """Show a line of news, with its time, within a second; any greenlet may call this."""
+        self._news_shown += 1
+        self._feed.append(line)
+
+    def close(self) -> None:
+        """Make `run` return soon; any greenlet may call this."""
+        self._is_closing = True
+        self._soon(self.leave)
+
+    # What keys call.
+
+    def leave(self, error: BaseException | None = None) -> None:
+        """End the view; `run` raises the error if there is one."""
+        if self._app.is_running and not self._app.is_done:
+            if error is None:
+                self._app.exit()
+            else:
+                self._app.exit(exception=error)
+
+    def suspend(self) -> None:
+        """Lead to the login shell, unless the node runs in this process."""
+        if not self._shell.is_own:
+            run_in_terminal(suspend)
+
+    def move(self, by: int) -> None:
+        if self._picture is not None:
+            self.view.move(self._picture, by)
+
+    def explain(self) -> None:
+        """Ask the node to explain the selected row, and open the answer."""
+        if self.view.selected:
+            self._spawn(self._explain, self.view.selected)
+
+    async def _run(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        # Let a bug end the view; prompt_toolkit's handler would wait for an Enter again and again.
+        self._loop.set_exception_handler(
+            lambda _, context: self.leave(context.get("exception") or RuntimeError(context["message"]))
+        )
+        self._spawn(self._look)
+        try:
+            if not self._is_closing:
+                await self._app.run_async(set_exception_handler=False, handle_sigint=False)
+        except EOFError:
+            pass  # the terminal is gone; the prompt will notice, too
+        finally:
+            self._loop = None
+            self._greenlets.kill(block=False)
+
+    def _spawn(self, function: Callable[..., None], *args: object) -> None:
+        self._greenlets.spawn(function, *args).link_exception(
+            lambda died: self._soon(self.leave, died.exception)
+        )
+
+    def _soon(self, call: Callable[..., object], *args: object) -> None:
+        """Call something in the event loop if it still runs; any greenlet may call this."""
+        if self._loop is not None:
+            self._loop.call_soon_threadsafe(call, *args)
+
+    def _look(self) -> None:
+        while True:
+            began = time.monotonic()
+            picture = self._shell.look()
+            if picture is not None:
+                self._picture, self._answered_at = picture, time.monotonic()
+            self.view.stale_s = 0.0 if picture is not None else time.monotonic() - self._answered_at
+            self._soon(self._app.invalidate)
+            gevent.sleep(max(_EVERY_S, (time.monotonic() - began) / _SHARE))
+
+    def _explain(self, address: str) -> None:
+        lines = self._shell.run(f"explain {address}").lines
+        self.view.page = Page(f"explain {address}", lines)
+        self._soon(self._app.invalidate)
+
+    def _text(self) -> StyleAndTextTuples:
+        size = self._app.output.get_size()
+        lines = frame(self._picture, self.view, list(self._feed), size.columns, size.rows)
+        if self._encoding != "utf-8":
+            lines = [
+                [(style, fitting(text, self._encoding)[: size.columns]) for style, text in line]
+                for line in lines
+            ]
+        parts: StyleAndTextTuples = [part for line in lines for part in (("", "\n"), *line)]
+        return parts[1:]
+
+
+def _key_bindings(watch: Watch) -> KeyBindings:
+    bindings, view = KeyBindings(), watch.view
+    is_page = Condition(lambda: view.page is not None)
+    is_typing = Condition(lambda: view.is_filtering and view.page is None)
+    is_table = ~is_page & ~is_typing
+    steps = {"up": -1, "down": 1, "home": -_FAR, "end": _FAR, "k": -1, "j": 1, "g": -_FAR, "G": _FAR}
+
+    def bind(*keys: str, when: Any = is_table) -> Callable[[Callable[[], None]], None]:
+        def decorate(act: Callable[[], None]) -> None:
+            for key in keys:
+                bindings.add(key, filter=when)(lambda event: act())
+
+        return decorate
+
+    for key, by in steps.items():
+        bind(key, when=~is_typing)(lambda by=by: watch.move(by))  # type: ignore[misc]
+    bind("pageup", when=~is_typing)(lambda: watch.move(-view.height))
+    bind("pagedown", when=~is_typing)(lambda: watch.move(view.height))
+    bind("s")(view.sort_next)
+    bind("enter")(watch.explain)
+    bind("q")(watch.leave)
+    bind("c-z", when=True)(watch.suspend)
+    bind("c-c", "c-d", when=True)(watch.leave)
+    bind("r")(lambda: setattr(view, "is_reversed", not view.is_reversed))
+    bind("b")(lambda: setattr(view, "only_blacklisted", not view.only_blacklisted))
+    bind("/")(lambda: setattr(view, "is_filtering", True))
+    bind("?")(lambda: setattr(view, "page", Page("keys", HELP)))
+    bind("escape", "q", when=is_page)(lambda: setattr(view, "page", None))
+    bind("enter", when=is_typing)(lambda: setattr(view, "is_filtering", False))
+    bind("backspace", when=is_typing)(lambda: setattr(view, "filter", view.filter[:-1]))
+
+    @bind("escape", when=~is_page)
+    def _clear_or_leave() -> None:
+        if not (view.filter or view.is_filtering):
+            watch.leave()
+        view.filter, view.is_filtering = "", False
+
+    @bindings.add(Keys.Any, filter=is_typing)
+    @bindings.add(Keys.BracketedPaste, filter=is_typing)
+    def _type(event: KeyPressEvent) -> None:
+        view.type(event.data)
+
+    return bindings

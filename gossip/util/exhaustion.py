@@ -1,0 +1,52 @@
+"""TODO: split from gossip/util/system.py."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from gevent.util import wrap_errors
+
+AGAIN_S: Final = 0.5  # how long a part waits before it tries again
+_LACKING: Final = {
+    errno.EMFILE: "descriptors",
+    errno.ENFILE: "descriptors",
+    errno.ENOMEM: "memory",
+    errno.ENOBUFS: "memory",
+    errno.ENOSPC: "disk",
+    errno.EDQUOT: "disk",
+    errno.EFBIG: "disk",
+}
+_NO_THREAD: Final = "can't start new thread"  # the text of Python's RuntimeError
+
+
+def lacking(error: BaseException | None) -> str:
+    """Return what was missing if an error or its cause says so, or else ""."""
+    while error is not None:
+        if isinstance(error, OSError) and error.errno in _LACKING:
+            return _LACKING[error.errno]
+        if isinstance(error, RuntimeError) and str(error) == _NO_THREAD:
+            return "threads"
+        error = error.__cause__
+    return ""
+
+
+T = TypeVar("T")
+
+
+class NoThread(OSError):
+    """The system starts no thread for now."""
+
+
+def in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
+    """Call a function in a thread of gevent's `pool`; raise its OSError or ValueError, or NoThread."""
+    try:  # if an error were raised there, gevent would print it
+        found = pool.apply(wrap_errors((OSError, ValueError), function), args)
+    except RuntimeError as failure:
+        if not lacking(failure):
+            raise
+        raise NoThread(errno.EAGAIN, "no thread can be started now") from failure
+    if isinstance(found, OSError | ValueError):
+        raise found
+    return found  # type: ignore[no-any-return]

@@ -1,0 +1,90 @@
+"""TODO: split from gossip/util/child_process.py."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from functools import lru_cache
+from urllib.parse import unquote
+
+from gossip.core.redaction import unsecret
+
+# What programs print, without passwords.
+
+_PASSWORD = (
+    r"(?:pas+w(?:or[dt]|d)|pass(?:phrase|code)|identified by|kennwort|mot de passe|contraseña|senha|lösenord"
+    r"|wachtwoord|passord|adgangskode|salasana|hasło|heslo|jelszó|parol[aă]|şifre|пароль|κωδικός|パスワード"
+    r"|密[码碼]|口令|암호|비밀번호)"
+)
+_KEY = r"(?:api[ _-]?key|access[ _-]key|(?<!error )(?<!unexpected )token)"
+_SECRET = rf"(?:{_PASSWORD}|{_KEY}|secret|credentials?|authorization|cookie|[_-](?:auth|key|pass|pwd))"
+_IS = (
+    r"(?:[:：是は]|(?<!\w)(?:is|was|ist|war|lautet|est|es|(?:(?:is|was|has been) )?(?:set|changed) to)(?!\w))"
+)
+# Words that tell something of a password. Any other in the same place may be one.
+_TOLD = (
+    r"(?!(?:yes|no|not|none|null|ok|to|too|in|for|from|on|of|the|an?|and|or|at|by|as|with|about|now|out|already"
+    r"|(?:in)?correct|(?:in)?valid|wrong|missing|empty|blank|weak|short|long|(?:un)?set|unknown|(?:un)?available"
+    r"|inactive|insecure|necessary|found|\w+ed|auth\w*|login|prompts?|file|hash\w*|policy|protection|encryption"
+    r"|manager|source|service|server|error|access|permission|operation|can\w*|could|unable|(?-i:[A-Z]+_[A-Z_]+)"
+    r"|ja|nein|nicht|zu|für|falsch|leer|ungültig|inaktiv|abgelaufen|erforderlich"
+    r"|oui|non|trop|pour|vide|invalide|expirée?|requise?|sí|demasiado|para|vacía|incorrecta|inválida|caducada"
+    r")(?!\w))"
+)
+_VALUE = r"""(?:(?<=")[^"]+|(?<=')[^']+|(?:(?:basic|bearer)\s+)?[^\s"',;)]+)"""
+# Such as hunter2, S3cr!t or sEcret.
+_NO_WORD = r"""(?=[^\s"',;)]*(?:\d|[!#$%^&*?~]\w|[a-z][A-Z]))[^\s"',;)(<[{]{4,}"""
+_PROGRAM = r"^\w*passwd: \S+ "  # begins what it prints with its name
+_CLIENTS = r"mysql|maria|mongo|sshpass|docker\s+login|check_mysql|check_pgsql"
+_PASSWORDS = (  # each match ends with one; they are compiled when a text needs them
+    rf"""(?i)((?<![\w-])(?:(?:pass|pwd)(?==[^/])|[\w-]{{0,40}}{_SECRET})["']?\s*=\s*["']?){_VALUE}""",
+    r"(?i)((?<!\w)passphrase\s*(?::|is)\s+)(?!no |not |can)(?:[a-z]+[ -]){2,}[a-z]+",
+    rf"""(?i)((?<![\w-])(?!{_PROGRAM})[\w-]{{0,40}}{_SECRET}["']?\s*{_IS}\s*["']?){_TOLD}{_VALUE}""",
+    rf"""(?i)((?<![\w-]){_PASSWORD}\s+["'])[^"']+""",
+    rf"((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY})\s+)){_NO_WORD}",
+    rf"""((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY}))\s[^:"']{{1,60}}:\s+){_NO_WORD}""",
+    rf"(?i)((?<!\w)(?:with|using|used|tried|mit|avec|con)\s+(?:\w+\s+)?{_PASSWORD}\s+){_TOLD}{_VALUE}",
+    rf"""(?i)((?<!\w)(?:temporary|initial|default)\s(?:\w+\s)?{_PASSWORD}\s[^:"']{{1,60}}:\s+){_TOLD}\S+""",
+    r"((?<![\w/.-])[\w.+-]{1,40}:)[^\s/]{1,200}(?=@[\w\[])",
+    r"(?i)((?<!\w)bearer\s+)(?=\S*\d)[\w.~+/=-]{8,}",
+    # Tokens that show by their beginning what they are: of JSON, GitHub, GitLab, Slack and Amazon.
+    r"((?<!\w))(?:eyJ[\w-]{8,}\.|gh[oprsu]_|github_pat_|glpat-|xox[abeprs]-|AKIA(?=[A-Z0-9]{12}))[\w.-]{8,}",
+    # What PostgreSQL and Redis couldn't read may be a part of a password.
+    r"""(missing "=" after ")[^"]+""",
+    r"(with args beginning with: ).+",
+    # Options of clients.
+    r"((?<!\S)(?:-u|--user)[\s=]?[^\s:]+:)(?!\d+\b)\S+",
+    r"((?<!\S)(?:-U|--user)[\s=]?[^\s%]+%)\S+",
+    r"((?<!\S)-pass(?:in|out)?\s+(?:pass:)?)(?!(?:file|env|fd|stdin)\b)\S+",
+    rf"(\b(?:{_CLIENTS})[^|;&]{{0,200}}?\s-p\s?)[^\s-]\S*",
+    r"(\bredis-cli[^|;&]{0,200}?\s(?:-a|(?i:auth))\s+)\S+",
+    r"(\bldap\w+[^|;&]{0,200}?\s-w\s?)[^\s-]\S*",
+)
+_GLUED = re.compile(r"(?<!\S)-p(?=\S)")  # MySQL takes the password so
+_WORD = re.compile(r"""[^\s"'=:@/?&,;]{4,}""")
+_READ_CHARS = 1000
+
+
+def without_passwords(printed: str, program: Sequence[str]) -> str:
+    """Return the beginning of what a program printed, with `…` for passwords, also for those it was given."""
+    printed = printed[:_READ_CHARS]
+    variables = (f"{name}={value}" for name, value in os.environ.items())
+    for secret in _secrets_of("\n".join([*program, *variables])):
+        printed = printed.replace(secret, "…")
+    return _shown(printed)
+
+
+@lru_cache(maxsize=16)
+def _secrets_of(given: str) -> list[str]:
+    """Return the secrets in a program's arguments and variables, the longest first."""
+    given = _GLUED.sub("-p ", given)
+    secrets = {*_WORD.findall(given)} - {*_WORD.findall(_shown(given))}
+    return sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True)
+
+
+def _shown(text: str) -> str:
+    text = unsecret(text)
+    for pattern in _PASSWORDS:
+        text = re.sub(pattern, r"\1…", text)
+    return text

@@ -1,0 +1,42 @@
+"""How the laboratory shows what it finds: a bar while it measures, and a table in a page of the manual."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+
+from gossip.util.terminal import fitting
+
+_WIDTH = 30
+_CLEAR = "\r\x1b[K"
+
+
+class ProgressLine:
+    """One line on standard error, if that is a terminal; drawing it again replaces it."""
+
+    def __init__(self) -> None:
+        self.is_watched = sys.stderr.isatty()
+        self._shown = ""
+
+    def draw(self, text: str) -> None:
+        """Show this text. An empty one clears the line."""
+        if self.is_watched and text != self._shown:
+            self._shown = text
+            sys.stderr.write(_CLEAR + fitting(text, sys.stderr.encoding))
+            sys.stderr.flush()
+
+
+def bar(share: float, text: str) -> str:
+    share = min(1.0, share)
+    full = int(_WIDTH * share)
+    return f"{'█' * full}{'░' * (_WIDTH - full)} {share:4.0%}  {text}"
+
+
+def painter(runs: int) -> Callable[[int, float], None]:
+    """Return a function that draws how many runs are done, and how far the next one is."""
+    line = ProgressLine()
+
+    def paint(done: int, share: float) -> None:
+        line.draw("" if done == runs else bar((done + min(1.0, share)) / runs, f"run {done + 1} of {runs}"))
+
+    return paint

@@ -1,0 +1,40 @@
+"""TODO: split from gossip/util/terminal.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+
+def width(text: str) -> int:
+    """Return how many columns a terminal needs for a text: two for 東, none for a combining accent."""
+    if text.isascii():
+        return len(text)
+    from wcwidth import wcswidth  # most clusters never need it: 20 ms
+
+    return max(0, wcswidth(text))
+
+
+def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Align rows in columns, two spaces apart; all rows need the same number of cells."""
+    return list(each_aligned(rows))
+
+
+def each_aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    columns = zip(*rows, strict=True)
+    widths = [max(map(len if "".join(column).isascii() else width, column)) for column in columns]
+    for row in rows:
+        yield "  ".join(map(_padded, row, widths)).rstrip()
+
+
+def _padded(cell: str, columns: int) -> str:
+    return cell.ljust(columns) if cell.isascii() else cell + " " * (columns - width(cell))
+
+
+def figures(row: Iterable[str], widths: Sequence[int]) -> str:
+    """Return a row of a table whose columns have these widths: a name on the left, figures on the right."""
+    name, *others = row
+    return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:]))
+
+
+def markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    return [f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows)]

@@ -1,0 +1,53 @@
+"""A program written for the released version. It uses a running node, whose address it gets, in every way."""
+
+import json
+import sys
+
+import msgspec
+from gossip.shell.control import protocol
+from gossip.shell.control.protocol import Complete, Follow, Happened, Look, Run, Trace, Traced, Untrace
+from gossip.shell.control.sockets import reach
+
+from gossip import Cluster, MemberUpdated, UserEvent
+
+(address,) = sys.argv[1:]
+told = {}
+with Cluster.attach(address) as cluster:
+    told["members"] = sorted(member.name for member in cluster.members())
+    events = cluster.events()
+    cluster.set_state(7)
+    cluster.set_tags(role="api", zone="eu")
+    assert isinstance(next(events), MemberUpdated)
+    told["me"] = [cluster.me.state, dict(cluster.me.tags)]
+    told["owner"] = cluster.owner("user:42", role="api").name
+    cluster.send_event("deploy", "v42", role="api")
+    event = next(event for event in events if isinstance(event, UserEvent))
+    told["event"] = [event.name, event.text]
+    told["answers"] = [answer.problem for answer in cluster.ask("load", role="api")]
+
+# What `attach` sends, and reads strictly.
+read_answer = msgspec.json.Decoder(protocol.Answer).decode
+with reach(address) as sock, sock.makefile("rb") as lines:
+    sock.settimeout(60)
+
+    def read(kind):
+        while not isinstance(answer := read_answer(lines.readline()), kind):
+            pass
+        return answer
+
+    def ask(request, kind=protocol.Outcome):
+        sock.sendall(protocol.encode(request))
+        return read(kind)
+
+    read(protocol.Hello)
+    assert ask(Run(1, "members --alive", live=True)).ok
+    assert ask(Run(2, ("state", "8"))).ok
+    told["completed"] = [offer.text for offer in ask(Complete(3, "memb"), protocol.Offers).offers]
+    told["looked"] = ask(Look(4), protocol.Looked).picture.state
+    ask(Follow(5, json=True))
+    ask(Trace(6, address))
+    ask(Run(7, "state 9"))
+    told["happened"] = json.loads(bytes(ask(Run(8, "state 6"), Happened).event))["event"]
+    assert ask(Run(9, "state 5"), Traced).line
+    assert ask(Untrace(10)).ok
+print(json.dumps(told))

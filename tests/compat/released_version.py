@@ -1,0 +1,90 @@
+"""The released versions, as programs that run beside today's.
+
+`released/` has their sources, because CI and some clones have no history. The archives of the older versions
+omit the simulator and the web UI. To add a release:
+
+    git archive COMMIT gossipd.py gossip config | xz -9 > tests/compat/released/gossipd-COMMIT.tar.xz
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tarfile
+from functools import cache
+from pathlib import Path
+
+from tests.support.processes import RUNTIME, Node, Process
+
+FOLDER = Path(__file__).with_name("released")
+
+
+def folder_of(commit: str) -> Path:
+    """Return where `unpack` puts the files of a version."""
+    return Path(RUNTIME.name) / commit
+
+
+@cache
+def unpack(commit: str) -> Path:
+    """Put a version's files where its programs find them, and return their folder."""
+    with tarfile.open(FOLDER / f"gossipd-{commit}.tar.xz") as sources:
+        for member in sources:
+            if member.isfile():
+                path = folder_of(commit) / member.name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(sources.extractfile(member).read())  # type: ignore[union-attr]
+    return folder_of(commit)
+
+
+def run_there(commit: str, *command: str | Path, text: str = "") -> str:
+    """Run a Python file or module with the library of a version, and return what it prints."""
+    folder = unpack(commit)
+    environment = {**os.environ, "PYTHONPATH": str(folder)}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    done = subprocess.run(
+        [sys.executable, *command], env=environment, cwd=folder, input=text, capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+class Released(Node):
+    """A node of the first released version.
+
+    The nursery, which has today's modules, doesn't start files after an option.
+    """
+
+    commit = "7677a42"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+    def __init__(self, *args: object, **popen: object) -> None:
+        unpack(self.commit)
+        super().__init__(*args, **popen)  # type: ignore[arg-type]
+
+    def kill(self) -> None:
+        Process.kill(self)  # today's schema may want more of each event
+
+
+class LaterReleased(Released):
+    """A node of the second one."""
+
+    commit = "478c47e"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+
+class Version030(Released):
+    """A node of version 0.3.0."""
+
+    commit = "4a20169"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+
+class Version051(Released):
+    """A node of version 0.5.1."""
+
+    commit = "22c545da"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (Released, LaterReleased, Version030, Version051)

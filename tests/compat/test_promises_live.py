@@ -1,0 +1,169 @@
+"""The released versions themselves beside today's: in one cluster, as clients, and their data folders."""
+
+from __future__ import annotations
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossip import Cluster
+from tests.compat.released_version import (
+    ALL_RELEASED,
+    FOLDER,
+    LaterReleased,
+    Released,
+    Version030,
+    Version051,
+    run_there,
+)
+from tests.support.processes import HOST, LoudNode, Node, Spawn, free_ports, settings, wait_until
+
+Seen = dict[str, tuple[int, dict[str, str], str]]
+
+each_released = pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
+
+
+def seen_by(node: Node) -> Seen:
+    """Return the state, tags and status of each node that this one knows, by name.
+
+    What newer versions say in tags of their own, an older one shows with the user's.
+    """
+
+    def chosen(tags: dict[str, str]) -> dict[str, str]:
+        return {name: value for name, value in tags.items() if not name.startswith("gossipd.")}
+
+    rows = json.loads(node.ask("members --json")[0])
+    return {row["name"]: (row["state"], chosen(row["tags"]), row["status"]) for row in rows}
+
+
+def history_of(node: Node) -> list[dict[str, Any]]:
+    return list(json.loads(node.ask("history --all --json")[0]))
+
+
+def all_see(nodes: list[Node], expected: Seen) -> None:
+    for node in nodes:
+        wait_until(lambda: seen_by(node) == expected, lambda: f"{node.address}: {seen_by(node)}")  # noqa: B023
+
+
+@each_released
+def test_both_versions_are_one_cluster(spawn: Spawn, released: type[Released]) -> None:
+    ports = free_ports(4)
+
+    def start(kind: type[Node], number: int, *join: Node) -> Node:
+        own = ["--name", f"n{number}", "--tag", f"rack=r{number}", *settings(suspicion__refused_s=0.2)]
+        joins = [word for node in join for word in ("--join", node.address)]
+        node: Node = spawn(kind, ports[number], *own, *joins, state=number)
+        return node
+
+    old = start(released, 0)
+    new = start(Node, 1, old)
+    others = [start(released, 2, new), start(Node, 3, old)]
+    everyone: Seen = {f"n{number}": (number, {"rack": f"r{number}"}, "ok") for number in range(4)}
+    all_see([old, new, *others], everyone)
+
+    for node, number in ((old, 0), (new, 1)):
+        node.ask("state 8")
+        node.ask("tags role=db")
+        everyone[f"n{number}"] = (8, {"rack": f"r{number}", "role": "db"}, "ok")
+    all_see([old, new, *others], everyone)
+
+    for node in others:
+        node.kill()
+    dead = {name: (*everyone[name][:2], "dead") for name in ("n2", "n3")}
+    all_see([old, new], everyone | dead)
+    others = [start(released, 2, new), start(Node, 3, old)]
+    all_see([old, new, *others], everyone)
+
+    for node in others:
+        assert node.stop() == 0
+    left = {name: (*everyone[name][:2], "left") for name in ("n2", "n3")}
+    all_see([old, new], everyone | left)
+
+
+@each_released
+def test_programs_of_the_released_version_use_todays_node(spawn: Spawn, released: type[Released]) -> None:
+    node: Node = spawn(Node, free_ports(1)[0], "--name", "web-1")
+    node.wait_event("control_opened")
+    assert json.loads(run_there(released.commit, FOLDER / "program.py", node.address)) == {
+        "members": ["web-1"],
+        "me": [7, {"role": "api", "zone": "eu"}],
+        "owner": "web-1",
+        "event": ["deploy", "v42"],
+        "answers": ["it has no hook for load"],
+        "completed": ["members"],
+        "looked": 8,
+        "happened": "own_state_set",
+    }
+    rows = json.loads(
+        run_there(released.commit, "gossipd.py", "call", "--socket", node.address, "members", "--json")
+    )
+    assert [(row["name"], row["state"]) for row in rows] == [("web-1", 5)]
+
+
+@each_released
+def test_a_node_of_the_released_version_serves_todays_programs(
+    spawn: Spawn, released: type[Released]
+) -> None:
+    """As during an upgrade: the files are new, and the process is old."""
+    node: Node = spawn(released, free_ports(1)[0], "--name", "web-1")
+    assert node.ask("status")
+    with Cluster.attach(node.address) as cluster:
+        cluster.set_state(7)
+        cluster.set_tags(role="api")
+        assert (cluster.me.name, cluster.me.state, cluster.me.tags) == ("web-1", 7, {"role": "api"})
+
+
+@each_released
+def test_a_data_folder_of_the_released_version_opens_whole(
+    spawn: Spawn, tmp_path: Path, released: type[Released]
+) -> None:
+    peer: Node = spawn(LoudNode, free_ports(1)[0], "--name", "peer")
+    port, sink, blocked = free_ports(3)
+    own = settings(node__data_dir=tmp_path / "data", log__sinks=f"tcp://{HOST}:{sink}", log__retry_max_s=0.5)
+    old: Node = spawn(released, port, "--name", "web-1", *own, "--join", peer.address)
+    wait_until(lambda: seen_by(old).keys() == {"web-1", "peer"}, "the member")
+    for line in ("state 7", "tags rack=r7", f"block {HOST}:{blocked}"):
+        old.ask(line)
+    happened = []
+    if released is not Released:
+        old.ask("drain new disk")
+        happened = history_of(old)
+        assert happened[-1]["kind"] == "ill", happened
+    assert old.stop() == 0
+
+    new: Node = spawn(Node, port, "--name", "web-1", *own)
+    assert seen_by(new)["web-1"] == (7, {"rack": "r7"}, "ok")
+    assert seen_by(new)["peer"][0] == 0
+    assert new.ask("blacklist --blocked")[-1].startswith(f"{HOST}:{blocked}")
+    kept = history_of(new)
+    assert all(each in kept for each in happened)
+    peer.wait_event("member_forgiven", member=new.address)
+    assert not peer.events("key_changed")
+    with socket.create_server((HOST, sink)) as server:
+        server.settimeout(60)
+        with server.accept()[0] as sock, sock.makefile("rb") as lines:
+            sock.settimeout(60)
+            unsent = map(json.loads, lines)
+            assert next(event for event in unsent if event["event"] == "own_state_set")["state"] == 7
+            assert next(event for event in unsent if event["event"] == "member_blocked")
+
+
+@pytest.mark.parametrize("released", [LaterReleased, Version030, Version051], ids=lambda kind: kind.commit)
+def test_a_released_version_opens_todays_data_folder(
+    spawn: Spawn, tmp_path: Path, released: type[Released]
+) -> None:
+    """So one can go back after an upgrade."""
+    peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer")
+    port, own = free_ports(1)[0], settings(node__data_dir=tmp_path)
+    new: Node = spawn(Node, port, "--name", "web-1", *own, "--join", peer.address)
+    wait_until(lambda: seen_by(new).keys() == {"web-1", "peer"}, "the member")
+    new.ask("tags rack=r7")
+    assert new.stop() == 0
+
+    old: Node = spawn(released, port, "--name", "web-1", *own)
+    assert not old.events("snapshot_damaged")
+    assert seen_by(old)["web-1"] == (0, {"rack": "r7"}, "ok")
+    assert seen_by(old).keys() == {"web-1", "peer"}

@@ -1,7 +1,0 @@
-"""The tests of the core need neither gevent nor a socket, so `make test-quick` leaves the rest out."""
-
-from __future__ import annotations
-
-from tests.examples import same_each_time
-
-same_each_time()

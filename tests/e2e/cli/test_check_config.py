@@ -1,0 +1,189 @@
+"""`--check-config`: it says what a start would say, of everything that a start reads, and changes nothing."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from gossip.agent.check_config import check
+from gossip.cli.main import main
+from gossip.config.loader import ConfigError, load_settings
+from gossip.config.secret_file import new_secret
+from gossip.config.secret_file import written as written_secrets
+from tests.support import fork_server
+from tests.support.processes import GOSSIPD, HOST, LoudNode, free_ports, settings, starting, wait_until
+from tests.support.tls import NOW, written
+
+Capture = pytest.CaptureFixture[str]
+
+
+def checked(*sets: str) -> list[str]:
+    return check(load_settings(sets=sets))
+
+
+def problem(*sets: str) -> str:
+    with pytest.raises(ConfigError) as caught:
+        checked(*sets)
+    assert str(caught.value).isprintable()
+    return str(caught.value)
+
+
+def run(args: Sequence[str], capsys: Capture) -> tuple[int, str, str]:
+    status = main(["--check-config", *args])
+    out, err = capsys.readouterr()
+    return status, out, err
+
+
+def files_in(folder: Path) -> list[str]:
+    return sorted(str(path.relative_to(folder)) for path in folder.rglob("*"))
+
+
+def test_it_says_ok_and_what_is_not_as_by_default(capsys: Capture, tmp_path: Path) -> None:
+    args = ["127.0.0.7", "5001", "7", "--join", "10.0.0.8:5001", "--set", f"node.data_dir={tmp_path}/a/b"]
+    assert run(args, capsys) == (
+        0,
+        "OK: a node known as 127.0.0.7:5001\n"
+        "node.listen = 127.0.0.7:5001\n"
+        "node.state = 7\n"
+        "node.join = 10.0.0.8:5001\n"
+        f"node.data_dir = {tmp_path}/a/b\n",
+        "",
+    )
+    assert files_in(tmp_path) == []
+
+
+def test_it_warns_if_strangers_can_become_members_and_says_how_to_close_the_node(tmp_path: Path) -> None:
+    alone = ("node.listen=10.0.0.7:5001",)
+    followed = (*alone, "dns.listen=:5301")
+    warning = "careful: anybody who can reach this node can become a member"
+    assert checked(*alone)[-1].startswith(f"{warning}; close it with a secret: ")
+    assert checked(*followed)[-1].startswith(f"{warning}, and other programs hear of it by dns.listen; ")
+    (tmp_path / "secret").write_text(written_secrets([new_secret()]))
+    assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"
+    assert checked(*followed, 'gossip.allow=["10.0.0.0/24"]')[-1] == "dns.listen = :5301"
+    assert checked("dns.listen=:5301")[-1] == "dns.listen = :5301"
+
+
+def test_a_name_and_tags_are_given_as_options(capsys: Capture) -> None:
+    _, out, _ = run(["--name", "web-1", "--tag", "role=db", "--tag", "note=a=b", "--tag", "zone="], capsys)
+    assert [line for line in out.splitlines() if line.startswith(("node.", "tags."))] == [
+        "tags.note = a=b",
+        "tags.role = db",
+        "node.name = web-1",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("args", "line"),
+    [
+        (["--set", "streams.dialled=99"], "--set streams.dialled=99: expected a whole number from 0 to 32"),
+        (["--listen", "0.0.0.0:5001"], ": expected node.advertise too"),
+        (["--config", "missing.toml"], "missing.toml: cannot be read (No such file or directory)"),
+        (["--set", "tls.mode=require"], 'tls.cert = "": expected the path of a PEM file'),
+        (
+            ["--set", "log.file=/missing/x"],
+            'log.file = "/missing/x": cannot be opened (its folder is missing)',
+        ),
+    ],
+)
+def test_a_mistake_is_the_one_line_of_a_start_and_status_2(
+    args: list[str], line: str, capsys: Capture
+) -> None:
+    status, out, err = run(args, capsys)
+    assert (status, out, err.count("\n")) == (2, "", 1)
+    assert err.startswith("gossipd: ") and line in err
+
+
+def test_certificates_are_proved(tmp_path: Path) -> None:
+    good = written(tmp_path / "good")
+    files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
+    assert checked(*files)[0].startswith("OK: ")
+    old = written(tmp_path / "old", not_before=NOW.replace(year=2020), not_after=NOW.replace(year=2021))
+    assert "expired on 2021-" in problem(*files[:1], f"tls.cert={old.cert}", f"tls.key={old.key}", files[3])
+
+
+def test_files_and_folders_have_to_be_usable(tmp_path: Path) -> None:
+    file = tmp_path / "file"
+    file.write_text("")
+    spool = "log.sinks=https://h/x#authorization=/missing"
+    assert "is a folder; expected a file" in problem(f"log.sinks=file:{tmp_path}")
+    assert "its folder is missing" in problem(f"log.sinks=file:{tmp_path}/a/b")
+    assert f"({file} is not a folder)" in problem(f"node.data_dir={file}/a/b")
+    assert "(it is not a folder)" in problem(f"log.spool_dir={file}", "log.sinks=tcp://h:1")
+    assert "option authorization" in problem(spool, f"log.spool_dir={tmp_path}")
+    assert "is not a socket" in problem(f"control.socket={file}")
+    assert "its folder is missing" in problem(f"control.socket={tmp_path}/a/b")
+    assert "Could not determine home" in problem("node.data_dir=~nobody-of-this-name/x")
+    assert files_in(tmp_path) == ["file"]
+    fine = [f"log.file={file}", f"node.data_dir={tmp_path}", f"control.socket={tmp_path}/s"]
+    assert checked(*fine)[0] == "OK: a node known as 127.0.0.1:5001"
+
+
+def test_a_hook_needs_its_program() -> None:
+    assert "found no program" in problem('hooks.run=["true", "user=/nowhere/x y"]')
+    assert checked('hooks.run=["member-join=sh -c x"]')[1] == "hooks.run = member-join=sh -c x"
+
+
+def test_a_check_needs_its_program() -> None:
+    found = problem("checks.disk=exec:/nowhere/x --all")
+    assert found.startswith('checks.disk = "exec:/nowhere/x --all": found no program "/nowhere/x"')
+    assert checked("checks.disk=exec:true", "checks.web=http://127.0.0.1/")[0].startswith("OK: ")
+
+
+def test_a_message_to_people_needs_its_program_whose_arguments_stay_secret(tmp_path: Path) -> None:
+    program = tmp_path / "send"
+    wrong = f'": found no program "{program}" that this user may run'
+    urls = f'notify.urls=["https://ntfy.sh/x", "exec:{program} --to key"]'
+    for _ in range(2):
+        found = problem(urls)  # it shortens a long path
+        assert found.startswith('notify.urls = "exec:/') and found.endswith(wrong) and "--to" not in found
+        program.touch(0o600)
+    program.chmod(0o700)
+    assert checked(urls)[0].startswith("OK: ")
+
+
+def test_what_nobody_may_write_is_found() -> None:
+    assert "(this user may not write in /proc/self)" in problem("node.data_dir=/proc/self/a/b")
+    assert "(this user may not write in it)" in problem("log.spool_dir=/proc/self", "log.sinks=tcp://h:1")
+    assert "(this user may not write in its folder)" in problem("log.file=/proc/self/x")
+    assert "(this user may not write in its folder)" in problem("control.socket=/proc/self/x")
+
+
+@pytest.mark.parametrize(
+    "name", ["node.data_dir", "log.file", "control.socket", "log.sinks", "log.spool_dir"]
+)
+def test_a_path_that_cannot_be_looked_at_is_one_line_too(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As in the folder of another user, where the service's user looks."""
+
+    def refused(path: object, *args: object, **others: object) -> object:
+        raise PermissionError(errno.EACCES, "Permission denied", str(path))
+
+    path = str(tmp_path / "x")
+    sets = [f"{name}={'file:' * (name == 'log.sinks')}{path}"]
+    if name == "log.spool_dir":
+        sets.append("log.sinks=tcp://h:1")
+    wanted = load_settings(sets=sets)
+    with monkeypatch.context() as patch, pytest.raises(ConfigError) as caught:
+        patch.setattr(Path, "stat", refused)
+        check(wanted)
+    assert str(caught.value) == f'{name} = "{path}": cannot be used (Permission denied)'
+
+
+def test_beside_the_running_node_it_disturbs_nothing_and_starts_nothing(tmp_path: Path) -> None:
+    port = free_ports(1)[0]
+    own = settings(node__data_dir=tmp_path / "data", control__socket=tmp_path / "s")
+    with starting(tmp_path) as start:
+        node = start(LoudNode, port, *own)
+        node.wait_event("control_opened")
+        wait_until(lambda: any((tmp_path / "data").glob("*.json")), "the first snapshot")
+        before = [name for name in files_in(tmp_path) if not name.endswith(".tmp")]
+        done = fork_server.run([*GOSSIPD, "--check-config", "--listen", f"{HOST}:{port}", *own])
+        assert (done.returncode, done.stderr) == (0, "")
+        assert done.stdout.startswith(f"OK: a node known as {HOST}:{port}\n")
+        assert [name for name in files_in(tmp_path) if not name.endswith(".tmp")] == before
+        assert node.stop() == 0

@@ -1,0 +1,230 @@
+"""A program's own node: where it listens, what it says, and when it ends."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import math
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import gossip.aio
+from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
+from gossip.client import process as own
+from gossip.client.addresses import reserve
+from gossip.client.node_log import pass_on
+from gossip.client.process import NodeProcess
+from gossip.testing import World
+from tests.support.library import about, run_apart, warm_nodes
+from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, wait_until
+
+
+@pytest.fixture(scope="module", autouse=True)
+def warm() -> Iterator[None]:
+    with warm_nodes():
+        yield
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(name="web-1", tags={"role": "cache"}) as made:
+        yield made
+
+
+# Where it listens.
+
+
+def test_a_place_is_understood_as_the_node_reads_it() -> None:
+    (port,) = free_ports(1)
+    assert NodeProcess({"node": {"listen": f"localhost:{port}"}}).address == f"127.0.0.1:{port}"
+
+
+# When it ends.
+
+
+def test_a_cluster_that_nothing_holds_leaves(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    events = cluster.events()
+    for _ in range(2):  # as a cell of a notebook that runs again
+        guest = Cluster(cluster.address)
+    kept = guest.events()  # holds its Cluster
+    address = guest.address
+    del guest
+    gc.collect()
+    first = next(event for event in events if isinstance(event, MemberLeft))
+    assert first.member.address != address
+    wait_until(lambda: len(caplog.messages) > 0, "the warning")
+    assert (
+        f"{first.member.address} leaves, because nothing in the program holds its Cluster" in caplog.messages
+    )
+    assert address in {member.address for member in cluster.members()}
+    del kept
+    gc.collect()
+    assert about(events, address, MemberLeft)
+
+
+def test_asyncio_does_not_wait_for_the_programs_own_threads(cluster: Cluster) -> None:
+    is_over = threading.Event()
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        busy = asyncio.create_task(asyncio.to_thread(is_over.wait))
+        async with gossip.aio.Cluster.attach(cluster.address) as guest:
+            await guest.set_state(3)
+            assert guest.me.state == 3
+        is_over.set()
+        await busy
+
+    run_apart(main())
+
+
+def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
+    async def main() -> None:
+        guest = gossip.aio.Cluster(listen=cluster.address)
+        try:
+            await guest.start()
+        finally:
+            await guest.close()
+
+    with pytest.raises(NodeFailed, match=r"the port is in use; .* choose another with listen=$"):
+        run_apart(main())
+
+
+# Where it listens.
+
+
+def test_several_workers_share_a_range_of_ports_and_one_join(caplog: pytest.LogCaptureFixture) -> None:
+    first = free_ports(4)[0]
+    listen, join = f"{HOST}:{first}-{first + 2}", f"{HOST}:{first}"
+    taken = reserve(f"{HOST}:{first + 1}")  # as if another program's node were just starting there
+    assert taken is not None
+    with taken, Cluster(join, listen=listen) as one, Cluster(join, listen=listen) as other:
+        assert not [text for text in caplog.messages if "alone" in text]  # the first one waits for nobody
+        assert [one.address, other.address] == [f"{HOST}:{first}", f"{HOST}:{first + 2}"]
+        taken.close()
+        assert len(one.wait_for(2)) == 2
+        with Cluster(f"{HOST}:{first}-{first + 1}", listen=listen) as third:
+            assert third.address == f"{HOST}:{first + 1}"
+            with pytest.raises(NodeFailed, match="all of these ports are in use"):
+                Cluster(listen=listen)
+    with pytest.raises(NodeFailed, match="expected the first and the last port, such as 127"):
+        Cluster(listen=f"{HOST}:{first}-1")
+
+
+def test_it_can_start_while_the_program_goes_on(cluster: Cluster) -> None:
+    with Cluster(cluster.address, name="slow", tags={"role": "db"}, wait=False) as guest:
+        events = guest.events()
+        assert guest.members(role="db") == [guest.me]
+        assert (guest.me.name, guest.me.health) == ("slow", "suspect")
+        expected = {(MemberUpdated, guest.address), (MemberJoined, cluster.address)}  # in any order
+        while expected:
+            event = events.take(DEADLINE_S)
+            assert isinstance(event, MemberUpdated | MemberJoined), expected
+            expected.discard((type(event), event.member.address))
+        assert guest.me.health == "ok"
+        guest.set_state(4)
+        assert guest.me.state == 4
+    failing = Cluster(listen=cluster.address, wait=False)
+    with pytest.raises(NodeFailed, match="the port is in use"):
+        failing.set_state(4)
+    with pytest.raises(NodeFailed, match="the port is in use"):
+        failing.members()
+    assert "the port is in use" in repr(failing)
+    Cluster(wait=False).close()
+
+
+def test_a_name_server_that_does_not_answer_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    may_answer, answered = threading.Event(), list[bool]()
+
+    def own_ip(peers: Sequence[str] = ()) -> str:
+        if peers:
+            answered.append(may_answer.wait(DEADLINE_S))
+        return "127.0.0.1"
+
+    monkeypatch.setattr(own, "own_ip", own_ip)
+    with Cluster("db.invalid:5001", wait=False) as cluster:
+        assert cluster.members() == [cluster.me] and not answered
+    may_answer.set()
+
+
+# What it says, and what is said to it.
+
+
+def test_its_warnings_are_in_the_logger(caplog: pytest.LogCaptureFixture) -> None:
+    with Cluster("no-such-name.invalid:5001", join_s=0.01) as alone:
+        said = f"{alone.address}: join unresolved: name no-such-name.invalid:5001"
+        wait_until(lambda: any(text.startswith(said) for text in caplog.messages), "the warning")
+    assert all(record.name == "gossip" for record in caplog.records)
+
+
+def test_what_it_says_again_and_again_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    ours, theirs = socket.socketpair()
+    line = b'{"ts": "%d", "level": "warning", "event": "join_failed", "node": "n", "name": "%s"}\n'
+    with theirs:
+        theirs.sendall(b"".join(line % each for each in ((1, b"a"), (2, b"b"), (3, b"a"))) + b"Killed\n")
+    pass_on(ours)
+    wait_until(lambda: "Killed" in caplog.messages, "the last line")
+    assert caplog.messages == ["n: join failed: name a", "n: join failed: name b", "Killed"]
+
+
+def test_a_name_with_an_equals_sign_sets_nothing_else(cluster: Cluster) -> None:
+    wrong = {"role=x": "db"}
+    before = cluster.me.tags
+    for use in (cluster.set_tags, lambda **tags: cluster.send_event("x", **tags), cluster.ask):
+        with pytest.raises(Refused, match="the name of a tag has no ="):
+            use(*(["load"] if use == cluster.ask else []), **wrong)  # type: ignore[operator, arg-type]
+    with pytest.raises(Refused, match="the name of a tag has no ="):
+        Cluster(tags=wrong)
+    with pytest.raises(NodeFailed, match=r"unknown setting; did you mean node\.name"):
+        Cluster(settings={"node": {"name=x": "y"}})
+    cluster.set_tags(**{"--json": "1"})
+    assert cluster.me.tags == {**before, "--json": "1"}
+    cluster.set_tags(**{"--json": None})
+
+
+def test_any_time_to_wait_will_do(cluster: Cluster) -> None:
+    events = cluster.events(role="cache")
+    cluster.send_event("hello")
+    assert events.take(math.inf) and events.take(-1) is None
+    assert cluster.wait_for(1, timeout_s=math.inf, role="cache") == [cluster.me]
+    (answer,) = cluster.ask("load", timeout_s=math.inf, role="cache")
+    assert answer.problem == "it has no hook for load"
+    with pytest.raises(TooFew, match=r"0 of 1 members with role=nobody are there after 0\.01 s"):
+        cluster.wait_for(1, role="nobody", timeout_s=0.01)
+
+
+def test_it_says_what_it_is() -> None:
+    world = World()
+    one = world.join()
+    assert repr(one) == "<Cluster 10.0.0.1:5001, 1 member>"
+    with world.join() as other:
+        assert repr(one) == "<Cluster 10.0.0.1:5001, 2 members>"
+    assert repr(other) == "<Cluster 10.0.0.2:5001: this Cluster is closed; make a new one>"
+    assert repr(gossip.aio.Cluster()) == "<Cluster, not started>"
+
+
+PATCHED = """
+from gevent import monkey
+monkey.patch_all(thread=False)
+import sys
+from gossip import Cluster
+with Cluster.attach(sys.argv[1]) as cluster:
+    events = cluster.events()
+    for number in range(9):
+        cluster.send_event(str(number))
+        assert events.take(60).name == str(number)
+    print("all came")
+"""
+
+
+def test_gevent_may_leave_threads_as_they_are(cluster: Cluster) -> None:
+    run = subprocess.run(
+        [sys.executable, "-c", PATCHED, cluster.address], cwd=ROOT, capture_output=True, text=True
+    )
+    assert (run.stdout, run.stderr) == ("all came\n", "")

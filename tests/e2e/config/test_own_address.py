@@ -1,0 +1,78 @@
+"""The IP at which others reach this machine, in networks of all kinds."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gossip.cli import main
+from gossip.config import own_address
+from tests.support.hosts.network import why_not
+from tests.support.processes import GOSSIPD, ROOT
+
+LOOK = """
+from gossip.config.own_address import everywhere, is_offline
+print(*everywhere("5001"), is_offline())
+"""
+LAN = "ip link add lan0 type bridge; ip addr add 10.77.0.7/24 dev lan0; ip link set lan0 up"
+
+LAN_6 = "ip link add lan0 type bridge; ip link set lan0 up; ip addr add fd00::7/64 dev lan0 nodad"
+
+
+@pytest.mark.parametrize(
+    ("setup", "found"),
+    [
+        (LAN, "0.0.0.0:5001 10.77.0.7:5001 False"),
+        (f"{LAN}; ip route add default via 10.77.0.1 src 10.77.0.7", "0.0.0.0:5001 10.77.0.7:5001 False"),
+        (f"{LAN_6}; ip route add default via fd00::1", "[::]:5001 [fd00::7]:5001 False"),
+        ("true", "127.0.0.1:5001 127.0.0.1:5001 True"),
+    ],
+    ids=["no route", "a route", "IPv6 alone", "no network"],
+)
+def test_all_interfaces_are_known_by_one_that_others_reach(setup: str, found: str) -> None:
+    if reason := why_not():
+        pytest.skip(reason)
+    script = f'ip link set lo up; {setup}; exec "$@"'
+    looking = ["unshare", "--map-root-user", "--net", "sh", "-c", script, "sh", sys.executable, "-c", LOOK]
+    done = subprocess.run(looking, cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert done.stdout.strip() == found, done.stderr
+
+
+def test_a_service_waits_for_the_network_of_its_machine(tmp_path: Path) -> None:
+    if reason := why_not():
+        pytest.skip(reason)
+    later = f"(until grep -q waiting {tmp_path}/said; do sleep 0.1; done; {LAN}) &"
+    script = f'ip link set lo up; {later} exec "$@" 2>{tmp_path}/said'
+    start = [*GOSSIPD, "--listen", ":5001", "--check-config"]
+    done = subprocess.run(
+        [
+            "unshare",
+            "--map-root-user",
+            "--net",
+            "sh",
+            "-c",
+            script,
+            "sh",
+            "env",
+            "NOTIFY_SOCKET=@none",
+            *start,
+        ],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert done.stdout.startswith("OK: a node known as 10.77.0.7:5001\n")
+
+
+def test_a_service_whose_machine_has_no_network_yet_is_started_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the address of loopback it would stay alone for good, or have a pass for another one."""
+    monkeypatch.setattr(own_address, "is_offline", lambda: True)
+    monkeypatch.setattr(main, "_NETWORK_S", 0.0)
+    monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
+    with pytest.raises(SystemExit) as ended:
+        main.main(["--listen", ":5001"])
+    assert ended.value.code == 1  # with 2, it wouldn't be

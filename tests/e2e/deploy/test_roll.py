@@ -1,0 +1,255 @@
+"""`gossipd roll`: whose turn it is, when it stops, how it gets there. `make outside` has whole machines."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.deploy.inventory import _settings_for, listing, way_to
+from gossip.deploy.roll import chosen, in_order, obstacle
+from gossip.discovery.members import Member
+from tests.support.processes import GOSSIPD, LoudNode, Spawn, free_ports
+from tests.support.terminal.emulator import Terminal
+
+PATH = os.environ["PATH"]
+
+
+def member(name: str, ill: str = "", health: str = "ok", **tags: str) -> Member:
+    address, drained = f"10.0.0.{sum(name.encode())}", ill.partition("drained: ")[2] or None
+    return Member(f"{address}:5001", "", address, 5001, name, name, tags, 0, health, True, ill, drained)
+
+
+def names(members: list[Member]) -> str:
+    return " ".join(each.name for each in members)
+
+
+# The plan.
+
+
+def test_neighbours_are_far_from_each_other_in_an_order_that_stays() -> None:
+    racks = {"web-1": "a", "web-2": "a", "web-3": "a", "web-10": "b", "web-11": "b", "web-12": "c"}
+    group = [member(name, rack=rack) for name, rack in racks.items()]
+    order = in_order(group)
+    assert names(order) == "web-1 web-10 web-2 web-12 web-11 web-3"
+    assert order == in_order(group[::-1])
+    two_of_a = [member(name, rack=rack) for name, rack in {"a1": "a", "a2": "a", "b": "b", "c": "c"}.items()]
+    assert names(in_order(two_of_a)) == "a1 b c a2"  # three at once are of three racks
+    assert names(in_order([member("web-10"), member("web-9"), member("db")])) == "db web-9 web-10"
+
+
+def test_who_shares_a_name_is_called_by_its_address() -> None:
+    twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001") for at in (1, 2)]
+    assert names(chosen(twins, ["web-1"])) == "[fd00::1]:5001 [fd00::2]:5001"
+    assert chosen(twins, ["[fd00::2]:5001"]) == twins[1:]
+
+
+@pytest.mark.parametrize(
+    ("words", "found"),
+    [
+        ("role=web", "web-1 web-2"),
+        ("role=web zone=b", "web-2"),
+        ("role=web zone=", "web-1"),
+        ("web-1 db", "web-1 db"),
+        ("web-*", "web-1 web-2"),
+        ("web", ""),  # a part of a name is no name
+        ("role=wbe", ""),
+    ],
+)
+def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> None:
+    everybody = [member("web-1", role="web"), member("web-2", role="web", zone="b"), member("db", role="db")]
+    assert names(chosen(everybody, words.split())) == found
+
+
+@pytest.mark.parametrize(
+    ("others", "why"),
+    [
+        ([member("web-2")], ""),
+        ([member("web-2"), member("web-3", "drained: new disk")], ""),
+        ([member("web-3", "drained: new disk")], "nobody else of the group would be in use"),
+        ([member("web-2"), member("web-3", "shop fails: x")], "web-3 is out of use: shop fails: x"),
+        (
+            [member("web-2"), member("web-3", "drained: gossipd roll")],
+            "web-3 is out of use: drained",
+        ),
+        ([member("web-2"), member("web-3", health="dead")], "web-3 is dead"),
+        ([], ""),
+    ],
+)
+def test_no_machine_is_taken_out_while_others_are_missing(others: list[Member], why: str) -> None:
+    first = member("web-1", "shop fails: x")  # the command may mend that
+    found = obstacle([first, *others], [first])
+    assert found.startswith(why) and bool(found) == bool(why)
+
+
+def test_a_whole_group_at_once_leaves_nobody() -> None:
+    both = [member("web-1"), member("web-2")]
+    assert obstacle(both, both) == "nobody else of the group would be in use"
+
+
+def test_no_member_can_tell_ansible_what_to_run() -> None:
+    liar = member("evil", ansible_ssh_common_args="-oProxyCommand=x", note="{{ lookup('pipe', 'x') }}")
+    listed = listing([liar], {liar.id: "ada@evil"})
+    assert listed["_meta"]["hostvars"] == {
+        "evil": {
+            "ansible_host": "evil",
+            "ansible_user": "ada",
+            "gossipd_address": liar.id,
+            "gossipd_state": 0,
+            "gossipd_tags": {"ansible_ssh_common_args": "-oProxyCommand=x"},
+        }
+    }
+
+
+def test_ansible_calls_machines_as_people_do_if_it_can() -> None:
+    called = {"Web-1": "web-1", "db.lan": "node-b", "x.lan": "node-c", "X.lan": "node-d", "a b": "node-e"}
+    members = [replace(member(name), hostname=hostname) for name, hostname in called.items()]
+    listed = listing(members, dict.fromkeys([each.id for each in members], "h"))
+    assert listed["all"]["hosts"] == ["Web-1", "db.lan", "node-c", "node-d", "node-e"]
+
+
+@pytest.mark.skipif(shutil.which("ssh") is None, reason="needs ssh")
+def test_a_shared_connection_in_the_settings_of_ssh_names_no_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else all would be reached by names that only gossipd knows."""
+    (tmp_path / "config").write_text("Host web-2\n ProxyJump lan\nHost *\n ControlPath ~/.ssh/%C\n")
+    (tmp_path / "ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{PATH}")
+    _settings_for.cache_clear()
+    try:
+        web_1, web_2 = member("Web-1"), member("web-2")
+        assert [way_to(each, "ada@x") for each in (web_1, web_2)] == [f"ada@{web_1.host}", "ada@web-2"]
+    finally:
+        _settings_for.cache_clear()
+
+
+# Nodes on this machine, where no ssh is needed.
+
+
+@pytest.fixture
+def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[LoudNode]]:
+    """Three members whose service is well while there is the file `up`: with `late`, for one more check."""
+    (tmp_path / "up").touch()
+    ports = free_ports(3)
+    options = ["--tag", "role=web", "--join", f"127.0.0.1:{ports[0]}"]
+    check = "test -e up || { echo is down; exit 1; }; test ! -e late || rm -f up late"
+    options += ["--set", f"checks.shop=exec:/bin/sh -c 'cd {tmp_path}; {check}'"]
+    nodes = [
+        spawn(LoudNode, port, "--name", f"web-{number}", *options) for number, port in enumerate(ports, 1)
+    ]
+    for node in nodes:
+        node.wait_event("member_added", 2)
+    yield nodes
+
+
+def ill(node: LoudNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]:
+    capfd.readouterr()
+    assert main(["members", "--json", "--socket", node.address]) == 0
+    return {row["name"]: row["ill"] for row in json.loads(capfd.readouterr().out)}
+
+
+def test_a_broken_release_stays_at_one_machine(
+    webs: list[LoudNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--well-s=0.1"]
+    assert main([*roll, "--settle-s=2", "--", f"echo restart; touch {tmp_path}/late"]) == 1
+    assert capfd.readouterr().out.splitlines() == [
+        "web-1  drained, restarted: shop fails: is down",
+        "    restart",
+        "Stopped. web-1 stays drained; web-2 and web-3 still run as before. Go on with --from web-1.",
+    ]
+    assert main(["call", "drain", "new disk", "--socket", webs[1].address]) == 0
+    (tmp_path / "up").touch()
+    assert main([*roll, "--json", "--", "touch", f"{tmp_path}/a  b"]) == 0
+    assert (tmp_path / "a  b").exists()
+    assert ill(webs[2], capfd) == {"web-1": None, "web-2": "drained: new disk", "web-3": None}
+    assert main([*roll, "--from", "web-3", "--", "exit 7"]) == 1
+    assert "web-3  drained: the command failed with status 7\n" in capfd.readouterr().out
+    with pytest.raises(SystemExit):
+        main([*roll, "--from", "web-9", "--", "true"])
+    assert "--from is one of web-1, web-2 and web-3, found web-9" in capfd.readouterr().err
+    assert main(["roll", "web-1", "web-9", *roll[2:], "--dry-run", "--", "true"]) == 0
+    assert capfd.readouterr().err == "no member is web-9\n"
+
+
+# Machines behind a stand-in for ssh: it gives the line to a shell, with a terminal only after -t.
+
+SSH = """#!/bin/sh
+[ "$1" != -G ] || { [ "$4" = gossipd-no-machine ] || echo "hostname $4.lan"; exit; }
+for each; do [ "$each" != -t ] || terminal=yes; done
+while [ "$1" != -- ]; do shift; done
+case $2 in
+    ada@web-?) ;;
+    *) echo "ssh: Could not resolve hostname $2: Name or service not known" >&2; exit 255 ;;
+esac
+export SSH_CONNECTION="192.0.2.1 5000 192.0.2.2 22" MACHINE="$2"
+[ "$terminal" ] && exec sh -c "$3"
+exec setsid --wait sh -c "$3"
+"""
+SUDO = """#!/bin/sh
+if [ "$1" = -S ]; then
+    shift
+    printf "[sudo] password for ada: "
+    read -r password
+else
+    { : </dev/tty; } 2>/dev/null || { echo "sudo: a terminal is required to read the password"; exit 1; }
+    printf "[sudo] password for ada: " >/dev/tty
+    stty -echo </dev/tty; read -r password </dev/tty; stty echo </dev/tty
+    echo >/dev/tty
+fi
+[ "$password" = right ] || { echo "sudo: 1 incorrect password attempt"; exit 1; }
+exec "$@"
+"""
+
+
+def test_one_password_is_enough_and_ctrl_c_leaves_no_machine_half_done(
+    webs: list[LoudNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "bin").mkdir()
+    for name, text in {"ssh": SSH, "sudo": SUDO, "id": "#!/bin/sh\necho 1000\n"}.items():
+        (tmp_path / "bin" / name).write_text(text)
+        (tmp_path / "bin" / name).chmod(0o755)
+    command = f"sudo echo new at $MACHINE; until [ -e {tmp_path}/go ]; do sleep 0.1; done"
+    roll = [*GOSSIPD, "roll", "role=web", "--at", "ada@web-1", "--settle-s", "0", "--from"]
+
+    def typed(first: str) -> Terminal:
+        path = f"PATH={tmp_path}/bin:{PATH}"
+        terminal = Terminal(tmp_path / "home", ["env", path, *roll, first, "--", command])
+        terminal.wait_line(r".*\[sudo\] password for ada:")
+        terminal.type("right\r")
+        terminal.wait_line(rf"{first}  drained, new at ada@{first}")
+        terminal.type("\x03")
+        terminal.wait_line("No other machine is begun after this; .*")
+        return terminal
+
+    terminal = typed("web-2")
+    try:
+        terminal.type("\x03")
+        assert terminal.wait_exit() == 130
+        assert terminal.lines()[-3:] == [
+            "web-2  drained: interrupted",
+            "    new at ada@web-2",
+            "Stopped. web-2 stays drained; web-3 still runs as before. Go on with --from web-2.",
+        ]
+    finally:
+        terminal.close()
+    terminal = typed("web-2")
+    try:
+        (tmp_path / "go").touch()
+        assert terminal.wait_exit() == 130
+        said = terminal.lines()
+        assert re.fullmatch(r"web-2  drained, command done, well after \d+ s", said[-3])
+        assert said[-1] == "Stopped. web-3 still runs as before. Go on with --from web-3."
+        assert sum("password for" in line for line in said) == 1
+    finally:
+        terminal.close()
+    assert ill(webs[0], capfd) == {"web-1": None, "web-2": None, "web-3": None}

@@ -1,0 +1,407 @@
+"""How `gossipd install` gets to a machine, and what it says there. `make outside` has whole machines."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.deploy import InstallError, bootstrap, install_command
+from gossip.deploy.fleet import Board, Fleet
+from gossip.deploy.host_list import Machine, read_table
+from gossip.deploy.install_command import Crew
+from gossip.deploy.ssh import Ask, Question, Remote, Unanswered
+from tests.support import fork_server
+from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
+from tests.support.terminal.emulator import Terminal
+
+PATH = os.environ["PATH"]
+
+
+def nobody(question: Question, tried: Sequence[str]) -> str:
+    raise AssertionError(f"nobody should be asked: {question.text}")
+
+
+# The program `ssh` does here what sshd does at the other end: it gives the last argument to a login shell.
+
+
+@pytest.fixture
+def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Remote]]:
+    """Connects to a machine with this login shell, and with these programs instead of its own."""
+    made: list[Remote] = []
+    monkeypatch.setenv("SSH_CONNECTION", "192.0.2.1 50000 192.0.2.7 22")
+
+    def connect(shell: str, ask: Ask = nobody, path: str = PATH, **programs: str) -> Remote:
+        ssh = f"""for last; do :; done
+            printf "Welcome. It is not allowed to enter"
+            PATH={tmp_path}/there:{path} exec {shell} -c "$last"
+        """
+        for name, text in {
+            "here/ssh": ssh,
+            **{f"there/{name}": text for name, text in programs.items()},
+        }.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True)
+            (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+            (tmp_path / name).chmod(0o755)
+        monkeypatch.setenv("PATH", f"{tmp_path}/here:{PATH}")
+        made.append(Remote("web-1", ask, is_patient=False))
+        return made[-1]
+
+    yield connect
+    for remote in made:
+        remote.close()
+
+
+@pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh", "zsh", "fish", "tcsh", "csh", "ksh"])
+def test_any_login_shell_will_do(shell: str, tmp_path: Path, there: Callable[..., Remote]) -> None:
+    if shutil.which(shell.split()[0]) is None:
+        pytest.skip(f"{shell} is missing")
+    remote = there(shell, id="echo 0")
+    assert remote.hello() and remote.facts.ip == "192.0.2.7"
+    # Everybody on a machine can read a command line.
+    program = "import sys\nprint(sys.argv[1:])\nprint('https:' in open('/proc/self/cmdline').read())\n"
+    (tmp_path / "gossipd.py").write_text(program)
+    remote.use(str(tmp_path))
+    said: list[str] = []
+    remote.run(["--set=notify.urls=https://chat/secret"], "", said.append)
+    assert said == ["['--set=notify.urls=https://chat/secret']", "False"]
+
+
+SUDO = """shift
+for _ in 1 2; do
+    printf "[sudo] password for ada: "
+    read -r password
+    [ "$password" != right ] || exec "$@"
+    echo "Sorry, try again."
+done
+echo "sudo: 2 incorrect password attempts"; exit 1"""
+
+
+def test_a_wrong_password_of_sudo_is_asked_for_again(there: Callable[..., Remote]) -> None:
+    asked: list[tuple[str, list[str]]] = []
+
+    def answer(question: Question, tried: Sequence[str]) -> str:
+        asked.append((question.text.splitlines()[0], [*tried]))
+        return "right" if tried else "wrong"
+
+    assert there("sh", answer, id="echo 1000", sudo=SUDO).hello()
+    assert asked == [
+        ("This password is tried on each machine whose sudo asks for it.", []),
+        ("Sorry, try again.", ["wrong"]),
+    ]
+    with pytest.raises(InstallError, match=r"^sudo: 2 incorrect password attempts$"):
+        there("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).hello()
+
+
+def test_a_machine_without_python_says_so(there: Callable[..., Remote]) -> None:
+    with pytest.raises(InstallError, match=r"^there is no Python 3\.11 or later, such as Debian 12 has$"):
+        there("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').hello()
+
+
+@pytest.mark.parametrize(
+    ("where", "told"),
+    [
+        ("web-1", "-- web-1"),
+        ("root@10.0.0.7:2222", "-p 2222 -- root@10.0.0.7"),
+        ("root@[fd00::7]:2222", "-p 2222 -- root@fd00::7"),
+        ("fd00::7", "-- fd00::7"),
+        ("ada@example.org@web-1", "-- ada@example.org@web-1"),
+        ("ssh://ada@web-1:2222", "-- ssh://ada@web-1:2222"),
+    ],
+)
+def test_ssh_gets_a_port_and_an_ip_as_it_wants_them(
+    where: str, told: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "ssh").write_text('#!/bin/sh\necho "${*%% sh -c*}"; exit 1\n')
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{PATH}")
+    with pytest.raises(InstallError, match=f" -oConnectTimeout=10 {re.escape(told)}$"):
+        Remote(where, nobody, is_patient=False).hello()
+
+
+# Questions, with a real sshd for this user.
+
+SSHD = """
+Port {port}
+ListenAddress {host}
+HostKey {home}/host
+AuthorizedKeysFile {home}/key.pub {home}/locked.pub
+PidFile none
+StrictModes no
+UsePAM no
+SetEnv PATH={home}:{path}
+"""
+SSH = """
+Host *
+    HostName {host}
+    Port {port}
+    UserKnownHostsFile {home}/known_hosts
+    IdentitiesOnly yes
+    IdentityAgent none
+Host web-*
+    IdentityFile {home}/key
+    ProxyJump jump
+Host jump
+    IdentityFile {home}/locked
+"""
+
+
+@pytest.fixture
+def ways(tmp_path: Path) -> Iterator[Path]:
+    """A folder whose `ssh` leads to this machine as `web-...`, behind a jump host that asks."""
+    sshd = shutil.which("sshd", path=f"{PATH}:/usr/sbin")
+    if sshd is None or pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
+        pytest.skip("needs sshd, and a user who may log in")
+    if os.getuid() == 0:
+        Path("/run/sshd").mkdir(exist_ok=True)  # where root's sshd locks itself in
+    for name, phrase in {"host": "", "key": "", "locked": "opensesame"}.items():
+        make = ["ssh-keygen", "-q", "-t", "ed25519", "-N", phrase, "-f", tmp_path / name]
+        subprocess.run(make, check=True)
+    (port,) = free_ports(1)
+    for name, text in {"sshd_config": SSHD, "ssh_config": SSH}.items():
+        (tmp_path / name).write_text(text.format(home=tmp_path, host=HOST, port=port, path=PATH))
+    (tmp_path / "ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/ssh_config "$@"\n')
+    (tmp_path / "ssh").chmod(0o755)
+    log = tmp_path / "log"
+    with log.open("wb") as errors:
+        server = subprocess.Popen([sshd, "-D", "-e", "-f", tmp_path / "sshd_config"], stderr=errors)
+    try:
+        wait_until(lambda: "listening on" in log.read_text(), log.read_text)
+        yield tmp_path
+    finally:
+        server.terminate()
+        server.wait()
+
+
+def test_what_a_jump_host_asks_for_two_machines_is_asked_once(ways: Path, tmp_path: Path) -> None:
+    (tmp_path / "id").write_text("#!/bin/sh\necho 0\n")
+    (tmp_path / "id").chmod(0o755)
+    command = ["env", f"PATH={ways}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1", "web-2"]
+    terminal = Terminal(tmp_path / "home", command)
+    try:
+        terminal.wait_line(r"web-\d: Are you sure you want to continue connecting .*")
+        terminal.type("yes\r")
+        terminal.wait_line(r"web-\d: Enter passphrase for key .*")
+        terminal.type("opensesame\r")
+        for name in ("web-1", "web-2"):
+            terminal.wait_line(rf"{name}  gets the program")
+        terminal.type("\x03")
+        assert terminal.wait_exit() == 130
+        asked = [line for line in terminal.lines() if "Are you sure" in line or "Enter passphrase" in line]
+        assert len(asked) == 2 and terminal.lines()[-1] == "gossipd: interrupted"
+    finally:
+        terminal.close()
+
+
+def test_without_a_terminal_it_says_what_ssh_asks(ways: Path) -> None:
+    def said() -> str:
+        command = ["env", f"PATH={ways}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1"]
+        done = fork_server.run(command)
+        assert (done.returncode, done.stderr) == (1, "")
+        return done.stdout.splitlines()[0]
+
+    assert said() == (
+        "web-1  its host key is unknown here; log in by ssh once, and compare it, "
+        "or type the same command at a terminal"
+    )
+    config = ways / "ssh_config"
+    config.write_text(f"StrictHostKeyChecking accept-new\n{config.read_text()}")
+    assert re.fullmatch(
+        r"web-1  ssh asks: Enter passphrase for key '.* Use a key and ssh-agent, or .*", said()
+    )
+
+
+def test_a_key_that_nobody_can_open_leaves_the_next_one(ways: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unanswered(question: Question, tried: Sequence[str]) -> str:
+        asked.append(question.text)
+        raise Unanswered("nobody is here")
+
+    asked: list[str] = []
+    config = (ways / "ssh_config").read_text()
+    (ways / "ssh_config").write_text(
+        f"StrictHostKeyChecking accept-new\n{config}    IdentityFile {ways}/key\n"
+    )
+    monkeypatch.setenv("PATH", f"{ways}:{PATH}")
+    remote = Remote("web-1", unanswered, is_patient=False)
+    try:
+        assert remote.hello()
+        assert "Enter passphrase" in asked[0]
+    finally:
+        remote.close()
+
+
+# Several machines.
+
+
+@pytest.mark.parametrize("has_begun", [True, False])
+def test_no_node_restarts_after_one_that_is_not_ready_again(
+    has_begun: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A refusal stops no other machine, and nothing stops a new one."""
+
+    def reach(fleet: Fleet, name: str, where: str) -> Mock:
+        facts = Mock(runs=where != "new", programs={"/": "1"}, ip="192.0.2.7", known_as="")
+        run = Mock(side_effect=InstallError("not ready: x"))
+        return Mock(run=run, facts=facts, report={"has_begun": has_begun, "end": ""})
+
+    told: list[tuple[str, str]] = []
+    monkeypatch.setattr(Board, "tell", lambda board, name, text: told.append((name, text)))
+    monkeypatch.setattr(Fleet, "reach", reach)
+    monkeypatch.setattr(install_command, "version", lambda suffix: "1")
+    assert Crew([Machine(where) for where in ("web-1", "web-2", "new")], lambda *_: []).run() == 1
+    *said, advice = capsys.readouterr().out.splitlines()
+    assert advice.startswith("3 of 3 failed")
+    ended = sorted(line.split("  ")[-1] for line in said)
+    if has_begun:
+        assert re.fullmatch(r"runs as before, because web-[12] isn't ready", ended.pop())
+    assert {*ended} == {"not ready: x"}
+    assert sorted(told) == [("web-1", "waits for its turn"), ("web-2", "waits for its turn")]
+
+
+# What the machine is told.
+
+
+@pytest.mark.parametrize("command", ["install", "uninstall"])
+def test_each_option_arrives_at_the_machine(
+    command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The help names them all, so none can be forgotten. Files of this machine are read here."""
+    told: list[str] = []
+
+    class Recorder(Crew):
+        def run(self) -> int:
+            told[:] = self._words(self._machines[0], Mock(ip="192.0.2.7"), [])
+            return 0
+
+    monkeypatch.setattr(install_command, "Crew", Recorder)
+    with pytest.raises(SystemExit):
+        main([command, "--help"])
+    options = re.findall(r"^  (--[\w-]+)( [A-Z])?", capsys.readouterr().out, re.MULTILINE)
+    here = {"--machines", "--package", "--secret"}
+    assert ("--root", " D") in options
+    for option, takes_value in options:
+        if option not in here:
+            assert main([command, "web-1", *([f"{option}=-a b"] if takes_value else [option])]) == 0
+            assert told[0] == command and told[1] == (f"{option}=-a b" if takes_value else option)
+
+
+def test_an_empty_table_is_not_this_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("machines").write_text("# none yet\n")
+    assert main(["uninstall", "--purge", "--dry-run", "--machines", "machines"]) == 2
+    assert capsys.readouterr().err == "gossipd: machines: no machine is in it\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "args"),
+    [
+        ('a web-1 role="web"', ["--name", "web-1", "--tag", "role=web"]),
+        ("a color=#fff role=web #new", ["--tag", "color=#fff", "--tag", "role=web"]),
+        ("a “room=2nd floor” 'note=it\"s'", ["--tag", "room=2nd floor", "--tag", 'note=it"s']),
+        ("\ufeffa\u00a0web-1\trole=web\u200b", ["--name", "web-1", "--tag", "role=web"]),
+        ("a log.level=debug tags.role=web", ["--set", "log.level=debug", "--set", "tags.role=web"]),
+        ("a log.levl=debug", "unknown setting; did you mean log.level"),
+        ("a role=‘web’", "quotes are written"),
+        ("a note=it's", "the other quote is missing"),
+        ("a role=rack b", "expected HOST, then NAME"),
+        ("a,web-1,role=web", "expected HOST, then NAME"),
+        ("<mailto:a@b|a@b>", "expected HOST, then NAME"),
+    ],
+)
+def test_a_table_is_read_as_it_was_meant_or_refused(line: str, args: list[str] | str) -> None:
+    if isinstance(args, str):
+        with pytest.raises(ValueError, match=f"^line 1: .*{args}"):
+            read_table([line])
+    else:
+        assert read_table([line]) == [Machine("a", tuple(args))]
+
+
+# What runs there first.
+
+
+def test_a_program_is_unpacked_where_programs_may_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    def statvfs(folder: str) -> os.statvfs_result:
+        flags = {"/var/tmp": os.ST_NOEXEC, "/opt": os.ST_RDONLY}.get(folder, 0)
+        free = {"/var/tmp": 9, "/opt": 8, "/var/lib": 7}.get(folder, 6)
+        return os.statvfs_result((1, 1, 0, 0, free, 0, 0, 0, flags, 255))
+
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    monkeypatch.setattr(os, "access", lambda *_: True)
+    assert bootstrap.space() == "/var/lib"
+    monkeypatch.setattr(bootstrap, "SPACES", ("/var/tmp", "/opt"))
+    with pytest.raises(SystemExit, match="read-only, or noexec"):
+        bootstrap.space()
+
+
+@pytest.mark.skipif(shutil.which("apt-get") is None, reason="needs Debian")
+@pytest.mark.parametrize("lock", ["lib/dpkg/lock-frontend", "lib/dpkg/lock", "cache/apt/archives/lock"])
+def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
+    """It can't be installed: it needs one that nobody has, or is only fetched, into a folder of this test."""
+    is_fetched = "archives" in lock
+    for folder in ("var/lib/dpkg", "var/lib/apt/lists", "var/cache/apt/archives", "etc/apt", "new/DEBIAN"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "var/lib/dpkg/status").touch()
+    fields = "Package: a\nVersion: 1\nArchitecture: all\nMaintainer: a <a@a>\n"
+    fields += "" if is_fetched else "Depends: nobody-has\n"
+    (tmp_path / "new/DEBIAN/control").write_text(f"{fields}Description: a\n")
+    subprocess.run(
+        ["dpkg-deb", "--build", tmp_path / "new", tmp_path / "a.deb"], check=True, stdout=subprocess.DEVNULL
+    )
+    own = f'Dir "{tmp_path}";\nDir::State::status "{tmp_path}/var/lib/dpkg/status";\n'
+    own += 'Dir::Bin::dpkg "/bin/false";\nAPT::Get::Download-Only "true";\n' if is_fetched else ""
+    (tmp_path / "apt.conf").write_text(own)
+    hold = (
+        "import fcntl, sys; file = open(sys.argv[1], 'w'); fcntl.lockf(file, 2); print(flush=True); input()"
+    )
+    other = subprocess.Popen(
+        [sys.executable, "-c", hold, tmp_path / "var" / lock], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    assert other.stdout is not None and other.stdout.readline()
+    install = (
+        "import sys; from gossip.deploy import boot; boot.PACKAGED = '/'; print(boot.install(sys.argv[1]))"
+    )
+    apt = subprocess.Popen(
+        [sys.executable, "-c", install, tmp_path / "a.deb"],
+        env={**os.environ, "APT_CONFIG": str(tmp_path / "apt.conf")},
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    assert apt.stdout is not None
+    if not is_fetched:
+        assert apt.stdout.readline() == "waits for another apt\n"
+        other.communicate(b"\n")
+    said, problem = apt.communicate(timeout=60)
+    if is_fetched:
+        other.communicate(b"\n")
+    assert (said, problem) == ("/\n", "") if is_fetched else "Depends: nobody-has" in problem
+
+
+def test_a_machine_behind_a_tunnel_is_known_by_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Way(nullcontext[None]):
+        def __enter__(self) -> Way:  # type: ignore[override]
+            return self
+
+        def connect(self, address: object) -> None:
+            pass
+
+        def getsockname(self) -> tuple[str, int]:
+            return "192.0.2.7", 50000
+
+    monkeypatch.setattr(socket, "socket", lambda *_: Way())
+    assert bootstrap.reached_at("127.0.0.1 50000 127.0.0.1 22") == "192.0.2.7"
+    assert bootstrap.reached_at("192.0.2.1 50000 192.0.2.8 22") == "192.0.2.8"

@@ -1,0 +1,90 @@
+"""A real HAProxy finds its servers by DNS, and drops the dead."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from gevent import socket
+from gevent.server import StreamServer
+from msgspec.structs import replace
+
+from gossip.agent.services import open_dns
+from gossip.core.settings import DnsSettings, Settings
+from tests.support.daemons import Start
+from tests.support.doc_samples import shipped
+from tests.support.peers import ON_LOOPBACK, free_addresses, until
+from tests.support.processes import DEADLINE_S, HOST, free_ports
+
+HAPROXY = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin:/sbin")
+pytestmark = [
+    *ON_LOOPBACK,
+    pytest.mark.skipif(HAPROXY is None, reason="haproxy is missing; on Debian: apt-get install haproxy"),
+]
+
+
+@contextmanager
+def web_server(port: int) -> Iterator[None]:
+    """Answer every request with the port. It lives on when its member dies, so only DNS tells HAProxy."""
+
+    def answer(sock: Any, _: object) -> None:
+        sock.recv(65_536)
+        sock.sendall(b"HTTP/1.0 200 OK\r\n\r\n%d" % port)
+
+    with StreamServer((HOST, port), answer) as server:
+        server.start()
+        yield
+
+
+@contextmanager
+def haproxy(folder: Path, dns_port: int, port: int) -> Iterator[None]:
+    """Run one with the file that comes with gossipd, but let it ask often."""
+    config = shipped("haproxy-dns.cfg")
+    for theirs, ours in ((":5301", f":{dns_port}"), (":8080", f":{port}"), ("resolve 1s", "resolve 100ms")):
+        assert config.count(theirs) == 1
+        config = config.replace(theirs, ours)
+    (folder / "haproxy.cfg").write_text(config)
+    assert HAPROXY is not None
+    with (folder / "haproxy.log").open("wb") as log:
+        command = [HAPROXY, "-db", "-f", str(folder / "haproxy.cfg")]
+        process = subprocess.Popen(command, stdout=log, stderr=log)
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+def served_by(port: int) -> str:
+    """Return the port of the server that HAProxy chose, or why there is none."""
+    try:
+        with socket.create_connection((HOST, port), timeout=DEADLINE_S) as sock:
+            sock.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            return b"".join(iter(lambda: sock.recv(65_536), b"")).decode().split("\r\n\r\n")[-1]
+    except OSError as error:
+        return str(error)
+
+
+def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: Start) -> None:
+    first, second, third = free_addresses(3)
+    dns_port, port, one, other = free_ports(4)
+    node = start(first, tags={"role": "web", "http": str(one)})
+    peer = start(second, first, tags={"role": "web", "http": str(other)})
+    start(third, first)  # a node that has lost all others may be cut off, and names nobody for a while
+    settings = replace(Settings(), dns=DnsSettings(listen=f":{dns_port}"))
+    with ExitStack() as opened:
+        server = open_dns(node.daemon, settings, node.log)  # type: ignore[arg-type]
+        assert server is not None
+        opened.callback(server.close)
+        for web in (one, other):
+            opened.enter_context(web_server(web))
+        opened.enter_context(haproxy(tmp_path, dns_port, port))
+        both = {str(one), str(other)}
+        until(lambda: {served_by(port) for _ in range(4)} == both, "requests to both")
+        peer.vanish()
+        until(lambda: {served_by(port) for _ in range(4)} == {str(one)}, "requests to the living one only")

@@ -1,0 +1,72 @@
+"""The hosts that tests make: faults hit whom they should, and nothing is left of them."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.hosts import switch
+from tests.support.hosts.network import HostsError, Network, network, why_not
+from tests.support.processes import ROOT, wait_until
+
+_TWO = """
+from tests.support.hosts.network import network
+with network() as lan:
+    one, other = lan.start(2)
+    other.freeze()
+    print(lan.pid, one.node.pid, other.node.pid, lan.home, flush=True)
+    input()
+"""
+
+
+@pytest.fixture
+def lan() -> Iterator[Network]:
+    if reason := why_not():
+        pytest.skip(reason)
+    with network() as made:
+        yield made
+
+
+def test_nothing_runs_on_after_a_test_was_killed(lan: Network) -> None:
+    killed = subprocess.Popen(
+        [sys.executable, "-c", _TWO], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    assert killed.stdout is not None
+    *pids, home = killed.stdout.readline().split()
+    killed.kill()
+    killed.communicate()
+    wait_until(lambda: not any(is_running(int(pid)) for pid in pids), f"the end of {pids}")
+    shutil.rmtree(home)
+
+
+def is_running(pid: int) -> bool:
+    try:
+        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return state != "Z"
+
+
+def test_a_fault_hits_only_whom_it_should(lan: Network) -> None:
+    one, other, third = lan.add(3)
+    page = f"http://{other.ip}:8080/healthz"
+    other.run(other, "--set", f"http.listen={other.ip}:8080")
+    wait_until(lambda: "ok" in one.fetch(page), "the first page")
+    lan.drop(sources=[one], targets=[other])
+    assert "ok" in third.fetch(page) and not one.fetch(page, within_s=0.5)
+    lan.heal()
+    assert "ok" in one.fetch(page)
+
+
+def test_who_can_make_no_hosts_learns_why(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(switch, "_HOLD", "echo no such right >&2")
+    with pytest.raises(HostsError, match="no such right"), network():
+        pass
+    monkeypatch.setattr(switch, "_PROGRAMS", ("sh", "no-nft"))
+    with pytest.raises(HostsError, match="need no-nft"), network():
+        pass

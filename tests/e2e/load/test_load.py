@@ -1,0 +1,361 @@
+"""The load generator: against a real node, against servers that answer badly, and its pure parts."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossip.config.secret_file import new_secret, written
+from gossip.core.membership.table import Table
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.messages import PARTS, pull_line
+from gossip.core.wire.record import say
+from gossip.load.clients import KINDS, PULLING
+from gossip.load.replies import NOTHING_HELD, Checker, next_pull
+from tests.support import peers
+from tests.support.core.harness import ED, secret_of
+from tests.support.processes import (
+    DEADLINE_S,
+    GOSSIPD,
+    HOST,
+    ROOT,
+    RUNTIME,
+    LoudNode,
+    answers,
+    free_ports,
+    starting,
+    wait_until,
+)
+
+LOAD = [*GOSSIPD, "load"]
+WORD = say(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
+MIX = "honest=50,ask=20,pull=20,never_read=2,slow=2,rubbish=4,flood=2"
+TABLE = b"127.0.0.1:5001,1795400821,8\n127.0.0.1:5002,1795400818,2\n"
+
+
+def start_load(*args: str, limit: int | None = None) -> subprocess.Popen[str]:
+    prefix = [] if limit is None else ["sh", "-c", f'ulimit -n {limit}; exec "$@"', "sh"]
+    return subprocess.Popen(
+        [*prefix, *LOAD, *args], cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
+
+
+# What a command starts, among which a node that stands still.
+RACE = """
+import os, signal, time
+from tools.race.runner import cluster_of, gossipd
+with cluster_of(gossipd(), 2) as (cluster, addresses):
+    for address in addresses:
+        cluster.start(address, addresses[0])
+    cluster.wait(cluster.all_listen_at)
+    cluster.nodes[addresses[1]].send_signal(signal.SIGSTOP)
+    print("ready", flush=True)
+    time.sleep(600)
+"""
+
+
+def living(mark: str) -> list[str]:
+    """Return the processes with this in their environment."""
+    found = []
+    for folder in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if mark.encode() in (folder / "environ").read_bytes():
+                found.append(folder.name)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("command", "number"),
+    [
+        ((*LOAD, "--spawn", "--duration-s", "600", "--clients", "4"), 5),
+        ((sys.executable, "-m", "tools.soak.runner", "--nodes", "2"), 4),
+        ((sys.executable, "-c", RACE), 4),
+    ],
+    ids=["load", "soak", "race"],
+)
+def test_nothing_outlives_a_command_that_is_killed(
+    tmp_path: Path, command: Sequence[str], number: int
+) -> None:
+    mark, environment = f"MARK={tmp_path}", {**os.environ, "MARK": str(tmp_path), "TMPDIR": RUNTIME.name}
+    with (tmp_path / "out").open("wb") as out:
+        running = subprocess.Popen(command, cwd=ROOT, env=environment, stdout=out, stderr=out)
+    try:
+        wait_until(lambda: len(living(mark)) >= number, lambda: (tmp_path / "out").read_text())
+        if RACE in command:
+            wait_until(lambda: b"ready" in (tmp_path / "out").read_bytes(), "a node that stands still")
+    finally:
+        running.kill()
+        running.wait()
+    wait_until(lambda: not living(mark), lambda: f"the end of {living(mark)}", 20)
+
+
+def end_load(load: subprocess.Popen[str]) -> tuple[int, str, str]:
+    try:
+        out, err = load.communicate(timeout=DEADLINE_S)
+    finally:
+        if load.poll() is None:
+            load.kill()
+            load.communicate()
+    return load.returncode, out, err
+
+
+def run_load(*args: str) -> tuple[int, dict[str, Any]]:
+    status, out, err = end_load(start_load(*args, "--json"))
+    assert err == ""
+    assert out.count("\n") == 1, out
+    return status, json.loads(out)
+
+
+class FakeNode:
+    """A server in a thread that gives its nth caller `answer(n)`, one caller at a time."""
+
+    def __init__(self, answer: Callable[[int], bytes]) -> None:
+        self.callers = 0
+        self._answer = answer
+        self._sock = socket.socket()
+        port = free_ports(1)[0]
+        self.address = f"{HOST}:{port}"
+        self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._sock.bind((HOST, port))
+        self._sock.listen(512)
+        self._thread = threading.Thread(target=self._serve, daemon=True)
+        self._thread.start()
+
+    def _serve(self) -> None:
+        while True:
+            try:
+                sock, _ = self._sock.accept()
+            except OSError:
+                return  # closed
+            self.callers += 1
+            with suppress(OSError), sock:
+                sock.sendall(self._answer(self.callers))
+
+    def close(self) -> None:
+        self._sock.shutdown(socket.SHUT_RDWR)
+        self._sock.close()
+        self._thread.join()
+
+
+# Against real nodes.
+
+
+def test_every_honest_pull_of_a_mixed_load_is_answered_whole(tmp_path: Path) -> None:
+    port = free_ports(1)[0]
+    with starting(tmp_path) as start:
+        node = start(LoudNode, port)
+        wait_until(lambda: answers(port), node.log)
+        status, told = run_load(node.address, "--clients", "300", "--pulls", "3000", "--mix", MIX)
+        assert told["errors"] == {}
+        assert (status, told["pulls"], told["failed"]) == (0, 3000, 0)
+        assert sum(told["connections"][kind] for kind in PULLING) == 3000
+        assert set(told["connections"]) == set(KINDS)
+        assert all(told["connections"].values())
+        assert told["server"]["pid"] == node.popen.pid
+        latency = told["latency_ms"]
+        assert 0 < latency["p50"] <= latency["p90"] <= latency["p99"] <= latency["p99_9"] <= latency["max"]
+        assert answers(port)
+        assert node.stop() == 0
+        assert not node.events("greenlet_crashed") + node.events("hub_error")
+
+
+def test_a_node_of_its_own_has_the_members_asked_for_and_is_ended() -> None:
+    args = ("--spawn", "--members", "300", "--set", "node.state=7", "--clients", "50", "--pulls", "500")
+    status, told = run_load(*args)
+    assert (status, told["pulls"], told["errors"]) == (0, 500, {})
+    # 300 lines of «127.100.0.1:7000,1795400821,8» or a little longer, 500 times
+    assert 300 * 29 * 500 < told["bytes"] < 300 * 33 * 500
+    with pytest.raises(ProcessLookupError):
+        os.kill(told["server"]["pid"], 0)
+
+
+def test_a_node_of_its_own_that_cannot_start_is_one_line() -> None:
+    status, out, err = end_load(start_load("--spawn", "--set", "node.nose=1"))
+    assert (status, out) == (1, "")
+    assert err.count("\n") == 1
+    assert "node.nose" in err
+
+
+# Against servers that answer badly.
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (TABLE[:-20], "truncated"),
+        (TABLE[:-1], "truncated"),
+        (TABLE + WORD.line[:150] + b"\n", "bad_line"),
+        (b"", "empty"),
+        (TABLE + b"x", "truncated"),
+        (TABLE.replace(b",8", b",x"), "bad_line"),
+        (b"#cluster prod\n", "no_entry"),
+    ],
+)
+def test_a_table_that_is_not_whole_fails(answer: bytes, reason: str) -> None:
+    checker = Checker()
+    for whole in (WORD.line + b"\n", b"#same\n", TABLE):
+        assert checker.problem(whole) is None
+    assert checker.problem(answer) == reason
+    assert checker.known == TABLE
+
+
+def test_a_client_that_pulls_names_what_it_holds() -> None:
+    table = Table(WORD)
+    table.put(Entry(Address(HOST, 5002), 1795400818, 2), None, "test")
+    answer = b"\n".join([table.own.line, *table.lines_of({*range(PARTS)}), b"#suspect 127.0.0.1:5002\n"])
+    held = next_pull(NOTHING_HELD, answer)
+    assert held == pull_line(table.digests)
+    assert next_pull(held, b"#cluster prod\n#same\n") == held
+    assert next_pull(held, answer) == NOTHING_HELD
+
+
+def test_a_target_that_truncates_now_and_then_is_found_out() -> None:
+    with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
+        status, told = run_load(node.address, "--clients", "20", "--pulls", "200")
+    assert (status, told["pulls"], told["failed"]) == (1, 180, 20)
+    assert told["errors"] == {"honest": {"truncated": 20}}
+
+
+def test_clients_with_the_secret_pull_from_a_closed_node_and_others_do_not(tmp_path: Path) -> None:
+    secret, other = tmp_path / "cluster.secret", tmp_path / "other.secret"
+    for file in (secret, other):
+        file.write_text(written([new_secret()]))
+    with starting(tmp_path) as start:
+        node = start(LoudNode, free_ports(1)[0], "--secret", str(secret))
+        node.wait_event("listener_started")
+        few = (node.address, "--clients", "6", "--pulls", "12", "--mix", "honest=1,ask=1,pull=1")
+        status, told = run_load(*few, "--secret", str(secret))
+        assert "PRIVATE KEY" not in json.dumps(told)
+        assert (status, told["pulls"], told["errors"]) == (0, 12, {})
+        status, out, err = end_load(start_load(*few, "--secret", str(other)))
+        assert (status, out) == (1, "")
+        assert err == f"gossipd: {node.address} doesn't answer (tls_certificate_verify_failed)\n"
+        status, out, err = end_load(start_load(*few))
+        assert (status, out) == (1, "")
+        assert err == f"gossipd: {node.address} doesn't answer (tls_required)\n"
+
+
+def test_a_table_of_several_tls_records_is_read_to_its_end(tmp_path: Path) -> None:
+    secret = tmp_path / "cluster.secret"
+    secret.write_text(written([new_secret()]))
+    few = ("--spawn", "--members", "1500", "--clients", "5", "--pulls", "5")
+    status, told = run_load(*few, "--secret", str(secret))
+    assert (status, told["pulls"], told["errors"]) == (0, 5, {})
+
+
+def test_a_table_that_changes_is_still_whole() -> None:
+    def answer(nth: int) -> bytes:
+        return b"#cluster prod\n127.0.0.1:5001,%d,3\n" % (10**9 + nth // 3) + TABLE
+
+    with closing(FakeNode(answer)) as node:
+        status, told = run_load(node.address, "--clients", "10", "--pulls", "200")
+    assert (status, told["pulls"], told["errors"]) == (0, 200, {})
+
+
+def test_a_target_that_says_nothing_is_given_up() -> None:
+    with socket.socket() as silent:
+        silent.bind((HOST, 0))
+        silent.listen()
+        address = f"{HOST}:{silent.getsockname()[1]}"
+        status, out, err = end_load(start_load(address, "--timeout-s", "0.2"))
+    assert (status, out, err) == (1, "", f"gossipd: {address} doesn't answer (timeout)\n")
+
+
+def test_an_open_loop_does_not_hide_a_stall() -> None:
+    def answer(nth: int) -> bytes:
+        if nth == 60:
+            time.sleep(0.3)  # what is tested: 60 pulls fall due meanwhile, and there are 4 clients
+        return TABLE
+
+    with closing(FakeNode(answer)) as node:
+        status, told = run_load(node.address, "--clients", "4", "--pulls", "200", "--rate", "200")
+    assert (status, told["pulls"]) == (0, 200)
+    assert told["latency_ms"]["max"] >= 300
+    assert told["latency_ms"]["p90"] >= 100  # timed from when a client was free, four would have been slow
+    assert told["late"]["clients_busy"] >= 40
+    assert told["elapsed_s"] >= 0.99
+
+
+def test_an_interruption_ends_it_with_the_summary_so_far() -> None:
+    with closing(FakeNode(lambda nth: TABLE)) as node:
+        load = start_load(node.address, "--clients", "5", "--duration-s", "600", "--json")
+        try:
+            wait_until(lambda: node.callers > 100 or load.poll() is not None, "callers")
+            load.send_signal(signal.SIGINT)
+        finally:
+            status, out, err = end_load(load)
+    told = json.loads(out)
+    assert (status, err, told["interrupted"]) == (0, "", True)
+    assert told["pulls"] >= 90
+
+
+def test_a_node_that_hangs_counts_as_an_error_when_the_user_has_enough() -> None:
+    hanging: list[socket.socket] = []
+
+    def behave(conn: socket.socket, peer: peers.Peer) -> None:
+        if len(peer.callers) > 100:
+            hanging.append(conn)
+            peer.hold()
+        conn.sendall(TABLE)
+
+    with peers.Peer(behave) as node:
+        long = ("--duration-s", "600", "--timeout-s", "600")
+        load = start_load(str(node.address), "--clients", "5", *long, "--json")
+        try:
+            wait_until(lambda: len(hanging) == 5 or load.poll() is not None, "all to hang")
+            time.sleep(1.1)  # what is tested: those that wait for more than a second
+            load.send_signal(signal.SIGINT)
+        finally:
+            status, out, _ = end_load(load)
+    told = json.loads(out)
+    assert (status, told["errors"]) == (1, {"honest": {"unanswered": 5}})
+
+
+def test_one_that_hangs_from_the_start_is_given_up_at_once() -> None:
+    with socket.socket() as silent:
+        silent.bind((HOST, 0))
+        silent.listen()
+        load = start_load(f"{HOST}:{silent.getsockname()[1]}", "--json")
+        try:
+            with silent.accept()[0]:
+                load.send_signal(signal.SIGINT)
+                status, out, _ = end_load(load)
+        finally:
+            end_load(load)
+    told = json.loads(out)
+    assert (status, told["errors"], told["interrupted"]) == (1, {"honest": {"unanswered": 1}}, True)
+
+
+def test_what_comes_before_the_warm_up_is_over_does_not_count() -> None:
+    def answer(nth: int) -> bytes:
+        if nth == 3:
+            time.sleep(1.0)  # what is tested: it shows nowhere
+        return TABLE
+
+    args = ("--clients", "2", "--pulls", "20", "--rate", "200", "--warmup-s", "1.2", "--processes", "2")
+    with closing(FakeNode(answer)) as node:
+        status, told = run_load(node.address, *args)
+        assert node.callers > 21 + 30
+    assert (status, told["pulls"], told["generator"]["processes"]) == (0, 20, 2)
+    assert told["latency_ms"]["max"] < 1000
+    assert sum(count for _, count in told["histogram_us"]) == 20
+
+
+def test_more_clients_than_descriptors_is_one_line() -> None:
+    status, out, err = end_load(start_load("127.0.0.1:5001", "--clients", "500", limit=400))
+    assert (status, out) == (2, "")
+    assert err.count("\n") == 1
+    assert "400 files" in err

@@ -1,0 +1,74 @@
+"""When a collector takes no events, the log can't tell: so the node's own output and `doctor` do."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from gossip.cli.doctor import Finding, Running, examine
+from gossip.cli.main import main
+from gossip.config.loader import load_settings
+from tests.support.log.failing_collector import collecting
+from tests.support.peers import free_addresses
+from tests.support.processes import Process, Spawn, free_ports, settings, wait_until
+
+
+def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
+    spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with collecting(*["401"] * 100_000) as collector:
+        own = settings(
+            node__listen=address,
+            log__sinks=collector.url,
+            log__spool_dir=tmp_path / "spool",
+            log__retry_base_s=0.05,
+            log__retry_max_s=0.05,
+            log__batch_wait_s=0.05,
+        )
+        node = spawn(Process, *own)
+
+        def failing() -> object:
+            return json.loads(node.ask("status --json")[0])["failing_sinks"]
+
+        reason, shown = "401 Unauthorized: for fun", collector.url.replace("a=b", "a=…")
+        wait_until(lambda: failing() == {shown: reason}, "the failure")
+        wait_until(lambda: collector.answers[401] > 3, "more tries")
+        assert main(["doctor", "--socket", address, "--json"]) == 1
+        collector.faults.clear()
+        wait_until(lambda: failing() == {}, "that it works")
+    assert node.stderr.splitlines()[:2] == [
+        f"gossipd: {shown} takes no events: {reason}; they wait in the spool",
+        f"gossipd: {shown} takes events again",
+    ]
+
+
+def test_a_node_says_that_its_log_file_has_no_room(spawn: Spawn) -> None:
+    node = spawn(Process, "--listen", f"127.0.0.1:{free_ports(1)[0]}", *settings(log__file="/dev/full"))
+    lost = "file:/dev/full takes no events: No space left on device; they are lost"
+    wait_until(lambda: f"gossipd: {lost}\n" in node.stderr, "the warning")
+    assert json.loads(node.ask("status --json")[0])["failing_sinks"] == {
+        "file:/dev/full": "No space left on device"
+    }
+
+
+def test_the_doctor_names_them(tmp_path: Path) -> None:
+    own = load_settings(
+        sets=[
+            f"node.listen={free_addresses(1)[0]}",
+            "log.sinks=tcp://127.0.0.1:9",
+            f"log.spool_dir={tmp_path}",
+        ]
+    )
+
+    def found(**failing: str) -> Finding:
+        findings = examine(own, Running(1, [], failing_sinks=failing))
+        return next(finding for finding in findings if finding.about == "log")
+
+    assert found().verdict == "ok"
+    assert "wait in the spool" in found(collector="refused").do
+    assert "are lost" in found(**{"file:log": "the disk is full"}).do
+    assert found(collector="refused")[:3] == ("mend", "log", "collector takes no events: refused")

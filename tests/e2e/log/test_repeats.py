@@ -1,0 +1,46 @@
+"""A flood of one fault, at a real node: a few lines, and one that counts the rest."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+from tests.support.processes import HOST, LoudNode, free_ports, settings, starting
+
+CALLS = 40
+
+
+def ask_for_a_stream(hello: bytes, port: int) -> None:
+    """Say a first line that is refused, until the node hears it. A late one is answered by the table."""
+    for _ in range(100):
+        with socket.socket() as sock:
+            sock.settimeout(60)
+            # As our nodes do: the node accepts the call only once the line has come.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
+            sock.connect((HOST, port))
+            sock.sendall(hello + b"\n")
+            try:
+                if not sock.recv(65_536):
+                    return
+            except ConnectionResetError:
+                pass  # the table went unread
+    raise AssertionError("the node heard none of a hundred first lines")
+
+
+def test_a_flood_of_refused_callers_takes_a_few_lines_and_every_one_is_counted(tmp_path: Path) -> None:
+    with starting(tmp_path) as start:
+        node = start(LoudNode, free_ports(1)[0], *settings(log__repeat_window_s=3600))
+        node.wait_event("listener_started")
+        for _ in range(CALLS):
+            ask_for_a_stream(b"#stream nonsense", node.port)
+        unsigned = f"#stream {HOST}:9 {node.address} 1 {'0' * 64} {'0' * 128}"
+        ask_for_a_stream(unsigned.encode(), node.port)
+        node.wait_event("caller_refused", reason="bad_signature")  # so those before it were heard, too
+        assert node.stop() == 0
+        refused = node.events("caller_refused", reason="bad_hello")
+        assert [event.get("repeated", 1) for event in refused] == [1, 1, 1, 1, 1, CALLS - 5]
+        events = node.events()
+    assert events[-1]["event"] == "node_stopped", "what was held back is told of before the end"
+    assert [int(event["id"].rpartition("/")[2]) for event in events] == list(range(1, len(events) + 1))
+    assert {event["id"].rpartition("/")[0] for event in events} == {events[0]["id"].rpartition("/")[0]}
+    assert events[0]["id"].startswith(f"{node.address}/")

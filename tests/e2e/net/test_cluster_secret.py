@@ -1,0 +1,136 @@
+"""Real nodes with a secret: who may join, who may read, and what the others are told."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import ssl
+import time
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from gossip.control.sockets import connect
+from tests.support import fork_server
+from tests.support.control_socket import Client
+from tests.support.hosts.network import Host, network, why_not
+from tests.support.processes import GOSSIPD, HOST, PATIENT, LoudNode, fetch, free_ports, starting, wait_until
+
+HOSTS = 4
+
+
+def printed(folder: Path, name: str, *command: str) -> Path:
+    """Keep what a command prints in a file."""
+    file = folder / name
+    with file.open("wb") as output:
+        assert fork_server.run([*GOSSIPD, *command], stdout=output, cwd=folder).returncode == 0
+    return file
+
+
+def signed_by(stolen: Path) -> Path:
+    """Let the key of a pass sign a certificate, as only the secret may."""
+    signer = serialization.load_pem_private_key(stolen.read_bytes(), None)
+    assert isinstance(signer, ec.EllipticCurvePrivateKey)
+    own, ca = x509.load_pem_x509_certificates(stolen.read_bytes())
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
+    leaf = x509.CertificateBuilder(
+        own.subject, name, key.public_key(), 7, own.not_valid_before_utc, own.not_valid_after_utc
+    ).add_extension(own.extensions.get_extension_for_class(x509.SubjectAlternativeName).value, critical=False)
+    pem = serialization.Encoding.PEM
+    chain = b"".join(cert.public_bytes(pem) for cert in (leaf.sign(signer, hashes.SHA256()), own, ca))
+    own_key = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    forged = stolen.with_suffix(".forged")
+    forged.write_bytes(own_key + chain)
+    return forged
+
+
+def read_with(file: Path, port: int) -> bytes:
+    """Read a node's table with this key and certificate. The node's own certificate isn't checked."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(file)
+    try:
+        with socket.create_connection((HOST, port), 30) as sock, context.wrap_socket(sock) as tls:
+            return b"".join(iter(lambda: tls.recv(65_536), b""))
+    except OSError:
+        return b""
+
+
+def test_only_the_secret_or_a_pass_opens_a_cluster(tmp_path: Path) -> None:
+    secret, other = (printed(tmp_path, f"{name}.secret", "secret") for name in ("cluster", "other"))
+    here = printed(tmp_path, "here.pass", "pass", HOST, "--secret", str(secret))
+    elsewhere = printed(tmp_path, "elsewhere.pass", "pass", "10.0.0.9", "--secret", str(secret))
+    assert {file.stat().st_mode & 0o777 for file in (secret, here)} == {0o600}
+    ports = free_ports(5)
+    with starting(tmp_path) as start:
+
+        def join(port: int, *args: str) -> LoudNode:
+            node: LoudNode = start(LoudNode, port, "--join", f"{HOST}:{ports[0]}", *args)
+            return node
+
+        first = start(LoudNode, ports[0], "--secret", str(secret), "--set", "tls.handshake_timeout_s=1")
+        first.wait_event("listener_started")
+        guest = join(ports[1], "--secret", str(here))
+        guest.wait_event("member_added", member=first.address)
+        first.wait_event("member_added", member=guest.address)
+
+        stranger = join(ports[2], "--secret", str(other))
+        (failed, *_) = stranger.wait_event("join_failed", reason="tls_other_secret")
+        assert failed["detail"].startswith("another secret: ")
+        stranger.wait_event("control_opened")
+        said = Client(connect(Path(stranger.events("control_opened")[0]["socket"])))
+        (line,) = said.run(f"pull {first.address}")["lines"]
+        said.close()
+        assert f"{first.address} failed: tls_other_secret: another secret: " in line
+        (failed, *_) = join(ports[3]).wait_event("join_failed", reason="tls_required")
+        assert "start this node with the cluster's secret (--secret FILE)" in failed["detail"]
+        thief = join(ports[4], "--secret", str(elsewhere))
+        assert thief.wait_exit() == 2
+        assert "expected a pass for 127.0.0.1" in thief.stderr
+
+        assert first.address.encode() in read_with(here, ports[0])
+        assert read_with(elsewhere, ports[0]) == b"#tls not from 127.0.0.1\n"  # and nothing else
+        assert read_with(signed_by(here), ports[0]) == b""
+        assert first.address.encode() not in fetch(ports[0])
+        for reason in ("tls_other_secret", "tls_plain_caller", "tls_wrong_name", "tls_bad_certificate"):
+            first.wait_event("tls_refused", reason=reason)
+        assert {event["member"] for event in first.events("member_added")} == {guest.address}
+
+
+def reloaded(host: Host) -> list[str]:
+    wait_until(host.control.exists, "its control socket")  # opens last
+    return host.ask("reload")
+
+
+def test_a_secret_is_replaced_while_all_nodes_run_and_nobody_is_suspected(tmp_path: Path) -> None:
+    if reason := why_not():
+        pytest.skip(reason)
+    secret = printed(tmp_path, "cluster.secret", "secret")
+    with network() as lan:
+        hosts = lan.add(HOSTS)
+        for host in hosts:
+            shutil.copy(secret, host.home)
+            host.run(hosts[0], "--secret", secret.name, "--set", f"http.listen={host.ip}:5101", *PATIENT)
+        lan.wait_all_agree()
+        *present, away = hosts
+        away.stop()
+        began = time.time()
+        for _ in range(3):
+            assert fork_server.run([*GOSSIPD, "secret", "--next", str(secret)]).returncode == 0
+            for host in present:
+                shutil.copy(secret, host.home)
+                (said,) = reloaded(host)
+                assert said.startswith("tls.secret: ")
+        new = said.rpartition(" -> ")[2]
+        lan.wait_all_agree()
+        told = lan.record.facts(of=[host.address for host in present], since=began)
+        assert not [fact for fact in told if fact.says in ("suspect", "dead")]
+        away.run(hosts[0], "--secret", secret.name, "--set", f"http.listen={away.ip}:5101")
+        lacks = f"another secret: that node has {new}, this one has 1 ("
+        wait_until(lambda: lacks in away.fetch(f"http://{away.ip}:5101/readyz"), lan.record.told)
+        shutil.copy(secret, away.home)
+        reloaded(away)
+        lan.wait_all_agree()

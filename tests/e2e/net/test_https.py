@@ -1,0 +1,76 @@
+"""https as people have it: a real HAProxy at the usual port that tells its sites apart, and a real node."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.discovery.test_haproxy import HAPROXY
+from tests.support.hosts.network import why_not
+from tests.support.processes import GOSSIPD, RUNTIME, LoudNode, Spawn, settings, wait_until
+from tests.support.tls import authority
+
+SITE = "localhost"
+# `log` writes into a socket; %[…] are HAProxy's.
+CONFIG = """
+global
+    log {log} format raw local0
+defaults
+    mode http
+    log global
+    log-format "%HM %HP %ST"
+    timeout connect 5s
+    timeout client 60s
+    timeout server 60s
+frontend www
+    bind 127.0.0.1:443 ssl crt {pem}
+    http-request return status 200 if {{ hdr(host) -i {site} }}
+    http-request return status 421
+"""
+# On a network of its own, anybody may listen at port 443. All ends with the node.
+BESIDE_HAPROXY = f"""
+ip link set lo up
+{HAPROXY} -D -f "$1"
+shift
+{" ".join(GOSSIPD)} notify --test --set "notify.urls=https://{SITE}/chat" >&2
+exec "$@"
+"""
+
+
+def test_a_message_a_check_and_a_log_reach_a_site_by_https(
+    spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if HAPROXY is None:
+        pytest.skip("haproxy is missing; on Debian: apt-get install haproxy")
+    if reason := why_not():
+        pytest.skip(reason)
+    pem, ca, config = (tmp_path / name for name in ("site.pem", "ca.pem", "haproxy.cfg"))
+    authority("Ours").cert_pem.write_to_path(ca)
+    authority("Ours").issue_cert(SITE).private_key_and_cert_chain_pem.write_to_path(pem)
+    monkeypatch.setenv("SSL_CERT_FILE", str(ca))
+    log = Path(RUNTIME.name) / "haproxy.log"
+    config.write_text(CONFIG.format(log=log, pem=pem, site=SITE))
+    asked = set[str]()
+    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as heard:
+        heard.bind(str(log))
+        heard.setblocking(False)
+        alone = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child")
+        node: LoudNode = spawn(
+            LoudNode,
+            5001,
+            *settings(checks__web=f"https://{SITE}/health", health__every_s=0.5),
+            *settings(log__sinks=f"https://{SITE}/logs", log__spool_dir=tmp_path / "spool"),
+            prefix=(*alone, "sh", "-ec", BESIDE_HAPROXY, "sh", str(config)),
+        )
+
+        def asked_for_all() -> bool:
+            assert node.popen.poll() is None, node.stderr
+            with suppress(BlockingIOError):
+                asked.update(heard.recv(1000).decode().splitlines())
+            return len(asked) >= 3
+
+        wait_until(asked_for_all, lambda: f"{asked}; {node.stderr}")
+    assert asked == {"POST /chat 200", "GET /health 200", "POST /logs 200"}

@@ -1,0 +1,115 @@
+"""Where simulations run: the output is the same from one process, from two, and from a Dask cluster."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from gossip.cli import main
+from gossip.sim import command as sim_command
+from gossip.sim import workers
+from gossip.sim.results import Result
+from gossip.sim.scenario import Scenario
+from gossip.sim.simulation import run
+from gossip.util import program
+from tests.support import fork_server
+from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
+
+WORDS = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
+
+
+@pytest.fixture
+def scheduler(tmp_path: Path) -> Iterator[str]:
+    """Run a Dask cluster of one worker; give the address of its scheduler."""
+    address = f"{HOST}:{free_ports(1)[0]}"
+    where = ("--host", HOST, "--port", address.partition(":")[2], "--no-dashboard")
+    commands = [("scheduler", *where), ("worker", address, "--no-nanny", "--nthreads", "2", "--no-dashboard")]
+    with (tmp_path / "log").open("wb") as log:
+        running = [
+            subprocess.Popen(
+                [sys.executable, "-m", "dask", *command],
+                cwd=tmp_path,
+                env=os.environ | {"PYTHONPATH": str(ROOT)},
+                stdout=log,
+                stderr=log,
+            )
+            for command in commands
+        ]
+        try:
+            yield address
+        finally:
+            for process in running:
+                process.kill()
+                process.wait()
+
+
+def test_the_output_is_the_same_wherever_it_runs(scheduler: str) -> None:
+    outputs = {
+        fork_server.run([*GOSSIPD, *WORDS, *where]).stdout
+        for where in (("--jobs", "1"), ("--jobs", "2"), ("--dask", scheduler))
+    }
+    assert len(outputs) == 1 and '"trials": 4' in outputs.pop()
+
+
+def test_a_run_that_is_killed_takes_its_processes_along() -> None:
+    def is_running(pid: str) -> bool:
+        stat = Path(f"/proc/{pid}/stat")
+        return stat.exists() and ") Z " not in stat.read_text()
+
+    running = fork_server.start([*GOSSIPD, "sim", "--nodes", "100", "--trials", "9", "--jobs", "2"])
+    children = Path(f"/proc/{running.pid}/task/{running.pid}/children")
+    try:
+        wait_until(lambda: len(children.read_text().split()) == 2, "two processes")
+        started = children.read_text().split()
+    finally:
+        running.kill()
+        running.wait()
+    wait_until(lambda: not any(map(is_running, started)), "their end")
+
+
+def test_nothing_after_a_violation_is_told(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def broken(scenario: Scenario) -> Result:
+        return replace(run(scenario), violation="poisoned" if scenario.seed == 4 else None)
+
+    monkeypatch.setattr(sim_command, "run", broken)
+    monkeypatch.setattr(workers, "executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
+    assert main.main([*WORDS, "--seed", "3", "--jobs", "2"]) == 1
+    out, err = capsys.readouterr()
+    assert '"trials": 2' in out
+    assert err == "to repeat it: python gossipd.py sim --nodes 8 --rounds 4 --liars 0.2 --seed 4\n"
+
+
+def test_a_cluster_that_can_not_be_had_is_one_line() -> None:
+    command = [*GOSSIPD, *WORDS, "--dask", "nonsense"]
+    ran = fork_server.run(command)
+    assert ran.returncode == 2
+    assert ran.stderr.startswith('gossipd: --dask "nonsense": missing port number')
+    assert ran.stderr.count("\n") == 1
+
+
+def test_dask_without_its_library_says_how_to_get_it(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(sys.modules, "distributed", None)
+    assert main.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
+    assert "pip install -r requirements/dask.txt" in capsys.readouterr().err
+    monkeypatch.setattr(program, "_IS_INSTALLED", True)
+    assert main.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
+    assert "pip install distributed" in capsys.readouterr().err
+
+
+def test_a_reader_that_has_seen_enough_is_no_error() -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+    ran = fork_server.run([*GOSSIPD, "sim", "--list"], stdout=writing)
+    os.close(writing)
+    assert (ran.returncode, ran.stderr) == (0, "")

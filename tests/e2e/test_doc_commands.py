@@ -1,0 +1,189 @@
+"""What README.md and docs/ say to type: the program takes every command, and prints what a page shows."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import textwrap
+from collections.abc import Iterator
+from itertools import pairwise, takewhile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import gossip.commands  # noqa: F401  registers the commands
+from gossip.cli.main import _as_meant, main
+from gossip.commands import registry
+from gossip.config.arguments import Parser
+from gossip.config.loader import load_rereadable
+from tests.support import fork_server
+from tests.support.doc_sessions import follow_in, needs, typed_steps
+from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
+
+MAKEFILE = (ROOT / "Makefile").read_text()
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+_OF_PROGRAM = re.compile(r"(?:python \S*|`)gossipd\.py\b([^`\n]*)")
+_OF_SHELL = re.compile(r"^    [\w.:-]+> (.*)", re.MULTILINE)
+_OF_MAKE = re.compile(r"(?:^    |`)make ([^`\n]*)", re.MULTILINE)
+
+
+def words_of(command: str) -> list[str]:
+    """Return the words up to a comment, a pipe or the like."""
+    lexer = shlex.shlex(command, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    return list(takewhile(lambda word: not set(word) <= set("|&;<>"), lexer))
+
+
+def shown_commands(page: Path) -> Iterator[list[str]]:
+    """Return the arguments of each command for the program, those of its shell after `call`."""
+    text = page.read_text("utf-8").replace("\\\n", " ")
+    yield from (words_of(command) for command in _OF_PROGRAM.findall(text))
+    yield from (["call", *words_of(command)] for command in _OF_SHELL.findall(text))
+    for target, *variables in map(words_of, _OF_MAKE.findall(text)):
+        assert re.search(rf"^{target}:", MAKEFILE, re.MULTILINE), f"{page.name}: make {target}"
+        if target == "run":
+            yield ["demo", *(word for each in variables for word in each.removeprefix("ARGS=").split())]
+
+
+class Parsed(Exception):
+    """The arguments have no mistake."""
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_every_command_is_taken(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def parse(parser: Parser, argv: Any) -> None:
+        parse_args(parser, argv)
+        raise Parsed
+
+    parse_args = Parser.parse_args
+    monkeypatch.setattr(Parser, "parse_args", parse)
+    for words in shown_commands(page):
+        if words == ["call"]:  # in a sentence about it
+            continue
+        words = [*_as_meant(words)]
+        if words[:1] == ["call"]:
+            command, *rest = words[1:]
+            if rest[-2:-1] == ["--socket"]:
+                del rest[-2:]
+            registry._parse(registry.find(command), rest)
+            continue
+        with pytest.raises(Parsed):
+            main(words)
+        given = [after for word, after in pairwise(words) if word == "--set"]
+        load_rereadable(None, given, {})
+
+
+def part(page: str, heading: str) -> str:
+    """Return what a page says between a heading and the next."""
+    text = (ROOT / page).read_text("utf-8")
+    return re.split(r"^#+ ", text.partition(f"# {heading}\n")[2], maxsplit=1, flags=re.MULTILINE)[0]
+
+
+def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
+    text = part("README.md", "A cluster with roles")
+    starts = re.findall(r"^    (python .*)", text, re.MULTILINE)
+    (table,) = re.findall(r"(?:^    (?!python ).*\n)+", text, re.MULTILINE)
+    started = "".join(f"    $ {start} &\n" for start in starts)
+    met = "    web-1> status\n    ... 3 members ...\n"
+    killed = f"    $ kill -9 %3\n    web-1> members\n{table}"
+    follow_in(tmp_path, typed_steps(started + met + killed))
+
+
+def test_the_members_in_the_shell(tmp_path: Path) -> None:
+    before = """\
+    $ python gossipd.py --listen 127.0.0.1:5001 --name lb-01 --tag role=lb &
+    $ python gossipd.py --listen 127.0.0.1:5002 --name web-02 --tag role=web --tag http=8002 --join :5001 &
+    $ python gossipd.py --listen 127.0.0.1:5003 --name web-03 --tag role=web --tag http=8003 --join :5001 &
+    $ python gossipd.py --listen 127.0.0.1:5005 --name db-05 --tag role=db --join :5001 &
+    lb-01> status
+    ... 4 members ...
+    $ kill -9 %3; kill %4
+"""
+    steps = typed_steps(before.replace("join :", "join 127.0.0.1:") + part("docs/SHELL.md", "The shell"))
+    follow_in(tmp_path, [step for step in steps if not step.commands.endswith("attach")])
+
+
+def test_a_node_that_reads_a_pipe(tmp_path: Path) -> None:
+    *_, piped = typed_steps(part("docs/SHELL.md", "From scripts"))
+    follow_in(tmp_path, [piped])
+
+
+def test_the_liar_in_the_shell(tmp_path: Path) -> None:
+    quick = "--set gossip.interval_s=0.3 --change-every-s 0"
+    start = f"    $ python gossipd.py demo --liars 1 --listen 127.0.0.1:5001 {quick} &\n"
+    steps = typed_steps(start + part("docs/SHELL.md", "A liar, step by step"))
+    follow_in(tmp_path, [step for step in steps if " explain " not in step.commands])  # each story is another
+
+
+def test_a_lie_as_pygossips_nodes_believe_it(tmp_path: Path) -> None:
+    text = part("docs/SHELL.md", "Coming from Pygossip")
+    believing, lying = (f"{command}\n".encode() for command in _OF_SHELL.findall(text))
+    ports = free_ports(3)
+    with starting(tmp_path) as start:
+        nodes = [start(Node, port, "--join", f"{HOST}:{ports[0]}") for port in ports]
+        for node, command in zip(nodes, (believing, believing, lying), strict=True):
+            node.wait_event("member_added", count=2)
+            node.type(command)
+        first, second, liar = nodes
+        first.wait_event("state_changed", member=second.address, source=liar.address)
+        assert not second.events("own_state_set")
+
+
+@needs("curl", "dig")
+def test_programs_that_follow_the_members(tmp_path: Path) -> None:
+    text = (ROOT / "docs" / "DISCOVERY.md").read_text("utf-8")
+    follow_in(tmp_path, [step for step in typed_steps(text) if "/etc/" not in step.commands])
+
+
+@needs("curl")
+def test_health_and_readiness(tmp_path: Path) -> None:
+    text = part("docs/METRICS.md", "Metrics and health")
+    text += part("docs/OPERATIONS.md", "Restarts and upgrades, one node after the other")
+    text = text.replace("http.listen=:5101\n", "http.listen=:5101 --listen 127.0.0.1:5001 &\n")
+    follow_in(tmp_path, typed_steps(text))
+
+
+@needs("openssl")
+def test_certificates(tmp_path: Path) -> None:
+    text = part("docs/TLS.md", "A CA and certificates")
+    (settings,) = re.findall(r"^    \[tls\]\n(?:    .*\n)+", text, re.MULTILINE)
+    (tmp_path / "n1.toml").write_text(textwrap.dedent(settings))
+    start = "    $ python gossipd.py --listen 127.0.0.1:5001 --config n1.toml &\n"
+    follow_in(tmp_path, typed_steps(text.replace(settings, start)))
+
+
+def test_a_simulation_prints_the_same_everywhere() -> None:
+    text = part("docs/LABORATORY.md", "Simulations: a cluster in virtual time")
+    command, shown = re.findall(r"^    \$ python gossipd.py (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE)[0]
+    done = fork_server.run([*GOSSIPD, *command.split()])
+    assert done.stdout == f"{textwrap.dedent(shown).strip()}\n"
+
+
+def test_the_riddle_has_this_answer(tmp_path: Path) -> None:
+    text = part("docs/TEACHING.md", "Find the liar (8 minutes)")
+    (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
+    (answer,) = re.findall(r"\*\*Answer\.\*\* ([\d.]+)\. ", text)
+    assert fork_server.run([*GOSSIPD, *command.split()], cwd=tmp_path).returncode == 0
+    lines = [json.loads(line) for line in (tmp_path / "all.json").read_text().splitlines()]
+    said: dict[str, set[int]] = {line["node"]: {0} for line in lines}
+    red = set()
+    for line in lines:
+        if line["event"] == "own_state_set":
+            said[line["node"]].add(line["state"])
+        elif line["event"] == "state_changed" and line["state"] not in said[line["member"]]:
+            red.add(line["member"])
+    assert said.keys() - red == {f"{answer}:5001"}
+    assert [line["node"] for line in lines if line["event"] == "adversary_set"] == [f"{answer}:5001"]
+
+
+def test_one_liar_is_enough() -> None:
+    text = part("docs/TEACHING.md", "How many liars does it take? (6 minutes)")
+    (command,) = re.findall(r"^    python gossipd.py (sim .*)", text, re.MULTILINE)
+    assert "nine in ten beliefs are false" in text
+    words = [*GOSSIPD, *command.split()]
+    lied = fork_server.run(words).stdout
+    assert 85 < float(re.findall(r"poisoned +([\d.]+)%", lied)[0]) < 95
+    asked = fork_server.run(words[:-2]).stdout
+    assert "no honest node believed a false entry" in asked

@@ -1,0 +1,114 @@
+"""The page of a large cluster in a real browser: what somebody sees first, and that all has room."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, Route
+
+from gossip.core.views.member_text import ORDER
+from tests.support.processes import DEADLINE_S, ROOT
+
+STATIC = ROOT / "gossip" / "page" / "static"
+_MEMBERS, _DEAD = 1000, 700
+_KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_OVER = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+
+# A name, a place and a short sentence, at the end of a line wherever that is.
+_HEADLINE = "gossipd on db-master-1, web-frontend-2, web-frontend-12 and network 10.0.12.0/24 is dead."
+_BROKEN = """() => [...document.querySelectorAll("h1 .whole")].filter((each) => {
+    const range = document.createRange();
+    range.selectNodeContents(each);
+    return range.getClientRects().length > 1;
+}).map((each) => each.textContent)"""
+
+
+def _machine(number: int) -> dict[str, Any]:
+    health = "dead" if number == _DEAD else "well"
+    return {
+        "address": f"10.0.{number // 250}.{number % 250 + 1}:5001",
+        "name": f"web-{number}",
+        "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"},
+        "state": number % 10,
+        "health": health,
+        "rank": ORDER.index(health),
+        "is_ill": number == _DEAD,
+        "is_lost": number == _DEAD,
+        "is_idle": number == _DEAD,
+        "since": 900,
+        "note": "refuses connections" if number == _DEAD else "",
+        "means": "",
+    }
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Page]:
+    """The page as a node would serve it, with news that don't change."""
+    machines = [_machine(number) for number in range(_MEMBERS)]
+    news = {"now": 1000, "own": machines[0]["address"], "is_all": True, "invitation": "gossipd"}
+    verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 ill", "is_ill": True}
+    seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
+    told = json.dumps(news | seen)
+
+    def answer(route: Route) -> None:
+        name = urlsplit(route.request.url).path.removeprefix("/").removeprefix("page/") or "machines.html"
+        if name == "story":
+            route.fulfill(json={"said": []})
+        elif name == "machines":
+            route.fulfill(content_type="text/event-stream", body=f"retry: 600000\n\ndata: {told}\n\n")
+        else:
+            file = STATIC / name
+            route.fulfill(content_type=_KINDS[file.suffix], body=file.read_bytes())
+
+    opened = browser.new_page(viewport={"width": 1280, "height": 700})
+    opened.set_default_timeout(1000 * DEADLINE_S)
+    opened.route("**/*", answer)
+    # The page looks at the clock by it, and says after 3 s that this node is silent.
+    opened.add_init_script("setInterval = () => 0")
+    opened.goto("http://127.0.0.1/")
+    yield opened
+    opened.close()
+
+
+def test_of_a_thousand_machines_the_dead_one_comes_first_and_nothing_is_cut_off(page: Page) -> None:
+    rows = page.locator("tbody tr[id]")
+    assert "web-700" in rows.first.inner_text()
+    assert "web-700 is dead" in page.inner_text("h1")
+    assert rows.count() == 500  # a browser needs seconds for 10,000
+    assert page.text_content("tr.more") == "and 500 more: the filter finds them"
+    assert page.evaluate(_OVER) == 0
+    for width in (1201, 1000, 901, 700, 400, 1280):
+        page.set_viewport_size({"width": width, "height": 700})
+        if width == 1000:
+            page.click("#all")
+        assert page.evaluate(_OVER) == 0, width
+
+
+def test_a_machine_that_is_not_in_the_table_is_found(page: Page) -> None:
+    page.fill("#filter", "web-999")
+    assert page.locator("tbody tr[id]").count() == 1
+    page.click("text=web-999")
+    page.fill("#filter", "")
+    assert (page.text_content("tr.open") or "").startswith("web-999")
+
+
+def test_no_name_in_the_headline_breaks_at_its_hyphens(page: Page) -> None:
+    page.evaluate(
+        """async (text) => {
+            const { make, writeWhole } = await import("/page/words.js");
+            const headline = make("h1");
+            document.querySelector("header").append(headline);
+            writeWhole(headline, text);
+        }""",
+        _HEADLINE,
+    )
+    for width in range(360, 480, 10):
+        page.set_viewport_size({"width": width, "height": 700})
+        assert page.evaluate(_BROKEN) == [], width
+        assert page.evaluate(_OVER) == 0, width
+    assert page.locator("h1").last.text_content() == _HEADLINE

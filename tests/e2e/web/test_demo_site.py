@@ -1,0 +1,149 @@
+"""The page of a demo: people break what it shows, and read what a chat would get."""
+
+from __future__ import annotations
+
+import re
+import time
+import urllib.request
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from gossip.web.demo_site import DemoSite
+from tests.support.fake_node import OWN, FakeConsole
+from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, free_ports
+from tests.support.terminal.emulator import Terminal
+from tests.unit.web.test_site import ask, status
+
+TOKEN = "s3cret"
+MINUTE_S = 60
+
+
+class FakeStage:
+    show: Callable[[str | None], None]
+
+    def __init__(self) -> None:
+        self.done: list[tuple[str, Mapping[str, str]]] = []
+
+    def act(self, name: str, given: Mapping[str, str]) -> None:
+        if name == "fail":
+            raise ValueError("no\x1b[2J")
+        self.done.append((name, given))
+
+    def props(self) -> Mapping[str, Any]:
+        return {"far": []}
+
+
+def test_an_act_needs_the_token() -> None:
+    stage = FakeStage()
+    site = DemoSite([FakeConsole()], stage, TOKEN)
+    for said in ("", "Bearer", "Bearer x", TOKEN, f"Bearer {TOKEN}x", f"Bearer {TOKEN}\xe4"):
+        assert status(ask(site, "/page/do/kill", "POST", authorization=said)) == 403
+    right = {"authorization": f"Bearer {TOKEN}"}
+    assert status(ask(site, "/page/do/kill", **right)) == 405
+    assert not stage.done
+    assert status(ask(site, "/page/do/kill", "POST", f"node={OWN}", **right)) == 200
+    assert stage.done == [("kill", {"node": str(OWN)})]
+    refused = ask(site, "/page/do/fail", "POST", **right)
+    assert status(refused) == 409 and b"\x1b" not in refused.body
+
+
+class Visitor:
+    """Somebody who has typed `make run`, and has opened the first address that it prints."""
+
+    def __init__(self, home: Path, browser: Browser) -> None:
+        listen = f"{HOST}:{free_ports(5)[0]}"
+        self.terminal = Terminal(home, (*GOSSIPD, "demo", "--listen", listen))
+        self.url = self.terminal.wait_line(r"see it:  (\S+)")[1]
+        self.came = time.monotonic()
+        self.problems: list[str] = []
+        self.page: Page = browser.new_page()
+        self.page.set_default_timeout(1000 * DEADLINE_S)
+        self.page.on("pageerror", lambda error: self.problems.append(str(error)))
+        self.page.on("console", lambda message: self.problems.append(message.text))
+        self.page.goto(self.url)
+
+    def click(self, name: str) -> None:
+        self.page.get_by_role("button", name=name, exact=True).click()
+
+    def reads(self, where: str, what: str) -> None:
+        expect(self.page.locator(where)).to_have_text(re.compile(what), timeout=1000 * DEADLINE_S)
+
+
+@pytest.fixture(scope="module")
+def visitor(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator[Visitor]:
+    opened = Visitor(tmp_path_factory.mktemp("demo"), browser)
+    yield opened
+    opened.page.close()
+    opened.terminal.close()
+
+
+def test_a_machine_is_killed_within_a_minute_of_the_link(visitor: Visitor) -> None:
+    visitor.reads("#headline", "All 5 machines are well")
+    visitor.click("Kill web-2")
+    visitor.reads("#headline", "gossipd on web-2 is dead since")
+    visitor.reads("#messages", "gossipd on web-2 is dead since .*: the machine runs")
+    assert time.monotonic() - visitor.came < MINUTE_S
+    visitor.click("revive web-2")
+    visitor.reads("#headline", "All 5 machines are well")
+
+
+def test_a_rack_is_cut_off_and_a_service_fails(visitor: Visitor) -> None:
+    visitor.click("Cut off rack b")
+    visitor.reads("#headline", "Rack b is cut off since")
+    visitor.reads("#messages", "Rack b is cut off since .*: 2 of 5 machines")
+    visitor.click("heal rack b")
+    visitor.reads("#headline", "All 5 machines are well")
+    visitor.click("Let the service fail on db-2")
+    visitor.reads("#headline", "db fails on db-2 since")
+    visitor.reads("#detail", "Refuses connections")
+    visitor.click("mend db-2")
+    visitor.reads("#headline", "All 5 machines are well")
+
+
+def test_the_shell_and_the_page_do_the_same(visitor: Visitor) -> None:
+    shell = visitor.terminal
+    shell.type("kill lb-1\r")
+    shell.wait_line("lb-1 has the shell and the page; kill another one")
+    shell.type("kill web-9\r")
+    shell.wait_line(r"no known node is called web-9; did you mean web-\d\?")
+    shell.type("fail web-1\r")
+    shell.wait_line("web-1 has a failing service; mend web-1 undoes it")
+    visitor.click("mend web-1")
+    shell.type("cut a\r")
+    shell.wait_line("lb-1 there has the shell and the page; cut another rack off")
+    shell.type("cut c\r")
+    shell.wait_line("rack c is cut off; heal c undoes it")
+    visitor.click("heal rack c")
+
+
+def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
+    page = visitor.page
+    page.click("text=The ring")
+    visitor.reads("#summary", "5 members")
+    visitor.reads("#news", "machines joined")  # that was before it was opened
+    page.click("text=The machines")
+    page.click("text=A lesson")
+    visitor.reads("#title", "Who knows it")
+    page.go_back()
+    page.click("#table a >> nth=1")  # its story takes the place of the token in the address
+    page.reload()
+    visitor.click("Kill db-1")
+    visitor.click("revive db-1")
+    assert not visitor.problems
+
+
+def test_another_sites_page_can_kill_nobody(visitor: Visitor) -> None:
+    """Not even if it had the token."""
+    address = urlsplit(visitor.url)
+    to = f"http://{address.netloc}/page/do/kill?node=web-1"
+    headers = {"Authorization": f"Bearer {address.fragment}"}
+    for sign in ({"Origin": "http://other.example"}, {"Sec-Fetch-Site": "cross-site"}):
+        with pytest.raises(HTTPError, match="403"):
+            urllib.request.urlopen(urllib.request.Request(to, headers=headers | sign, method="POST"))
+    assert urllib.request.urlopen(urllib.request.Request(to, headers=headers, method="POST")).status == 200

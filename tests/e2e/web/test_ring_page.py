@@ -1,0 +1,312 @@
+"""The ring in a real browser: a demo that is changed from it, and the reducer that it draws.
+
+The browser is Debian's `chromium`; without it these tests are skipped.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from itertools import combinations
+from math import inf
+from pathlib import Path
+from time import monotonic
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.support.doc_samples import sample
+from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, QUICK, LoudNode, Spawn, free_ports, settings
+from tests.support.terminal.emulator import Terminal
+
+SEEN_WITHIN_MS = 500
+NAMES = ("lb-1", "web-1", "web-2", "db-1")
+CHANGE = """state => new Promise(done => {
+    const began = performance.now();
+    const change = document.querySelector("#change");
+    const look = () => change.textContent.endsWith(`state ${state}`) && done(performance.now() - began);
+    new MutationObserver(look).observe(change, { childList: true });
+    document.querySelectorAll("#digits button")[state].click();
+    setTimeout(done, 10_000, Infinity);
+})"""
+
+
+class Demo:
+    """A demo of four nodes, and its page in a browser."""
+
+    def __init__(self, home: Path, browser: Browser) -> None:
+        self.ports = free_ports(4)
+        listen = f"{HOST}:{self.ports[0]}"
+        demo = ("demo", "--nodes", "4", "--change-every-s", "0", "--listen", listen)
+        self.terminal = Terminal(
+            home, (*GOSSIPD, *demo, *QUICK, *settings(suspicion__refused_s=0.3, suspicion__silent_s=0.6))
+        )
+        self.url = self.terminal.wait_line(r"the ring, where nodes can lie:  (\S+)")[1]
+        self.problems: list[str] = []
+        self.hosts: set[str | None] = set()
+        self.page = browser.new_page()
+        self.page.set_default_timeout(1000 * DEADLINE_S)
+        self.page.on("console", lambda message: self.problems.append(message.text))
+        self.page.on("pageerror", lambda error: self.problems.append(str(error)))
+        self.page.on("request", lambda request: self.hosts.add(urlsplit(request.url).netloc))
+        self.page.goto(self.url)
+        self.sees("#summary", "4 members")
+
+    def sees(self, where: str, what: str | re.Pattern[str]) -> None:
+        expect(self.page.locator(where)).to_have_text(what, timeout=1000 * DEADLINE_S)
+
+    def choose(self, number: int) -> None:
+        """Choose a node with the keyboard, from 1."""
+        self.page.keyboard.press("Escape")
+        self.page.focus("#ring")
+        for _ in range(number):
+            self.page.keyboard.press("ArrowRight")
+        self.sees("#member-name", f"{NAMES[number - 1]} {HOST}:{self.ports[number - 1]}")
+
+
+@pytest.fixture(scope="module")
+def demo(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator[Demo]:
+    opened = Demo(tmp_path_factory.mktemp("demo"), browser)
+    yield opened
+    opened.page.close()
+    opened.terminal.close()
+
+
+def test_a_change_is_seen_at_once(demo: Demo) -> None:
+    """One try has to be quick: a busy machine delays many, and a page that waited delays all."""
+    demo.choose(2)
+    deadline = monotonic() + DEADLINE_S
+    state, took_ms = 7, inf
+    while took_ms >= SEEN_WITHIN_MS:
+        assert monotonic() < deadline, f"the last one took {took_ms} ms"
+        took_ms = demo.page.evaluate(CHANGE, state)
+        state = 7 + (state - 6) % 3
+    demo.sees("#known", "all 4 know")
+
+
+def test_a_node_is_killed_and_revived_from_the_page(demo: Demo) -> None:
+    demo.choose(3)
+    joined = demo.page.inner_text("#news").count("joined")
+    demo.page.click("text=Kill it")
+    demo.sees("#member-status", "Dead")
+    demo.sees("#summary", "3 members · 1 dead")
+    demo.terminal.wait_line(r".* web-2 \(.*\) is dead: it refuses connections; .*")
+    demo.sees("#story", re.compile("dead for"))  # without another click
+    demo.page.click("#read")
+    demo.sees("#table", "It isn’t asked any more: dead")
+    demo.page.click("text=Revive it")
+    demo.sees("#summary", "4 members")
+    demo.sees("#tally", "12 of 12 beliefs are true")
+    demo.sees("#known", "all 4 know")
+    assert demo.page.inner_text("#news").count("joined") == joined
+
+
+def test_a_long_tag_stays_on_the_page(demo: Demo) -> None:
+    demo.choose(1)
+    demo.terminal.type(f"tags note={'x' * 200}\r")
+    demo.sees("#member-tags", re.compile(f"note={'x' * 200}"))
+    assert demo.page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+
+
+def test_a_cut_makes_both_sides_wrong_about_each_other(demo: Demo) -> None:
+    demo.page.click("text=Cut the network in two")
+    demo.sees("#tally", "4 of 12 beliefs are true, 8 wrong")
+    demo.page.click("text=Heal the network")
+    demo.sees("#tally", "12 of 12 beliefs are true")
+
+
+def test_a_lie_begins_on_the_page_and_is_seen_there(demo: Demo) -> None:
+    demo.choose(4)
+    demo.page.select_option("#attack", "garbage")
+    demo.sees("#member-status", re.compile("In state ., lies"))
+    demo.sees("#news", re.compile("db-1 said something false"))
+    demo.sees("#news", re.compile("db-1 lied, and is out"))
+
+
+def test_the_page_is_quiet_and_asks_nobody_else(demo: Demo) -> None:
+    assert demo.hosts == {urlsplit(demo.url).netloc}
+    assert not demo.problems
+
+
+def test_a_node_that_is_down_is_said_to_be(demo: Demo) -> None:
+    demo.page.context.set_offline(True)
+    demo.choose(3)
+    demo.sees("#story", re.compile("doesn’t answer"))
+    demo.page.click("#read")
+    demo.sees("#table", re.compile("doesn’t answer"))
+    demo.page.context.set_offline(False)
+    assert all(problem.startswith("Failed to load resource") for problem in demo.problems)
+
+
+@pytest.fixture
+def nginx(tmp_path: Path) -> Iterator[tuple[int, int]]:
+    """Run one with a password by what docs/PAGE.md says; give its port, and that of its node."""
+    program = shutil.which("nginx", path="/usr/sbin:/usr/bin")
+    if program is None:
+        pytest.skip("needs nginx")
+    port, behind = free_ports(2)
+    (tmp_path / "users").write_text("me:{PLAIN}secret\n")
+    location = sample("nginx", "PAGE.md").replace("5101", str(behind)).replace("/etc/nginx", str(tmp_path))
+    kinds = ("client_body", "proxy", "fastcgi", "scgi", "uwsgi")
+    temporary = " ".join(f"{kind}_temp_path {tmp_path}/t;" for kind in kinds)
+    (tmp_path / "conf").write_text(
+        f"daemon off; master_process off; pid {tmp_path}/pid; error_log stderr; events {{}}\n"
+        f"http {{ access_log off; {temporary} server {{ listen {HOST}:{port}; {location} }} }}\n"
+    )
+    with (tmp_path / "err").open("wb") as log:
+        running = subprocess.Popen([program, "-p", tmp_path, "-c", tmp_path / "conf"], stderr=log)
+    yield port, behind
+    running.kill()
+    running.wait()
+
+
+def test_behind_nginx_it_is_live_and_comes_back_with_its_node(
+    spawn: Spawn, browser: Browser, nginx: tuple[int, int]
+) -> None:
+    port, behind = nginx
+    http = settings(http__listen=f":{behind}")
+    node = spawn(LoudNode, free_ports(1)[0], "--name", "web-1", *http)
+    node.wait_event("http_opened")
+    context = browser.new_context(http_credentials={"username": "me", "password": "secret"})
+    page = context.new_page()
+    page.goto(f"http://localhost:{port}/")
+    headline = page.locator("#headline")
+    expect(headline).to_have_text("No other machine is here yet.", timeout=1000 * DEADLINE_S)
+    with page.expect_response(lambda answer: answer.status == 502, timeout=1000 * DEADLINE_S):
+        node.kill()
+    expect(headline).to_have_text(re.compile("No news for .* seconds"), timeout=1000 * DEADLINE_S)
+    port = free_ports(1)[0]
+    spawn(LoudNode, port, "--name", "web-1", *http)
+    other = spawn(LoudNode, free_ports(1)[0], "--name", "web-2", "--join", f"{HOST}:{port}")
+    expect(headline).to_have_text("All 2 machines are well.", timeout=1000 * DEADLINE_S)
+    other.kill()
+    expect(headline).to_have_text(
+        re.compile("gossipd on web-2 is dead since ..:.. UTC"), timeout=1000 * DEADLINE_S
+    )
+    page.keyboard.press("j")
+    page.keyboard.press("Enter")
+    expect(page.locator(".story")).to_contain_text("is dead: it refuses connections")
+    context.close()
+
+
+def in_browser(page: Page, script: str) -> Any:
+    """Run a script with the reducer's State and a line's rest as `line(node, event, fields)`."""
+    start = """async () => {
+        const { State } = await import("/page/state.js");
+        const [state, A, B, C] = [new State(), "10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
+        let second = 10;
+        const line = (node, event, fields = {}) => {
+            const taken = { ts: `2026-01-01T00:00:${second++}.000500Z`, event, node, ...fields };
+            state.take(taken);
+            return taken;
+        };
+        const verdict = (one, other) => state.verdict(state.node(one), state.node(other));
+    """
+    return page.evaluate(f"{start} {script} }}")
+
+
+def test_the_reducer_knows_who_is_wrong(demo: Demo) -> None:
+    found = in_browser(
+        demo.page,
+        """
+        for (const node of [A, B, C]) line(node, "own_state_set", { previous: 0, state: 1, timestamp: 10 });
+        const found = [verdict(A, B)];
+        const source = `signed, through ${C}`;
+        const heard = (state, timestamp) => ({ member: B, previous: 0, state, timestamp, source });
+        line(A, "state_changed", heard(1, 10));
+        found.push(verdict(A, B));
+        line(B, "own_state_set", { previous: 1, state: 2, timestamp: 20 });
+        found.push(verdict(A, B));
+        line(A, "state_changed", heard(5, 21));
+        found.push(verdict(A, B), state.tally().wrong);
+        line(A, "state_changed", heard(2, 20));
+        found.push(verdict(A, B), state.change.known, state.change.of);
+        line(A, "member_blacklisted", { member: B, reason: "refused", retry_in_s: 10 });
+        found.push(verdict(A, B));
+        line(B, "node_stopped", { round: 1, exit_status: 0 });
+        found.push(verdict(A, B), state.tally().wrong);
+        return found;
+        """,
+    )
+    assert found == ["none", "right", "late", "wrong", 1, "right", 2, 3, "wrong", "right", 0]
+
+
+def test_the_last_of_two_changes_in_one_second_counts(demo: Demo) -> None:
+    found = in_browser(
+        demo.page,
+        """
+        const states = [];
+        for (const digit of [7, 8, 8, 7]) {
+            line(B, "own_state_set", { previous: 0, state: digit, timestamp: 20 });
+            line(A, "state_changed", { member: B, previous: 0, state: 5, timestamp: 20, source: C });
+            states.push(state.change.state);
+        }
+        return [states, state.changes.length];
+        """,
+    )
+    assert found == [[7, 8, 8, 7], 3]
+
+
+def test_a_lie_is_no_fact(demo: Demo) -> None:
+    """The page says who believes it, and that they no longer know the truth."""
+    found = in_browser(
+        demo.page,
+        """
+        const { News, textOf } = await import("/page/news.js");
+        const news = new News();
+        const tell = (node, event, digit, timestamp) => {
+            const fields = { member: B, previous: 0, state: digit, timestamp, source: C };
+            news.take(line(node, event, fields), state);
+            return [state.change.known, textOf(news.items[0], state)];
+        };
+        for (const node of [A, C, B]) tell(node, "own_state_set", 2, 20);
+        tell(A, "state_changed", 2, 20);
+        const heard = [[C, 2, 20], [A, 5, 30], [C, 5, 30]];
+        return heard.map(([node, ...said]) => tell(node, "state_changed", ...said));
+        """,
+    )
+    assert found == [
+        [3, "10.0.0.2 is in state 2"],
+        [2, "10.0.0.1 wrongly believes that 10.0.0.2 is in state 5"],
+        [1, "2 nodes wrongly believe that 10.0.0.2 is in state 5"],
+    ]
+
+
+def labels(page: Page, count: int, width: int, height: int, chosen: int) -> list[tuple[float, float, float]]:
+    """Return the middle and the width of each label on a ring with so many members."""
+    found: list[tuple[float, float, float]] = in_browser(
+        page,
+        f"""
+        const {{ draw }} = await import("/page/ring.js");
+        const address = (i) => `10.0.0.1:${{45000 + i}}`;
+        for (let i = 0; i < {count}; i++) state.node(address(i));
+        const canvas = document.body.appendChild(document.createElement("canvas"));
+        Object.assign(canvas.style, {{ width: "{width}px", height: "{height}px" }});
+        const [labels, pens] = [[], CanvasRenderingContext2D.prototype];
+        const {{ fillText }} = pens;
+        pens.fillText = function (text, x, y) {{
+            if (text.length > 1) labels.push([x, y, this.measureText(text).width]);
+        }};
+        draw(state, canvas, 0, {{ chosen: state.node(address({chosen})) }});
+        pens.fillText = fillText;
+        canvas.remove();
+        return labels;
+        """,
+    )
+    return found
+
+
+def test_labels_do_not_overlap(demo: Demo) -> None:
+    found = labels(demo.page, 60, 840, 700, 0)
+    assert len(found) > 40
+    for (x, y, wide), (other_x, other_y, other_wide) in combinations(found, 2):
+        assert abs(x - other_x) > (wide + other_wide) / 2 or abs(y - other_y) > 12
+
+
+def test_a_phone_shows_the_whole_label(demo: Demo) -> None:
+    ((x, _, wide),) = labels(demo.page, 12, 358, 358, 3)
+    assert wide / 2 <= x <= 358 - wide / 2

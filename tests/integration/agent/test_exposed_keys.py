@@ -1,0 +1,64 @@
+"""Keys that every user of the machine can read."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from gossip.agent.check_config import check, exposed_keys
+from gossip.config.loader import load_settings
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    """Give a folder that all can enter, which those of pytest aren't."""
+    with TemporaryDirectory() as path:
+        Path(path).chmod(0o755)
+        yield Path(path)
+
+
+def test_a_key_that_all_can_read_comes_with_what_mends_it(folder: Path) -> None:
+    secret = folder / "a key"
+    secret.write_text("Bearer x")
+    sets = [f"log.sinks=https://h/#authorization={secret}", f"node.data_dir={folder}"]
+    settings = load_settings(os.devnull, sets)
+    for folder_mode, mode, is_exposed in ((0o755, 0o644, True), (0o700, 0o644, False), (0o755, 0o640, False)):
+        folder.chmod(folder_mode)
+        secret.chmod(mode)
+        found = [key.mend for key in exposed_keys(settings)]
+        assert found == [f"chmod o-rwx '{secret}'"] * is_exposed
+        careful = [line for line in check(settings) if line.startswith("careful: log.sinks, option auth")]
+        assert len(careful) == is_exposed
+
+
+def test_no_private_folder_excuses_a_certificates_key_that_all_may_read(tmp_path: Path) -> None:
+    key = tmp_path / "key.pem"
+    key.touch(0o644)
+    tls = [f"tls.{name}={key}" for name in ("ca", "cert", "key")]
+    settings = load_settings(os.devnull, ["tls.mode=require", *tls])
+    assert [found.setting for found in exposed_keys(settings)] == ["tls.key"]
+    key.chmod(0o600)
+    assert not [*exposed_keys(settings)]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'notify.urls = ["https://hooks.example/services/B0123KEY4567"]',
+        'checks.shop = "https://shop.example/health?token=letmein"',
+        'log.sinks = ["https://logs.example/services/letmein0123456789abcdef"]',
+        """hooks.run = ["member-failed=curl -H 'Authorization: Bearer letmein' https://h/"]""",
+    ],
+)
+def test_a_settings_file_with_a_key_is_one(folder: Path, line: str) -> None:
+    file = folder / "gossipd.toml"
+    file.write_text(f'node.data_dir = "/data"\n{line}')
+    file.chmod(0o644)
+    (found,) = exposed_keys(load_settings(file), str(file))
+    assert (found.setting, found.path) == (line.partition(" ")[0], str(file))
+    file.write_text('node.name = "web-1"\nhooks.run = ["member-failed=/usr/local/bin/tell"]\n')
+    assert not [*exposed_keys(load_settings(file), str(file))]

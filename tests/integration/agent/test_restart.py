@@ -1,0 +1,291 @@
+"""Leaving and coming back: the leaving notice, a stop within its time, and what a data folder keeps."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from gossip.agent import snapshot_store
+from gossip.agent.snapshot_store import Store, StoreError
+from gossip.core.snapshot import KeptBlacklisted, Snapshot
+from gossip.core.wire.address import Address
+from tests.support.daemons import Running, Start
+from tests.support.peers import ON_LOOPBACK, Peer, free_addresses, until
+
+pytestmark = ON_LOOPBACK
+
+
+@pytest.fixture(autouse=True)
+def saves_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot_store, "_AFTER_S", 0.05)
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> str:
+    return str(tmp_path / "data")
+
+
+def on_disk(folder: str, address: Address) -> Snapshot | None:
+    """Return what a crash would leave now."""
+    copy = f"{folder}-copy"
+    store = Store(copy, address)
+    if (path := Path(folder, store.path.name)).exists():
+        shutil.copy(path, copy)
+    try:
+        return store.load()
+    finally:
+        store.close()
+        shutil.rmtree(copy)
+
+
+def told(node: Running) -> int:
+    """Return the time of the word that callers see, in milliseconds."""
+    return int(node.daemon._node.table.render().split(b"\n")[1].split()[2])
+
+
+def kept_members(folder: str, address: Address) -> set[Address]:
+    kept = on_disk(folder, address)
+    return {member.entry.address for member in kept.members} if kept is not None else set()
+
+
+def blacklist_on_disk(folder: str, address: Address) -> tuple[KeptBlacklisted, ...]:
+    kept = on_disk(folder, address)
+    return kept.blacklist if kept is not None else ()
+
+
+# Leaving.
+
+
+def test_a_member_that_leaves_says_so_and_may_come_back(start: Start) -> None:
+    addresses = free_addresses(4)
+    nodes = [start(address, *addresses) for address in addresses]
+    until(lambda: all(len(node.states()) == 4 for node in nodes), "four members at all four")
+    leaver, *rest = nodes
+    until(lambda: all(node.daemon.figures().streams > 2 for node in nodes), "streams to say it on")
+    leaver.daemon.shut_down()
+    until(lambda: all(node.blacklisted() == {leaver.address: "left"} for node in rest), "the news at all")
+    # A new node at that address becomes a member again.
+    start(leaver.address, state=4)
+    until(lambda: all(node.states().get(leaver.address) == 4 for node in rest), "the return")
+
+
+def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
+    start: Start, folder: str
+) -> None:
+    (one,) = free_addresses(1)
+    is_silent: list[bool] = []
+    held: list[Peer] = []
+
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        if is_silent:
+            held.append(peer)
+            peer.hold()
+        conn.sendall(f"{peer.address},1630281124,1\n".encode())
+
+    with Peer(behave) as first, Peer(behave) as second, Peer(behave) as third:
+        peers = {peer.address for peer in (first, second, third)}
+        node = start(one, *peers, pull_timeout_s=600.0, shutdown_s=0.8, data_dir=folder)
+        until(lambda: {*node.states()} == {one, *peers}, "three members")
+        is_silent.append(True)
+        until(lambda: held, "a call that hangs")
+        node.daemon.shut_down()
+        assert kept_members(folder, one) == peers
+        assert node.log.facts[-1][0] == "node_stopped"
+        node.daemon.shut_down()
+        assert len(node.log.named("node_stopped")) == 1
+
+
+# Coming back.
+
+
+def test_a_restarted_node_rejoins_without_a_join(start: Start, folder: str) -> None:
+    one, other, third = free_addresses(3)
+    for end in (Running.vanish, Running.shut_down):
+        own = f"{folder}-{end.__name__}"  # one that vanished may be amid saving
+        rest = [start(other, state=2), start(third, other, state=3)]
+        node = start(one, other, state=1, data_dir=own)
+        until(lambda: kept_members(own, one) == {other, third}, "both members on disk")  # noqa: B023
+        end(node)
+        again = start(one, state=5, data_dir=own)
+        assert again.states() == {one: 5, other: 2, third: 3}
+        rest[0].daemon.set_state(8)
+        until(lambda: again.states().get(other) == 8, "news after the restart")  # noqa: B023
+        until(lambda: all(one_of.states().get(one) == 5 for one_of in rest), "the new state at the others")  # noqa: B023
+        for stopped in (*rest, again):
+            stopped.vanish()
+
+
+def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: Start, folder: str) -> None:
+    (one,) = free_addresses(1)
+    node = start(one, state=1, data_dir=folder)
+    node.daemon.set_state(7)
+    node.daemon.set_tags({"role": "db"})
+    node.daemon.shut_down()
+    again = start(one, state=1, data_dir=folder)
+    assert (again.states(), again.daemon.members()[0].tags) == ({one: 7}, {"role": "db"})
+    again.daemon.shut_down()
+    again = start(one, state=2, data_dir=folder)
+    assert (again.states(), again.daemon.members()[0].tags) == ({one: 2}, {"role": "db"})
+
+
+def test_blocks_the_blacklist_and_what_happened_are_kept(start: Start, folder: str) -> None:
+    one, blocked, refused, alive = free_addresses(4)
+    peer = start(alive)
+    start(blocked)
+    node = start(one, alive, data_dir=folder)
+    until(lambda: alive in node.states())
+    assert node.daemon.block(blocked)
+    node.daemon.join(refused)
+    before = node.blacklisted()
+    assert before == {blocked: "blocked", refused: "refused"}
+    until(lambda: len(blacklist_on_disk(folder, one)) == 2, "both on disk")
+    node.vanish()
+    node = start(one, data_dir=folder)
+    assert node.blacklisted() == before
+    assert node.daemon.join(blocked).failure == "blocked by hand"
+    start(refused)
+    until(lambda: refused in node.states(), "the retry, and its success")
+    assert node.blacklisted() == {blocked: "blocked"}
+    assert node.daemon.unblock(blocked)
+    node.daemon.shut_down()
+    node = start(one, data_dir=folder)
+    until(lambda: {blocked, refused, alive} <= {*node.states()}, "the unblocked one among the members")
+    assert peer.states()
+    assert [each.kind for each in node.daemon.history.of(refused)][:1] == ["joined"]
+    assert [each.kind for each in node.daemon.history.of(one)] == ["started", "restarted", "restarted"]
+
+
+def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: Start, folder: str) -> None:
+    one, other = free_addresses(2)
+    peer = start(other)
+    for state in (1, 2, 3):
+        node = start(one, other, state=state, data_dir=folder)
+        until(lambda: peer.states().get(one) == state, "the new life")  # noqa: B023
+        for further in range(10):
+            node.daemon.set_state(further)
+        node.vanish()
+
+
+def test_the_own_time_only_grows_also_in_a_burst_of_changes_and_across_crashes(
+    start: Start, folder: str
+) -> None:
+    (one,) = free_addresses(1)
+    times = []
+    for _ in range(3):
+        node = start(one, data_dir=folder)
+        until(lambda: on_disk(folder, one), "the first save")
+        times.append(told(node))
+        for state in range(1, 10):
+            node.daemon.set_state(state)
+            times.append(told(node))
+        node.vanish()
+        until(lambda: 1000 * time.time() >= times[-1] + 1, "a moment, which a process needs to start")
+    assert times == sorted(set(times))
+
+
+@contextmanager
+def hanging_disk() -> Iterator[None]:
+    """Make each save wait until the end."""
+    sync, is_well = os.fsync, threading.Event()
+
+    def hang(descriptor: int) -> None:
+        is_well.wait()
+        sync(descriptor)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "fsync", hang)
+        try:
+            yield
+        finally:
+            is_well.set()
+
+
+def test_a_disk_that_hangs_holds_up_no_caller_no_state_and_no_stop(start: Start, folder: str) -> None:
+    one, other = free_addresses(2)
+    node, peer = start(one, data_dir=folder), start(other, one)
+    until(lambda: kept_members(folder, one) == {other}, "the first saves")
+    with hanging_disk():
+        last = [node.daemon.set_state(state) for state in (1, 2, 3)][-1]
+        until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
+        assert time.time() >= last.timestamp
+        node.daemon.shut_down()
+        assert [str(failed["reason"])[:10] for failed in node.log.named("snapshot_failed")] == ["not within"]
+    assert node.daemon._keeper is not None
+    node.daemon._keeper.abandon()  # it holds the lock until the process ends
+
+
+def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(start: Start, folder: str) -> None:
+    (one,) = free_addresses(1)
+    for _ in range(10):
+        node = start(one, data_dir=folder)
+        own = node.daemon.members()[0].entry
+        until(lambda: on_disk(folder, one), "a save")
+        node.vanish()
+    assert own.timestamp <= time.time() + 1
+
+
+@pytest.mark.parametrize(
+    "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":9,"sha256":""}\n']
+)
+def test_a_damaged_file_is_told_and_set_aside_and_the_node_starts(
+    start: Start, folder: str, damage: bytes
+) -> None:
+    one, other = free_addresses(2)
+    start(other)
+    node = start(one, other, data_dir=folder)
+    until(lambda: kept_members(folder, one) == {other}, "the member on disk")
+    node.daemon.shut_down()
+    (path,) = Path(folder).glob("*.json")
+    for number in (1, 2):
+        path.write_bytes(damage)
+        node = start(one, other, data_dir=folder)
+        (told,) = node.log.named("snapshot_damaged")
+        assert told["path"] == str(path)
+        assert told["set_aside"] == str(path.with_suffix(f".damaged-{number}"))
+        until(lambda: kept_members(folder, one) == {other}, "the member on disk again")
+        node.daemon.shut_down()
+    assert [aside.read_bytes() for aside in Path(folder).glob("*.damaged-*")] == [damage, damage]
+
+
+# The folder's lock.
+
+
+def test_a_second_node_on_the_same_folder_and_address_is_refused(start: Start, folder: str) -> None:
+    one, other = free_addresses(2)
+    node = start(one, data_dir=folder)
+    with pytest.raises(StoreError, match="another process runs"):
+        Running(one, data_dir=folder)
+    start(other, data_dir=folder)
+    node.daemon.shut_down()
+    node = start(one, data_dir=folder)
+    assert other not in node.states()
+
+
+def test_who_cannot_start_lets_go_of_the_folder_and_leaves_it_as_it_was(start: Start, folder: str) -> None:
+    one, other = free_addresses(2)
+    start(other)
+    node = start(one, other, data_dir=folder)
+    until(lambda: kept_members(folder, one) == {other}, "the member on disk")
+    node.vanish()
+    kept = on_disk(folder, one)
+    holder = start(one)
+    with pytest.raises(OSError, match="in use"):
+        Running(one, data_dir=folder)
+    assert on_disk(folder, one) == kept
+    holder.daemon.shut_down()
+
+    (path,) = Path(folder).glob("*.json")
+    path.unlink()
+    path.mkdir()
+    with pytest.raises(StoreError, match="cannot be read"):
+        Running(one, data_dir=folder)
+    path.rmdir()
+    start(one, data_dir=folder)

@@ -1,0 +1,284 @@
+"""An outage reads the same in the chat, on the page and in the shell."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import count
+from random import Random
+from time import time
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from gossip.alerts.formatting import Sight, message
+from gossip.alerts.incidents import Incident
+from gossip.alerts.scheduler import Send
+from gossip.commands import show
+from gossip.commands.explain import now_of
+from gossip.commands.registry import run
+from gossip.core.events import MemberUnblocked
+from gossip.core.views import member_text, outage, outage_text
+from gossip.core.views.history import Happening, History
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import Service
+from gossip.web.cluster_feed import lines_of, machines_of, verdict_of
+from tests.support.fake_node import FakeConsole
+
+AGO_S = 720.0
+WALL = time()
+
+
+def machine(number: int, **fields: Any) -> MemberView:
+    """Return one of twelve machines in three racks; two of them are databases."""
+    tags = {"rack": "abc"[(number - 1) // 4], "role": "db" if number in (3, 4) else "web"}
+    return MemberView(f"10.0.0.{number}:5001", 0, 1, 0.0, name=f"m{number}", tags=tags, **fields)
+
+
+def dead(*numbers: int, why: str = "timeout", ago_s: float = AGO_S, **fields: Any) -> list[MemberView]:
+    return [machine(each, status="dead", blacklisted=why, gone_s=ago_s, **fields) for each in numbers]
+
+
+def failing(number: int, **services: str) -> MemberView:
+    table = tuple(Service(name, int(WALL - AGO_S), why) for name, why in services.items())
+    return machine(number, ill="", ill_since=int(WALL - AGO_S), failing=table)
+
+
+class Node(FakeConsole):
+    """One that finds these machines dead or ill, and the others of the twelve well."""
+
+    def __init__(self, troubles: Sequence[MemberView]) -> None:
+        super().__init__()
+        self.found = troubles
+        self.gone = [view for view in troubles if view.fate is not None]
+        self.blocked = [replace(view, retry_in_s=1.0) for view in self.gone]
+        self.address = Address.parse("10.0.0.1:5001")
+        self.history = History(self.address, lambda member: None, 0.0)
+
+    def members(self) -> list[MemberView]:
+        ill = {view.address: view for view in self.found}
+        everybody = [ill.get(each.address, each) for each in map(machine, range(1, 13))]
+        first, *others = [view for view in everybody if view.fate is None]
+        return [replace(first, is_own=True), *others]
+
+
+def is_told(view: MemberView) -> bool:
+    """Tell whether people hear of a machine."""
+    is_ill = bool(view.failing or view.more_failing or view.unsteady_s is not None)
+    return view.drained is None and (view.fate in ("dead", "misbehaving") or (view.fate is None and is_ill))
+
+
+def chat(node: Node) -> str:
+    """Return the message that the node would send of all that it found."""
+    found, incidents = [view for view in node.found if is_told(view)], []
+    for view in found:
+        is_calm = view.failing or view.more_failing or (view.gone_s or 0.0) >= 60
+        lasts_s = (None if is_calm else view.unsteady_s) or view.gone_s or AGO_S
+        times = 2 if view.fate else 3 if view.unsteady_s is not None else 1
+        for service in member_text.services(view) or [""]:
+            at = WALL - lasts_s
+            incidents.append(Incident(view.entry.address, service, False, 0.0, at, 0.0, times))
+    is_few = outage.is_alone(len(node.members()), [view for view in node.gone if is_told(view)])
+    return message(Send("lost", incidents, is_few), Sight(node.members(), WALL, node.gone)).text
+
+
+T = f"since {member_text.clock(WALL - AGO_S)} UTC"
+LATELY = f"since {member_text.clock(WALL - 90)} UTC"
+JUST = f"since {member_text.clock(WALL - 30)} UTC"
+LATER = f"since {member_text.clock(WALL - 120)} UTC"
+AGES = f"since {member_text.clock(WALL - 72_000)} UTC, 20 hours ago"
+LONG_AGO = f"since {member_text.moment(WALL - 90_000, WALL)}"
+WEB = [each for each in range(1, 13) if each not in (3, 4)]
+
+
+@pytest.mark.parametrize(
+    ("found", "headline", "more"),
+    [
+        (dead(5), f"m5 is dead {T}", ["it doesn't answer", "9 of 10 with role web still work."]),
+        (dead(5, why="refused"), f"gossipd on m5 is dead {T}", ["the machine runs", "address 10.0.0.5:5001"]),
+        (dead(5, 6, 7, 8), f"Rack b is cut off {T}", ["4 of 12 machines, among them m5"]),
+        (dead(5, 6, 7, 8, why="reset"), f"Rack b is dead {T}", ["4 of 12 machines, among them m5"]),
+        (dead(3, 4), f"2 of 12 machines are dead {T}", ["m3 and m4", "No db is left."]),
+        (dead(5, 6, 7, 8, 12), f"5 of 12 machines are dead {T}", ["rack b and m12"]),
+        (
+            [*dead(5, 6, 7, 8, why="reset"), *dead(9, ago_s=120)],
+            f"m9 is dead {LATER}",
+            [f"Rack b is dead {T}: 4 of 12 machines", "5 of 10 with role web still work."],
+        ),
+        (dead(*range(5, 13)), f"Rack a can't reach the 8 others, such as m5, {T}", []),
+        (dead(5, ago_s=30, unsteady_s=90.0), f"m5 comes and goes {LATELY}", ["ust now it doesn't answer"]),
+        (dead(5, ago_s=30, unsteady_s=30.0), f"m5 comes and goes {JUST}", ["ust now it doesn't answer"]),
+        (
+            [failing(2, web="HTTP 503")],
+            f"web fails on m2 {T}",
+            ["HTTP 503", "Its role is web, its address 10"],
+        ),
+        ([failing(2, disk="full; db fails: no")], f"disk fails on m2 {T}", ["full; db fails: no"]),
+        ([failing(each, web="slow") for each in (1, 5, 9)], f"web fails on 3 of 12 machines {T}", ["(slow)"]),
+        (
+            [replace(failing(2, web="x"), more_failing=7)],
+            f"web fails on m2 {T}",
+            ["And 7 other services fail."],
+        ),
+        ([replace(failing(2), more_failing=1, ill="lost")], f"A service fails on m2 {T}", ["lost"]),
+        ([replace(failing(2), more_failing=3, ill="lost")], f"3 services fail on m2 {T}", ["lost"]),
+        (
+            [view for each in range(6, 13) for view in dead(each, ago_s=90_000 * each)],  # one a day
+            f"m6 is dead since {member_text.moment(WALL - 540_000, WALL)}",
+            ["m7 is dead since"],
+        ),
+        (
+            [replace(view, status="misbehaving") for view in dead(5, why="misbehaving")],
+            f"m5 is shut out {T}",
+            ["it spread lies"],
+        ),
+        (
+            [
+                *dead(5, 6, why="reset", ago_s=33),
+                *dead(9, unsteady_s=32.0, ago_s=32),
+                *dead(7, 8, why="reset", ago_s=31),
+            ],
+            f"m9 comes and goes since {member_text.clock(WALL - 32)} UTC",
+            [f"Rack b is dead since {member_text.clock(WALL - 33)} UTC: 4 of 12 machines"],
+        ),
+        (dead(5, why="no gossip"), f"m5 is dead {T}", ["it can't be called: no gossip"]),
+        (dead(5, ago_s=90_000), f"m5 is dead {LONG_AGO}", ["it doesn't answer"]),
+        ([failing(2, web="", db="")], f"web fails on m2 {T}", [f"db fails on m2 {T}."]),
+        ([failing(2, web="It broke.")], f"web fails on m2 {T}", ["It broke. Its role is"]),
+        ([failing(2, web="e" * 60)], f"web fails on m2 {T}", [f"{'e' * 60}. Its role is"]),
+        ([failing(each, db="slow") for each in range(1, 13)], f"db fails on all 12 machines {T}", ["slow"]),
+        (dead(3), f"m3 is dead {T}", ["1 of 2 with role db still works."]),
+        (
+            [*dead(5, 6), *dead(9, 10, 11, 12, why="refused", ago_s=AGO_S - 30)],
+            f"gossipd on rack c is dead since {member_text.clock(WALL - AGO_S + 30)} UTC",
+            ["the machines run", f"2 of 12 machines are dead {T}: m5 and m6."],
+        ),
+        (dead(5, ago_s=72_000), f"m5 is dead {AGES}", ["it doesn't answer"]),
+    ],
+    ids=count(),  # the sentences have the time, and all workers must find the same tests
+)
+def test_the_chat_the_page_and_the_shell_agree(
+    monkeypatch: pytest.MonkeyPatch, found: list[MemberView], headline: str, more: list[str]
+) -> None:
+    monkeypatch.setattr(show, "time", lambda: WALL)
+    node = Node(found)
+    now = now_of(node, WALL)
+    machines = machines_of(node, now, WALL)  # type: ignore[arg-type]
+    page = verdict_of(now, machines, [])
+    text, status = chat(node), " ".join(run(node, "status").lines[1:])
+    assert page.headline == f"{headline}." and page.is_ill
+    assert text.startswith(headline) and status.startswith(headline)
+    for each in more:
+        assert each in text
+        assert outage_text.upper(each) in " ".join(page.detail) or each in " ".join(page.detail)
+    assert "M3" not in " ".join(page.detail)  # it is called m3
+    for view in found:
+        said = run(node, f"explain {view.address}").lines[0]
+        assert f" {machines[view.address].health} " in said, (said, machines[view.address])
+
+
+def anything(rng: Random, number: int) -> MemberView:
+    """Return a machine in any condition."""
+    why, ago_s = rng.choice(("timeout", "refused", "reset", "odd")), rng.choice((30.0, 40.0, 720.0, 90_000.0))
+    drained = {"drained": "new disk", "ill": "", "ill_since": int(WALL - ago_s)}
+    services = {
+        name: rng.choice(("", "HTTP 503")) for name in rng.sample(("web", "db", "disk"), rng.randint(0, 2))
+    }
+    ill = replace(failing(number, **services), more_failing=rng.choice((0, 0, 1, 4)))
+    lost = dead(number, why=why, ago_s=ago_s, unsteady_s=rng.choice((None, None, 90.0)))[0]
+    return rng.choice(
+        [
+            machine(number),
+            machine(number, unsteady_s=50.0),
+            machine(number, **drained),
+            lost,
+            lost,
+            replace(lost, drained="new disk", ill_since=int(WALL - ago_s)),
+            replace(lost, status=rng.choice(("misbehaving", "left", "blocked")), unsteady_s=None),
+            ill if ill.failing or ill.more_failing else machine(number),
+        ]
+    )
+
+
+def test_they_agree_whatever_happens(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(show, "time", lambda: WALL)
+    for seed in range(300):
+        rng = Random(seed)
+        node = Node([anything(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])
+        now = now_of(node, WALL)
+        page = verdict_of(now, machines_of(node, now, WALL), [])  # type: ignore[arg-type]
+        status = " ".join(run(node, "status").lines[1:])
+        if any(map(is_told, node.found)):
+            said = page.headline.removesuffix(".")
+            assert status.startswith(said) and chat(node).startswith(said), seed
+        else:
+            assert not status and not page.is_ill, seed
+
+
+def test_what_happened_reads_the_same_on_the_page_and_in_the_shell() -> None:
+    node = Node(dead(5, 6, 7, 8, 9))
+    for number, why in ((5, "timeout"), (6, "unreachable"), (7, "timeout"), (8, "timeout")):
+        view = machine(number)
+        node.history._add(Happening(WALL, "dead", view.entry.address, f"m{number}", why))
+    node.history._add(Happening(WALL + 100, "dead", machine(9).entry.address, "m9", "refused"))
+    everyone = [*node.members(), *node.gone]
+    lines = [f"{each.who} {each.what}" for each in lines_of(node.history.numbered(), everyone)]
+    assert lines == ["Rack b is cut off: 4 machines don't answer", "m9 is dead: it refuses connections"]
+    shown = [" ".join(line.split()[1:]) for line in run(node, "history").lines]
+    assert shown == lines
+
+
+def test_history_tells_namesakes_apart_and_who_was_forgotten_from_who_was_blocked() -> None:
+    node, (a, b, c) = Node([]), [machine(number).entry.address for number in (5, 6, 7)]
+    for member, name in ((a, "m5"), (b, "m5"), (c, "c")):
+        node.history._add(Happening(WALL, "blocked" if member == c else "dead", member, name, "refused"))
+    for member in (a, b, c):
+        node.history.take(MemberUnblocked(member), WALL + 60)
+    assert [" ".join(line.split()[1:]) for line in run(node, "history").lines] == [
+        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are dead: they refuse connections",
+        "c was blocked by hand",
+        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) were forgotten by hand",
+        "c is no longer blocked",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "headline", "more"),
+    [
+        ({}, "All 12 machines are well.", []),
+        ({"failures": 1}, "All 12 machines are well.", []),  # for some seconds
+        (
+            {"ill": "", "ill_since": int(WALL - AGO_S), "drained": "new disk"},
+            "11 machines are well, 1 drained.",
+            [f"m5 is drained {T}: new disk."],
+        ),
+        (
+            {
+                "status": "dead",
+                "blacklisted": "timeout",
+                "gone_s": 9.0,
+                "ill_since": int(WALL - AGO_S),
+                "drained": "new disk",
+            },
+            "11 machines are well, 1 drained.",
+            [f"m5 is drained {T}: new disk; doesn't answer."],
+        ),
+    ],
+)
+def test_the_page_says_that_all_is_well(fields: dict[str, Any], headline: str, more: list[str]) -> None:
+    node = Node([machine(5, **fields)])
+    now = now_of(node, WALL)
+    page = verdict_of(now, machines_of(node, now, WALL), [])  # type: ignore[arg-type]
+    assert (page.headline, page.detail, page.is_ill) == (headline, more, False)
+    assert len(run(node, "status").lines) == 1
+    said = run(node, "explain 10.0.0.5:5001").lines[0]
+    assert ("drained" in said) == ("drained" in headline)
+
+
+def test_a_name_that_two_machines_had_comes_with_the_address() -> None:
+    old, new = dead(5)[0], replace(dead(6)[0], name="m5")
+    assert chat(Node([old, new])).startswith(f"2 of 12 machines are dead {T}: m5 (10.0.0.5:5001) and m5 (10.")
+    node = Node([new])
+    node.gone.append(replace(old, status="left"))
+    assert chat(node).startswith(f"m5 (10.0.0.6:5001) is dead {T}: it doesn't answer. Its role is web. ")

@@ -1,0 +1,316 @@
+"""`explain`: a node's story in plain words, and what this node heard of it."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.commands import explain as story
+from gossip.commands.registry import run
+from gossip.core import events as ev
+from gossip.core.views import member_text
+from gossip.core.views.history import Happening
+from gossip.core.views.models import MemberView, Story
+from gossip.core.views.provenance import Record
+from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import Service
+from tests.support.fake_node import BAD, PEER, FakeConsole, gone
+from tests.support.processes import HOST, Node, Peer, Spawn, free_ports, wait_until
+
+A = Address("127.0.0.1", 5001)
+B = Address("::1", 5002)
+NOW = 1_630_281_200.0
+
+
+def _member(address: Address, *, failures: int = 0, contact_s: float | None = 3.2) -> MemberView:
+    return MemberView(
+        str(address),
+        7,
+        1_630_281_124,
+        76.0,
+        contact_s,
+        None,
+        "127.0.0.1:5003",
+        failures=failures,
+        status="suspect" if failures else "ok",
+    )
+
+
+def _record(
+    ago: int, what: str, source: str = "", detail: str = "", *, last: int = 0, times: int = 1
+) -> Record:
+    return Record(int(NOW) - ago, int(NOW) - (last or ago), times, what, source, detail)
+
+
+def _records(
+    address: Address = A,
+    row: MemberView | None = None,
+    *records: Record,
+) -> list[str]:
+    return story.records(Story(address, row, records, NOW))
+
+
+def test_of_an_unknown_address_nothing_is_known() -> None:
+    assert _records() == ["127.0.0.1:5001: nothing is known about it"]
+
+
+def test_of_this_node_itself() -> None:
+    own = MemberView(str(A), 7, 1_630_281_124, 76.0, None, None, "self", is_own=True)
+    assert _records(A, own) == ["127.0.0.1:5001 --> 7: this node itself, said 1m16s ago"]
+
+
+@pytest.mark.parametrize(
+    ("failures", "contact_s", "end"),
+    [
+        (0, 3.2, "last contact 3s ago, answering"),
+        (1, 65.0, "last contact 1m05s ago, 1 failed pull in a row"),
+        (2, None, "last contact never, 2 failed pulls in a row"),
+    ],
+)
+def test_of_a_member(failures: int, contact_s: float | None, end: str) -> None:
+    member = _member(B, failures=failures, contact_s=contact_s)
+    assert _records(B, member) == [f"[::1]:5002 --> 7: learned from 127.0.0.1:5003, said 1m16s ago, {end}"]
+
+
+@pytest.mark.parametrize(
+    ("strikes", "distrusted_s", "held"),
+    [
+        (1, None, "1 strike; "),
+        (0, 65.0, "distrusted for 1m05s; "),
+        (2, 3.0, "distrusted for 3s; 2 strikes; "),
+    ],
+)
+def test_what_is_held_against_a_member_comes_first(
+    strikes: int, distrusted_s: float | None, held: str
+) -> None:
+    member = replace(_member(A), strikes=strikes, distrusted_s=distrusted_s)
+    assert _records(A, member) == [
+        f"127.0.0.1:5001 --> 7: {held}learned from 127.0.0.1:5003, said 1m16s ago, "
+        "last contact 3s ago, answering"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("row", "line"),
+    [
+        (gone(A, "refused", 65, 7.5, 2), "dead for 1m05s: refused; next retry in 7s"),
+        (gone(A, "blocked", 1, None), "blocked by hand 1s ago"),
+        (gone(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
+    ],
+)
+def test_of_a_blacklisted_one(row: MemberView, line: str) -> None:
+    assert _records(A, row) == [f"127.0.0.1:5001: {line}"]
+
+
+def test_the_records_are_aligned_and_oldest_first() -> None:
+    lines = _records(
+        A,
+        _member(A),
+        _record(3725, "mentioned", "127.0.0.1:5003"),
+        _record(3724, "admitted", "127.0.0.1:5003", "state 2 of 1630277476"),
+        _record(600, "pull failed", "", "timeout (round)", last=125, times=3),
+        _record(9, "hint disproved", times=2),
+        _record(5, "said that it leaves", str(A)),
+    )
+    assert lines == [
+        "127.0.0.1:5001 --> 7: learned from 127.0.0.1:5003, said 1m16s ago, last contact 3s ago, answering",
+        "  1h02m ago                         mentioned            from 127.0.0.1:5003",
+        "  1h02m ago                         admitted             state 2 of 1630277476, from 127.0.0.1:5003",
+        "  10m00s ago to 2m05s ago, 3 times  pull failed          timeout (round)",
+        "  9s ago, 2 times                   hint disproved",
+        "  5s ago                            said that it leaves  from itself",
+    ]
+
+
+def test_how_the_last_word_came_and_what_it_says_besides() -> None:
+    through = replace(_member(A), told_by=ev.signed_through(B), name="web-1", tags={"role": "db"})
+    (line,) = _records(A, through)
+    assert line.startswith(
+        "127.0.0.1:5001 --> 7: web-1, role=db; learned from 127.0.0.1:5003, "
+        "said 1m16s ago (signed, through [::1]:5002), last contact"
+    )
+    lines = _records(A, None, _record(9, "entry taken", ev.FIRST_HAND), _record(8, "x", through.told_by))
+    assert [line.split()[3:] for line in lines[1:]] == [
+        ["taken", "first-hand"],
+        ["signed,", "through", str(B)],
+    ]
+
+
+def test_an_address_with_a_story_that_is_no_member() -> None:
+    assert _records(A, None, _record(9, "not admitted", "", "refused")) == [
+        "127.0.0.1:5001: not a member",
+        "  9s ago  not admitted  refused",
+    ]
+
+
+_TEXTS = st.text(max_size=300)
+_RECORDS = st.builds(
+    Record, st.integers(0, 2**40), st.integers(0, 2**40), st.integers(1, 9), st.just("x"), _TEXTS, _TEXTS
+)
+
+
+@given(st.lists(_RECORDS, max_size=5))
+def test_whatever_peers_said_the_lines_are_printable(records: list[Record]) -> None:
+    assert all(line.isprintable() and len(line) < 500 for line in _records(A, None, *records))
+
+
+HAPPENED = (
+    Happening(NOW - 9000, "joined", A),
+    Happening(NOW - 5000, "restarted", A, after_s=8.0),
+    Happening(NOW - 4000, "restarted", A),
+    Happening(NOW - 240, "dead", A, detail="refused"),
+)
+
+
+@pytest.fixture
+def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Let the machine's clock be in a time zone."""
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", request.param)
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.parametrize("zone", ["XXX-3"], indirect=True)
+def test_a_story_has_the_times_of_the_machines_clock(zone: None) -> None:
+    found = Story(A, gone(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
+    lines = story.story(found)
+    assert "Within the last day it joined at 00:23 and was restarted twice." in lines
+    assert lines[-1] == "  02:49  is dead: it refuses connections"
+    assert "it joined at 21:23 UTC" in " ".join(member_text.story(found))
+
+
+@pytest.mark.parametrize("zone", ["UTC"], indirect=True)
+def test_the_story_of_a_dead_machine(zone: None) -> None:
+    row = gone(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
+    assert story.story(Story(A, row, (), NOW, HAPPENED)) == [
+        "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
+        "It refuses connections: the machine runs, but gossipd on it doesn't.",
+        "Within the last day it joined at 21:23 and was restarted twice.",
+        "state 7, rack=d",
+        "  21:23  joined",
+        "  22:30  restarted, away for a few seconds",
+        "  22:46  restarted",
+        "  23:49  is dead: it refuses connections",
+    ]
+
+
+def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
+    sent = tuple(Happening(NOW - 100 + number, "event", A, detail=f"note {number}") for number in range(30))
+    lines = story.story(Story(A, _member(A), (), NOW, sent))
+    assert len(lines) < 17
+    assert f"  (18 more before; history {A} --all shows them)" in lines
+
+
+@pytest.mark.parametrize(
+    ("more", "said"),
+    [
+        ({}, "is well."),
+        ({"started": int(NOW) - 7200}, "has been well for 2 hours."),
+        ({"failures": 2}, "is in doubt. It doesn't answer just now:"),
+        ({"strikes": 1}, "is distrusted. It said something false:"),
+        ({"contradicts": True}, "is distrusted. It said something false:"),
+        ({"unreachable_s": 60.0}, "has been out of reach for 1 minute. Others reach it,"),
+        ({"unsteady_s": 600.0}, "has been unsteady for 10 minutes. It dies and comes back"),
+        (
+            {"ill": "", "ill_since": NOW - 660, "failing": (Service("web", 1, "HTTP 503"),)},
+            "has been failing for 11 minutes. The machine",
+        ),
+        (
+            {"ill": "", "ill_since": NOW - 660, "drained": "new disk"},
+            "minutes. Somebody drained it: new disk.",
+        ),
+        ({"ill": "", "ill_since": NOW - 660, "drained": ""}, "drained for 11 minutes. Somebody drained it."),
+        ({"name": "db\x1b-1", "is_own": True}, "is well."),
+    ],
+)
+def test_how_a_member_is(more: dict[str, Any], said: str) -> None:
+    found = " ".join(member_text.story(Story(A, replace(_member(A), **more), (), NOW)))
+    assert said in found and found.isprintable()
+
+
+def test_what_happened_to_all_of_them() -> None:
+    console = FakeConsole()
+    assert run(console, "history").lines == ("nothing that this node knows of",)
+    for number in range(24):
+        console.history.note("event", PEER, time.time(), f"deploy {number}")
+    console.history.note("dead", BAD, time.time(), "refused")
+    more, *latest = run(console, "history").lines
+    assert (more, len(latest)) == ("(5 more before; --all shows them)", 20)
+    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: it refuses connections", latest[-1])
+    assert len(run(console, "history --all").lines) == 25
+    assert len(run(console, f"history {PEER.port} --all").lines) == 24
+    (death,) = run(console, "history dead").lines
+    assert death.split() == latest[-1].split()
+    last = json.loads(run(console, "history --json").lines[0])[-1]
+    assert (last["address"], last["kind"], last["name"]) == (str(BAD), "dead", None)
+
+
+# A real process.
+
+
+def test_a_node_tells_the_story_of_its_peers(spawn: Spawn) -> None:
+    peer = Peer()
+    try:
+        node = spawn(Node, free_ports(1)[0], "--join", peer.address)
+        [added] = node.wait_event("member_added", member=peer.address)
+        summary, *story = node.ask(f"explain {peer.address} --records")
+        assert re.fullmatch(
+            rf"{re.escape(peer.address)} --> 4: learned from join, said \d+s ago \(first-hand\), "
+            r"last contact \d+s ago, answering",
+            summary,
+        )
+        what = [re.sub(r"^  \d+s ago(?: to \d+s ago, \d+ times)? +", "", line) for line in story]
+        assert [re.sub(" +", " ", line) for line in what] == [
+            "answered join",
+            f"admitted state 4 of {added['timestamp']}, from join",
+        ]
+    finally:
+        peer.close()
+    node.wait_event("member_blacklisted", member=peer.address)
+    summary, *story = node.ask(f"explain {peer.address} --records")
+    assert re.fullmatch(rf"{peer.address}: dead for \d+s: refused; next retry in \d+s", summary)
+    assert "answered" in story[0], "how the story began is kept"
+    assert any(re.search("[0-9] times +pull failed +refused", line) for line in story), story
+    assert any(re.search("ago +blacklisted +refused", line) for line in story), story
+
+
+def test_a_node_tells_of_itself_of_blocked_and_of_unknown_addresses(spawn: Spawn) -> None:
+    node = spawn(Node, free_ports(1)[0], state=3)
+    wait_until(lambda: bool(node.ask("state")), "the shell")
+    assert re.fullmatch(
+        rf"{node.address} --> 3: this node itself, said \d+s ago, running for \d+s",
+        node.ask(f"explain {node.address} --records")[0],
+    )
+    assert node.ask(f"explain {HOST}:9") == [f"{HOST}:9: nothing is known about it"]
+    assert node.ask(f"block {HOST}:9") == [f"{HOST}:9 is blocked"]
+    assert node.ask(f"explain {HOST}:9") == [
+        f"{HOST}:9 has been blocked for a few seconds.",
+        "Somebody blocked it by hand.",
+        f"  {member_text.clock(time.time())}  was blocked by hand",
+    ]
+    summary, happened = node.ask(f"explain {HOST}:9 --records")
+    assert re.fullmatch(rf"{HOST}:9: blocked by hand \d+s ago", summary)
+    assert re.fullmatch(r" +\d+s ago  blocked by hand", happened)
+    node.ask(f"unblock {HOST}:9")
+    assert node.ask(f"explain {HOST}:9")[0] == f"{HOST}:9: not a member"
+    assert node.ask("explain nobody") == [
+        "no known node is called nobody: expected ip:port, such as 127.0.0.1:5001"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("hours", "said"),
+    [(1.5, "90 minutes"), (2, "2 hours"), (47, "47 hours"), (48, "2 days"), (180, "8 days")],
+)
+def test_a_time_span_is_told_in_the_unit_that_people_use(hours: float, said: str) -> None:
+    assert member_text.duration(3600 * hours) == said

@@ -1,0 +1,180 @@
+"""Names of members: they work where addresses do, and two members with one name are told apart."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.commands.line_completion import candidates
+from gossip.commands.registry import run
+from gossip.core import events as ev
+from gossip.core.membership.table import Table
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from tests.support.core.harness import OWN as SELF
+from tests.support.core.harness import A, B, C, World, make_settings, of_kind
+from tests.support.fake_node import OWN, FakeConsole, gone
+
+WEB, DB, TWIN, OLD, LOST = (Address("10.0.0.9", port) for port in (7001, 7002, 7003, 7004, 7005))
+
+
+def member(address: Address, name: str) -> MemberView:
+    return MemberView(str(address), 7, 1_630_281_200, 49.0, 1.0, None, "caller", name=name)
+
+
+@pytest.fixture
+def console() -> FakeConsole:
+    """A node that knows a live web-1 and a dead one, a dead db-2, and two live members called twin."""
+    made = FakeConsole()
+    made.others = [member(WEB, "web-1"), member(DB, "twin"), member(TWIN, "twin")]
+    dead = {OLD: "web-1", LOST: "db-2"}
+    made.blocked = [
+        gone(address, "refused", 4.0, 9.0, last=member(address, name)) for address, name in dead.items()
+    ]
+    return made
+
+
+@pytest.mark.parametrize(
+    ("line", "begins"),
+    [
+        ("explain web-1", f"web-1 ({WEB}) is well."),
+        ("explain db-2", f"db-2 ({LOST}) has been dead for a few seconds."),
+        ("block web-1", f"{WEB} is blocked"),
+        ("unblock web-1", f"{OLD} is off the blacklist"),
+        ("join db-2", f"{LOST} failed"),
+        ("+db-2", f"{LOST} failed"),
+        ("trace db-2", f"db-2 ({LOST}) has been dead"),
+        ("pull web-1", f"{WEB} failed"),
+        ("explain twin", f"2 nodes are called twin: expected one of {DB}, {TWIN}"),
+        ("explain web-2", "no known node is called web-2; did you mean web-1?"),
+        ("drain web-1", f"drain is for {OWN} alone; type it in the shell of web-1"),
+        (f"drain {WEB}", f"drain is for {OWN} alone; type it in the shell of {WEB}"),
+        ("drain web-1 is slow", f"{OWN} is drained; undrain ends that"),
+        ("web-1", "no such command: web-1; type explain web-1"),
+        ("explain WIN", "no known node is called WIN; did you mean twin?"),
+    ],
+)
+def test_a_name_is_as_good_as_an_address(console: FakeConsole, line: str, begins: str) -> None:
+    assert run(console, line).lines[0].startswith(begins)
+
+
+@pytest.mark.parametrize("name", [str(WEB), str(WEB.port), f":{WEB.port}"])
+def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeConsole, name: str) -> None:
+    console.others[1] = member(DB, name)
+    assert run(console, f"block {name}").lines == (f"{WEB} is blocked",)
+
+
+@pytest.mark.parametrize(
+    ("text", "texts"),
+    [
+        ("explain ", ["web-1", str(DB), str(TWIN), "db-2", str(OLD), "127.0.0.1:5001"]),
+        ("unblock ", ["web-1", "db-2"]),
+        ("explain w", ["web-1"]),
+        ("explain 10.0.0.9:7001", [str(WEB)]),
+        ("explain 7005", [str(LOST)]),
+    ],
+)
+def test_names_are_completed_where_they_mean_one_node(
+    console: FakeConsole, text: str, texts: Sequence[str]
+) -> None:
+    assert sorted(offer.text for offer in candidates(console, text)) == sorted(texts)
+
+
+@pytest.mark.parametrize("name", ["""'"' '""", "-x", "+x", "12", "a:1", "a\x1b"])
+def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeConsole, name: str) -> None:
+    console.others = [member(WEB, name)]
+    assert str(WEB) in [offer.text for offer in candidates(console, "block ")]
+
+
+@pytest.mark.parametrize(
+    ("text", "whole"),
+    [
+        ("explain my", "explain 'my 1 (old)'"),
+        ("explain 'my 1", "explain 'my 1 (old)'"),
+        ("members --name my", "members --name 'my 1 (old)'"),
+        ("members --tag disk=v", "members --tag 'disk=very slow'"),
+        ('members disk="very s', "members 'disk=very slow'"),
+        ("explain it", 'explain "it\'s me"'),
+        ("+my", f"+{WEB}"),
+    ],
+)
+def test_tab_adds_the_quotes_that_a_text_needs(console: FakeConsole, text: str, whole: str) -> None:
+    console.others = [replace(member(WEB, "my 1 (old)"), tags={"disk": "very slow"}), member(DB, "it's me")]
+    (offer,) = candidates(console, text)
+    assert text[: len(text) - offer.replaces] + offer.text == whole
+    assert str(DB if "it's" in whole else WEB) in "".join(run(console, whole).lines)
+
+
+@pytest.mark.parametrize(
+    ("line", "found"),
+    [
+        ("members web-1", [WEB, OLD]),
+        ("members web", [WEB, OLD]),
+        ("members web-*", [WEB, OLD]),
+        ("members twin 7002", [DB]),
+        ("members role=db", [DB]),
+        ("members 10.0.0.9", [WEB, DB, TWIN, OLD, LOST]),
+        ("members nobody", []),
+        ("members dead", [OLD, LOST]),
+    ],
+)
+def test_members_are_narrowed_by_what_one_knows(
+    console: FakeConsole, line: str, found: list[Address]
+) -> None:
+    console.others[1] = replace(console.others[1], tags={"role": "db"})
+    told = json.loads(run(console, f"{line} --json").lines[0])
+    assert {one["address"] for one in told} == set(map(str, found))
+
+
+# What the node notices.
+
+
+@given(st.lists(st.tuples(st.sampled_from([A, B, C]), st.sampled_from(["", "x", "y", None]))))
+def test_the_table_knows_who_has_a_name(steps: list[tuple[Address, str | None]]) -> None:
+    world = World()
+    table, names = Table(world.node.own), dict[Address, str]()
+    for address, name in steps:
+        if name is None:
+            table.remove(address)
+            names.pop(address, None)
+        else:
+            word = world.word(address, name=name)
+            table.put(word.entry, word, "")
+            names[address] = name
+        for each in ("x", "y"):
+            assert {*table.named(each)} == {address for address, name in names.items() if name == each}
+    assert not names or {*table._by_name} == {*names.values()} - {""}
+
+
+def test_a_second_member_with_a_name_is_reported_once() -> None:
+    world = World(node={"name": "me"})
+    world.say(A, world.word(A, name="web-1"))
+    twin = world.say(B, world.word(B, name="web-1"))
+    assert of_kind(twin, ev.NameShared) == [ev.NameShared(B, "web-1", A)]
+    renamed = world.say(B, world.word(B, age_s=9, name="web-2"))
+    again = world.say(B, world.word(B, age_s=8, name="web-1"))
+    restarted = world.say(A, world.word(A, age_s=7, name="web-1", life=1))
+    assert of_kind(renamed, ev.NameShared) == of_kind(again, ev.NameShared) == []
+    assert of_kind(restarted, ev.NameShared) == []
+    mine = world.say(C, world.word(C, name="me"))
+    assert of_kind(mine, ev.NameShared) == [ev.NameShared(C, "me", SELF)]
+
+
+def test_a_name_that_this_node_takes_from_another_is_reported() -> None:
+    world = World()
+    world.say(A, world.word(A, name="web-1"))
+    out = world.node.change(make_settings(node={"name": "web-1"}), world.now)
+    assert of_kind(out, ev.NameShared) == [ev.NameShared(SELF, "web-1", A)]
+
+
+def test_who_died_and_who_is_back_is_told_by_name() -> None:
+    world = World()
+    world.say(A, world.word(A, name="web-1"))
+    (left,) = of_kind(world.say(A, world.word(A, name="web-1", age_s=0, leaving=True)), ev.MemberBlacklisted)
+    (back,) = of_kind(world.say(A, world.word(A, name="web-1", age_s=0, life=1)), ev.MemberForgiven)
+    assert left.name == back.name == "web-1"  # type: ignore[attr-defined]

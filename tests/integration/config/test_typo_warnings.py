@@ -1,0 +1,115 @@
+"""What is valid but hardly meant is named, where it does harm: at the start, and when nobody matches."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.cli import main
+from gossip.commands.registry import run
+from gossip.config.lint import doubts
+from gossip.config.loader import load_settings
+from gossip.core.wire.address import Address
+from gossip.util.typos import slip_in_tag
+from tests.support.fake_node import FakeConsole
+
+
+@pytest.mark.parametrize(
+    ("tag", "slip"),
+    [
+        ("role=web,http=8080", "this is one tag; two are written --tag role=web --tag http=8080"),
+        ("role=web http=8080", "this is one tag; two are written --tag role=web --tag http=8080"),
+        ("role=“web”", "“ is a part of it; quotes are written \" or '"),
+        ("role:web", "a tag is written KEY=VALUE, such as role=web"),
+        ("role==web", "a tag is written KEY=VALUE, such as role=web"),
+        ('role="web"', 'the quotes " are a part of it; leave them out'),
+        ("'role=web'", "the quotes ' are a part of it; leave them out"),
+        ("role=web", ""),
+        ("role=a,b,c", ""),
+        ("query=SELECT a=1", "this is one tag; two are written --tag query=SELECT --tag a=1"),
+        ("canary", ""),
+        ("motto=it’s ours", ""),
+    ],
+)
+def test_slips_in_tags(tag: str, slip: str) -> None:
+    assert slip_in_tag(tag) == slip
+
+
+@pytest.mark.parametrize(
+    ("sets", "found"),
+    [
+        (["tags.cluster=prod"], ['cluster = "prod" stands below [tags]; did you mean node.cluster?']),
+        (["tags.allow=10.0.0.0/8"], ['allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?']),
+        (["tags.allow=yes"], []),
+        (["tags.interval_s=3"], ['interval_s = "3" stands below [tags]; did you mean gossip.interval_s?']),
+        (["tags.cluster=prod", "node.cluster=prod"], []),
+        (["tags.state=ready", "tags.level=info", "tags.role=web"], []),
+        (["tags.a=b,c=d"], ['tags.a = "b,c=d": this is one tag; two are written --tag a=b --tag c=d']),
+        (["node.name=‘web’"], ['node.name = "‘web’": ‘ is a part of it; quotes are written " or \'']),
+        (
+            ["hooks.run=sh -c “df”"],
+            ['hooks.run = "sh -c “df”": “ is a part of it; quotes are written " or \''],
+        ),
+    ],
+)
+def test_doubts_about_settings(sets: list[str], found: list[str]) -> None:
+    assert list(doubts(load_settings("/dev/null", sets))) == found
+
+
+@pytest.mark.parametrize(
+    ("line", "problem"),
+    [
+        ("members --tag role=“db”", "no member has role=“db”: “ is a part of it"),
+        ("members --name “web-1” --json", "no member has “web-1”: “ is a part of it"),
+        ("event deploy --tag role=db,zone=eu", "no member has role=db,zone=eu: this is one tag; two are"),
+    ],
+)
+def test_a_slip_that_leaves_nobody_is_refused(line: str, problem: str) -> None:
+    result = run(FakeConsole(), line)
+    assert not result.ok and result.lines[0].startswith(problem)
+
+
+def test_a_slip_in_a_new_tag_is_named() -> None:
+    result = run(FakeConsole(), "tags role=db,zone=eu")
+    assert result.lines == (
+        "role=db,zone=eu",
+        "careful: this is one tag; two are written --tag role=db --tag zone=eu",
+    )
+
+
+def test_a_tag_with_such_a_value_is_found_all_the_same() -> None:
+    console = FakeConsole()
+    console.own_tags = {"role": "“db”"}
+    assert run(console, "members --tag role=“db”").ok
+
+
+@pytest.mark.parametrize("typed", ["–tag", "—tag=role=db", "-tag", "–-tag"])
+def test_a_dash_that_begins_no_option(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
+    result = run(FakeConsole(), ["members", typed, "role=db"])
+    assert (result.ok, result.lines[0]) == (False, f"{typed}: did you mean --tag?")
+    with pytest.raises(SystemExit):
+        main.main([typed, "role=db"])
+    assert capsys.readouterr().err.startswith(f"gossipd: {typed}: did you mean --tag?")
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "10.0.0.7",
+        "http://10.0.0.7:5001/",
+        "seed.example.org",
+        "Seed.Example.org:5001",
+        "[::ffff:10.0.0.7]:5001",
+    ],
+)
+def test_a_node_is_joined_however_its_address_is_written(typed: str) -> None:
+    console, joined = FakeConsole(), list[Address]()
+    console.on_join = joined.append
+    console.resolved = {
+        name: Address("10.0.0.7", 5001) for name in ("seed.example.org:5001", "Seed.Example.org:5001")
+    }
+    run(console, ["join", typed])
+    assert joined == [Address("10.0.0.7", 5001)]
+
+
+def test_a_known_node_is_found_by_its_ip() -> None:
+    assert run(FakeConsole(), "explain 128.84.213.13").lines[0].startswith("128.84.213.13:5678")

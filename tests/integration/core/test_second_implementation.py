@@ -1,0 +1,47 @@
+"""docs/PROTOCOL.md is enough to take part: a node written from it alone lives among real ones."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+from gossip.core.settings import StreamSettings
+from tests.support.core.second_implementation import SecondNode
+from tests.support.processes import HOST, PATIENT, Node, free_ports, settings, starting, wait_until
+
+
+def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_believed(tmp_path: Path) -> None:
+    *ports, port = free_ports(4)
+    own, seed = f"{HOST}:{port}", f"{HOST}:{ports[0]}"
+    with starting(tmp_path) as start, closing(SecondNode(own, "prod")) as second:
+        nodes = [
+            start(Node, each, *settings(node__cluster="prod"), *PATIENT, "--join", seed) for each in ports
+        ]
+        for node in nodes:
+            node.wait_event("member_added", count=2)
+
+        for address in second.meet(seed):
+            second.meet(address)
+        second.open_stream(seed)
+        assert second.words.keys() == {own, *(node.address for node in nodes)}
+        for node in nodes:
+            node.wait_event("member_added", member=own, state=0)
+
+        second.say(7)
+        for node in nodes:
+            node.wait_event("state_changed", member=own, state=7)
+
+        dialled = next(stream for stream, peer in second.streams.items() if peer == seed)
+        opened = time.monotonic()
+        wait_until(lambda: time.monotonic() > opened + 2 * StreamSettings().silent_s, "time")
+        nodes[2].type(b"state 5\n")
+        wait_until(lambda: b" 5 here " in second.words[nodes[2].address], lambda: str(second.words))
+        assert dialled in second.streams
+        for node in nodes:
+            assert not node.events("member_suspected", member=own)
+            wait_until(lambda node=node: second.pull(node.address) == [b"#cluster prod", b"#same"], "#same")
+
+        second.say(7, "leaving")
+        for node in nodes:
+            node.wait_event("member_blacklisted", member=own, reason="left")

@@ -1,0 +1,375 @@
+"""`gossipd install`: the plan by itself, then real installs into a folder that stands for a machine."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.config.loader import advertised, load_settings
+from gossip.config.secret_file import new_secret, successors, written
+from gossip.deploy import bootstrap, layout, program_files, service, settings_file
+from gossip.deploy.host_list import Machine, read_table
+from gossip.deploy.install_command import Crew
+from gossip.deploy.program_files import package_files
+from gossip.deploy.settings_file import is_foreign, with_values
+from gossip.deploy.ssh import Facts
+from gossip.deploy.target import System
+from gossip.util.text_file import Unreadable
+from gossip.util.toml_file import parse_toml
+from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
+
+SHIPPED = (ROOT / "config" / "gossipd.toml").read_text()
+
+
+# What is there, and what has to be done.
+
+
+def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path) -> None:
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/passwd").write_text(f"{layout.USER}:x:998:998::/:/bin/sh\n")
+    user, *wanted = [*layout.service("settings", "secret"), *layout.program("", "command", "unit")]
+    system = System(str(tmp_path))
+    assert system.has(user) and not any(map(system.has, wanted))
+    for item in wanted:
+        system.make(item)
+    assert all(map(system.has, wanted))
+    system.at(layout.CONFIG).chmod(0o711)  # as its owner likes
+    system.at(layout.SECRET).chmod(0o644)  # anybody could read it
+    system.at(f"{layout.DATA}/key").touch()  # as root, if a backup came back
+    assert [item.path for item in wanted if not system.has(item)] == [
+        *([layout.DATA] if os.geteuid() == 0 else []),
+        layout.SECRET,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_running", "act"),
+    [
+        ([], False, "start"),
+        ([], True, ""),
+        ([layout.SECRET], True, "reload"),
+        ([layout.SECRET, layout.SETTINGS], True, "restart"),
+        ([layout.COPY], True, "restart"),
+    ],
+)
+def test_the_service_is_disturbed_no_more_than_needed(changed: list[str], is_running: bool, act: str) -> None:
+    assert layout.act(changed, is_running) == act
+
+
+# The settings file.
+
+
+def test_a_setting_takes_the_place_of_its_comment_and_all_else_stays() -> None:
+    new = {
+        "node.listen": "10.0.0.7:5001",
+        "node.join": ["10.0.0.5:5001"],
+        "tags.a b": "ö",
+        "dns.listen": ":53",
+    }
+    text = with_values(SHIPPED, new)
+    parsed = parse_toml(text)
+    assert all(parsed[key.partition(".")[0]][key.partition(".")[2]] == value for key, value in new.items())
+    assert re.findall("#.*where to listen.*", text) == re.findall("# where to listen.*", SHIPPED)
+    assert set(SHIPPED.splitlines()) - set(text.splitlines()) == {
+        line for line in SHIPPED.splitlines() if line.startswith(("# listen", "join"))
+    }
+    assert with_values(text, new) == text
+
+
+def test_a_value_of_several_lines_is_replaced_whole() -> None:
+    text = 'node.name = "a#b"  # as ever\n[log]\nsinks = [  # all\n  "stderr",\n]\nlevel = "info"\n'
+    changed = with_values(text, {"log.sinks": ["stdout"]})
+    assert changed == 'node.name = "a#b"  # as ever\n[log]\nsinks = ["stdout"]\nlevel = "info"\n'
+    with pytest.raises(Unreadable, match=r"set node\.name there by hand"):
+        with_values(text, {"node.name": "c"})
+
+
+# Real installs.
+
+
+def run(root: Path, command: str, capfd: pytest.CaptureFixture[str]) -> list[str]:
+    status = main([*shlex.split(command), "--root", str(root)])
+    said = capfd.readouterr()
+    assert (status, said.err) == (0, "")
+    return said.out.splitlines()
+
+
+@pytest.fixture(scope="module")
+def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """A folder with what an installation needs of a machine: its users, and a Python."""
+    root = tmp_path_factory.mktemp("machine")
+    python = root / "usr" / "bin" / f"python3.{sys.version_info.minor}"
+    python.parent.mkdir(parents=True)
+    python.symlink_to(sys.executable)
+    (root / "etc").mkdir()
+    (root / "etc" / "passwd").write_text("root:x:0:0:root:/root:/bin/sh\n")
+    (root / "etc" / "group").write_text("root:x:0:\n")
+    yield root
+    shutil.rmtree(root)
+
+
+def test_an_empty_machine_gets_all_that_a_service_needs(
+    machine: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["secret"]) == 0
+    secret = tmp_path / "cluster.secret"
+    secret.write_text(capfd.readouterr().out)
+    command = f"install --name web-7 --tag role=web --join 10.0.0.5 --secret {secret} --set log.level=debug"
+    planned = run(machine, f"{command} --dry-run", capfd)
+    assert len(planned) > 7 and not (machine / "opt").exists()
+    made = run(machine, command, capfd)
+    assert [line.replace("would make", "made") for line in planned if line[0] != " "] == made
+    assert {line.strip() for line in planned if line[0] == " "} == {
+        'node.name = "web-7"',
+        "node.join = ['10.0.0.5:5001']",
+        'tags.role = "web"',
+        'tls.secret = "/etc/gossipd/cluster.secret"',
+        'http.listen = ":5101"',
+        "log.leave_out = ['pull_finished']",
+        'log.level = "debug"',
+    }
+    kept = machine / "etc" / "gossipd" / "cluster.secret"
+    assert kept.read_text() == secret.read_text() and kept.stat().st_mode & 0o777 == 0o600
+    file = machine / "etc" / "gossipd" / "gossipd.toml"
+    assert file.stat().st_mode & 0o777 == (0o640 if os.geteuid() == 0 else 0o644)
+    found = load_settings(file)
+    assert (found.node.name, found.tags, found.node.join) == ("web-7", {"role": "web"}, ("10.0.0.5:5001",))
+    assert (found.log.level, found.http.listen, found.tls.mode) == ("debug", ":5101", "require")
+    assert run(machine, command, capfd) == []
+    assert run(machine, "install --name web-8", capfd) == ["changed /etc/gossipd/gossipd.toml"]
+
+
+@pytest.mark.parametrize(
+    ("host", "root", "name"),
+    [("web-7.example.org", "/", "web-7"), ("localhost", "/", None), ("builder", "/srv/image", None)],
+)
+def test_a_node_is_called_as_its_machine(
+    host: str, root: str, name: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: host)
+    args = SimpleNamespace(at_first=["node.listen=10.0.0.7:5001"])
+    found = settings_file._at_first(args, System(root))  # type: ignore[arg-type]
+    assert (found.get("node.name"), found["node.listen"]) == (name, "10.0.0.7:5001")
+
+
+def test_a_cluster_that_is_half_closed_stays_known_as_such(
+    machine: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    file, secret = machine / layout.SETTINGS[1:], tmp_path / "cluster.secret"
+    secret.write_text(written([new_secret()]))
+    run(machine, f"install --listen 10.0.0.7:5001 --secret {secret} --close both", capfd)
+    file.write_text(file.read_text().replace('mode = "prefer"', "mode='prefer'"))
+    for others in ("--tag role=db", "--set tls.mode=prefer", "--close both", "--name web-8"):
+        said = run(machine, f"install --secret {secret} {others}", capfd)
+        is_chosen = "tls.mode" in others
+        assert (bootstrap.FOR_NOW in file.read_text()) is not is_chosen
+        assert any("--set tls.mode=require closes" in line for line in said) is ("--close" not in others)
+    run(machine, "install --set tls.mode=require", capfd)
+    assert bootstrap.FOR_NOW not in file.read_text() and load_settings(file).tls.mode == "require"
+
+
+def test_a_closed_machine_is_not_opened_again_for_one_that_is_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As after an `install --secret` while that one was off."""
+    secret, told = tmp_path / "cluster.secret", list[str]()
+    secret.write_text(written([new_secret()]))
+
+    def run(crew: Crew) -> int:
+        for machine in crew._machines:
+            how = {"runs": machine.where != "new", "is_open": machine.where == "open"}
+            crew._met[machine.where] = SimpleNamespace(ip="10.0.0.7", **how)  # type: ignore[assignment]
+        for machine in crew._machines:
+            words = crew._words(machine, crew._met[machine.where], [])
+            told.extend(f"{machine.where} {word}" for word in words if "--close" in word)
+        return 0
+
+    monkeypatch.setattr(Crew, "run", run)
+    assert main(["install", "--secret", str(secret), "closed", "open", "new"]) == 0
+    assert told == ["open --close=both", "new --close=both", "open --close=tls", "new --close=tls"]
+
+
+def test_another_cluster_s_secret_is_told_from_a_later_one() -> None:
+    first, foreign = new_secret(), new_secret()
+    both = successors([first])
+    (later,) = successors(successors(both))
+    assert is_foreign(written([foreign]), written([first]))
+    for text, before in (([first], [first]), (both, [first]), ([later], [first]), ([later], both)):
+        assert not is_foreign(written(text), written(before))
+    assert is_foreign(written([first]), written(both))  # an old copy, while it is replaced
+    assert not is_foreign("-----BEGIN CERTIFICATE-----", written([first]))
+
+
+def test_an_address_gets_the_usual_port(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    planned = run(machine, "install --listen 192.0.2.2 --dry-run", capfd)
+    assert planned == ["would change /etc/gossipd/gossipd.toml", '    node.listen = "192.0.2.2:5001"']
+    run(machine, "install --listen 192.0.2.2", capfd)
+    assert load_settings(machine / layout.SETTINGS[1:]).node.listen == "192.0.2.2:5001"
+
+
+def test_an_address_for_all_interfaces_goes_when_one_is_given(
+    machine: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    def known_as() -> str:
+        return str(advertised(load_settings(machine / layout.SETTINGS[1:])))
+
+    run(machine, "install --listen 0.0.0.0:5001 --set node.advertise=192.0.2.7:5001", capfd)
+    assert known_as() == "192.0.2.7:5001"
+    run(machine, "install --listen 192.0.2.2", capfd)
+    assert known_as() == "192.0.2.2:5001"
+    run(machine, "install --set node.advertise=192.0.2.7:5001", capfd)  # such as behind a router
+    run(machine, "install --listen 192.0.2.3", capfd)
+    assert known_as() == "192.0.2.7:5001"
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
+def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path, tmp_path: Path) -> None:
+    (python,) = (machine / "usr" / "bin").iterdir()
+    unit = tmp_path / "gossipd.service"
+    unit.write_text(
+        (machine / layout.UNIT[1:]).read_text().replace(f"/usr/bin/{python.name} ", f"{sys.executable} ")
+    )
+    check = ["systemd-analyze", "verify", "--man=no", str(unit)]
+    done = subprocess.run(check, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    enabled = machine / "etc/systemd/system/multi-user.target.wants/gossipd.service"
+    assert os.readlink(enabled) == layout.UNIT
+
+
+def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) -> None:
+    """As the unit starts it, though below a folder and with ports of this test."""
+    unit = (machine / layout.UNIT[1:]).read_text()
+    command = service.by_hand(unit)[1].partition(" -- ")[2]
+    for folder in ("opt", "etc", "var"):
+        command = command.replace(f"/{folder}/", f"{machine}/{folder}/")
+    port, http = free_ports(2)
+    own = settings(node__listen=f"{HOST}:{port}", http__listen=f":{http}", control__socket="", node__join="")
+    own += settings(tls__secret=machine / layout.SECRET[1:])
+    node = subprocess.Popen(
+        [sys.executable, "-SE", *shlex.split(command)[1:], *own],
+        env={},
+        cwd=tmp_path,
+        stdout=subprocess.DEVNULL,
+    )
+    try:
+        found = load_settings(machine / layout.SETTINGS[1:], own[1::2])
+        said: list[str] = []
+        assert (
+            service.wait_ready(found, said.append, lambda: "failed" if node.poll() is not None else "active")
+            == 0
+        )
+        assert said[-1] == "web-8 runs, and knows no other member yet"
+        node.terminate()
+        assert node.wait(DEADLINE_S) == 0
+    finally:
+        node.kill()
+        node.wait()
+
+
+def test_an_uninstall_keeps_the_data_until_it_is_told_otherwise(
+    machine: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    by_hand = machine / "opt/gossipd"  # as the first release's manual said
+    (by_hand / "config").mkdir()
+    for name in ("gossipd.py", "requirements-dns.txt", "of-somebody.sh"):
+        (by_hand / name).touch()
+    removed = run(machine, "uninstall", capfd)
+    assert "removed /opt/gossipd/lib" in removed and removed[-1].startswith("kept /etc/gossipd and /var/lib")
+    assert (machine / layout.SECRET[1:]).exists()
+    assert [path.name for path in by_hand.iterdir()] == ["of-somebody.sh"]
+    assert "removed /etc/gossipd" in run(machine, "uninstall --purge", capfd)
+    assert run(machine, "uninstall", capfd) == ["gossipd isn't installed here"]
+
+
+# Many machines.
+
+
+def test_what_follows_a_program_is_read_whatever_its_size(tmp_path: Path) -> None:
+    """Python's `tarfile` reads blocks, and leaves the last one if it has no more than the archive's end."""
+
+    def packed(size: int) -> bytes:
+        data = io.BytesIO()
+        with tarfile.open(fileobj=data, mode="w:gz") as archive:
+            info = tarfile.TarInfo("program")
+            info.size = size
+            archive.addfile(info, io.BytesIO(Random(1).randbytes(size)))
+        return data.getvalue()
+
+    to_block = -len(packed(20_000)) % tarfile.RECORDSIZE
+    for size in range(20_000 + to_block - 20, 20_000 + to_block + 60):
+        program = packed(size)
+        source = io.BytesIO(program + b"next\n")
+        bootstrap.take(source, str(tmp_path), len(program), False)
+        assert source.read() == b"next\n", f"after {len(program)} bytes"
+
+
+def test_a_table_has_names_tags_and_settings() -> None:
+    text = "root@a web-7 role=web log.level=debug # the new one\n\n# b\nc x.y=1\n"
+    first = ("--name", "web-7", "--tag", "role=web", "--set", "log.level=debug")
+    assert read_table(text.splitlines()) == [Machine("root@a", first), Machine("c", ("--tag", "x.y=1"))]
+    for line, problem in {
+        "-oProxyCommand=x": "expected HOST",
+        "a b c": "expected HOST",
+        "a": "there twice",
+    }.items():
+        with pytest.raises(ValueError, match=f"^line 2: .*{problem}"):
+            read_table(["a", line])
+
+
+LOGIN = """#!/bin/sh
+# As ssh does for a machine; its name is the last word but one.
+while [ $# -gt 2 ]; do shift; done
+[ "$1" != off ] || { echo "ssh: connect to host off port 22: No route to host"; exit 255; }
+export SSH_CONNECTION="10.0.0.1 5000 $1 22"
+exec sh -c "$2"
+"""
+
+
+def test_many_machines_get_the_program_and_know_each_other_though_one_is_off(
+    tmp_path: Path, machine: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """The machines are processes here, which only say what they would do to a folder."""
+    for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    few = {name: path for name, path in package_files().items() if name.startswith("msgspec")}
+    monkeypatch.setattr(program_files, "package_files", lambda: few)  # a plan needs no others
+    asked: dict[str, tuple[str, set[str]]] = {}
+
+    def args(there: Machine, facts: Facts, seeds: Sequence[str]) -> list[str]:
+        asked[there.where] = (facts.ip, set(seeds))
+        return ["install", "--dry-run", "--listen", f"{facts.ip}:5001", "--root", str(machine)]
+
+    machines = [Machine(where) for where in ("10.0.0.5", "off", "10.0.0.6")]
+    assert Crew(machines, args).run() == 1
+    assert asked == {
+        "10.0.0.5": ("10.0.0.5", {"10.0.0.6:5001"}),
+        "10.0.0.6": ("10.0.0.6", {"10.0.0.5:5001"}),
+    }
+    said = capfd.readouterr().out
+    assert "off       ssh: connect to host off port 22: No route to host\n" in said
+    assert len(re.findall(r"10\.0\.0\.\d  careful: anybody who can reach this node can join", said)) == 2
+    assert (
+        main(["install", "--dry-run", "--listen", "10.0.0.5:5001", "--root", str(machine), "10.0.0.5"]) == 0
+    )
+    assert re.match(r"10\.0\.0\.5  would make .*\n    would make .*\n", capfd.readouterr().out), (
+        "the whole plan"
+    )
+    assert main(["install", "--dry-run", "off"]) == 1
+    advice = "1 of 1 failed: mend that, then run the same command again"
+    assert capfd.readouterr().out.splitlines()[-1] == advice

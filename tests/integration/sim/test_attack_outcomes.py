@@ -1,0 +1,156 @@
+"""What attacks achieve among nodes in virtual time: nothing about others in `verify`, a lot in `hearsay`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from gossip.core import events as ev
+from gossip.core.adversary.attacks import STRATEGIES
+from gossip.core.effects import Call, Output, Purpose, Send
+from gossip.core.events import Event
+from gossip.core.settings import Settings
+from gossip.core.wire.address import Address
+from gossip.core.wire.record import say
+from gossip.sim.results import Result, spread_of
+from gossip.sim.roster import Cast, cluster
+from gossip.sim.scenario import ClockJump, Scenario, Stop
+from gossip.sim.simulation import run
+from gossip.sim.world import Actor, World
+
+POISONS_HEARSAY = {"forge", "freeze", "future"}
+# The liar shows no word, so nobody can tell whether it lies or an honest relay: PROTOCOL.md.
+FRAMES = {"frame"}
+
+
+def dial_all(world: World, liar: Actor, others: list[Actor]) -> None:
+    """Have a liar open a stream to each node that it has none with."""
+    peers = [each.address for each in others if not liar.node._streams.has(each.address)]
+    out = Output()
+    for peer in peers:
+        liar.node._sender.dial(peer, out, world.instant(liar))
+    world.carry_out(liar, out)
+
+
+def word_for(world: World, liar: Actor, subject: Address) -> bytes:
+    """Return a new word that a liar signs for somebody else, with a key of its own."""
+    time_ms = int(1000 * world.instant(liar).wall)
+    return say(subject, time_ms, 9, "", {}, "", b"x" * 32, world.signatures).line
+
+
+def say_on_all(world: World, liar: Actor, line: bytes) -> None:
+    """Have a liar say a line on all its streams."""
+    world.carry_out(liar, Output([Send(number, line + b"\n") for number in liar.node._streams]))
+
+
+def attacked(name: str, **plan: object) -> Result:
+    small = Scenario(nodes=8, liars=0.3, attack=name, rounds=6, news=4, news_every_rounds=1.2)
+    return run(replace(small, **plan))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("name", STRATEGIES)
+def test_in_verify_no_attack_is_believed_and_none_harms_an_honest_node(name: str) -> None:
+    """The simulator's checks raise a violation if a node believes what its subject never said."""
+    found = attacked(name)
+    assert found.violation is None
+    assert not any(found.poisoned)
+    assert (found.wrong, found.unknown) == (0, 0)
+    assert not found.strikes or name in FRAMES
+    assert found.caught > 0.5 or name != "counterfeit"
+
+
+@pytest.mark.parametrize("name", sorted(POISONS_HEARSAY))
+def test_in_hearsay_forgers_are_believed(name: str) -> None:
+    settings = Settings()
+    settings = replace(settings, gossip=replace(settings.gossip, trust="hearsay"))
+    assert any(attacked(name, settings=settings).poisoned)
+
+
+@pytest.mark.parametrize("keep", [True, False])
+def test_old_words_do_not_come_back_after_a_clock_was_put_right_or_a_restart(keep: bool) -> None:
+    ahead, right = (ClockJump(at_round=at, count=10, jump_s=by) for at, by in ((0.5, 50.0), (2.5, -50.0)))
+    restarts = Stop(at_round=4, count=4, every_rounds=0.5, for_rounds=0.5, keep=keep)
+    found = attacked("replay", faults=(ahead, right, restarts), news=12, news_every_rounds=0.6, nodes=12)
+    assert found.violation is None
+    assert found.converged is not None
+
+
+def test_a_member_that_changes_its_key_all_the_time_is_asked_less_and_less() -> None:
+    calm, found = attacked("mute", liars=0.1, rounds=40), attacked("new_keys", liars=0.1, rounds=40)
+    more = (found.connections - calm.connections) / 10
+    assert more <= 12, "calls of a node in 40 rounds; without a brake one in each"
+
+
+def test_one_slanderer_costs_its_victim_a_few_checks() -> None:
+    world = World(3)
+    actors = cluster(world, Settings(), 30)
+    asked: list[Address] = []
+    world.run_until(10.0)
+
+    def count(actor: Actor, call: Call) -> None:
+        if call.purpose is Purpose.CHECK and call.peer == actors[0].address:
+            asked.append(actor.address)
+
+    world.on_call.append(count)
+    world.carry_out(actors[9], actors[9].node.adversary.set("slander"))
+    world.run_until(40.0)
+    assert 0 < len(asked) <= 20
+    assert max(Counter(asked).values()) <= 2, "the same slander is heeded ever more rarely"
+
+
+def test_a_liar_that_dials_everybody_makes_few_nodes_call_a_stranger_at_once() -> None:
+    """The stranger may be of Pygossip's family: more than five callers at once stop it for good."""
+    world = World(1)
+    *others, liar = cluster(world, Settings(), 30)
+    world.run_until(10.0)
+    dial_all(world, liar, others)
+    world.run_until(11.0)
+    stranger = Address("203.0.113.9", 5001)
+    say_on_all(world, liar, word_for(world, liar, stranger))
+    world.run_until(12.0)
+    assert world.pulls_outside.get(stranger, 0) <= 5
+
+
+def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
+    """It names the dead member all the time, under a key of its own."""
+    world = World(1)
+    plan = Scenario(nodes=8, faults=(Stop(count=0, keep=True),))  # with data folders
+    victim, *others, liar = Cast(world, plan, Random(1)).start()
+    world.run_until(10.0)
+    world.kill(victim.address)
+    for second in range(12, 60):
+        world.run_until(second)
+        dial_all(world, liar, others)
+        say_on_all(world, liar, word_for(world, liar, victim.address))
+    assert not any(each.node.table.entry_of(victim.address) for each in others)
+    world.restart(victim.address, keep=True)
+    world.run_until(71.0)
+    assert all(each.node.table.entry_of(victim.address) for each in others)
+
+
+def test_a_surrounded_node_still_hears_the_news() -> None:
+    found = attacked("surround", nodes=30, news=20, news_every_rounds=0.3)
+    spread = spread_of(found.news)
+    assert spread is not None
+    assert 3 * spread.p50 < 0.05
+
+
+def test_a_lie_about_addresses_on_loopback_leads_to_no_call() -> None:
+    """Else a liar could have each machine call its own services."""
+    world, settings = World(5), Settings()
+    actors = cluster(world, settings, 4)
+    called: list[Address] = []
+    world.on_call.append(lambda _, call: called.append(call.peer))
+    heard: list[Event] = []
+    world.observe(lambda _, event, __: heard.append(event), ev.CandidateHeard)
+    world.run_until(3.0)
+    liar = actors[0]
+    settings = replace(liar.settings, adversary=replace(liar.settings.adversary, victim="127.0.0.1:22"))
+    world.carry_out(liar, liar.node.change(settings, world.instant(liar)))
+    world.carry_out(liar, liar.node.adversary.set("reflect"))
+    world.run_until(20.0)
+    assert not heard
+    assert not [peer for peer in called if peer.is_loopback]

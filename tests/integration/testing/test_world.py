@@ -1,0 +1,204 @@
+"""`gossip.testing.World`: what happens there, happens to real nodes, too. Each story is told by both."""
+
+from __future__ import annotations
+
+import doctest
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+import gossip.aio
+import gossip.testing
+from gossip import (
+    Member,
+    MemberDead,
+    MemberJoined,
+    MemberLeft,
+    MemberUpdated,
+    NodeFailed,
+    NodeGone,
+    Refused,
+    TooFew,
+    UserEvent,
+)
+from gossip.testing import World
+from tests.support.hosts.network import network, why_not
+from tests.support.library import about, apart, run_apart, warm_nodes
+from tests.support.processes import DEADLINE_S, wait_until
+from tests.support.real_world import RealWorld, WorldOfHosts
+
+
+@pytest.fixture(params=["memory", "processes"])
+def world(request: pytest.FixtureRequest) -> Iterator[World | RealWorld]:
+    if request.param == "memory":
+        yield World()
+        return
+    with warm_nodes(), ExitStack() as end:
+        yield RealWorld(end)
+
+
+@pytest.fixture(params=["memory", "hosts"])
+def divided(request: pytest.FixtureRequest) -> Iterator[World | WorldOfHosts]:
+    if request.param == "memory":
+        yield World()
+        return
+    if reason := why_not():
+        pytest.skip(reason)
+    with network() as lan, ExitStack() as end:
+        yield WorldOfHosts(end, lan)
+
+
+def test_members_come_change_and_go(world: World | RealWorld) -> None:
+    one = world.join("one", tags={"role": "cache"})
+    events, caches = one.events(), one.events(role="cache")
+    two = world.join("two", tags={"role": "cache"})
+    assert set(one.wait_for(2, role="cache")) == set(two.wait_for(2, role="cache")) == {one.me, two.me}
+    joined = events.take(DEADLINE_S)
+    assert isinstance(joined, MemberJoined) and (joined.member, joined.member.name) == (two.me, "two")
+    two.set_state(4)
+    changed = events.take(DEADLINE_S)
+    assert isinstance(changed, MemberUpdated) and (changed.before.state, changed.member.state) == (0, 4)
+    two.set_tags(role=None, zone="eu")
+    assert about(events, two.address, MemberUpdated) and one.members(zone="eu") == [two.me]
+    two.send_event("deploy", "v42")
+    assert events.take(DEADLINE_S) == UserEvent("deploy", "v42", two.address)
+    two.close()
+    assert about(events, two.address, MemberLeft) and one.members() == [one.me]
+    told = [caches.take(0) for _ in range(4)]
+    assert [*map(type, told)] == [MemberJoined, MemberUpdated, MemberUpdated, type(None)]
+    with pytest.raises(NodeGone, match="this Cluster is closed"):
+        two.members()
+
+
+def test_a_killed_member_is_dead_and_its_program_hears_that(world: World | RealWorld) -> None:
+    one, two = world.join("one"), world.join("two")
+    events, moves, own = one.events(), one.moves(range(20)), two.events()
+    owned = [key for key in range(20) if one.owner(key) == two.me]
+    world.kill(two)
+    dead = about(events, two.address, MemberDead)
+    assert dead is not None and (dead.member.health, dead.reason) == ("dead", "refused")
+    told = [moves.take(DEADLINE_S) for _ in owned]
+    assert [(move.key, move.before, move.owner) for move in told if move] == [
+        (key, dead.member, one.me) for key in owned
+    ]
+    with pytest.raises(NodeGone, match=f"the node at {two.address} has ended"):
+        list(own)
+    with pytest.raises(NodeGone, match=f"the node at {two.address} has ended"):
+        two.members()
+    two.close()
+
+
+def test_a_member_that_stands_still_is_suspect_and_well_again(world: World | RealWorld) -> None:
+    one, two = world.join("one"), world.join("two")
+    events = one.events()
+    world.suspect(two)
+    suspected = about(events, two.address, MemberUpdated)
+    assert suspected is not None and suspected.member.health == "suspect"
+    assert set(one.members()) == {one.me, two.me}
+    world.heal()
+    wait_until(lambda: {member.health for member in one.members()} == {"ok"}, lambda: str(one.members()))
+
+
+def test_functions_answer_those_that_the_settings_name(world: World | RealWorld) -> None:
+    networks = ["10.0.0.0/8", "127.0.0.0/8"]
+    one, two = world.join("one"), world.join("two", settings={"hooks": {"accept_from": networks}})
+    one.wait_for(2)
+
+    @one.answers("size")
+    @two.answers("size")
+    def size(question: gossip.Question) -> int:
+        return len(question.text)
+
+    one.answers("long")(lambda question: 9000 * "x")
+    assert [answer.text for answer in one.ask("size", "four")] == ["4", "4"]
+    assert one.ask("size", "four", to=two.me).text == "4"
+    assert two.ask("size", to=one.me).problem == f"it accepts nothing from {two.address}"
+    assert two.ask("load", to=one.me).problem == "it has no hook for load"
+    assert one.ask("long", to=one.me).problem == "its answer has 9000 bytes; at most 8192 fit"
+    with pytest.raises(Refused, match="no member has role=db"):
+        one.ask("size", role="db")
+
+
+def test_mistakes_are_told_as_by_real_nodes(world: World | RealWorld) -> None:
+    one = world.join("one")
+    with pytest.raises(Refused, match="the state is one digit, 0 to 9, not 12"):
+        one.set_state(12)
+    with pytest.raises(Refused, match="the text has 600 bytes; at most 512 fit"):
+        one.send_event("deploy", 600 * "x")
+    with pytest.raises(NodeFailed, match=r'start: settings={"gossip": {"intervall": 1}}: unknown setting'):
+        world.join(settings={"gossip": {"intervall": 1}})
+
+
+def test_who_can_not_reach_each_other_are_dead_for_each_other(divided: World | WorldOfHosts) -> None:
+    one, two = divided.join("one"), divided.join("two")
+    events = one.events()
+    divided.cut(one, two)
+    dead = about(events, two.address, MemberDead)
+    assert dead is not None and dead.reason == "timeout"
+    assert (one.members(), two.members()) == ([one.me], [two.me])
+    divided.heal()
+    assert about(events, two.address, MemberJoined)
+
+
+def test_who_can_not_be_called_but_lives_stays_a_member(divided: World | WorldOfHosts) -> None:
+    one, two, _ = [divided.join(name) for name in ("one", "two", "three")]
+    events = one.events()
+    divided.cut(one, two)  # the third reaches both
+
+    def is_out_of_reach() -> bool:
+        (found,) = (member for member in one.members() if member.name == "two")
+        return found.health == "ok" and found.unreachable_s is not None
+
+    wait_until(is_out_of_reach, lambda: str(one.members()))
+    told = list[Member]()
+    while not told or told[-1].unreachable_s is None:
+        changed = about(events, two.address, MemberUpdated)
+        assert changed is not None
+        told.append(changed.member)
+    assert {member.health for member in told} <= {"ok", "suspect"}
+    divided.heal()
+    wait_until(
+        lambda: {member.unreachable_s for member in one.members()} == {None}, lambda: str(one.members())
+    )
+
+
+# What only a World has.
+
+
+def test_it_lives_with_asyncio() -> None:
+    world = World()
+
+    async def main() -> None:
+        async with gossip.aio.Cluster.over(world.join("one")) as one:
+            events = one.events()
+
+            @one.answers("name")
+            async def name(question: gossip.Question) -> str:
+                return one.me.name
+
+            two = gossip.aio.Cluster.over(world.join("two"))
+            async with two:
+                assert await anext(events) == MemberJoined(two.me)
+                assert await one.wait_for(2) == [one.me, two.me]
+                assert (await one.ask("name", to=one.me)).text == "one"
+                with pytest.raises(TooFew, match=r"2 of 3 members are there after 0\.01 s"):
+                    await one.wait_for(3, timeout_s=0.01)
+
+    run_apart(main())
+
+
+def test_a_program_may_come_back_at_its_address() -> None:
+    world = World()
+    one, two = world.join(), world.join(listen="10.0.0.9:5001-5002")
+    with pytest.raises(NodeFailed, match="the port is in use"):
+        world.join(listen=two.address)
+    world.kill(two)
+    events = one.events()
+    again = world.join(listen=two.address)
+    assert events.take(0) == MemberJoined(again.me)
+
+
+def test_its_example_is_true() -> None:
+    found = apart(doctest.testmod, gossip.testing)
+    assert found.attempted and not found.failed

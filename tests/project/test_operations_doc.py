@@ -1,0 +1,119 @@
+"""docs/OPERATIONS.md: what it names is there, and what it says to type is taken."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+import gossip.commands  # noqa: F401  registers the commands
+from gossip.cli import main as cli
+from gossip.cli.main import main
+from gossip.commands.registry import REGISTRY
+from gossip.config.loader import SETTINGS
+from gossip.config.secret_file import new_secret, written
+from gossip.control.sockets import LINE_MAX_BYTES
+from gossip.core import user_messages
+from gossip.core.text import size_text
+from gossip.core.wire import messages
+from gossip.discovery import dns
+from gossip.log.catalogue import CATALOGUE
+from gossip.monitoring import http_server
+from gossip.net import bounded_response, reply_memory
+from gossip.net.tls import connection
+from gossip.util import text_file
+from tests.support.processes import ROOT
+
+TEXT = (ROOT / "docs" / "OPERATIONS.md").read_text()
+SHIPPED = (
+    "docs/OPERATIONS.md",
+    "config/gossipd.service",
+    "Dockerfile",
+    "compose.yaml",
+    "config/kubernetes.yaml",
+)
+TYPED = re.findall(r"^    [$#] (.*)$", TEXT, re.MULTILINE)
+
+
+def of_node() -> list[list[str]]:
+    """Return the arguments of each command there that starts a node."""
+    found = [command.partition(" gossipd ")[2] for command in TYPED if command.startswith("docker run")]
+    return [shlex.split(text) for text in found]
+
+
+@pytest.mark.parametrize("file", SHIPPED)
+def test_every_setting_that_is_named_exists(file: str) -> None:
+    sections = "|".join({key.partition(".")[0] for key in SETTINGS})
+    named = set(re.findall(rf"(?<![\w/.-])((?:{sections})\.[a-z_]+)(?![\w(/.-])", (ROOT / file).read_text()))
+    assert named
+    assert named <= SETTINGS.keys()
+
+
+def test_every_command_for_a_node_is_taken(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    commands = of_node()
+    assert commands
+    for args in commands:
+        own = [word.replace("/etc/gossipd/", f"{ROOT}/config/") for word in args if word != "--check-config"]
+        assert main(["--check-config", *own]) == 0, capsys.readouterr().err
+
+
+def test_every_command_that_installs_here_is_taken(tmp_path: Path) -> None:
+    (tmp_path / "cluster.secret").write_text(written([new_secret()]))
+    (tmp_path / "usr" / "bin").mkdir(parents=True)
+    (tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}").touch()
+    commands = [shlex.split(line) for line in TYPED if "gossipd install" in line and "@" not in line]
+    assert commands
+    for _, *args in commands:
+        own = [word.replace("cluster.secret", f"{tmp_path}/cluster.secret") for word in args]
+        assert main([*own, "--dry-run", "--root", str(tmp_path)]) == 0
+
+
+def test_every_command_of_the_shell_exists() -> None:
+    lines = re.findall(r"(?:gossipd\.py |`)call (\w+)", TEXT)
+    assert len(lines) >= 3
+    assert set(lines) <= set(REGISTRY)
+
+
+@pytest.mark.parametrize(
+    ("door", "size"),
+    [
+        ("`node.listen`", messages.REQUEST_BYTES),
+        ("`node.listen`", connection.HANDSHAKE_BYTES_MAX),
+        ("`http.listen`", http_server.HEAD_MAX),
+        ("`dns.listen`", dns.QUERY_MAX),
+        ("`control.socket`", LINE_MAX_BYTES),
+        ("programs of hooks", user_messages.ANSWER_BYTES),
+        ("HTTP servers", bounded_response.RESPONSE_BYTES_MAX),
+        ("slow clients of `node.listen`", reply_memory.REPLY_BYTES_MAX),
+        ("files", text_file.SETTINGS_MAX),
+        ("files", text_file.SECRET_MAX),
+    ],
+)
+def test_the_limits_are_as_in_the_table(door: str, size: int) -> None:
+    (row,) = re.findall(rf"^- {door}: .*$", TEXT.partition("## Limits")[2], re.MULTILINE)
+    assert size_text(size) in row
+
+
+def test_every_alert_has_something_to_do() -> None:
+    rules = (ROOT / "config" / "collectors" / "gossipd.rules.yml").read_text()
+    alerts = rules.split("- alert: ")[1:]
+    assert len(alerts) >= 16
+    assert [alert.split()[0] for alert in alerts if not re.search(r'^ +do: "\S+ \S+', alert, re.M)] == []
+    lines = re.findall(r"`call (\w+)", rules)
+    assert lines and set(lines) <= set(REGISTRY)
+
+
+def test_every_event_and_link_exists() -> None:
+    for name in re.findall(r'"event":"(\w+)"', TEXT):
+        assert name in CATALOGUE
+    links = re.findall(r"\]\(([^)#]+)", TEXT)
+    assert len(links) > 8
+    assert [link for link in links if not (ROOT / "docs" / link).exists()] == []
+
+
+def test_the_exit_statuses_are_those_of_the_command_line() -> None:
+    rows = re.findall(r"^\| (\d+) \|", TEXT, re.MULTILINE)
+    assert rows == re.findall(r"^- (\d+): ", cli.__doc__ or "", re.MULTILINE)

@@ -1,0 +1,286 @@
+"""What happens to twelve machines in three racks, and what people should read about it in their chat."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from math import inf
+from typing import NamedTuple
+
+from gossip.alerts.scheduler import order_of
+from gossip.core.wire.address import Address
+from tests.support.alerts import webhook_receiver
+from tests.support.hosts.network import Host, Network
+from tests.support.processes import settings, wait_until
+
+_SIZE = 12
+_RACK = 4
+_FOUND = ("member_blacklisted", "member_ill")
+
+
+class Site:
+    """Twelve hosts whose nodes can tell people, and the host of the chat."""
+
+    def __init__(self, lan: Network) -> None:
+        self.lan = lan
+        (self.chat_host,) = lan.add(1)
+        self._posts = lan.home / "chat"
+        self._posts.touch()
+        self._chat: subprocess.Popen[bytes] | None = None
+        self.open_chat()
+        self.hosts = lan.add(_SIZE)
+        self.began = 0.0
+
+    def open_chat(self) -> None:
+        where = ("ip", "netns", "exec", f"h{self.chat_host.number}")
+        path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
+        command = [*self.lan.inside, *where, sys.executable, webhook_receiver.__file__, str(self._posts)]
+        self._chat = subprocess.Popen([*command, f"{self.chat_host.ip}:9000"], env={"PATH": path})
+
+    def close_chat(self) -> None:
+        if self._chat is not None:
+            self._chat.kill()
+            self._chat.wait()
+
+    def start(self, *liars: Host) -> None:
+        """Start all nodes. Liars say that they sent messages, and send none."""
+        for host in self.hosts:
+            self.run(host, "nowhere" if host in liars else "hook")
+        self.lan.wait_all_agree()
+        self.began = time.time()
+
+    def run(self, host: Host, path: str = "hook") -> None:
+        rack = "abc"[self.hosts.index(host) // _RACK]
+        ill = f"exec:test ! -e {host.home}/ill"
+        urls, data = f"http://{self.chat_host.ip}:9000/{path}", host.home / "data"
+        own = settings(notify__urls=urls, checks__web=ill, node__data_dir=data)
+        host.run(self.hosts[0], "--name", f"web-{host.number}", "--tag", f"rack={rack}", *own)
+
+    def senders(self, *but: Host) -> list[Host]:
+        """Return the living hosts in the order in which they would send now."""
+        by_address = {Address.parse(host.address): host for host in self.hosts if host not in but}
+        return [by_address[address] for address in order_of([*by_address], time.time())]
+
+    def messages(self) -> list[dict[str, object]]:
+        """Return what came in the chat since the outage began."""
+        posts = map(json.loads, self._posts.read_text().splitlines())
+        return [each for each in posts if each["at"] >= self.began]
+
+    def found_at(self) -> float:
+        """Return when a node first noticed something."""
+        first = inf
+        for log in self.lan.home.glob("*/*.log"):
+            for line in log.read_text().splitlines():
+                if any(f'"event":"{name}"' in line for name in _FOUND):
+                    at = datetime.fromisoformat(json.loads(line)["ts"]).timestamp()
+                    first = min(first, at) if at >= self.began else first
+        return first
+
+
+class Outage(NamedTuple):
+    """What happens, and how many messages are right in `for_s` seconds; each has one of these words in it.
+
+    over: how many others have to say that it is over. If none has to, some may.
+    """
+
+    name: str
+    what: str
+    happens: Callable[[Site], None]
+    words: str
+    messages: int = 1
+    for_s: float = 45.0
+    over: int = 0
+
+
+def a_process(site: Site) -> None:
+    site.start()
+    site.hosts[5].kill()
+
+
+def a_machine(site: Site) -> None:
+    site.start()
+    site.lan.cut([site.hosts[5]])
+
+
+def a_rack(site: Site) -> None:
+    site.start()
+    site.lan.cut(site.hosts[_RACK : 2 * _RACK])
+
+
+def half(site: Site) -> None:
+    site.start()
+    site.lan.cut(site.hosts[: _SIZE // 2], site.hosts[_SIZE // 2 :])
+
+
+def half_for_a_minute(site: Site) -> None:
+    half(site)
+    time.sleep(60)
+    site.lan.heal()
+
+
+def half_and_the_chat(site: Site) -> None:
+    """Only the other half can send messages."""
+    site.start()
+    site.lan.cut(site.hosts[: _SIZE // 2])
+    time.sleep(60)
+    site.lan.heal()
+
+
+def most_and_the_chat(site: Site) -> None:
+    """Only a rack can send messages."""
+    site.start()
+    site.lan.cut(site.hosts[_RACK:], [*site.hosts[:_RACK], site.chat_host])
+    time.sleep(60)
+    site.lan.heal()
+
+
+def a_service(site: Site) -> None:
+    site.start()
+    for host in site.hosts[::5]:
+        (host.home / "ill").touch()
+
+
+def a_restart(site: Site) -> None:
+    site.start()
+    site.hosts[5].stop()
+    time.sleep(10)
+    site.run(site.hosts[5])
+
+
+def a_link(site: Site) -> None:
+    site.start()
+    site.lan.cut([site.hosts[5]], [site.hosts[9]])
+
+
+def comes_and_goes(site: Site) -> None:
+    site.start()
+    for _ in range(4):
+        site.lan.cut([site.hosts[5]])
+        time.sleep(12)
+        site.lan.heal()
+        time.sleep(12)
+
+
+def becomes_steady(site: Site) -> None:
+    comes_and_goes(site)
+
+
+def all_restart(site: Site) -> None:
+    site.start()
+    victim, others = site.hosts[5], [host for host in site.hosts if host is not site.hosts[5]]
+    site.lan.cut([victim])
+    wait_until(lambda: len(site.messages()) > 0, site.lan.record.told)
+    for host in others:
+        host.stop()
+    for host in others:
+        site.run(host)
+    time.sleep(30)
+    site.lan.heal()
+
+
+def the_sender_dies(site: Site) -> None:
+    site.start()
+    site.hosts[5].kill()
+    dead = site.hosts[5].address
+    wait_until(lambda: len(site.lan.record.facts("dead", of=[dead])) > 0, site.lan.record.told)
+    site.senders(site.hosts[5])[0].kill()
+
+
+def the_chat_is_away(site: Site) -> None:
+    site.start()
+    site.close_chat()
+    site.hosts[5].kill()
+    time.sleep(30)
+    site.open_chat()
+
+
+def a_liar_is_first(site: Site) -> None:
+    victim = site.hosts[5]
+    site.start(site.senders(victim)[0])
+    victim.kill()
+
+
+def a_freeze(site: Site) -> None:
+    site.start()
+    site.hosts[5].freeze()
+    time.sleep(15)
+    site.hosts[5].thaw()
+
+
+OUTAGES = (
+    Outage("process", "a process is killed", a_process, "web-7 is dead"),
+    Outage("machine", "a machine is offline", a_machine, "web-7 is dead"),
+    Outage("rack", "a rack is cut off", a_rack, "Rack b is cut off"),
+    Outage("half", "half of the network is cut off from the other", half, "can't reach the 6 others", 2),
+    Outage(
+        "half-minute",
+        "half is cut off from the other for 60 s",
+        half_for_a_minute,
+        "can't reach the 6 others",
+        2,
+        60,
+        1,
+    ),
+    Outage(
+        "half-chat",
+        "half is cut off from the other and the chat for 60 s",
+        half_and_the_chat,
+        "can't reach",
+        1,
+        60,
+        1,
+    ),
+    Outage(
+        "most-chat",
+        "two racks are cut off from the third and the chat for 60 s",
+        most_and_the_chat,
+        "can't reach",
+        1,
+        60,
+        1,
+    ),
+    Outage("service", "a service fails on three machines", a_service, "web fails on 3 of 12", for_s=60),
+    Outage("restart", "a machine restarts in order", a_restart, "", 0),
+    Outage("link", "one link is broken", a_link, "", 0),
+    Outage("flapping", "a machine comes and goes", comes_and_goes, "web-7", for_s=20),
+    Outage("steady", "a machine comes and goes, and then stays", becomes_steady, "web-7", 1, 300, 1),
+    Outage(
+        "restarts", "all others restart while a machine is offline", all_restart, "web-7 is dead", 1, 60, 1
+    ),
+    Outage("speaker", "the node that would send dies", the_sender_dies, "web-7"),
+    Outage("chat", "the chat is away for 30 s", the_chat_is_away, "web-7 is dead"),
+    Outage("liar", "a liar sends first", a_liar_is_first, "web-7 is dead", for_s=330),
+    Outage("freeze", "a process stands still for 15 s", a_freeze, "web-7 is dead"),
+)
+
+
+class Outcome(NamedTuple):
+    """What people read: how many messages about the outage, how many with its cause, and how soon."""
+
+    messages: int
+    right: int
+    after_s: float
+    texts: Sequence[str]
+
+
+def tell(lan: Network, outage: Outage, *, is_hasty: bool = False) -> Outcome:
+    """Let an outage happen, and return what came in the chat; if hasty, until the message is there."""
+    site = Site(lan)
+    try:
+        outage.happens(site)
+        if is_hasty:
+            wait_until(lambda: len(site.messages()) >= outage.messages, site.lan.record.told)
+        else:
+            time.sleep(outage.for_s)
+        messages = [each for each in site.messages() if each["event"] != "back" or outage.over]
+        texts = [str(each["text"]) for each in site.messages()]
+        right = sum(each["event"] == "back" or outage.words in str(each["text"]) for each in messages)
+        after_s = float(str(messages[0]["at"])) - site.found_at() if messages else inf
+        return Outcome(len(messages), right, after_s, texts)
+    finally:
+        site.close_chat()

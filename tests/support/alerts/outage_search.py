@@ -1,0 +1,229 @@
+"""Plays random stories of outages, and looks for messages that are wrong: `python -m tests.support.alerts.outage_search`.
+
+A seed gives a story: machines crash, lose power, come and go, are upgraded, replaced and cut off, and
+services fail. Each message has to be true, and to say what `status` says at that moment. Each outage is told
+once, and so is its end.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+
+from gossip.alerts.formatting import inert
+from gossip.commands.explain import now_of
+from gossip.core.views import outage_text
+from tests.support.alerts.simulated_cluster import Seen, Site
+
+_SIZE = 5
+_LATE_S = 12.0  # until nodes notice what a message can't know yet
+_LONG_S = 40.0  # what lasts longer is news
+_FLAPPING_S = 65.0  # a machine that came and went is told as such for so long
+_END_S = 700.0  # then all has been told
+
+Key = tuple[int, str]  # a machine, and a service of it or ""
+Step = tuple[float, str, tuple[Any, ...]]  # when, and which method of `Story` to call with what
+
+
+class Told(NamedTuple):
+    at: float
+    kind: str
+    about: frozenset[Key]
+
+
+class Story(Site):
+    """A site that knows what is true. Steps that make no sense do nothing."""
+
+    def __init__(self, patch: pytest.MonkeyPatch, seed: int) -> None:
+        self.told: list[Told] = []
+        self.lines: list[str] = []  # what happened, and what people read
+        self.problems: list[str] = []
+        self.began: dict[Key, list[float]] = {}
+        self.ended: dict[Key, list[float]] = {}
+        self.off: set[int] = set()
+        self.replaced: set[int] = set()
+        self.apart: set[int] = set()
+        self.was_cut = False
+        super().__init__(patch, _SIZE, seed)
+
+    def note(self, what: str, lines: list[str] | None = None) -> None:
+        (self.lines if lines is None else lines).append(f"{self.world.now:7.1f} s  {what}")
+
+    # Steps.
+
+    def crash(self, number: int, silent: bool) -> None:
+        if number not in self.off:
+            self.note(f"m{number} {'loses power' if silent else 'crashes'}")
+            self.off.add(number)
+            self.began.setdefault((number, ""), []).append(self.world.now)
+            self.kill(number, silent=silent)
+
+    def leave(self, number: int) -> None:
+        if number not in self.off:
+            self.note(f"m{number} stops in order")
+            self.off.add(number)
+            self.stop(number)
+
+    def boot(self, number: int) -> None:
+        if number in self.off - self.replaced:
+            self.note(f"m{number} starts")
+            self.off.remove(number)
+            self._end((number, ""))
+            self.revive(number)
+            for machine, service in self.began:
+                if machine == number and service and self._lasts((machine, service)):
+                    self.fail(number, **{service: "HTTP 503"})
+
+    def replace(self, number: int) -> None:
+        if number in self.off - self.replaced:
+            self.note(f"another machine gets the name m{number}")
+            self.replaced.add(number)
+            self._end((number, ""))
+            self.add(number + 100, name=f"m{number}", rack="a")
+
+    def ill(self, number: int, service: str, why: str | None) -> None:
+        if (why is None) == self._lasts((number, service)):
+            self.note(f"{service} on m{number} {'works' if why is None else 'fails'}")
+            if why is None:
+                self._end((number, service))
+            else:
+                self.began.setdefault((number, service), []).append(self.world.now)
+            if number not in self.off:
+                self.fail(number, **{service: why})
+
+    def part(self, *numbers: int) -> None:
+        if not self.apart:
+            self.note(f"{numbers} are cut off")
+            self.apart, self.was_cut = {*numbers}, True
+            self.cut(*numbers)
+
+    def join_again(self) -> None:
+        self.note("the network heals")
+        self.apart = set()
+        self.heal()
+
+    def _lasts(self, key: Key) -> bool:
+        return len(self.began.get(key, ())) > len(self.ended.get(key, ()))
+
+    def _end(self, key: Key) -> None:
+        if self._lasts(key):
+            self.ended.setdefault(key, []).append(self.world.now)
+
+    # Laws.
+
+    def post(self, sender: Seen, order: Any, text: str) -> None:
+        super().post(sender, order, text)
+        self.note(f"  {order.kind}: {text}")
+        own = int(sender.address.host.rpartition(".")[2])
+        about = frozenset(
+            (int(each.member.host.rpartition(".")[2]), each.service) for each in order.incidents
+        )
+        if not order.is_few:
+            self.told.append(Told(self.world.now, order.kind, about))
+        for number, service in about:
+            if (own in self.apart) == (number in self.apart) and not self._is_true(
+                order.kind, (number, service)
+            ):
+                self.note(f"that isn't so: {text}", self.problems)
+        for each in now_of(sender, self.instant().wall).outages if order.kind == "lost" else ():
+            named = {
+                (int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.machines
+            }
+            if named & about and outage_text.sentence(each, inert) not in text:
+                self.note(
+                    f"status says {outage_text.sentence(each)!r}, and people read {text!r}", self.problems
+                )
+
+    def _is_true(self, kind: str, key: Key) -> bool:
+        now, ended = self.world.now, self.ended.get(key, [])
+        if kind == "back":
+            return not self._lasts(key) or self.began[key][-1] > now - _LATE_S
+        is_flapping = len(ended) > 2 and ended[-1] > now - _FLAPPING_S
+        return self._lasts(key) or self.was_cut or is_flapping or ended[-1] > now - _LATE_S
+
+    def finish(self) -> None:
+        """Judge the whole, once all has been well for long. After a cut both sides tell what they saw."""
+        for key, began in self.began.items() if not self.was_cut else ():
+            about = [each for each in self.told if key in each.about]
+            kinds = "".join(each.kind[0] for each in about)  # of lost, again and back
+            if key[1] and (key[0], "") in self.began:  # that the machine is dead says more
+                continue
+            if kinds.replace("la", "l").replace("lb", "").strip("b"):
+                self.note(f"{key} was told like this: {[each.kind for each in about]}", self.problems)
+            for start, end in zip(began, self.ended.get(key, ()), strict=False):
+                if end > start + _LONG_S and not any(each.at > start for each in about):
+                    self.note(f"nobody heard of {key}", self.problems)
+
+
+def plan(seed: int) -> list[Step]:
+    rng, steps, at = Random(seed), list[Step](), 0.0
+    everybody = range(1, _SIZE + 1)
+    for _ in range(rng.randint(1, 3)):
+        number, silent, service = rng.choice(everybody), rng.random() < 0.5, rng.choice(("web", "db"))
+        some, lasts_s = rng.sample(everybody, 3), rng.choice((3, 8, 20, 50, 120, 320))
+        when, end = at, at + lasts_s
+        match rng.choice(("crash", "flap", "upgrade", "blip", "ill", "flicker", "cut", "replace")):
+            case "crash":
+                steps += [(at, "crash", (number, silent)), (end, "boot", (number,))]
+            case "replace":
+                steps += [(at, "crash", (number, silent)), (end, "replace", (number,))]
+            case "cut":
+                steps += [(at, "part", tuple(some[:2])), (end, "join_again", ())]
+            case "ill":
+                steps += [(at, "ill", (each, service, "HTTP 503")) for each in some]
+                steps += [(end, "ill", (each, service, None)) for each in some]
+            case "blip":  # of the power
+                steps += [(at, "crash", (each, False)) for each in everybody]
+                steps += [(at + rng.uniform(1, 6), "boot", (each,)) for each in everybody]
+            case "upgrade":
+                for each in rng.sample(everybody, _SIZE):
+                    steps += [(when, "leave", (each,)), (when + rng.choice((2, 5, 15)), "boot", (each,))]
+                    when = steps[-1][0] + rng.choice((1, 5, 20))
+            case "flap" | "flicker" as kind:
+                for _ in range(rng.randint(2, 5)):
+                    end = when + rng.uniform(5, 25)
+                    if kind == "flap":
+                        steps += [(when, "crash", (number, silent)), (end, "boot", (number,))]
+                    else:
+                        steps += [
+                            (when, "ill", (number, service, "HTTP 503")),
+                            (end, "ill", (number, service, None)),
+                        ]
+                    when = end + rng.uniform(5, 25)
+        at = max(when, at + rng.choice((1, 10, lasts_s, lasts_s + 30)))
+    return sorted(steps, key=lambda step: step[0])
+
+
+def play(seed: int, steps: Sequence[Step]) -> Story:
+    with pytest.MonkeyPatch.context() as patch:
+        story = Story(patch, seed)
+        began = story.world.now
+        for at, what, how in steps:
+            story.wait(max(0.0, began + at - story.world.now))
+            getattr(story, what)(*how)
+        story.wait(_END_S)
+        story.finish()
+    return story
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Search for messages about outages that are wrong.")
+    parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
+    parser.add_argument("--seeds", type=int, default=50, metavar="N", help="how many (default 50)")
+    args, broke = parser.parse_args(), 0
+    for seed in range(args.seed, args.seed + args.seeds):
+        story = play(seed, plan(seed))
+        if story.problems:
+            broke += 1
+            print(f"WRONG with seed {seed}:", *story.lines, "", *story.problems, "", sep="\n", flush=True)
+    print(f"{args.seeds} stories: {broke} with wrong messages")
+    return 1 if broke else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,93 @@
+"""Let each outage happen some times, and count the messages: `python -m tests.support.alerts.outage_table [--write FILE]`.
+
+With `--write`, the table replaces the text between `<!-- outages -->` and `<!-- end of outages -->` in FILE.
+`--results FILE` keeps what came, and the table has all that is in there.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from statistics import median
+from time import monotonic
+
+from gossip.util import doc_tables
+from tests.support.alerts.outage_scenarios import OUTAGES, Outage, Outcome, tell
+from tests.support.hosts.network import network, why_not
+
+
+def once(outage: Outage) -> Outcome | None:
+    """Let an outage happen in a network of its own; None if that couldn't be made."""
+    try:
+        with network() as lan:
+            result = tell(lan, outage)
+    except AssertionError as error:
+        print(f"outages: {outage.name}: {str(error)[:1000]}", file=sys.stderr, flush=True)
+        return None
+    print(f"{outage.name}: {result.after_s:.1f} s {result.texts}", file=sys.stderr, flush=True)
+    return result
+
+
+def line(outage: Outage, outcomes: Sequence[Outcome]) -> str:
+    """Return an outage's line of the table."""
+    due = outage.messages + outage.over
+    exact = sum(each.messages == due for each in outcomes)
+    right = sum(each.right == each.messages for each in outcomes if each.messages)
+    after = sorted(each.after_s for each in outcomes if each.messages)
+    cells = [outage.what, str(due or "none"), f"{exact} of {len(outcomes)}"]
+    cells += [f"{right} of {len(after)}", f"{median(after):.0f} s, {after[-1]:.0f} s"] if after else ["", ""]
+    return f"| {' | '.join(cells)} |"
+
+
+def kept(
+    file: Path, results: Sequence[tuple[str, Outcome]], took_s: float
+) -> tuple[list[tuple[str, Outcome]], float]:
+    """Add results to those in a file; return all, and how long they took."""
+    with file.open("a", encoding="utf-8") as out:
+        out.writelines(json.dumps([name, *each]) + "\n" for name, each in results)
+        out.write(json.dumps(["", took_s]) + "\n")
+    rows = [json.loads(row) for row in file.read_text(encoding="utf-8").splitlines()]
+    return [(name, Outcome(*each)) for name, *each in rows if name], sum(row[1] for row in rows if not row[0])
+
+
+def main(argv: Sequence[str]) -> int:
+    """Return 0 when all happened, and 1 when no hosts can be made here."""
+    parser = argparse.ArgumentParser(prog="python -m tests.support.alerts.outage_table", description=__doc__)
+    names = [outage.name for outage in OUTAGES]
+    parser.add_argument("--times", type=int, default=20, metavar="N", help="how often each (default 20)")
+    parser.add_argument("--at-once", type=int, default=12, metavar="N", help="how many networks (default 12)")
+    parser.add_argument(
+        "--only", nargs="+", choices=names, default=names, metavar="NAME", help=", ".join(names)
+    )
+    doc_tables.add_write(parser, "outages")
+    parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file")
+    args = parser.parse_args(argv)
+    if reason := why_not():
+        print(f"outages: {reason}", file=sys.stderr)
+        return 1
+    began = monotonic()
+    chosen = [outage for outage in OUTAGES if outage.name in args.only]
+    with ThreadPoolExecutor(args.at_once) as pool:
+        calls = [(outage, pool.submit(once, outage)) for _ in range(args.times) for outage in chosen]
+        called = [(outage.name, call.result()) for outage, call in calls]
+    results = [(name, each) for name, each in called if each is not None]
+    took_s = monotonic() - began
+    if args.results is not None:
+        results, took_s = kept(args.results, results, took_s)
+    table = ["| what happens | right | so many came | right cause | after it was noticed: median, longest |"]
+    table.append("|---|---|---|---|---|")
+    for outage in OUTAGES:
+        if outcomes := [each for name, each in results if name == outage.name]:
+            table.append(line(outage, outcomes))
+    text = "\n".join([doc_tables.machine(took_s), "", *table])
+    print(text)
+    doc_tables.write(args.write, "outages", text)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

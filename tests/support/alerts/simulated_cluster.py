@@ -1,0 +1,228 @@
+"""Simulated nodes that send messages to a chat, and what each of them shows people meanwhile.
+
+The nodes, what they decide and all sentences are those of real ones. Only time, network and chat are made up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from gossip.alerts import notifier as notifier_module
+from gossip.alerts.formatting import message
+from gossip.alerts.notifier import Notifier
+from gossip.commands import show
+from gossip.commands.explain import now_of
+from gossip.commands.registry import run
+from gossip.config.loader import flat, load_settings
+from gossip.core.effects import Instant
+from gossip.core.views.history import Happening, History
+from gossip.core.wire.address import Address
+from gossip.core.wire.record import marks_of
+from gossip.sim.network import cut_off
+from gossip.sim.node import Actor
+from gossip.sim.world import World
+from gossip.util.program import PYTHON
+from gossip.web.cluster_feed import machines_of, verdict_of
+from tests.support.fake_node import FakeConsole
+
+_CHAT = "exec:true"
+
+
+class Site:
+    """A cluster of nodes, m1 and so on, in racks of four. `posts` is what came in the chat, and when."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, size: int, seed: int = 1, **names: str) -> None:
+        self.world = World(seed)
+        self.posts: list[tuple[float, str]] = []
+        self.seen: dict[Address, Seen] = {}
+        self.names = names
+        self._patch = monkeypatch
+        self._clock: Actor | None = None
+        clock = SimpleNamespace(time=lambda: self.instant().wall, monotonic=lambda: self.instant().mono)
+        monkeypatch.setattr(notifier_module, "time", clock)
+        monkeypatch.setattr(notifier_module, "gevent", Mock(spawn_later=self._later))
+        monkeypatch.setattr(show, "time", lambda: self.instant().wall)
+        self.world.observe(lambda actor, event, _: self.seen[actor.address].take(event))
+        for number in range(1, size + 1):
+            self.add(number)
+            self.wait(0.2)
+        self.wait(30)
+
+    def add(self, number: int, address: str = "", name: str | None = None, **tags: str) -> None:
+        name = self.names.get(f"m{number}", f"m{number}") if name is None else name
+        rack = "abcdefgh"[(number - 1) // 4 % 8]
+        tags = {"rack": rack, "role": "web"} | tags
+        listen = address or f"10.0.0.{number}:5001"
+        join = [str(each) for each in [*self.seen][:3]]
+        node = {"listen": listen, "name": name, "join": join, "data_dir": "/data"}
+        settings = load_settings(
+            options=flat({"node": node, "tags": tags, "notify": {"urls": [_CHAT]}}, PYTHON)
+        )
+        actor = self.world.add(settings, Address.parse(listen))
+        self.start(actor)
+
+    def start(self, actor: Actor, kept: Any = None, happened: Iterable[Happening] = ()) -> None:
+        self.seen[actor.address] = Seen(self, actor, kept, happened)
+
+    def instant(self) -> Instant:
+        return self.world.instant(self._clock or next(iter(self.world.actors.values())))
+
+    def _later(self, after_s: float, do: Any) -> Mock:
+        self.world.at(self.world.now + after_s, do)
+        return Mock()
+
+    def post(self, sender: Seen, order: Any, text: str) -> None:
+        self.posts.append((self.world.now, text))
+
+    # What happens.
+
+    def wait(self, seconds: float) -> None:
+        until = self.world.now + seconds
+        while self.world.now < until:
+            self.world.run_until(min(until, self.world.now + 0.5))
+            for seen in [*self.seen.values()]:
+                seen.look()
+
+    def address(self, number: int) -> Address:
+        return Address.parse(f"10.0.0.{number}:5001")
+
+    def stop(self, *numbers: int) -> None:
+        """Stop nodes in order, as `systemctl stop` does."""
+        for number in numbers:
+            self.do(number, "handle_stop")
+            self.wait(0.5)
+            self.kill(number, silent=False)
+
+    def kill(self, *numbers: int, silent: bool = True) -> None:
+        for number in numbers:
+            self.world.kill(self.address(number), silent=silent)
+
+    def revive(self, *numbers: int) -> None:
+        for number in numbers:
+            actor = self.world.restart(self.address(number), keep=True)
+            before = self.seen[actor.address]
+            self.start(actor, before.kept, before.history)
+
+    def cut(self, *numbers: int) -> None:
+        self.world.network.cuts.append(cut_off({self.address(number) for number in numbers}))
+        self.world.streams.look()
+
+    def heal(self) -> None:
+        self.world.network.heal(self.world.now)
+
+    def do(self, number: int, what: str, *args: Any) -> None:
+        actor = self.world.actors[self.address(number)]
+        self.world.carry_out(actor, getattr(actor.node, what)(*args, self.world.instant(actor)))
+
+    def fail(self, number: int, **checks: str | None) -> None:
+        for name, why in checks.items():
+            self.do(number, "note_check", name, why)
+
+    # What people see.
+
+    def chat(self) -> list[str]:
+        return [text for _, text in self.posts]
+
+    def status(self, at: int = 1) -> str:
+        return " ".join(run(self.seen[self.address(at)], "status").lines[1:])
+
+    def page(self, at: int = 1) -> str:
+        console, wall = self.seen[self.address(at)], self.instant().wall
+        now = now_of(console, wall)
+        verdict = verdict_of(now, machines_of(console, now, wall), [])
+        return " ".join([verdict.headline, *verdict.detail])
+
+    def history(self, at: int = 1) -> list[str]:
+        return [" ".join(line.split()[1:]) for line in run(self.seen[self.address(at)], "history").lines]
+
+
+class Seen(FakeConsole):
+    """What a simulated node shows, and its notifier."""
+
+    def __init__(self, site: Site, actor: Actor, kept: Any, happened: Iterable[Happening]) -> None:
+        super().__init__()
+        self._site, self._actor, self._life = site, actor, actor.life
+        self.address, self.kept = actor.address, kept
+        node = actor.node
+        known = [each.entry.address for each in actor.kept.members] if actor.kept is not None else []
+        words = node.membership.last_word_of
+        self.history = History(actor.address, words, self.now.wall, [*happened], known)
+        site._patch.setattr(notifier_module, "_Outbox", Outbox)
+        self.notifier = Notifier(self, pytest.fail, 1024, kept)  # type: ignore[arg-type]
+        self.notifier.use([_CHAT])
+        self.sending: tuple[float, Any] | None = None
+
+    @property
+    def now(self) -> Instant:
+        return self._site.world.instant(self._actor)
+
+    @property
+    def _shown(self) -> Any:
+        return self._actor.node.shown
+
+    def status(self) -> Any:
+        return self._shown.status() if hasattr(self, "_actor") else super().status()
+
+    def members(self) -> Any:
+        return self._shown.members(self.now)
+
+    def blacklist(self) -> Any:
+        return self._shown.blacklist(self.now)
+
+    def senders(self, mark: str) -> Any:
+        return self._shown.senders(mark)
+
+    def explain(self, address: Address) -> Any:
+        story, history = self._shown.explain(address, self.now), self.history
+        return replace(story, happened=tuple(history.of(address)), well_since=history.well_since(address))
+
+    def tell(self, event: Any) -> None:
+        pass
+
+    def tell_notifiers(self, name: str, text: str) -> None:
+        self._site.world.carry_out(self._actor, self._actor.node.tell_notifiers(name, text, self.now))
+
+    def take(self, event: Any) -> None:
+        self.history.take(event, self.now.wall)
+        self.notifier.take(event)
+
+    def look(self) -> None:
+        """Do what an outbox does, in the time of the world."""
+        if not self._actor.alive or self._actor.life != self._life:
+            return
+        self.kept = self.notifier.to_keep()
+        (outbox,) = self.notifier._outboxes.values()
+        if self.sending is None:
+            if outbox.turns.due_at > self.now.mono and not outbox.news.is_set():
+                return
+            outbox.news.clear()
+            outbox._send = self._begin
+            outbox._look()
+        elif self.now.mono >= self.sending[0]:
+            (_, order), self.sending = self.sending, None
+            members = self.members()
+            order = outbox.turns.renewed(order, self.now, outbox._scene(members))
+            if order is not None:
+                gone = notifier_module.former(self.blacklist())
+                sight = notifier_module.Sight(
+                    members, self.now.wall, gone, lambda each: self.explain(each).happened
+                )
+                said = message(order, sight)
+                if said.fields["machines"]:
+                    self._site.post(self, order, said.text)
+                outbox._claim(outbox.turns.sent(order, self.now, is_sure=True))
+
+    def _begin(self, order: Any) -> None:
+        self.sending = self.now.mono + order.wait_s, order
+
+
+class Outbox(notifier_module._Outbox):
+    def __init__(self, node: Any, mark: str, url: str, open_files: int) -> None:
+        super().__init__(node, mark, url, open_files)
+        assert mark == marks_of((_CHAT,))

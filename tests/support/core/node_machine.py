@@ -1,0 +1,402 @@
+"""A node under random histories: answers, streams, failures, time, restarts and commands in any order."""
+
+from __future__ import annotations
+
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from gossip.core import events as ev
+from gossip.core.effects import (
+    Call,
+    CloseStream,
+    Join,
+    OpenStream,
+    Output,
+    Purpose,
+    SaveSnapshot,
+    Schedule,
+    Send,
+    Timer,
+)
+from gossip.core.membership.local_node import Identity
+from gossip.core.membership.table import Table
+from gossip.core.snapshot import Snapshot
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.messages import END, SAME, read_alive, read_pull, read_suspect
+from gossip.core.wire.record import Word, read_word
+from gossip.core.wire.reply import End, Failure, Pulled
+from gossip.core.wire.signing import is_signed
+from tests.support.core.harness import (
+    ANYTHING,
+    ED,
+    OWN,
+    SKEW_S,
+    A,
+    B,
+    C,
+    D,
+    Said,
+    World,
+    decode_all,
+    line_of,
+    nth,
+    secret_of,
+)
+
+KEYED = (A, B, C, Address("2001:db8::7", 5001))
+CLASSIC = (D, nth(1), Address("127.0.0.1", 5009))
+PEERS = (*KEYED, *CLASSIC)
+LIVES = 2
+peers = st.sampled_from(PEERS)
+ages = st.sampled_from([-SKEW_S - 9, -SKEW_S, -5, 0, 1, 10, 500])
+kinds = st.sampled_from(["word", "word", "forged", "entry", "suspect", "alive", "leaving"])
+claims = st.lists(st.tuples(kinds, st.sampled_from([*PEERS, OWN]), ages, st.integers(0, 2)), max_size=5)
+junk = st.lists(
+    st.sampled_from([b"x", b"\xff", b"10.0.1.1:5001,1", b"#word", b"#suspect x", SAME, b"", b"1" * 200]),
+    max_size=3,
+)
+Claim = tuple[str, Address, int, int]
+
+
+class NodeMachine(RuleBasedStateMachine):
+    """What must hold after each step of any history. The limits are so small that histories meet them."""
+
+    MAX_OPEN, MAX_MEMBERS, STREAMS, ACCEPTED = 4, 5, 2, 3
+
+    @initialize(trust=st.sampled_from(["verify", "verify", "hearsay"]), seed=st.integers(0, 99))
+    def start(self, trust: str, seed: int) -> None:
+        self.trust = trust
+        self.world = World(
+            seed,
+            node={"join": ("seed",), "data_dir": "somewhere"},
+            gossip={"trust": trust, "max_members": self.MAX_MEMBERS},
+            attention={
+                "checks_per_round": 2,
+                "checks_per_round_joining": 3,
+                "joining_rounds": 0,
+                "jitter_rounds": 0.25,
+                "candidate_retry_s": 10.0,
+                "distrust_s": 20.0,
+                "queue_max": 8,
+                "queue_max_per_source": 3,
+                "max_open_pulls": self.MAX_OPEN,
+            },
+            blacklist={
+                "failures_to_blacklist": 3,
+                "strikes_to_blacklist": 2,
+                "blacklist_base_s": 2.0,
+                "blacklist_max_s": 8.0,
+                "forget_after_s": 60.0,
+            },
+            streams={"dialled": self.STREAMS, "accepted_max": self.ACCEPTED, "renew_s": 20.0},
+        )
+        self.in_person: set[Word | Entry] = set()  # what peers said of themselves
+        self.shown: dict[Address, set[bytes]] = {}  # the keys that they showed in person
+        self.heard: set[Entry] = set()
+        self.kept: Snapshot | None = None
+        self.begin()
+        for peer in (A, B, D):
+            self.connect(peer)
+            while peer in self.open:
+                self.answer_with(peer, self.says_itself(peer, 10, 0, 0, False))
+        while self.dialling:
+            self.dialled(is_open=True)
+
+    def begin(self) -> None:
+        """Start the node, for the first time or again."""
+        self.node = self.world.node
+        self.open: dict[Address, Purpose] = {}
+        self.were_open = 0  # before the answer that the node handles
+        self.dialling: list[Address] = []
+        self.streams: dict[int, tuple[Address, bool]] = {}
+        self.timers: dict[Timer, float] = {}
+        self.latest: dict[bytes, int] = {}
+        self.told = dict.fromkeys(
+            (view.entry.address for view in self.node.shown.members(self.world.now)), "ok"
+        )
+        self.carry_out(self.node.handle_start(self.world.now))
+
+    def carry_out(self, out: Output) -> None:
+        for event in out.events:
+            match event:
+                case ev.MemberAdded() | ev.MemberForgiven() | ev.MemberAnswered():
+                    self.told[event.member] = "ok"
+                case ev.MemberSuspected():
+                    self.told[event.member] = "suspect"
+                case ev.MemberUnreachable():
+                    self.told[event.member] = "unreachable"
+                case ev.MemberBlacklisted() | ev.MemberBlocked() | ev.MemberExcluded():
+                    self.told.pop(event.member, None)
+        for effect in out.effects:
+            match effect:
+                case Call():
+                    self.note_call(effect)
+                case OpenStream(peer, _):
+                    assert peer in self.shown, "spoke first to a node that never showed a word"
+                    assert peer not in self.dialling
+                    self.dialling.append(peer)
+                case Send(stream, data):
+                    assert stream in self.streams
+                    assert data.endswith(b"\n")
+                    for line in data.splitlines():
+                        self.note_line(line)
+                case CloseStream(stream):
+                    del self.streams[stream]
+                case Schedule(timer, when):
+                    assert when >= self.world.mono
+                    self.timers[timer] = when
+                case SaveSnapshot():
+                    self.kept = self.node.snapshot(self.world.now)
+                case Join():
+                    pass
+        assert sum(not is_dialled for _, is_dialled in self.streams.values()) <= self.ACCEPTED
+
+    def note_call(self, call: Call) -> None:
+        peer, purpose = call.peer, call.purpose
+        assert peer not in self.open, "two calls to one peer"
+        assert peer != OWN
+        assert self.world.blacklisted().get(peer) != "blocked"
+        assert not call.request or peer in self.shown, "spoke first to a node that never showed a word"
+        if purpose is not Purpose.USER:
+            # The pull after a first contact takes its place, and a user may have opened more.
+            assert len(self.open) < max(self.MAX_OPEN, self.were_open)
+        self.open[peer] = purpose
+
+    def note_line(self, line: bytes) -> None:
+        """A node passes on only what it believes or a key proves, and suspects only members and lost ones."""
+        word, sign = read_word(line), read_alive(line)
+        if sign is not None:
+            keys = {self.world.node.own.key} if sign.address == OWN else self.shown[sign.address]
+            assert any(is_signed(line, key, "", ED) for key in keys)
+        elif word is None:
+            suspect = read_suspect(line)
+            known = {*self.world.believed(), *self.world.blacklisted()}
+            assert suspect in known or line.startswith(b"#cluster") or line == END
+        elif word.address != OWN:
+            assert word.is_signed("", ED)
+            assert word.key in self.shown[word.address] or self.trust == "hearsay"
+
+    def lines(self, said: list[Claim], source: Address | None = None) -> list[Said]:
+        return [self.claimed(*each) for each in said if each[1] != source]
+
+    def claimed(self, kind: str, subject: Address, age_s: int, state: int) -> Said:
+        """Return what somebody says of a subject; a genuine word may be of any of its lives."""
+        match kind:
+            case "forged":
+                return self.world.forged(subject, state, age_s)
+            case "entry":
+                entry = self.world.entry(subject, state, age_s)
+                self.heard.add(entry)
+                return entry
+            case "alive":
+                return self.world.sign(subject, age_s, life=state % LIVES)
+            case "suspect":
+                return b"#suspect " + str(subject).encode("ascii")
+        return self.world.word(subject, state, age_s, life=state % LIVES, leaving=kind == "leaving")
+
+    def says_itself(self, peer: Address, age_s: int, state: int, life: int, leaving: bool) -> list[Said]:
+        """Return what a peer says of itself, as its kind does."""
+        if peer in CLASSIC:
+            entry = self.world.entry(peer, state, age_s)
+            self.in_person.add(entry)
+            self.heard.add(entry)
+            return [entry]
+        word = self.world.word(peer, state, age_s, life=life, leaving=leaving)
+        self.shown.setdefault(peer, set()).add(word.key)
+        return [word.entry, word]
+
+    # Time.
+
+    @rule(late_s=st.sampled_from([0.0, 0.05, 4.0, 100.0]))
+    def begin_round(self, late_s: float) -> None:
+        self.world.mono = max(self.world.mono, self.timers.pop(Timer.ROUND)) + late_s
+        self.carry_out(self.node.handle_timer(Timer.ROUND, self.world.now))
+        assert Timer.ROUND in self.timers
+
+    @precondition(lambda self: Timer.WAKE in self.timers)
+    @rule()
+    def wake(self) -> None:
+        self.world.mono = max(self.world.mono, self.timers.pop(Timer.WAKE))
+        self.carry_out(self.node.handle_timer(Timer.WAKE, self.world.now))
+        assert self.timers.get(Timer.WAKE, self.world.mono + 1) > self.world.mono, "it wakes itself for ever"
+
+    # Calls.
+
+    @precondition(lambda self: self.open)
+    @rule(
+        which=st.integers(0, 9),
+        own=st.sampled_from([(0, 0), (0, 1), (10, 2), (500, 1), (-SKEW_S - 9, 1), None]),
+        life=st.integers(0, LIVES - 1),
+        leaving=st.sampled_from([False, False, False, False, True]),
+        claims=claims,
+        junk=junk,
+        end=st.sampled_from([End.CLOSED, End.CLOSED, End.MAX_BYTES]),
+    )
+    def answer(
+        self,
+        which: int,
+        own: tuple[int, int] | None,
+        life: int,
+        leaving: bool,
+        claims: list[Claim],
+        junk: list[bytes],
+        end: End,
+    ) -> None:
+        peer = list(self.open)[which % len(self.open)]
+        said = [] if own is None else self.says_itself(peer, *own, life, leaving)
+        self.answer_with(peer, [*said, *self.lines(claims, peer), *junk], end)
+
+    def answer_with(self, peer: Address, said: list[Said], end: End = End.CLOSED) -> None:
+        self.were_open = len(self.open)
+        del self.open[peer]
+        data = b"".join(line_of(each) + b"\n" for each in said)
+        self.carry_out(self.node.handle_answer(peer, Pulled(data, end), self.world.now))
+        self.were_open = 0
+
+    @precondition(lambda self: self.open)
+    @rule(
+        which=st.integers(0, 9),
+        reason=st.sampled_from(["refused", "refused", "timeout", "reset"]),
+        ours=st.sampled_from([False, False, True]),
+    )
+    def fail(self, which: int, reason: str, ours: bool) -> None:
+        peer = list(self.open)[which % len(self.open)]
+        del self.open[peer]
+        self.carry_out(self.node.handle_failure(peer, Failure(reason, ours=ours), self.world.now))
+
+    # Streams.
+
+    @precondition(lambda self: self.dialling)
+    @rule(is_open=st.booleans())
+    def dialled(self, is_open: bool) -> None:
+        peer = self.dialling.pop(0)
+        if is_open:
+            number = self.world.next_stream()
+            self.streams[number] = peer, True
+            self.carry_out(self.node.handle_stream(number, peer, self.world.now))
+        else:
+            self.carry_out(self.node.handle_no_stream(peer, self.world.now))
+
+    @rule(
+        caller=st.sampled_from([*PEERS, OWN]),
+        life=st.integers(0, LIVES),
+        host=st.sampled_from(["", "", "198.51.100.77"]),
+    )
+    def called(self, caller: Address, life: int, host: str) -> None:
+        number = self.world.next_stream()
+        self.streams[number] = caller, False
+        first, before = self.world.hello(caller, life), self.world.believed()
+        lost = set(self.world.blacklisted())
+        out = self.node.handle_caller(number, host or caller.host, first, self.world.now)
+        assert not host or number in [each.stream for each in out.effects if isinstance(each, CloseStream)]
+        # The new one may be one too many until the output is carried out.
+        self.carry_out(out)
+        if caller in lost and ED.key_of(secret_of(caller, life)) in self.shown.get(caller, ()):
+            # It was lost, and is a member again, unless there is no room for it.
+            assert {**self.world.believed(), caller: None} == {**before, caller: None}
+        else:
+            assert self.world.believed() == before
+
+    @precondition(lambda self: self.streams)
+    @rule(which=st.integers(0, 9), claims=claims, junk=junk)
+    def news(self, which: int, claims: list[Claim], junk: list[bytes]) -> None:
+        number = list(self.streams)[which % len(self.streams)]
+        lines = [line_of(each) for each in [*self.lines(claims), *junk]]
+        members, lost = set(self.world.believed()), set(self.world.blacklisted()) & self.shown.keys()
+        self.carry_out(self.node.handle_news(number, lines, self.world.now))
+        assert set(self.world.believed()) <= members | lost  # nobody becomes one without an answer
+
+    @precondition(lambda self: self.streams)
+    @rule(which=st.integers(0, 9))
+    def stream_ends(self, which: int) -> None:
+        number = list(self.streams)[which % len(self.streams)]
+        del self.streams[number]
+        self.carry_out(self.node.handle_stream_end(number, self.world.now))
+
+    # The user, and the machine.
+
+    @rule(addresses=st.lists(st.sampled_from([*PEERS, OWN]), max_size=8))
+    def join(self, addresses: list[Address]) -> None:
+        self.carry_out(self.node.handle_join(addresses, self.world.now))
+
+    @rule(peer=peers)
+    def connect(self, peer: Address) -> None:
+        if self.world.blacklisted().get(peer) != "blocked":
+            self.carry_out(self.node.connect(peer, self.world.now))
+
+    @rule(peer=st.sampled_from([C, nth(1)]), for_good=st.booleans())
+    def block_or_unblock(self, peer: Address, for_good: bool) -> None:
+        change = self.node.block if for_good else self.node.unblock
+        self.carry_out(change(peer, self.world.now))
+
+    @rule(state=st.integers(0, 9), clock_s=st.sampled_from([0, 0, -1000, -20, 40, 1000]))
+    def set_state(self, state: int, clock_s: int) -> None:
+        self.world.wall_ahead += clock_s
+        out = self.node.set_state(state, self.world.now)
+        assert self.node.own.state == state
+        assert any(isinstance(event, ev.OwnStateSet) for event in out.events)
+        self.carry_out(out)
+
+    @rule(orderly=st.booleans(), down_s=st.sampled_from([0.0, 0.5, 30.0]))
+    def restart(self, orderly: bool, down_s: float) -> None:
+        """Stop or crash, and start again with the last snapshot, if there is one."""
+        if orderly:
+            self.carry_out(self.node.handle_stop(self.world.now))
+            assert self.node.own.is_leaving
+            self.kept = self.node.snapshot(self.world.now)
+        self.world.mono += down_s
+        last = self.node.own
+        self.world.node = self.world.new_node(kept=self.kept)
+        assert not self.world.node.own.is_leaving
+        if orderly and self.world.node.own.key == last.key:
+            assert self.world.node.own.beats(last)
+        assert isinstance(self.world.node.snapshot(self.world.now).identity, Identity)
+        self.begin()
+
+    # What always holds.
+
+    @invariant()
+    def the_served_table_is_whole_and_holds_nobody_blacklisted(self) -> None:
+        served = decode_all(self.node.table.render(), rules=ANYTHING)
+        assert served.rejected == {}
+        assert served.entries[0] == self.node.own.entry
+        assert served.directives == [self.node.own.line]
+        listed = [entry.address for entry in served.entries]
+        assert len(listed) == len(set(listed)) == self.node.shown.status().members <= self.MAX_MEMBERS + 1
+        assert not set(listed) & set(self.world.blacklisted())
+
+    @invariant()
+    def events_told_how_each_member_is(self) -> None:
+        shown = {}
+        for view in self.node.shown.members(self.world.now):
+            is_well = view.unreachable_s is None
+            shown[view.entry.address] = "unreachable" if not is_well else "suspect" if view.failures else "ok"
+        assert shown == self.told
+
+    @invariant()
+    def members_spoke_for_themselves(self) -> None:
+        for address, said in self.world.believed().items():
+            if isinstance(said, Word):
+                assert said.key in self.shown[address] or self.trust == "hearsay"
+                assert said.is_signed("", ED)
+                assert said.key in {ED.key_of(secret_of(address, life)) for life in range(LIVES)}
+            else:
+                assert said in (self.in_person if self.trust == "verify" else self.heard) or (
+                    address in self.shown
+                )
+
+    @invariant()
+    def digests_stand_for_what_is_held(self) -> None:
+        fresh = Table(self.node.own)
+        for said in self.world.believed().values():
+            word = said if isinstance(said, Word) else None
+            fresh.put(word.entry if word else said, word, "")  # type: ignore[arg-type]
+        assert read_pull(self.node.merge.pull_line(self.world.now)) == (list(fresh.digests), [])
+        assert self.node.table.lines == fresh.lines
+
+    @invariant()
+    def own_words_only_get_newer_under_one_key(self) -> None:
+        own = self.node.own
+        assert own.time_ms >= self.latest.get(own.key, 0)
+        self.latest[own.key] = own.time_ms

@@ -1,0 +1,189 @@
+"""Daemons and listeners on loopback, with small times, and single pulls, for the tests."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from random import Random
+from types import MappingProxyType
+from typing import Any
+
+import gevent
+import pytest
+from gevent import Greenlet
+
+from gossip.agent.daemon import Daemon, listener_for
+from gossip.core import events as ev
+from gossip.core.settings import (
+    AttentionSettings,
+    BlacklistSettings,
+    GossipSettings,
+    ListenerSettings,
+    NodeSettings,
+    PullSettings,
+    Settings,
+)
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import Failure, Pulled
+from gossip.log import daemon_events
+from gossip.log.logger import EventLog
+from gossip.net.client import call
+from gossip.net.listener import Answer
+from gossip.net.server import listening_socket
+from gossip.net.tls.policy import Tls
+
+QUICK = ListenerSettings(answer_timeout_s=0.5)
+
+
+class Facts:
+    """Replaces `NodeLog` and keeps every event; the daemon's events are rendered, too."""
+
+    def __init__(self) -> None:
+        self.events: list[ev.Event] = []
+        self.facts: list[tuple[str, dict[str, object]]] = []
+        self.render_dropped = None
+        self._log = EventLog(self, "debug").bind("127.0.0.1:1")
+
+    def emit(self, event: ev.Event) -> None:
+        self.events.append(event)
+        self._log.emit(event)
+
+    def flush(self) -> None:
+        self._log.flush()
+
+    def call_by_name(self, own: Address, name_of: Callable[[Address], str]) -> None:
+        """Do nothing: no test of these reads names."""
+
+    def write(self, line: bytes) -> None:
+        if type(self.events[-1]).__module__ == daemon_events.__name__:
+            fields = json.loads(line)
+            _, _, name, _, _ = (fields.pop(key) for key in ("ts", "level", "event", "node", "id"))
+            self.facts.append((name, fields))
+
+    def of(self, kind: type[ev.Event]) -> list[Any]:
+        return [event for event in self.events if isinstance(event, kind)]
+
+    def named(self, name: str) -> list[dict[str, object]]:
+        return [fields for found, fields in self.facts if found == name]
+
+
+class Running:
+    """A daemon and its log."""
+
+    def __init__(
+        self,
+        address: Address,
+        *join: object,
+        interval_s: float = 0.05,
+        quiet_s: float = 0.2,
+        pull_timeout_s: float = 1.0,
+        jitter: float = 0.25,
+        failures: int = 2,
+        tags: Mapping[str, str] = MappingProxyType({}),
+        **node: Any,
+    ) -> None:
+        node = {"listen": str(address), "join": tuple(map(str, join)), "shutdown_s": 1.0, **node}
+        settings = Settings(
+            node=NodeSettings(**node),
+            tags=tags,
+            gossip=GossipSettings(interval_s=interval_s),
+            attention=AttentionSettings(candidate_retry_s=0.2, jitter_rounds=jitter),
+            blacklist=BlacklistSettings(
+                failures_to_blacklist=failures, blacklist_base_s=0.2, blacklist_max_s=0.4
+            ),
+            pull=PullSettings(pull_timeout_s=pull_timeout_s, quiet_s=quiet_s),
+        )
+        self.log = Facts()
+        self.may_crash = False
+        self.daemon = Daemon(settings, self.log, Random(address.port))  # type: ignore[arg-type]
+        self.address = self.daemon.address
+        self.daemon.start()
+
+    def shut_down(self) -> None:
+        self.daemon.shut_down()
+
+    def vanish(self) -> None:
+        """End like a killed process: send no notice and save nothing."""
+        daemon = self.daemon
+        daemon._is_down = True
+        daemon.stopping.set()
+        greenlets = [*daemon._timers.values(), *daemon._calls._last.values(), daemon._joining]
+        if daemon._keeper is not None:
+            greenlets.append(daemon._keeper._saver)
+            daemon._keeper.abandon()
+        for listener in daemon._listeners.values():
+            listener.stop()
+            listener.close_callers()
+        for number in list(daemon._streams):
+            daemon._close_stream(number)
+        gevent.killall([greenlet for greenlet in greenlets if greenlet is not None])
+
+    def states(self) -> dict[Address, int]:
+        return {view.entry.address: view.entry.state for view in self.daemon.members()}
+
+    def blacklisted(self) -> dict[Address, str]:
+        return {view.entry.address: view.blacklisted or "" for view in self.daemon.blacklist()}
+
+    def learned_from(self) -> dict[Address, str]:
+        return {view.entry.address: view.learned_from for view in self.daemon.members()}
+
+    def pulled(self, peer: Address) -> int:
+        return sum(event.peer == peer for event in self.log.of(ev.PullFinished))
+
+
+Start = Callable[..., Running]
+
+
+@contextmanager
+def running() -> Iterator[Start]:
+    """Yield a function that starts daemons. Stop them at the end; fail if a greenlet crashed."""
+    started: list[Running] = []
+
+    def start(address: Address, *join: object, **settings: Any) -> Running:
+        started.append(Running(address, *join, **settings))
+        return started[-1]
+
+    yield start
+    gevent.joinall([gevent.spawn(one.daemon.shut_down) for one in started], raise_error=True)
+    crashes = [one.log.named("greenlet_crashed") for one in started if not one.may_crash]
+    assert not any(crashes), crashes
+
+
+@contextmanager
+def served(
+    answer: Callable[[str, bytes], Answer | None],
+    settings: ListenerSettings = QUICK,
+    host: str = "127.0.0.1",
+    *,
+    on_stream: Callable[..., None] = pytest.fail,
+    crashes: list[Greenlet] | None = None,
+    tls: Tls | None = None,
+) -> Iterator[Address]:
+    """Run a listener, one of TLS if so wanted.
+
+    Fail when a caller's greenlet dies of a bug, unless `crashes` collects these.
+    """
+    found = crashes if crashes is not None else []
+    sock = listening_socket(host, 0, settings.backlog)
+    listener = listener_for(tls)(sock, settings, answer, on_stream, found.append, pytest.fail)
+    listener.start()
+    try:
+        yield Address(host, listener.server_port)
+    finally:
+        gevent.sleep(0)  # let connections that were just accepted start
+        listener.stop()
+        listener.close_callers()
+    assert crashes is not None or not found
+
+
+def pull_once(
+    peer: Address,
+    limits: PullSettings,
+    source: str | None,
+    request: bytes = b"",
+    tls: Tls | None = None,
+    enough: bytes = b"",
+) -> Pulled | Failure:
+    """Make one call, with all the time that the limits allow."""
+    return call(peer, request, enough, limits, limits.pull_timeout_s, source, tls)

@@ -1,0 +1,292 @@
+"""Debians with a real systemd, sshd and sudo, in a network of their own. They end with this process.
+
+with machines(3) as site:
+    one, two, three = site
+    site.type(f"gossipd install root@{one.ip} ada@{two.ip}")  # an operator, whose key the machines know
+    one.run("systemctl reload gossipd")
+    site.lan.cut([two])
+    three.cut_power()
+    three.switch_on()
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from tests.outside.programs import KEPT, as_root, debian, fetched
+from tests.support.hosts.switch import HostsError, Switch
+from tests.support.processes import GOSSIPD, wait_until
+
+DISK = "1g"  # of each machine, in memory
+BOOT_S = 300.0  # a dozen at once, on two busy cores
+PACKAGES = (
+    "systemd,systemd-sysv,dbus,libpam-systemd,python3,python3-venv,openssh-server,sudo,iproute2,curl,procps,"
+    "tcsh,fish"
+)
+_DESK = 250  # the operator's number at the switch
+_BOOT = """
+set -e
+cd "$1"; name=$2 debian=$3
+mount -t tmpfs -o size="$4" tmpfs disk
+mkdir disk/files disk/work
+mount -t overlay overlay -o lowerdir="$debian",upperdir=disk/files,workdir=disk/work root
+cp -r given/. root/
+tr -d - </proc/sys/kernel/random/uuid >root/etc/machine-id
+ssh-keygen -q -t ed25519 -N "" -f root/etc/ssh/ssh_host_ed25519_key
+echo "${name##*-}" >root/etc/hostname
+echo "127.0.0.1 localhost ${name##*-}" >root/etc/hosts
+# systemd ends what else it finds in its cgroup, so it gets one of its own.
+for tree in $(sed -n 's/^cgroup2* \\([^ ]*\\) \\(cgroup2\\|.*name=systemd\\).*/\\1/p' /proc/mounts); do
+    mkdir -p "$tree/$name"
+    echo 0 >"$tree/$name/cgroup.procs"
+done
+while read -r _; do # a line switches it on
+    systemd-nspawn -q -D root --boot --register=no --keep-unit --machine="$name" \\
+        --resolv-conf=off --network-namespace-path=/proc/self/ns/net </dev/null || true
+done
+"""
+_SSH = """
+IdentityFile {home}/key
+UserKnownHostsFile {home}/known_hosts
+StrictHostKeyChecking accept-new
+"""
+_ENVIRONMENT = (
+    "env",
+    "-i",
+    "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "HOME=/root",
+)
+
+
+class Machine:
+    """One of the machines. What is on its disk stays while it is off."""
+
+    def __init__(self, site: Site, number: int, disk: str) -> None:
+        self.number, self.ip, self.name = number, f"10.9.0.{number}", f"m{number}"
+        self._home = site.home / self.name
+        for folder in ("disk", "root", "given/root/.ssh"):
+            (self._home / folder).mkdir(parents=True)
+        shutil.copy(site.home / "key.pub", self._home / "given/root/.ssh/authorized_keys")
+        self._disk, self.site = disk, site
+        self._long_name = f"gossipd-{site.lan.pid}-{self.name}"  # the only one on this computer
+        self._pid = 0  # of its systemd
+
+    def plugged(self) -> None:
+        """Give it power for the first time."""
+        own = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(files()), self._disk]
+        with (self._home / "console").open("wb") as console:
+            self._power = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", *self.site.at(self.number), *own, *boot],
+                stdin=subprocess.PIPE,
+                stdout=console,
+                stderr=console,
+            )
+        self.press()
+
+    def press(self) -> None:
+        """Press the power button, and don't wait."""
+        assert self._power.stdin is not None
+        self._power.stdin.write(b"on\n")
+        self._power.stdin.flush()
+
+    def wait_booted(self) -> None:
+        """Wait until systemd has started all that it should."""
+        wait_until(self._is_booted, lambda: f"{self.name}: {self.console()[-3000:]}", BOOT_S)
+        state = self.run("systemctl is-system-running; systemctl --failed --no-legend", status=None)
+        assert state == "running\n", f"{self.name}: {state}"
+
+    def _is_booted(self) -> bool:
+        assert self._power.poll() is None, f"{self.name} can't run: {self.console()[-3000:]}"
+        self._pid = _systemd(self._power.pid)
+        state = self._pid and self.run("systemctl is-system-running", status=None).strip()
+        return state in ("running", "degraded")
+
+    def switch_on(self) -> None:
+        """Start it again, and wait until it has booted."""
+        self.press()
+        self.wait_booted()
+
+    def cut_power(self) -> None:
+        """End all that runs there at once."""
+        os.kill(self._pid, 9)
+        wait_until(lambda: not _systemd(self._power.pid), f"{self.name} still runs")
+
+    def console(self) -> str:
+        """Return what it has shown at its screen."""
+        return (self._home / "console").read_text(errors="replace")
+
+    def run(self, line: str, status: int | None = 0, text: str = "") -> str:
+        """Run a line of shell there as root, and return what it prints; None allows any exit status."""
+        enter = ["nsenter", "-t", str(self._pid), "-a", *_ENVIRONMENT, "sh", "-c", f"cd; {line}"]
+        done = subprocess.run(
+            enter, input=text, capture_output=True, text=True, errors="replace", check=False
+        )
+        said = done.stdout + done.stderr
+        assert status in (None, done.returncode), f"{self.name}: {line}: status {done.returncode}\n{said}"
+        return said
+
+    def put(self, file: Path, name: str = "") -> str:
+        """Copy a file into root's home there, and return its path."""
+        target = f"/root/{name or file.name}"
+        enter = ["nsenter", "-t", str(self._pid), "-a", "/bin/sh", "-c", 'cat >"$1"', "sh", target]
+        with file.open("rb") as content:
+            subprocess.run(enter, stdin=content, check=True)
+        return target
+
+    def add_user(self, name: str, password: str = "", shell: str = "/bin/bash") -> None:
+        """Add a user who may `sudo` with this password, or with none. The operator's key lets them in."""
+        self.run(f"useradd --create-home --groups sudo --shell {shell} {name}")
+        self.run(f"cp -r .ssh ~{name}/ && chown -R {name}: ~{name}/.ssh")
+        if password:
+            self.run("chpasswd", text=f"{name}:{password}\n")
+        else:
+            self.run(f"echo '{name} ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/{name}")
+
+    def close(self) -> None:
+        """Take it away for good."""
+        self._power.kill()
+        self._power.communicate()
+        for tree in Path("/sys/fs/cgroup").glob(f"**/{self._long_name}"):
+            wait_until(lambda tree=tree: _is_removed(tree), f"{self.name}: something still runs")  # type: ignore[misc]
+
+
+class Site:
+    """Machines at one switch, and the desk of the operator."""
+
+    def __init__(self, home: Path, count: int, disk: str) -> None:
+        self.home = home
+        self.lan = Switch()
+        self.ip = f"10.9.0.{_DESK}"
+        self.number = _DESK
+        self._machines: list[Machine] = []
+        self.lan.plug([self])
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / "key"], check=True)
+        (home / "ssh_config").write_text(_SSH.format(home=home))
+        (home / "bin").mkdir()
+        gossipd = f'#!/bin/sh\nexec {" ".join(GOSSIPD)} "$@"\n'
+        programs = {
+            name: f'#!/bin/sh\nexec {debian(name)} -F {home}/ssh_config "$@"\n' for name in ("ssh", "scp")
+        }
+        for name, text in {**programs, "gossipd": gossipd}.items():
+            (home / "bin" / name).write_text(text)
+            (home / "bin" / name).chmod(0o755)
+        self.add(count, disk)
+
+    def __iter__(self) -> Iterator[Machine]:
+        return iter(self._machines)
+
+    def add(self, count: int, disk: str = DISK) -> list[Machine]:
+        """Add machines with nothing but Debian, and wait until they have booted."""
+        first = len(self._machines) + 1
+        added = [Machine(self, number, disk) for number in range(first, first + count)]
+        self.lan.plug(added)
+        for machine in added:
+            machine.plugged()
+            self._machines.append(machine)
+        for machine in added:
+            machine.wait_booted()
+        return added
+
+    def at(self, number: int) -> list[str]:
+        """Return what runs a program of this computer in the network of a machine, put before it."""
+        return ["nsenter", f"--net=/proc/{self.lan.pid}/root/run/netns/h{number}"]
+
+    def desk(self, line: str) -> list[str]:
+        """Return the command that runs a line of shell as the operator does, with `gossipd` and `ssh`."""
+        return [*self.at(_DESK), "sh", "-c", f"PATH={self.home}/bin:$PATH; cd {self.home}; {line}"]
+
+    def type(self, line: str, status: int | None = 0) -> str:
+        """Run a line as the operator, and return what it prints; None allows any exit status."""
+        done = subprocess.run(
+            self.desk(line), capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False
+        )
+        said = done.stdout + done.stderr
+        assert status in (None, done.returncode), f"{line}: status {done.returncode}\n{said}"
+        return said
+
+    def close(self) -> None:
+        """End all machines and their network."""
+        for machine in self._machines:
+            machine.close()
+        self.lan.close()
+
+
+_has_booted = set[str]()  # disks with which a machine has started before
+
+
+@contextmanager
+def machines(count: int = 1, disk: str = DISK) -> Iterator[Site]:
+    """Start machines; all of them end with the block. Skip the test where none can start."""
+    files()
+    with tempfile.TemporaryDirectory(prefix="gossipd-", ignore_cleanup_errors=True) as home:
+        try:
+            site = Site(Path(home), 0, disk)
+        except HostsError as error:
+            pytest.skip(str(error))
+        try:
+            _add(site, count, disk)
+            yield site
+        finally:
+            site.close()
+
+
+def _add(site: Site, count: int, disk: str) -> None:
+    try:
+        site.add(count, disk)
+    except AssertionError as error:
+        if _has_booted:
+            raise
+        pytest.skip(f"systemd can't be process 1 here: {str(error)[-300:]}")
+    _has_booted.add(disk)
+
+
+@cache
+def files() -> Path:
+    """Return the files that all machines begin with: a Debian, which is fetched the first time."""
+    as_root()
+    for program, package in {"systemd-nspawn": "systemd-container", "ssh-keygen": "openssh-client"}.items():
+        debian(program, package)
+    home = KEPT / f"debian-{zlib.crc32(PACKAGES.encode()):08x}"
+    new = home.with_suffix(".new")
+    options = ("--quiet", "--variant=minbase", f"--include={PACKAGES}")
+    return fetched(
+        home,
+        ["rm", "-rf", new],
+        [debian("mmdebstrap"), *options, "bookworm", new],
+        ["find", new / "etc/ssh", "-name", "ssh_host_*", "-delete"],  # each machine has its own
+        ["mv", new, home],
+    )
+
+
+def _systemd(above: int) -> int:
+    """Return the process below this one that is a machine's first, or 0."""
+    with suppress(OSError):
+        status = Path(f"/proc/{above}/status").read_text()
+        if status.startswith("Name:\tsystemd\n") and status.partition("NSpid:")[2].split("\n")[0].endswith(
+            "\t1"
+        ):
+            return above
+        children = Path(f"/proc/{above}/task/{above}/children").read_text().split()
+        return next(filter(None, (_systemd(int(child)) for child in children)), 0)
+    return 0
+
+
+def _is_removed(tree: Path) -> bool:
+    """Remove a cgroup and those in it, whose processes may only just be ending."""
+    try:
+        for folder, _, _ in os.walk(tree, topdown=False):
+            os.rmdir(folder)
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,108 @@
+"""Twelve empty machines become a cluster, as an operator would do it: `make hosts-install`, as root.
+
+One of them is off, and one has a full disk.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from tests.support.deploy.containers import Machine, Site, machines
+from tests.support.processes import wait_until
+
+TWELVE, OFF, FULL = 12, 11, 12  # how many, and the numbers of the machines that are off and full
+DISK = "400m"
+
+
+class Operator:
+    """Types commands at the desk of a site, and counts them."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self.typed: list[str] = []
+
+    def type(self, line: str) -> None:
+        self.typed.append(line)
+        print(f"\n$ {line}", flush=True)
+        started = time.monotonic()
+        said = self._site.type(line, status=None)
+        print(f"{said}({time.monotonic() - started:.0f} s)", flush=True)
+
+
+def expect(machine: Machine, count: int) -> None:
+    """Wait until a machine's node knows so many members that live."""
+
+    def members() -> int:
+        said = machine.run("gossipd call members", status=None)
+        return sum("ok" in line.split() for line in said.splitlines())
+
+    wait_until(lambda: members() == count, lambda: f"{count}, not {members()}")
+    print(f"{count} members", flush=True)
+
+
+def by_ssh(site: Site) -> Sequence[int]:
+    """Install on all machines, and return how many commands the cluster took, and the thirteenth machine."""
+    operator, twelve = Operator(site), site.add(TWELVE, DISK)
+    off, full = twelve[OFF - 1], twelve[FULL - 1]
+    site.lan.cut([off])
+    full.run("fallocate --length 350M /full")
+    operator.type("gossipd secret > cluster.secret")
+    operator.type(f"gossipd install --secret cluster.secret {' '.join(f'root@{each.ip}' for each in twelve)}")
+    expect(twelve[0], TWELVE - 2)
+    needed = len(operator.typed)
+    print("\nThe one that was off is on, and the other one has room again. The same command again:")
+    site.lan.heal()
+    full.run("rm /full")
+    operator.type(operator.typed[-1])
+    expect(twelve[0], TWELVE)
+    (late,) = site.add(1, DISK)
+    operator.typed.clear()
+    operator.type(f"gossipd install --secret cluster.secret --join {twelve[0].ip} root@{late.ip}")
+    expect(twelve[0], TWELVE + 1)
+    return needed, len(operator.typed)
+
+
+def by_hand(site: Site, package: Path) -> Sequence[int]:
+    """Do the same with the Debian package, machine by machine."""
+    operator, (first, *others) = Operator(site), site.add(TWELVE + 1, DISK)
+    shutil.copy(package, site.home)
+    operator.typed.append("make deb")
+    operator.type("gossipd secret > cluster.secret")
+    for machine in (first, *others):
+        if machine is others[-1]:
+            needed = len(operator.typed)
+        operator.type(f"scp -q gossipd_*.deb cluster.secret root@{machine.ip}:")
+        join = "" if machine is first else f" --join {first.ip}"
+        install = f"apt-get install -yqq ./gossipd_*.deb && gossipd install --secret cluster.secret{join}"
+        operator.type(f"ssh root@{machine.ip} '{install}' 2>&1 | tail -1")
+    expect(first, TWELVE + 1)
+    return needed, len(operator.typed) - needed
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--package", type=Path, help="from `make deb`; it is tried by hand, too")
+    args = parser.parse_args()
+    table = []
+    try:
+        with machines(0) as site:
+            table.append(("by ssh", *by_ssh(site)))
+        if args.package:
+            with machines(0) as site:
+                table.append(("by hand", *by_hand(site, args.package)))
+    except pytest.skip.Exception as missing:
+        sys.exit(str(missing))
+    print("\n| commands for | a closed cluster of twelve | the thirteenth machine |\n|---|---|---|")
+    for way, *counts in table:
+        print(f"| {way} | {' | '.join(map(str, counts))} |")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,19 @@
+"""The samples of the documents, so that tests run what users copy."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.processes import ROOT
+
+
+def shipped(name: str) -> str:
+    """Return a file of config/dns."""
+    return (ROOT / "config" / "dns" / name).read_text()
+
+
+def sample(language: str, page: str = "DISCOVERY.md") -> str:
+    """Return the one block of code in this language on a page."""
+    text = (ROOT / "docs" / page).read_text()
+    (found,) = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    return str(found)

@@ -1,0 +1,193 @@
+"""Runs the commands of a page in `docs/` as a reader would, and compares what they print with what it shows.
+
+A box marked `sh` is pasted into a terminal. The box marked `text` after it has the lines that must come, in
+any order; without one, nothing may come. Times may differ. `...` is any text in a line, and alone any lines.
+
+Other pages show what is typed after `$` and a node's prompt, such as `web-1>`, and below it what
+comes, if that is worth showing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.support.processes import DEADLINE_S, ROOT, free_ports
+from tests.support.terminal.emulator import Terminal
+
+_END = "pasted-"
+_STEP = re.compile(r"^```sh\n(.*?)^```$(?:\s+^```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
+_TYPED = re.compile(r"^    (\$|[\w.:-]+>) ((?:.*\\\n)*.*)\n((?:    (?!\$ |[\w.:-]+> ).*\n)*)", re.MULTILINE)
+_NUMBER = re.compile(r"(?<![\w.:-])\d+(?:\.\d+)?\b(?![.:]\d)|…")
+_PORT = re.compile(r"(?<=:)\d{4,5}\b")
+_VARIES = re.compile(r"(\.\.\.|\d+:\d\d:\d\d|\b\d+m?s\b)|\s+")
+_RUNS_ONCE = re.compile(r"&$|^kill ", re.MULTILINE)
+_IN_BETWEEN = re.compile(rf"\[\d+\]|{_END}|ts=\S+ caller=")  # of bash about its jobs, and of Prometheus
+_REDRAWN = re.compile(r"\x1b\[(\d+)F\x1b\[J(\x1b\[F)?")  # in place of so many lines
+_AGAIN_S = 0.2
+
+
+def needs(*programs: str) -> pytest.MarkDecorator:
+    """Skip a test whose page uses programs that are missing."""
+    missing = [program for program in programs if shutil.which(program) is None]
+    reason = f"{', '.join(missing)} missing; .ci/run installs them on Debian"
+    return pytest.mark.skipif(bool(missing), reason=reason)
+
+
+class Step(NamedTuple):
+    """What a reader pastes, and the lines that the page shows for it."""
+
+    commands: str
+    shown: list[str]
+
+
+def steps_of(page: Path) -> list[Step]:
+    """Return the steps of a page, with free ports in the place of its own."""
+    text = with_free_ports(page.read_text(encoding="utf-8"))
+    return [Step(commands, shown.splitlines()) for commands, shown in _STEP.findall(text)]
+
+
+def typed_steps(text: str) -> list[Step]:
+    """Return what a text says to type, with free ports; numbers may differ in what comes.
+
+    What is typed at a node's own prompt goes to the first node of the text.
+    """
+    text = with_free_ports(text)
+    node = re.search(r"127\.0\.0\.1:\d+", text)
+    steps = []
+    for prompt, typed, shown in _TYPED.findall(text):
+        at_node = f"python gossipd.py call {typed} --socket {node and node[0]}"
+        lines = [_NUMBER.sub("...", line.removeprefix("    ")) for line in shown.splitlines()]
+        steps.append(Step(typed if prompt == "$" else at_node, lines or ["..."]))
+    return steps
+
+
+def with_free_ports(text: str) -> str:
+    """Put free ports in the place of those in a text."""
+    ports = sorted(set(_PORT.findall(text)))
+    if not ports:
+        return text
+    free = dict(zip(ports, map(str, free_ports(len(ports))), strict=True))
+    return re.sub(rf"\b({'|'.join(ports)})\b", lambda found: free[found[0]], text)
+
+
+def is_as_shown(printed: list[str], shown: list[str]) -> bool:
+    """Tell whether these lines are those that a page shows."""
+    rest = list(printed)
+    for line in shown:
+        if line != "...":
+            found = next((one for one in rest if re.fullmatch(_pattern(line), one)), None)
+            if found is None:
+                return False
+            rest.remove(found)
+    return not rest or "..." in shown
+
+
+def _pattern(line: str) -> str:
+    parts, at = [], 0
+    for varies in _VARIES.finditer(line):
+        like = r"\s+" if varies[1] is None else ".*" if varies[1] == "..." else r"[\d:]+m?s?"
+        parts += [re.escape(line[at : varies.start()]), like]
+        at = varies.end()
+    return "".join([*parts, re.escape(line[at:])])
+
+
+class Reader:
+    """Somebody with a terminal in a folder."""
+
+    def __init__(self, terminal: Terminal, folder: Path) -> None:
+        self._terminal = terminal
+        self._pasted = folder / ".pasted"
+        self._pastes = 0
+        self._read_to = 0
+        self._ended_well = True
+        self._terminal.type(f"PS1=; stty -echo; cd {shlex.quote(str(folder))}\r")
+        self._paste("")
+
+    def follow(self, step: Step) -> None:
+        """Paste the commands of a step; fail if they don't print what the page shows.
+
+        What neither starts nor kills anything is repeated for a while, because readers are slower than tests.
+        """
+        deadline = time.monotonic() + DEADLINE_S
+        self._paste(step.commands)
+        while not (is_as_shown(printed := self._printed(), step.shown) and self._ended_well):
+            told = "\n".join([step.commands, "should print:", *step.shown, "", "printed:", *printed])
+            before = self._terminal.raw[-4000:].decode(errors="replace")
+            assert time.monotonic() < deadline, f"{told}\n\nbefore that:\n{before}"
+            if not _RUNS_ONCE.search(step.commands):
+                time.sleep(_AGAIN_S)
+                self._paste(step.commands)
+            self._terminal.read()
+
+    def _paste(self, commands: str) -> None:
+        """Run commands, and wait for their end."""
+        self._read_to = len(self._terminal.raw)
+        self._pastes += 1
+        self._pasted.write_text(commands, encoding="utf-8")
+        self._terminal.type(f". {shlex.quote(str(self._pasted))}; echo {_END}''{self._pastes} $?\r")
+        end = f"{_END}{self._pastes} ".encode()
+        self._terminal.wait(lambda: b"\n" in self._terminal.raw[self._read_to :].partition(end)[2])
+        self._ended_well = end + b"0\r\n" in self._terminal.raw[self._read_to :]
+
+    def _printed(self) -> list[str]:
+        lines: list[str] = []
+        for line in self._terminal.raw[self._read_to :].decode().splitlines():
+            if redrawn := _REDRAWN.match(line):
+                del lines[-int(redrawn[1]) :]
+            lines.append(line[redrawn.end() if redrawn else 0 :])
+        return [line for line in lines if line and not _IN_BETWEEN.match(line)]
+
+
+@contextmanager
+def reader(folder: Path) -> Iterator[Reader]:
+    """Give a reader a terminal in a folder with the project, and end all that still runs there afterwards."""
+    for path in ROOT.glob("[!.]*"):
+        if path.name != "try":
+            (folder / path.name).symlink_to(path)
+    venv = folder / ".venv"
+    venv.mkdir()
+    for path in Path(sys.prefix).iterdir():
+        if not path.name.startswith(".installed"):
+            (venv / path.name).symlink_to(path)
+    # `make install` must not put this folder into the environment of the tests, however old that is.
+    for stamp in (".installed", ".installed-extras", ".installed-gossipd"):
+        (venv / stamp).touch()
+    bash = ["bash", "--noprofile", "--norc", "--noediting", "-i"]
+    terminal = Terminal(folder, bash, MAKELEVEL="0", MAKEFLAGS="", VIRTUAL_ENV_DISABLE_PROMPT="1")
+    try:
+        yield Reader(terminal, folder)
+    finally:
+        for pid in running_in(folder):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        terminal.close()
+
+
+def follow_in(folder: Path, steps: Iterable[Step]) -> None:
+    """Follow these steps as a reader who has activated the virtual environment."""
+    with reader(folder) as somebody:
+        somebody.follow(Step(". .venv/bin/activate", []))
+        for step in steps:
+            somebody.follow(step)
+
+
+def running_in(folder: Path) -> list[int]:
+    """Return the processes that work in a folder: the shell of its reader, and all that this has started."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended, or is another user's
+            if (process / "cwd").samefile(folder):
+                found.append(int(process.name))
+    return found

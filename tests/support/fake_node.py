@@ -1,0 +1,209 @@
+"""A node that is made up, for the tests of the shell, the pages, health and metrics."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from gevent.event import Event as Flag
+from msgspec.structs import replace
+
+from gossip.agent.reload import Tuning
+from gossip.api import Answer, JoinReport, Reading
+from gossip.core.events import Event
+from gossip.core.settings import Settings
+from gossip.core.views.history import History
+from gossip.core.views.inspection import inspect
+from gossip.core.views.models import ConvergenceView, Figures, MemberView, Status, Story
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.legacy_table import Rules
+from gossip.core.wire.record import with_tags
+from gossip.core.wire.reply import End, Pulled
+from gossip.log.logger import EventLog
+
+OWN = Address("127.0.0.1", 5001)
+PEER = Address("128.84.213.13", 5678)
+BAD = Address("127.0.0.1", 5009)
+
+
+def gone(
+    address: Address,
+    why: str,
+    gone_s: float,
+    retry_in_s: float | None,
+    retries: int = 0,
+    last: MemberView | None = None,
+    status: str = "dead",
+) -> MemberView:
+    """Return the row of a blacklisted node; `last` is what it was as a member, if it ever was one."""
+    row = last or MemberView(str(address))
+    return replace(row, blacklisted=why, gone_s=gone_s, retry_in_s=retry_in_s, retries=retries, status=status)
+
+
+class FakeConsole:
+    """A console with one peer and one blacklisted address; a join finds what `reports` says."""
+
+    def __init__(self) -> None:
+        self.own = Entry(OWN, 1_630_281_124, 3)
+        self.own_name = ""
+        self.own_tags: dict[str, str] = {}
+        self.drained: str | None = None
+        self.others = [MemberView(str(PEER), 1, 1_630_281_124, 125.0, 3.2, 0.012, "10.0.0.2:7000")]
+        self.blocked = [gone(BAD, "refused", 65.0, 7.5, 2)]
+        self.resolved: dict[str, Address] = {}
+        self.reports: dict[Address, JoinReport] = {}
+        self.strategy: str | None = None
+        self.failing_sinks: dict[str, str] = {}
+        self.secrets: list[str] = []
+        self.unsaved = ""
+        self.in_plain_text = lambda: None
+        self.names = {"rubbish": "send rubbish", "replay": "repeat the past"}
+        self.refuses: str | None = None  # what would permit a strategy
+        self.last_change: ConvergenceView | None = None
+        self.is_stopped = False
+        self.used: list[Settings] = []
+        log = EventLog(None, "info").bind(str(OWN))
+        self.tuning = Tuning(Settings(), None, self.used.append, self.status, log)
+        self.on_join: Callable[[Address], None] = lambda address: None
+        self.sent: list[tuple[Any, ...]] = []  # events and questions
+        self.answers: list[Answer] = []
+        self.on_answer: Callable[[], None] = lambda: None
+        self.tables: dict[Address, bytes] = {}
+        self.watchers: list[Callable[[Event], None]] = []
+        self.history = History(OWN, lambda member: None, 0.0)
+        # What others watch.
+        self.address = OWN
+        self.is_up = True
+        self.stopping = Flag()
+        self.exit_status = 0
+        self.round = 12
+        self.is_called = True
+        self.is_first = False
+        self.refused: str | None = None
+        self.counted = Figures(1, 3, 8, 4, 500, 6, 700)
+
+    def status(self) -> Status:
+        count = 1 + len(self.others)
+        gone = Counter(row.status for row in self.blocked)
+        own = (self.own, self.round, count, gone, self.strategy, "verify")
+        return Status(*own, is_called=self.is_called, is_first=self.is_first)
+
+    def why_refused(self) -> str | None:
+        return self.refused
+
+    def dead(self) -> list[MemberView]:
+        return [row for row in self.blocked if row.status in ("dead", "unreachable")]
+
+    def figures(self) -> Figures:
+        return self.counted
+
+    def members(self) -> Sequence[MemberView]:
+        said = (self.own_name, self.own_tags, self.drained)
+        own = MemberView(
+            str(self.own.address),
+            self.own.state,
+            self.own.timestamp,
+            3723.0,
+            is_own=True,
+            name=said[0] or None,
+            tags=said[1],
+            ill=said[2],
+            drained=said[2],
+        )
+        return [own, *self.others]
+
+    def blacklist(self) -> Sequence[MemberView]:
+        return self.blocked
+
+    def convergence(self) -> ConvergenceView | None:
+        return self.last_change
+
+    def join(self, address: Address) -> JoinReport:
+        self.on_join(address)
+        refused = JoinReport(str(address), "refused", is_blacklisted=True)
+        return self.reports.get(address, refused)
+
+    def resolve(self, name: str) -> Address | None:
+        return self.resolved.get(name)
+
+    def set_state(self, state: int) -> Entry:
+        self.own = self.own._replace(state=state)
+        return self.own
+
+    def save(self) -> str:
+        return self.unsaved
+
+    def drain(self, why: str | None) -> None:
+        self.drained = why
+
+    def try_checks(self) -> Mapping[str, str | None]:
+        return {}
+
+    def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
+        self.own_tags = with_tags(self.own_tags, changes)
+        return self.own_tags
+
+    def set_adversary(self, strategy: str | None) -> str | None:
+        if strategy is not None and self.refuses is not None:
+            return self.refuses
+        self.strategy = strategy
+        return None
+
+    def strategies(self) -> Mapping[str, str]:
+        return self.names
+
+    def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
+        if name == "!":
+            raise ValueError("!: a name has letters")
+        self.sent.append((name, text, tags))
+
+    def ask(
+        self,
+        name: str,
+        text: str,
+        tags: Mapping[str, str],
+        timeout_s: float,
+        tell: Callable[[Answer], None],
+        only: Address | None = None,
+    ) -> None:
+        self.sent.append((name, text, tags, timeout_s, *filter(None, [only])))
+        for answer in self.answers:
+            tell(answer)
+            self.on_answer()
+
+    def block(self, address: Address) -> bool:
+        if any(row.address == str(address) for row in self.blocked):
+            return False
+        self.blocked = [*self.blocked, gone(address, "blocked", 0.0, None, status="blocked")]
+        return True
+
+    def unblock(self, address: Address) -> bool:
+        kept = [row for row in self.blocked if row.address != str(address)]
+        was_blocked = len(kept) < len(self.blocked)
+        self.blocked = kept
+        return was_blocked
+
+    def explain(self, address: Address) -> Story:
+        rows = (row for row in (*self.members(), *self.blocked) if row.address == str(address))
+        return Story(address, next(rows, None), (), 1_630_284_847.0)
+
+    def read(self, address: Address) -> Reading:
+        if address not in self.tables:
+            return Reading(address, 0.2, 0, "refused")
+        data, held = self.tables[address], {view.entry.line for view in self.members()}
+        rules = Rules(128, 1_630_284_847 + 60, loopback_ok=True)
+        found = inspect(Pulled(data, End.CLOSED), address, OWN, held, rules, 20_000, lambda word: True)
+        return Reading(address, 1.25, len(data), None, End.CLOSED, found)
+
+    def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
+        self.watchers.append(watcher)
+        return lambda: self.watchers.remove(watcher)
+
+    def emit(self, event: Event) -> None:
+        for watcher in list(self.watchers):
+            watcher(event)
+
+    def stop(self) -> None:
+        self.is_stopped = True

@@ -1,0 +1,98 @@
+"""The programs that run on test hosts: how each is started, and what its log says of members."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from gossip.config.secret_file import new_secret, written
+from tests.support.processes import GOSSIPD
+
+PORT = 5001
+_GOSSIPD_SAYS = {
+    "member_added": "alive",
+    "member_answered": "alive",
+    "member_unreachable": "alive",  # it stays a member
+    "member_forgiven": "alive",
+    "member_suspected": "suspect",
+    "member_blacklisted": "dead",
+    "member_forgotten": "unknown",
+}
+_GOSSIPD_TOLD = re.compile(rb'"event":"(%s)"' % "|".join(_GOSSIPD_SAYS).encode())
+_SERF_SAYS = {"Join": "alive", "Failed": "dead", "Leave": "left", "Reap": "unknown"}
+_SERF_TOLD = re.compile(rb"serf: EventMember(Join|Failed|Leave|Reap): (\S+)|Suspect (\S+) has failed")
+
+
+class Fact(NamedTuple):
+    """At `at`, in Unix seconds, a node began to say something of a member, or said it again."""
+
+    at: float
+    observer: str
+    member: str
+    says: str  # alive, suspect, dead, left or unknown
+    times: int = 1
+
+
+class System(Protocol):
+    """A membership service."""
+
+    name: str
+
+    def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
+        """Return what starts a node; each of `hooks` is EVENT=PROGRAM."""
+
+    def encrypted(self, folder: Path) -> list[str]:
+        """Return arguments for nodes that talk so that nobody else can read it."""
+
+    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
+        """Return what lines of a log say of members."""
+
+
+class Gossipd:
+    """This project's node, with default settings."""
+
+    name = "gossipd"
+
+    def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
+        command = [*GOSSIPD, "--no-shell", "--listen", address, "--join", join]
+        command += ["--set", f"control.socket={control}"]
+        return [*command, "--set", f"hooks.run={json.dumps(hooks)}"] if hooks else command
+
+    def encrypted(self, folder: Path) -> list[str]:
+        secret = folder / "cluster.secret"
+        secret.write_text(written([new_secret()]), "utf-8")
+        return ["--secret", str(secret)]
+
+    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
+        for line in filter(_GOSSIPD_TOLD.search, lines):
+            fields = json.loads(line)
+            says = "left" if fields.get("reason") == "left" else _GOSSIPD_SAYS[fields["event"]]
+            at = datetime.fromisoformat(fields["ts"]).timestamp()
+            yield Fact(at, observer, fields["member"], says, fields.get("repeated", 1))
+
+
+class Serf:
+    """HashiCorp's Serf, as Debian has it, with default settings."""
+
+    name = "Serf"
+
+    def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
+        command = ["serf", "agent", f"-node={address}", f"-bind={address}", f"-retry-join={join}"]
+        command += ["-retry-interval=1s", f"-rpc-addr={address.partition(':')[0]}:7373"]
+        return command + [f"-event-handler={hook}" for hook in hooks]
+
+    def encrypted(self, folder: Path) -> list[str]:
+        return [f"-encrypt={base64.b64encode(bytes(32)).decode()}"]
+
+    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
+        now = time.time()  # its log has only whole seconds
+        for line in lines:
+            if found := _SERF_TOLD.search(line):
+                event, member, suspect = (part and part.decode() for part in found.groups())
+                yield Fact(now, observer, member or suspect, _SERF_SAYS[event] if event else "suspect")

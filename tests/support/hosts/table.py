@@ -1,0 +1,115 @@
+"""Tell all stories about hosts with many of them: `python -m tests.support.hosts.table [--write FILE]`.
+
+Serf has a column if it is installed. With `--write`, the table replaces the text between `<!-- hosts -->` and
+`<!-- end of hosts -->` in FILE.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+from collections.abc import Sequence
+from math import inf
+from time import monotonic
+from typing import NamedTuple
+
+from gossip.util import doc_tables
+from tests.support.hosts import scenarios as stories
+from tests.support.hosts.network import network, why_not
+from tests.support.hosts.scenarios import Figure, Story
+from tests.support.hosts.systems import Gossipd, Serf, System
+
+
+class Row(NamedTuple):
+    """A story, and how it is told with many hosts."""
+
+    name: str
+    what: str
+    story: Story
+    args: Sequence[float] = ()
+    for_serf: bool = True
+    hosts: int = 0  # if not as many as the others have
+
+
+ROWS = (
+    Row("start", "{} nodes start within 50 s", stories.many_start, (50,), hosts=200),
+    Row("partition", "half of {} hosts is cut off for 4 min", stories.half_is_cut_off, (240,)),
+    Row("port", "a newcomer's port is opened late", stories.a_port_is_opened_late, (10,), for_serf=False),
+    Row("clock", "a newcomer's clock was 1 h ahead", stories.a_clock_is_wrong, (10,), for_serf=False),
+    Row("site", "a second site 200 ms away, encrypted", stories.a_site_is_far, (60,)),
+    Row("link", "one link between two hosts is cut", stories.one_link_is_cut, (30,), for_serf=False),
+    Row("freeze", "a process freezes", stories.a_process_freezes, (10,)),
+    Row("offline", "a machine is offline for 60 s", stories.a_machine_is_offline, (60,)),
+    Row("loss", "20 % of packets lost both ways at one host", stories.a_host_loses_packets, (120,)),
+    Row("busy", "one machine answers late", stories.a_machine_is_busy, (120,)),
+    Row("weak", "80 % of what two hosts send is lost", stories.two_hardly_get_through, (120,)),
+    Row("deaf", "two hosts are deaf every other 20 s", stories.two_are_deaf_again_and_again, (3, 20)),
+)
+
+
+def measure(row: Row, hosts: int, system: System) -> Sequence[Figure]:
+    """Tell a story with so many hosts."""
+    print(f"hosts: {system.name}: {row.what.format(hosts)} ...", file=sys.stderr, flush=True)
+    try:
+        with network(system) as lan:
+            figures = row.story(lan, hosts, *row.args)
+    except AssertionError as error:  # the story can't go on, and the next one can
+        print(f"hosts: {str(error)[:2000]}", file=sys.stderr)
+        return ()
+    for figure in figures:
+        print(f"    {figure}", file=sys.stderr, flush=True)
+    return figures
+
+
+def lines(what: str, ours: Sequence[Figure], theirs: Sequence[Figure]) -> list[str]:
+    """Return a story's lines of the table, one for each figure that is bounded."""
+    other = {figure.what: figure.text() for figure in theirs}
+    found = []
+    for figure in ours or [Figure("could not be measured", inf, most=0)]:
+        if figure.most < inf:
+            value = figure.text() if figure.value <= figure.most else f"**{figure.text()}**"
+            start = "…" if found else f"{what}:"
+            cells = (
+                f"{start} {figure.what}",
+                value,
+                f"{figure.most:g}{figure.unit}",
+                other.get(figure.what, "-"),
+            )
+            found.append(f"| {' | '.join(cells)} |")
+    return found
+
+
+def main(argv: Sequence[str]) -> int:
+    """Return 0 when all were told, and 1 when no hosts can be made here."""
+    parser = argparse.ArgumentParser(prog="python -m tests.support.hosts.table", description=__doc__)
+    names = [row.name for row in ROWS]
+    parser.add_argument("--hosts", type=int, metavar="N", help="how many (default 40; 200 to start)")
+    parser.add_argument(
+        "--only", nargs="+", choices=names, default=names, metavar="ROW", help=", ".join(names)
+    )
+    parser.add_argument("--no-serf", action="store_true", help="leave Serf out")
+    doc_tables.add_write(parser, "hosts")
+    args = parser.parse_args(argv)
+    if args.hosts is not None and not 4 <= args.hosts <= 250:
+        parser.error("--hosts is 4 to 250")
+    if reason := why_not():
+        print(f"hosts: {reason}", file=sys.stderr)
+        return 1
+    serf = Serf() if shutil.which("serf") and not args.no_serf else None
+    began = monotonic()
+    table = [f"| what happens | gossipd | at most | {serf.name if serf else 'Serf'} |", "|---|---|---|---|"]
+    for row in ROWS:
+        if row.name in args.only:
+            hosts = args.hosts or row.hosts or 40
+            ours = measure(row, hosts, Gossipd())
+            theirs = measure(row, hosts, serf) if serf and row.for_serf else ()
+            table += lines(row.what.format(hosts), ours, theirs)
+    text = "\n".join([doc_tables.machine(monotonic() - began), "", *table])
+    print(text)
+    doc_tables.write(args.write, "hosts", text)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,20 @@
+"""TODO: split from tests/unit/log/test_logger.py."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+
+class Lines:
+    """Keeps lines in place of a writer."""
+
+    def __init__(self) -> None:
+        self.lines: list[bytes] = []
+        self.render_dropped: Callable[[int], bytes] | None = None
+
+    def write(self, line: bytes) -> None:
+        self.lines.append(line)
+
+    def read(self) -> list[dict[str, object]]:
+        return [json.loads(line) for line in self.lines]

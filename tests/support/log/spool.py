@@ -1,0 +1,28 @@
+"""TODO: split from tests/unit/log/ship/test_spool.py."""
+
+from __future__ import annotations
+
+from gossip.log.ship.spool import Point, Spool
+
+MIB = 1_048_576
+LINE = b"%062d\n"
+BEGIN = Point(0, 0)
+
+
+def never() -> bool:
+    return False
+
+
+def lines(start: int, stop: int) -> list[bytes]:
+    return [LINE % number for number in range(start, stop)]
+
+
+def read_all(spool: Spool, at: Point = BEGIN) -> list[int]:
+    """Read to the end, a little at a time."""
+    found: list[int] = []
+    while True:
+        begins, some = spool.read(at, 7, 1000)
+        if not some:
+            return found
+        found += map(int, some)
+        at = begins.after(some)

@@ -1,0 +1,53 @@
+"""Metrics as text, and what they are made of."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from prometheus_client import generate_latest
+from prometheus_client.parser import text_string_to_metric_families
+
+from gossip.core.settings import LiveSettings, NodeSettings, Settings
+from gossip.monitoring.metrics import Counters, Sources, registry_of
+from tests.support.fake_node import FakeConsole
+
+
+class FakeShipping:
+    name, lag_s, lag_bytes, lag_events = "collector", 2.5, 300, 3
+    sent, retries, dropped, refused = 40, 5, 6, 7
+
+
+def joins(*names: str, interval_s: float = 3.0) -> LiveSettings:
+    settings = Settings(node=NodeSettings(join=names))
+    return LiveSettings(replace(settings, gossip=replace(settings.gossip, interval_s=interval_s)))
+
+
+def sources_of(
+    node: FakeConsole, *shipping: FakeShipping, is_ready: bool = True, dropped: int = 0
+) -> Sources:
+    return Sources(node, Settings, lambda: is_ready, lambda: dropped, lambda: shipping, lambda: 1.5e9)
+
+
+def scraped(counters: Counters, sources: Sources) -> dict[str, float]:
+    """Return what a scrape would find, by series: `name{label="value"}`, labels in alphabetical order."""
+    return samples_of(generate_latest(registry_of(counters, sources)).decode())
+
+
+def samples_of(text: str) -> dict[str, float]:
+    found: dict[str, float] = {}
+    for family in text_string_to_metric_families(text):
+        for sample in family.samples:
+            labels = ",".join(f'{name}="{value}"' for name, value in sorted(sample.labels.items()))
+            series = f"{sample.name}{{{labels}}}" if labels else sample.name
+            assert series not in found, f"{series} is there twice"
+            found[series] = sample.value
+    return found
+
+
+def changed(after: dict[str, float], before: dict[str, float]) -> dict[str, float]:
+    """Return what the series grew by, without those of the process; none may have come or gone.
+
+    When somebody died is left out, too: the fake node says how long ago that was, and always the same.
+    """
+    assert after.keys() == before.keys()
+    ours = {series: after[series] - before[series] for series in after if series.startswith("gossipd_")}
+    return {series: grown for series, grown in ours.items() if grown and "_since_" not in series}

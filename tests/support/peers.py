@@ -1,0 +1,287 @@
+"""Peers for the loopback tests: plain blocking sockets in real threads, while gevent has the main thread.
+
+Nothing is monkey-patched. What a test waits for it polls for, with a deadline.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import gc
+import json
+import os
+import socket
+import struct
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from time import thread_time
+from types import SimpleNamespace, TracebackType
+from typing import Any, cast
+
+import gevent
+import pytest
+
+from gossip.core.wire.address import Address
+from tests.support.ports import take
+from tests.support.processes import DEADLINE_S
+
+PATIENCE_S = DEADLINE_S
+Behaviour = Callable[[socket.socket, "Peer"], None]
+
+# For every module whose tests open sockets.
+ON_LOOPBACK = [
+    pytest.mark.filterwarnings("error::ResourceWarning", "error::pytest.PytestUnraisableExceptionWarning"),
+    pytest.mark.usefixtures("closes_its_sockets"),
+]
+
+
+def effort(fresh: Callable[[], Callable[..., object]], *args: object) -> float:
+    """Return how many times longer a call takes than writing a thousand lines of JSON, which takes some 5 ms.
+
+    `fresh` returns what is called: a new one each time if it remembers its answers.
+    """
+
+    def took_s(work: Callable[[], object]) -> float:
+        began = thread_time()
+        work()
+        return thread_time() - began
+
+    def write() -> None:
+        for at in range(1000):
+            json.dumps({"name": str(at), "number": at})
+
+    return min(took_s(partial(fresh(), *args)) / took_s(write) for _ in range(20))
+
+
+def until(holds: Callable[[], object], what: str = "the condition", timeout_s: float = PATIENCE_S) -> None:
+    """Let gevent run until `holds()`; fail after `timeout_s`."""
+    deadline = time.monotonic() + timeout_s
+    while not holds():
+        assert time.monotonic() < deadline, f"{what} did not come about in {timeout_s:g} s"
+        gevent.sleep(0.005)
+
+
+def in_thread(function: Callable[..., Any], *args: object) -> Any:
+    """Call a blocking function in a real thread while gevent runs, and return what it returns."""
+    results: list[tuple[Any, Exception | None]] = []
+
+    def call() -> None:
+        try:
+            results.append((function(*args), None))
+        except Exception as error:  # noqa: BLE001 - raised again in the test's own thread
+            results.append((None, error))
+
+    thread = threading.Thread(target=call, daemon=True)
+    thread.start()
+    until(lambda: results, str(function), 2 * PATIENCE_S)
+    thread.join()
+    value, error = results[0]
+    if error is not None:
+        raise error
+    return value
+
+
+@contextlib.contextmanager
+def no_descriptor_left() -> Iterator[None]:
+    """Fail when there are more open descriptors at the end than at the start."""
+    gevent.get_hub().threadpool.apply(int)  # what gevent opens once and keeps
+    gevent.sleep(0)
+    before = _descriptors()
+    yield
+    if _descriptors() > before:
+        gc.collect()  # a socket that was lost is closed with a ResourceWarning, which fails the test
+    until(lambda: _descriptors() <= before, f"closing all but {before} descriptors")
+
+
+def _descriptors() -> int:
+    return len(os.listdir("/dev/fd"))
+
+
+class Peer:
+    """A server that runs `behave` in a new thread for each connection.
+
+    `faults` are the socket errors that `behave` met; its connections close when it returns. `over`
+    is set at the end of the test: a peer that holds its connection open waits for it.
+    """
+
+    def __init__(self, behave: Behaviour, host: str = "127.0.0.1", port: int = 0) -> None:
+        self._behave = behave
+        self._family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        self._socket = socket.create_server((host, port), family=self._family, backlog=128)
+        self._threads = [threading.Thread(target=self._accept, daemon=True)]
+        self.address = Address(host, self._socket.getsockname()[1])
+        self.callers: list[str] = []
+        self.faults: list[OSError] = []
+        self.over = threading.Event()
+
+    def __enter__(self) -> Peer:
+        self._threads[0].start()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:
+        self.over.set()
+        self._socket.shutdown(socket.SHUT_RDWR)  # wakes accept()
+        # Not by join(): a thread may wait for a node that runs in this one.
+        until(lambda: not any(thread.is_alive() for thread in self._threads), "the end of a peer's threads")
+        self._socket.close()
+
+    def hold(self) -> None:
+        """Wait for the end of the test."""
+        self.over.wait(2 * PATIENCE_S)
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                conn, caller = self._socket.accept()
+                self.callers.append(caller[0])
+                thread = threading.Thread(target=self._handle, args=(conn,), daemon=True)
+                self._threads.append(thread)
+                thread.start()
+
+    def _handle(self, conn: socket.socket) -> None:
+        with conn:
+            conn.settimeout(PATIENCE_S)
+            try:
+                self._behave(conn, self)
+            except OSError as error:
+                self.faults.append(error)
+
+
+def sends(*parts: bytes | float, keep_open: bool = False) -> Behaviour:
+    """Return a behaviour: send each part (a number is a pause in seconds), then end or hold on."""
+
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        for part in parts:
+            if isinstance(part, bytes):
+                conn.sendall(part)
+            else:
+                peer.over.wait(part)
+        if keep_open:
+            peer.hold()
+
+    return behave
+
+
+def sends_for_ever(part: bytes, every_s: float = 0.0) -> Behaviour:
+    """Return a behaviour: send `part` again and again until the puller hangs up."""
+
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        while not peer.over.wait(every_s):
+            conn.sendall(part)
+
+    return behave
+
+
+def reset(conn: socket.socket) -> None:
+    """Close a connection with a reset instead of a graceful end."""
+    conn.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    conn.close()
+
+
+def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
+    """Find addresses to listen on."""
+    found: list[Address] = []
+    while len(found) < count:
+        (port,) = take()
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            try:
+                probe.bind((host, port))
+            except OSError as error:
+                assert error.errno == errno.EADDRINUSE
+                continue
+        found.append(Address(host, port))
+    return found
+
+
+def call(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:
+    """Connect as a caller and send `data`, if any. On loopback this never blocks."""
+    sock = socket.socket(socket.AF_INET6 if address.is_ipv6 else socket.AF_INET)
+    if receive_buffer is not None:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
+    sock.settimeout(PATIENCE_S)
+    try:
+        sock.connect((address.host, address.port))
+        if first:
+            sock.sendall(first)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+def read_to_end(sock: socket.socket) -> bytes:
+    """Read to the FIN; a reset raises ConnectionResetError."""
+    parts = []
+    while part := sock.recv(65_536):
+        parts.append(part)
+    return b"".join(parts)
+
+
+def read_away(sock: socket.socket) -> None:
+    """Read to the end, however it comes, and drop the data."""
+    with contextlib.suppress(ConnectionResetError):
+        while sock.recv(65_536):
+            pass
+
+
+def say(address: Address, behave: Behaviour, source: str = "127.0.0.1") -> None:
+    """Read the table as a caller from `source`, then behave like that, and end the side."""
+    server, nobody = (address.host, address.port), cast(Peer, SimpleNamespace(over=threading.Event()))
+
+    def dialogue() -> None:
+        with socket.create_connection(server, PATIENCE_S, source_address=(source, 0)) as sock:
+            read_to_end(sock)
+            with contextlib.suppress(OSError):
+                behave(sock, nobody)
+                sock.shutdown(socket.SHUT_WR)
+
+    in_thread(dialogue)
+
+
+def has_ended(sock: socket.socket) -> bool:
+    """Tell whether the other side ended a connection on which nothing was sent."""
+    sock.setblocking(False)
+    try:
+        return sock.recv(1) == b""
+    except BlockingIOError:
+        return False
+
+
+def is_connected(sock: socket.socket) -> bool:
+    """Tell whether the other side still takes bytes: after its close it answers them with a reset."""
+    try:
+        sock.send(b"x")
+    except (ConnectionResetError, BrokenPipeError):
+        return False
+    return True
+
+
+class Crowd:
+    """Many callers of one address, all held open; a thread makes each of them `act` in turn, for ever."""
+
+    def __init__(self, sockets: Sequence[socket.socket], act: Callable[[socket.socket], object]) -> None:
+        self._sockets = sockets
+        self._act = act
+        self._over = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def __enter__(self) -> Crowd:
+        for sock in self._sockets:
+            sock.setblocking(False)
+        self._thread.start()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:
+        self._over.set()
+        self._thread.join(PATIENCE_S)
+        assert not self._thread.is_alive(), "a crowd's thread hangs"
+        for sock in self._sockets:
+            sock.close()
+
+    def _run(self) -> None:
+        while not self._over.wait(0.002):
+            for sock in self._sockets:
+                with contextlib.suppress(OSError):
+                    self._act(sock)

@@ -1,0 +1,81 @@
+"""A process with the prompt on a fake node, for `test_prompt.py`: `prompt_host.py HISTORY_FILE`.
+
+SIGUSR1 emits a line of news, SIGUSR2 a burst of it, SIGTERM closes the prompt.
+"""
+
+import signal
+import sys
+from pathlib import Path
+
+sys.path[:0] = [str(Path(__file__).parents[1])]
+
+import gossipd
+
+gossipd.patch()
+
+import gevent
+
+from gossip.api import Console
+from gossip.commands.registry import REGISTRY, Result, command
+from gossip.core.events import StateChanged
+from gossip.core.wire.address import Address
+from gossip.shell.local import LocalShell
+from gossip.shell.prompt import Prompt
+from tests.support.fake_node import FakeConsole
+
+BURST = 40
+CHANGED = Address("128.84.213.43", 9876)
+TICKS = 30
+
+
+@command("tick", "let another greenlet run many times beside the prompt, and tell of it")
+def _tick(console: Console, args: list[str]) -> Result:
+    def tick() -> None:
+        for _ in range(TICKS):
+            gevent.sleep(0.01)
+        console.on_join(CHANGED)
+
+    gevent.spawn(tick)
+    return Result(("ticking",))
+
+
+@command("block-me", "wait for long, as a join of a silent node does")
+def _wait(console: Console, args: list[str]) -> Result:
+    print("waiting", flush=True)
+    gevent.sleep(600)
+    return Result(("waited",))
+
+
+@command("break-watch", "have a bug in what watch shows")
+def _break(console: Console, args: list[str]) -> Result:
+    console.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
+    return Result(("broken",))
+
+
+def _main() -> int:
+    console = FakeConsole()
+    prompt = Prompt(LocalShell(console), history_file=sys.argv[1])
+    console.on_join = lambda address: prompt.tell(f"{address} --> 7")
+    gevent.spawn(gevent.sleep, 3600)  # a node always waits for its next round
+    gevent.signal_handler(signal.SIGUSR1, _happen, prompt, console)
+    gevent.signal_handler(signal.SIGUSR2, _burst, prompt)
+    gevent.signal_handler(signal.SIGTERM, prompt.close)
+    prompt.run([f"the fake node; {len(REGISTRY)} commands"])
+    print(f"ended, stopped: {console.is_stopped}")
+    return 0
+
+
+def _happen(prompt: Prompt, console: FakeConsole) -> None:
+    """Let a state change, which is news, and an event for those who trace."""
+    prompt.tell(f"{CHANGED} --> 7")
+    console.emit(StateChanged(CHANGED, 1, 7, 1_630_281_124, "first-hand"))
+
+
+def _burst(prompt: Prompt) -> None:
+    for number in range(BURST):
+        prompt.tell(f"news {number}")
+        gevent.sleep(0.02)
+
+
+if __name__ == "__main__":
+    sys.exit(_main())

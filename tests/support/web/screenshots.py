@@ -1,0 +1,84 @@
+"""Makes the README's pictures anew: `python -m tests.support.web.screenshots`. It needs Debian's `chromium`."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tempfile
+from io import BytesIO
+from pathlib import Path
+
+from PIL import Image
+from playwright.sync_api import Browser, Page, sync_playwright
+
+from tests.support.processes import GOSSIPD, HOST, ROOT, wait_until
+from tests.support.terminal.emulator import Terminal
+
+_NODES = 12
+_SIZE = {"width": 1200, "height": 700}
+
+
+def _save(page: Page, name: str) -> None:
+    """Write what a page shows to docs/. With few colours, the file has a third of the size."""
+    picture = Image.open(BytesIO(page.screenshot())).convert("RGB")
+    picture.quantize(128, dither=Image.Dither.NONE).save(ROOT / "docs" / f"{name}.png", optimize=True)
+
+
+def take_cluster(browser: Browser, home: Path) -> None:
+    """Show what `make run` opens, a minute after somebody has killed a machine there."""
+    demo = Terminal(home, (*GOSSIPD, "demo", "--listen", f"{HOST}:5001", "--change-every-s", "0"))
+    try:
+        page = browser.new_page(
+            viewport={"width": 1280, "height": 560}, device_scale_factor=1.5, color_scheme="light"
+        )
+        page.goto(demo.wait_line(r"see it:  (\S+)")[1])
+        page.wait_for_selector("text=All 5 machines are well")
+        page.click("[aria-label='Kill web-2']")
+        page.wait_for_selector("text=is dead since", timeout=120_000)
+        page.wait_for_selector("text=say so")
+        _save(page, "cluster")
+    finally:
+        demo.close()
+
+
+def take_ring(browser: Browser, home: Path) -> None:
+    """Show a demo in slow motion, while a change of one node spreads."""
+    args = ("demo", "--nodes", str(_NODES), "--listen", f"{HOST}:5001", "--change-every-s", "0")
+    demo = Terminal(home, (*GOSSIPD, *args))
+    try:
+        page = browser.new_page(viewport=_SIZE, device_scale_factor=1.5, color_scheme="light")
+        page.goto(demo.wait_line(r"the ring, .*:  (\S+)")[1])
+        page.wait_for_selector(f"text={_NODES} members")
+        page.check("#slow")
+        demo.type("7\r")
+        wait_until(lambda: page.inner_text("#known")[0] in "34567", "half of the nodes know")
+        _save(page, "ring")
+    finally:
+        demo.close()
+
+
+def take_lesson(browser: Browser, home: Path) -> None:
+    """Show the lesson when the left circle has turned red, as large as chats want the picture of a link."""
+    file = home / "lesson.html"
+    subprocess.run([*GOSSIPD, "lesson", "--html", file], check=True)
+    size = {"width": 1040, "height": 546}
+    page = browser.new_page(viewport=size, device_scale_factor=30 / 13, color_scheme="light")
+    page.goto(f"{file.as_uri()}#3")
+    for _ in ("the liar", "whom he lies about", "the end"):
+        page.keyboard.press("PageDown")
+    page.evaluate("document.querySelector('.side + .side').getAnimations()[0].finished")
+    _save(page, "lesson")
+
+
+def main() -> None:
+    """Take all pictures."""
+    with tempfile.TemporaryDirectory() as home, sync_playwright() as playwright:
+        chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        take_cluster(chromium, Path(home))
+        take_ring(chromium, Path(home))
+        take_lesson(chromium, Path(home))
+        chromium.close()
+
+
+if __name__ == "__main__":
+    main()

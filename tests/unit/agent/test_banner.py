@@ -1,0 +1,28 @@
+"""What is said at the start."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.agent.banner import open_to
+from gossip.config.loader import load_settings
+
+
+@pytest.mark.parametrize(
+    ("sets", "said"),
+    [
+        ([], "other machines can't reach it"),
+        (["http.listen=:5101"], "other machines can't reach it"),
+        (["node.listen=10.0.0.5:5001"], "other machines can reach its gossip"),
+        (
+            ["node.listen=0.0.0.0:5001", "node.advertise=10.0.0.5:5001", "http.listen=:5101"],
+            "other machines can reach its gossip, but not its pages",
+        ),
+        (
+            ["http.listen=0.0.0.0:5101", "dns.listen=[::1]:5353"],
+            "other machines can reach its pages, but not its gossip or DNS",
+        ),
+    ],
+)
+def test_it_says_in_words_what_others_can_reach(sets: list[str], said: str) -> None:
+    assert open_to(load_settings(sets=sets)) == said

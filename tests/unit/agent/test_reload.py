@@ -1,0 +1,152 @@
+"""Settings that change while a node runs: which ones can, and that a request changes all or nothing."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Any
+
+import gevent
+import pytest
+from gevent.event import Event
+
+from gossip.agent.reload import Tuning
+from gossip.config.loader import SETTINGS, with_values
+from gossip.core.redaction import setting_text
+from gossip.core.settings import Difference, Settings
+from tests.support.config_helpers import KEYS
+from tests.support.fake_node import FakeConsole
+from tests.support.live_settings import LIVE, NEEDS_RESTART, with_other
+
+
+def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
+    marked = {key for key, setting in SETTINGS.items() if setting.restart is not None}
+    assert marked == set(NEEDS_RESTART), "what only a start reads is marked Restart, in settings.py"
+    assert sorted(KEYS) == sorted([*NEEDS_RESTART, *LIVE])
+
+
+# How: `change` and `reload` of Tuning.
+
+
+def tuned_by(console: FakeConsole, settings: Settings, reread: Any = None) -> Tuning:
+    return Tuning(settings, reread, console.used.append, console.status, console.tuning._log)
+
+
+def lying_by(strategy: str | None) -> FakeConsole:
+    console = FakeConsole()
+    console.strategy = strategy
+    return console
+
+
+def test_a_reload_takes_other_secrets_but_neither_the_first_nor_none() -> None:
+    def told(before: tuple[str, ...], after: tuple[str, ...], cert: str = "") -> tuple[int, int]:
+        running, wanted = (
+            with_values(Settings(), [("tls.secret", it), ("tls.cert", cert)]) for it in (before, after)
+        )
+        tuned = tuned_by(FakeConsole(), running, lambda: wanted).reload()
+        return len(tuned.changed), len(tuned.waiting)
+
+    assert told(("old",), ("new", "old")) == told((), ("new",), "cert.pem") == (1, 0)
+    assert told((), ("new",)) == told(("new",), ()) == (0, 1)
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_what_is_shown_of_a_setting_can_be_typed(key: str) -> None:
+    for settings in (Settings(), with_other(Settings(), key) if key in LIVE else Settings()):
+        console = FakeConsole()
+        tuning = tuned_by(console, settings)
+        done = tuning.change(f"{key}={setting_text(attrgetter(key)(settings))}")
+        assert done.changed == () and console.used == []
+        assert (done.problem != "") == (key in NEEDS_RESTART)
+
+
+def test_followers_are_told_in_turn_and_only_of_what_is_new() -> None:
+    console, told = FakeConsole(), list[Settings]()
+    console.tuning.follow(told.append)
+    assert console.tuning.change("streams.dialled=4").changed == ()
+    assert told == []
+    assert console.tuning.change(" streams.dialled = 3 ").changed == (Difference("streams.dialled", 4, 3),)
+    assert told == console.used == [console.tuning.now]
+    assert console.tuning.now.streams.dialled == 3
+
+
+@pytest.mark.parametrize(
+    ("text", "problem", "is_misuse"),
+    [
+        ("streams.dialled=99", "set streams.dialled=99: expected a whole number from 0 to 32", True),
+        ("gossip.trust=nobody", 'set gossip.trust=nobody: expected "verify" or "hearsay"', True),
+        ("streams.dialed=1", "set streams.dialed=1: unknown setting; did you mean streams.dialled?", True),
+        ("pull.quiet_s=9", "set pull.quiet_s=9.0: expected at most pull.pull_timeout_s = 5.0", False),
+        (
+            "node.listen=127.0.0.1:1",
+            "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
+            False,
+        ),
+        (
+            "node.listen=rubbish",
+            "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
+            False,
+        ),
+        ("node.state=5", "node.state needs a restart; it is 0 (state DIGIT does it at once)", False),
+        (
+            "adversary.on=true",
+            "adversary.on needs a restart; it is false (adversary on|off does it at once)",
+            False,
+        ),
+    ],
+)
+def test_what_cannot_be_changes_nothing(text: str, problem: str, is_misuse: bool) -> None:
+    console = FakeConsole()
+    done = console.tuning.change(text)
+    assert (done.problem, done.is_misuse, done.changed) == (problem, is_misuse, ())
+    assert console.tuning.now == Settings() and console.used == []
+
+
+REMOTE = [("node.listen", "10.0.0.7:5001"), ("adversary.allow_remote", True)]
+
+
+def test_what_permits_a_lie_cannot_go_while_the_node_lies() -> None:
+    console = lying_by("forge")
+    tuning = tuned_by(console, with_values(Settings(), REMOTE))
+    problem = tuning.change("adversary.allow_remote=false").problem
+    assert problem.startswith("while this node lies (forge): expected a node.listen on loopback for forge")
+    console.strategy = None
+    assert tuning.change("adversary.allow_remote=false").problem == ""
+    reflecting = tuned_by(lying_by("reflect"), Settings())
+    refused = reflecting.change("adversary.victim=8.8.8.8:53").problem
+    assert "expected an adversary.victim on loopback" in refused
+
+
+def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
+    running = with_values(Settings(), [*REMOTE, ("adversary.on", True), ("adversary.strategy", "forge")])
+    wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
+    tuning = tuned_by(FakeConsole(), running, lambda: wanted)
+    assert tuning.reload().problem.startswith("while this node lies (forge): expected a node.listen on loop")
+    assert tuning.now == running
+
+
+def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
+    wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("streams.dialled", 5)])
+    console = FakeConsole()
+    tuning = tuned_by(console, Settings(), lambda: wanted)
+    tuning.change("pull.max_new_lines=99")
+    done = tuning.reload()
+    assert done.changed == (Difference("pull.max_new_lines", 99, 256), Difference("streams.dialled", 4, 5))
+    assert done.waiting == (Difference("node.listen", "127.0.0.1:5001", "127.0.0.1:7"),)
+    assert tuning.now == with_values(Settings(), [("streams.dialled", 5)])
+    assert len(console.used) == 2
+    assert tuning.reload().changed == () and len(console.used) == 2
+
+
+def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
+    console, answered = FakeConsole(), Event()
+    dialled = iter((4, 3))
+    tuning = tuned_by(
+        console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
+    )
+    tuning.read_along = lambda _: None if answered.wait() else "never"
+    waiting = [gevent.spawn(tuning.reload), gevent.spawn(tuning.reload)]
+    waiting.append(gevent.spawn(tuning.change, "streams.dialled=5"))
+    gevent.sleep(0)
+    answered.set()
+    assert len(gevent.joinall(waiting)) == 3
+    assert [settings.streams.dialled for settings in console.used] == [3, 5]

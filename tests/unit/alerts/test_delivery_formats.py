@@ -1,0 +1,138 @@
+"""Chats that can't run here: each takes only what its documents allow, and hears of any outage."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from gevent import socket
+from gevent.pywsgi import WSGIServer
+
+from gossip.alerts.delivery import NotDelivered, send
+from gossip.alerts.formatting import Message, Sight, message
+from gossip.alerts.incidents import Incident
+from gossip.alerts.scheduler import Send
+from gossip.config.receivers import read_recipient
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from gossip.net import http_client
+
+
+class Refused(Exception):
+    """What a chat answers instead of taking a message."""
+
+
+def refuse_if(is_wrong: object, status: int = 400) -> None:
+    if is_wrong:
+        raise Refused(status)
+
+
+def discord(path: str, body: dict[str, Any]) -> str:
+    """`content` has at most 2,000 characters; `text` is for those that end in /slack."""
+    text: str = body["text" if path.partition("?")[0].endswith("/slack") else "content"]
+    refuse_if(not 0 < len(text) <= 2000)
+    return text
+
+
+def slack(_: str, body: dict[str, Any]) -> str:
+    refuse_if(not body["text"] or len(body["text"]) > 40_000)
+    return str(body["text"])
+
+
+def telegram(path: str, body: dict[str, Any]) -> str:
+    """It counts units of UTF-16."""
+    refuse_if("chat_id=" not in path or len(body["text"].encode("utf-16-le")) > 2 * 4096)
+    return str(body["text"])
+
+
+def google(_: str, body: dict[str, Any]) -> str:
+    refuse_if(body.keys() - {"text", "cardsV2", "thread"} or len(body["text"]) > 4096)
+    return str(body["text"])
+
+
+def mattermost(_: str, body: dict[str, Any]) -> str:
+    refuse_if(len(body["text"]) > 16_383)
+    return str(body["text"])
+
+
+def teams(_: str, body: dict[str, Any]) -> str:
+    """It takes 28 KB of anything, and shows cards."""
+    refuse_if(len(json.dumps(body)) > 28_000, 413)
+    cards = [each["content"] for each in body.get("attachments", [])]
+    return str(cards[0]["body"][0]["text"]) if cards and cards[0]["type"] == "AdaptiveCard" else ""
+
+
+def gotify(path: str, body: dict[str, Any]) -> str:
+    refuse_if(not path.startswith("/message?token=") or body["priority"] < 8)
+    return str(body["message"])
+
+
+CHATS: dict[str, Callable[[str, dict[str, Any]], str]] = {
+    "discord.com/api/webhooks/1/x": discord,
+    "ptb.discord.com/api/webhooks/1/x?thread_id=2": discord,
+    "hooks.slack.com/services/T0/B0/x": slack,
+    "api.telegram.org/bot1:x/sendMessage?chat_id=-2": telegram,
+    "chat.googleapis.com/v1/spaces/x/messages?key=y": google,
+    "mattermost.example/hooks/x": mattermost,
+    "prod-7.westeurope.logic.azure.com/workflows/x/triggers/manual/paths/invoke?sig=y": teams,
+    "1.2.environment.api.powerplatform.com/powerautomate/x?sig=y": teams,
+    "gotify.example/message?token=x": gotify,
+}
+HEARD: list[str] = []
+
+
+@pytest.fixture
+def chats(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Answer for all chats, wherever they are."""
+
+    def answer(environ: dict[str, Any], start: Callable[..., object]) -> list[bytes]:
+        host, path = environ["HTTP_HOST"], f"{environ['PATH_INFO']}?{environ['QUERY_STRING']}".rstrip("?")
+        chat = next(chat for url, chat in CHATS.items() if url.startswith(f"{host}/"))
+        try:
+            HEARD.append(chat(path, json.load(environ["wsgi.input"])))
+        except (Refused, KeyError) as refusal:
+            status = refusal.args[0] if isinstance(refusal, Refused) else 400
+            start(f"{status} no", [])
+        else:
+            start("200 OK", [])
+        return []
+
+    server = WSGIServer(("127.0.0.1", 0), answer, log=None)
+    server.start()
+    connect = socket.create_connection
+    monkeypatch.setattr(
+        http_client.socket, "create_connection", lambda _, *more: connect(server.address, *more)
+    )
+    HEARD.clear()
+    yield
+    server.stop()
+
+
+def outage_of(names: list[str]) -> Message:
+    """Return what is said if on each of these machines a service of its own fails."""
+    views = {
+        Address("10.0.0.7", 5001 + number): MemberView(
+            str(Address("10.0.0.7", 5001 + number)), 0, 1, 0, 0, name=name, ill=f"{name} fails"
+        )
+        for number, name in enumerate(names)
+    }
+    incidents = [Incident(each, str(view.name), False, 0.0, 0.0, 0.0) for each, view in views.items()]
+    return message(Send("lost", incidents), Sight([*views.values()], 9.0))
+
+
+@pytest.mark.parametrize("url", CHATS)
+@pytest.mark.parametrize("mark", ["x", "ü", "\U0001f600"])
+def test_an_outage_is_told_whole_however_much_fails(chats: None, url: str, mark: str) -> None:
+    for count in (1, 100):
+        told = outage_of([f"service-{number}-{mark * 40}" for number in range(count)])
+        send(read_recipient(f"http://{url}"), lambda told=told: told)
+        assert HEARD.pop() == told.text and not HEARD
+
+
+def test_the_chats_are_strict(chats: None) -> None:
+    """If they took everything, they would prove nothing."""
+    for url in [url for url, chat in CHATS.items() if chat not in (mattermost, slack)]:
+        with pytest.raises(NotDelivered, match="HTTP 4"):
+            send(read_recipient(f"http://{url}"), lambda: Message("x" * 30_000, {}))

@@ -1,0 +1,202 @@
+"""What people read: the right cause in one sentence, whatever members call themselves."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.alerts.formatting import Sight, inert, message
+from gossip.alerts.incidents import Incident, Sent
+from gossip.alerts.scheduler import Send
+from gossip.core.effects import Instant
+from gossip.core.views import member_text
+from gossip.core.views.history import Happening
+from gossip.core.views.models import MemberView
+from gossip.core.wire.health_tags import Service
+
+NOW = Instant(1_800_000_000.0 + 12 * 60, 1000.0)  # 08:00 UTC, and twelve minutes
+
+
+def view(
+    number: int, why: str = "", ill: dict[str, str] | None = None, name: str | None = None
+) -> MemberView:
+    """Show a machine of twelve, four in each rack; dead for a reason, ill or well."""
+    name = f"web-{number}" if name is None else name
+    tags = {"rack": "abc"[(number - 1) // 4], "role": "web"}
+    failing = tuple(Service(service, 1, reason) for service, reason in (ill or {}).items())
+    return MemberView(
+        f"10.0.0.{number}:5001",
+        0,
+        name=name,
+        tags=tags,
+        failing=failing,
+        blacklisted=why or None,
+        status="dead" if why else "ok",
+        gone_s=5,
+    )
+
+
+def said(lost: Sequence[MemberView], kind: str = "lost", **more: object) -> str:
+    """Return the message about these; all others of the twelve live."""
+    names = {view.entry.address for view in lost}
+    others = [each for each in map(view, range(1, 13)) if each.entry.address not in names]
+    incidents = [
+        Incident(each.entry.address, service, False, 280.0, NOW.wall - 720, 280.0)
+        for each in lost
+        for service in ([every.name for every in each.failing] or [more.pop("service", "")])
+    ]
+    for incident in incidents if kind != "lost" else ():
+        incident.back = 280.0 + 720 if kind == "back" else None
+        incident.sent["lost"] = Sent(300.0, others[0].entry.address)
+    dead = [each for each in lost if each.fate == "dead"]
+    sight = Sight([*lost, *others], NOW.wall, dead)
+    return message(Send(kind, incidents, **more), sight).text  # type: ignore[arg-type]
+
+
+RACK_B = [view(number, "timeout") for number in range(5, 9)]
+
+
+@pytest.mark.parametrize(
+    ("lost", "more", "text"),
+    [
+        (
+            [view(number, "timeout") for number in range(5, 13)],
+            {"is_few": True},
+            "Rack a can't reach the 8 others, such as web-5, since 08:00 UTC.",
+        ),
+        (
+            [view(number, "timeout") for number in (2, 4, 6, 8, 10, 12)],
+            {"is_few": True},
+            "6 of 12 machines, among them web-1, can't reach the 6 others, such as web-2, since 08:00 UTC.",
+        ),
+        (
+            [replace(view(2, ill={"web": "HTTP 503"}), more_failing=3)],
+            {},
+            "web fails on web-2 since 08:00 UTC: HTTP 503. Its role is web, its address 10.0.0.2:5001. "
+            "11 of 12 with role web still work. And 3 other services fail.",
+        ),
+        ([view(2)], {"kind": "back", "service": "web"}, "web works again on web-2 after 12 minutes."),
+        ([view(number) for number in range(5, 9)], {"kind": "back"}, "Rack b is back after 12 minutes."),
+        ([view(3), view(5)], {"kind": "back"}, "web-3 and web-5 are back after 12 minutes."),
+        (
+            [view(3, "timeout")],
+            {"left_out": {view(4).entry.address: 2, view(5).entry.address: 1}},
+            "web-3 is dead since 08:00 UTC: it doesn't answer. Its role is web, its address 10.0.0.3:5001. "
+            "11 of 12 with role web still work. 3 other failures on web-4 and 1 other machine were left out.",
+        ),
+        (
+            RACK_B,
+            {"kind": "again", "first": view(1).entry.address},
+            "Still so after 12 minutes: Rack b is cut off since 08:00 UTC: 4 of 12 machines, "
+            "among them web-5. 8 of 12 with role web still work. web-1 says that it told you.",
+        ),
+    ],
+)
+def test_a_message_names_the_cause(lost: list[MemberView], more: dict[str, object], text: str) -> None:
+    assert said(lost, **more) == text  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("service", "often", "now"),
+    [
+        ("", "web-3 comes and goes since", "web-3 is dead since"),
+        ("web", "web fails on web-3 again and again since", "web fails on web-3 since"),
+    ],
+)
+def test_who_came_and_went_and_is_dead_now_is_dead(service: str, often: str, now: str) -> None:
+    lost = view(3, "" if service else "timeout")
+    incident = Incident(lost.entry.address, service, True, 280.0, NOW.wall, 280.0, times=3)
+    past = [
+        Happening(NOW.wall - ago_s, kind, lost.entry.address, failing=failing)
+        for ago_s in (200, 100, 10)
+        for kind, failing in (("well", {}), ("ill", {"web": ""}))
+    ]
+    for at, text in ((300.0, often), (600.0, now)):
+        sight = Sight([lost, view(1)], NOW.wall + at - 300, past=lambda _: past)
+        assert message(Send("lost", [incident], at=at), sight).text.startswith(text)
+
+
+def test_people_hear_of_more_failures_even_if_these_have_no_name() -> None:
+    ill = replace(view(2, ill={"web": "HTTP 503"}), more_failing=7)
+    incident = Incident(ill.entry.address, member_text.A_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
+    for kind, text in (("lost", "7 other services fail on web-2 since"), ("back", "All other services work")):
+        sight = Sight([ill, view(1)], NOW.wall)
+        assert message(Send(kind, [incident]), sight).text.startswith(text)  # type: ignore[arg-type]
+
+
+def test_long_names_that_differ_at_their_ends_can_be_told_apart() -> None:
+    names = [f"shop-frontend-deployment-7d4b9c6f5d-8x{end}kq" for end in "ab"]
+    assert len({*map(inert, names)}) == 2
+
+
+def test_a_common_name_stays_as_it_is() -> None:
+    for name in ("web-1", "db_2.7", "Küche", "東京", "10.0.0.7:5001"):
+        assert inert(name) == name
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "@channel",
+        "<!here>",
+        "<@U123>",
+        "*x*",
+        "_x_",
+        "[a](b)",
+        "https://evil.example",
+        "evil.example/x",
+        "`x`",
+    ],
+)
+def test_a_name_means_nothing_to_a_chat(name: str) -> None:
+    for text in (said([view(3, "refused", name=name)]), said([view(2, ill={name: name})])):
+        assert name not in text
+        assert not re.search(r"[@<>*`\[\]]|://|\.[a-z]|(?<![a-z])_", text)
+
+
+@given(st.text())
+def test_a_name_is_short_and_on_one_line(name: str) -> None:
+    shown = inert(name)
+    assert shown.isprintable() and len(shown) <= 40 and not re.search(r"[@<>*`]|://", shown)
+
+
+@pytest.mark.parametrize(("kind", "rest"), [("lost", "fail"), ("again", "fail"), ("back", "work again")])
+@pytest.mark.parametrize("mark", ["x", "ü", "\U0001f600", "\U000e0100", "@"])
+def test_a_message_fits_into_any_chat_and_counts_what_it_leaves_out(kind: str, rest: str, mark: str) -> None:
+    """Discord takes 2,000 characters, and ntfy 4,096 bytes."""
+    name = mark * 64
+    services = [f"s{number}{mark}" for number in range(200)]
+    every = {f"all{mark}": ""}
+    lost = [view(3, ill=every | dict.fromkeys(services, name), name=name), view(4, ill=every, name=name)]
+    more = {"first": view(1).entry.address} if kind == "again" else {}
+    text = said([view(2, "timeout"), *lost], kind, **more)
+    assert len(text.encode()) <= 2000
+    first, *others = re.split(r"(?<=\.) ", text.removeprefix("Still so after 12 minutes: "))
+    assert first.startswith("web-2 is ")
+    assert next(each for each in others if " on " in each).startswith("all")
+    found = re.search(rf" And (\d+) other services {rest}\.", text)
+    assert found is not None
+    sent = [service for service in services if f"{inert(service)} " in text]
+    assert len(sent) + int(found[1]) == len(services)
+
+
+@pytest.mark.parametrize("mark", ["x", "\U0001f600"])
+def test_what_happened_while_the_chat_was_away_fits_into_one_message(mark: str) -> None:
+    dead = [
+        replace(view(2, "timeout", name=f"{number}-{mark * 60}"), address=f"10.1.{number}.1:5001")
+        for number in range(1, 40)
+    ]
+    incidents = [
+        Incident(each.entry.address, "", False, 0.0, NOW.wall - 100 * nth, 0.0)
+        for nth, each in enumerate(dead)
+    ]
+    sight = Sight([view(1)], NOW.wall, dead)
+    text = message(Send("lost", incidents), sight).text
+    found = re.search(r"And (\d+) other machines\. 1 of 40 with role web still works\.", text)
+    assert len(text.encode()) <= 2000 and text.startswith("1-") and found is not None
+    assert text.count(" is dead since ") + int(found[1]) == len(dead)

@@ -1,0 +1,377 @@
+"""Who tells people of an outage, and when: many nodes in a simulated time, with chance drawn from a seed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from gossip.alerts.budget import BUDGET_ALERTS_MAX, Budget, Spent
+from gossip.alerts.claims import Claim, Kind
+from gossip.alerts.incidents import Incident, Incidents, Sent
+from gossip.alerts.scheduler import Scene, Turns
+from gossip.core.effects import Instant
+from gossip.core.wire.address import Address
+from tests.support.alerts.scheduler_cluster import Stage
+
+OWN, LIAR, OTHER = (Address(f"10.0.0.{number}", 5001) for number in (1, 2, 3))
+
+Story = Callable[[Stage], object]
+
+
+def says(story: Story, until: float = 140.0, size: int = 12) -> list[list[str]]:
+    """Tell a story with several seeds, and return what came in the chat each time."""
+    found = []
+    for seed in range(4):
+        stage = Stage(size, seed)
+        story(stage)
+        stage.run(until)
+        found.append([post.kind for post in stage.posts])
+    return found
+
+
+def comes_and_goes(stage: Stage) -> None:
+    for nth in range(6):
+        stage.at(20 * nth, lambda: stage.kill(3))
+        stage.at(20 * nth + 10, lambda: stage.start(3))
+
+
+def comes_and_goes_and_stays(stage: Stage) -> None:
+    comes_and_goes(stage)
+    stage.at(120, lambda: stage.start(3))
+
+
+def all_restart_during_an_outage(stage: Stage) -> None:
+    stage.kill(3)
+    stage.at(30, lambda: stage.restart(*{*range(12)} - {3}))
+    stage.at(60, lambda: stage.start(3))
+
+
+def all_others_are_upgraded(stage: Stage) -> None:
+    """One after the other, at any time; each is away for a moment, or for longer than anybody remembers."""
+    stage.kill(3, is_silent=stage.rng.random() < 0.5)
+    at = stage.rng.uniform(0, 40)
+    for node in stage.rng.sample(range(3), 3):
+        takes_s = stage.rng.choice((2, 4, 11, 26, 71))
+        stage.at(at, lambda node=node, takes_s=takes_s: stage.upgrade(node, takes_s))
+        at += takes_s + stage.rng.choice((1, 5, 20))
+    stage.at(max(60, at), lambda: stage.start(3))
+
+
+def chat_is_away(stage: Stage) -> None:
+    stage.chat = lambda node: "is away" if stage.now < 100 else "takes"
+    stage.kill(3)
+
+
+def chat_is_away_and_the_machine_is_back(stage: Stage) -> None:
+    chat_is_away(stage)
+    stage.at(50, lambda: stage.start(3))
+
+
+def only_some_reach_the_chat(side: range, some: range) -> Story:
+    """Cut off a side for a minute. The others' calls to the chat hang, and come through when it heals."""
+
+    def story(stage: Stage) -> None:
+        stage.chat = lambda node: "takes" if node in some or stage.now >= 60 else "hangs"
+        stage.cut(side)
+        stage.at(60, stage.heal)
+
+    return story
+
+
+def one_is_offline(stage: Stage) -> None:
+    """It can't reach the chat either, until the network heals; then the chat is there before the others."""
+    stage.chat = lambda node: "is away" if node == 5 and stage.now < 60 else "takes"
+    stage.cut({5})
+    stage.at(60, stage.heal)
+
+
+def one_is_offline_again_and_again(stage: Stage) -> None:
+    """It sees all others come and go, and it is the one that does."""
+    stage.chat = lambda node: "is away" if node == 5 and stage.now % 24 < 12 else "takes"
+    for nth in range(4):
+        stage.at(24 * nth, lambda: stage.cut({5}))
+        stage.at(24 * nth + 12, stage.heal)
+
+
+def nobody_knows_whether_it_came(stage: Stage) -> None:
+    stage.chat = lambda node: "takes, but does not say so"
+    stage.kill(3)
+
+
+@pytest.mark.parametrize(
+    ("story", "messages"),
+    [
+        (lambda stage: stage.kill(3), ["lost"]),
+        (lambda stage: stage.kill(1, 2, 3, 4), ["lost"]),
+        (lambda stage: (stage.kill(3), stage.at(3, lambda: stage.kill(4))), ["lost"]),
+        (lambda stage: stage.fail(1, 2, 3), ["lost"]),
+        (lambda stage: stage.cut(range(6)), ["lost", "lost"]),  # each half for itself
+        (lambda stage: (stage.cut(range(6)), stage.at(60, stage.heal)), ["lost", "lost", "back"]),
+        (only_some_reach_the_chat(range(6), range(6)), ["lost", "back"]),
+        (only_some_reach_the_chat(range(4), range(4)), ["lost", "back"]),
+        (only_some_reach_the_chat(range(4), range(4, 12)), ["lost", "back"]),
+        (lambda stage: (stage.kill(3, is_silent=False), stage.at(12, lambda: stage.start(3))), []),
+        (lambda stage: stage.kill(3, is_silent=False), ["lost"]),
+        (all_restart_during_an_outage, ["lost", "back"]),
+        (lambda stage: (stage.kill(3), stage.at(15, lambda: stage.start(3))), ["lost", "back"]),
+        (comes_and_goes, ["lost"]),
+        (chat_is_away, ["lost"]),
+        (chat_is_away_and_the_machine_is_back, ["back"]),
+        (one_is_offline, ["lost", "back"]),
+        (one_is_offline_again_and_again, ["lost"]),
+        (nobody_knows_whether_it_came, ["lost", "again"]),
+    ],
+)
+def test_one_outage_is_one_message(story: Story, messages: list[str]) -> None:
+    assert says(story) == [messages] * 4
+
+
+def test_people_read_the_same_whoever_has_restarted_meanwhile() -> None:
+    for seed in range(150):
+        stage = Stage(4, seed)
+        all_others_are_upgraded(stage)
+        stage.run(420)
+        assert [post.kind for post in stage.posts] in (["lost", "back"], ["lost", "again", "back"]), seed
+
+
+def test_a_machine_that_has_become_steady_is_back_soon_and_not_reported_again() -> None:
+    assert says(comes_and_goes_and_stays, until=420) == [["lost", "back"]] * 4
+
+
+def test_a_machine_that_comes_and_goes_is_not_back_before_it_stays() -> None:
+    """After its first death, nodes are more patient, and call it dead less often or never.
+
+    Rarely, two count differently, and then each says that it is back: nobody believes who speaks too early.
+    """
+    twice = 0
+    for seed in range(60):
+        rng, stage, now = Random(seed), Stage(4, seed), 0.0
+        stage.chat = lambda node, stage=stage: "is away" if node == 2 and stage.sides(2) else "takes"
+        for _ in range(rng.randint(2, 5)):
+            late_s = rng.choice([0.0, 2.0, 5.0, 9.0])
+            stage.at(
+                now, lambda stage=stage, late_s=late_s: (setattr(stage, "late_s", late_s), stage.cut({2}))
+            )
+            healed = now + rng.uniform(7, 25)
+            stage.at(healed, stage.heal)
+            now = healed + rng.uniform(4, 17)
+        stage.run(healed + 330)
+        assert {post.about for post in stage.posts} <= {frozenset({2})}, seed
+        back = [post.at > healed for post in stage.posts if post.kind == "back"]
+        assert back in ([], [True], [True] * 2), seed
+        twice += len(back) > 1
+        assert sum(post.kind == "lost" for post in stage.posts) <= 1, seed
+    assert twice <= 1
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_member_that_invents_failing_services_has_a_budget_and_the_rest_is_counted(restarts: bool) -> None:
+    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    for second in range(600):
+        now = Instant(1_800_000_000.0 + second, float(second))
+        if restarts and second % 50 == 42:
+            kept, turns = turns.to_keep(now), Turns(OWN)
+            turns.restore(*kept, now)
+        if second % 5 == 0:
+            turns.incidents.well(LIAR, now, f"shop-{second - 5}")
+            turns.incidents.lost(LIAR, now, f"shop-{second}")
+        if second == 300:
+            turns.incidents.lost(OTHER, now, is_silent=True)
+        order = turns.look(now, scene)
+        order = order and turns.renewed(order, now, scene)
+        if order is not None:
+            turns.sent(order, now, is_sure=True)
+            messages.append((second, order.kind, {each.member for each in order.incidents}, order.left_out))
+    about_liar = [second for second, _, members, _ in messages if members == {LIAR}]
+    assert len(about_liar) == 4 and about_liar[2] < 30 and about_liar[3] > 300
+    (about_other,) = [message for message in messages if OTHER in message[2]]
+    assert about_other[0] < 310 and about_other[3][LIAR] > 50 * (not restarts)
+
+
+def test_a_machine_whose_services_failed_all_day_can_still_die() -> None:
+    budget, sent = Budget(), Instant(1_800_000_000.0, 0.0)
+    incidents = Incidents()
+    incidents.lost(LIAR, sent, "web")
+    (web,) = incidents
+    for number in range(9):
+        budget.spend(Spent(LIAR, True, OWN, number, 0.0))
+    incidents.lost(LIAR, sent)
+    (death,) = incidents
+    assert budget.free_at(web) > 0.0 > budget.free_at(death)
+
+
+def test_a_machine_that_is_drained_just_after_its_return_is_said_to_be_back() -> None:
+    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    for second in range(90):
+        now = Instant(1_800_000_000.0 + second, float(second))
+        if second == 1:
+            turns.incidents.lost(OTHER, now)
+        elif second == 40:
+            turns.incidents.well(OTHER, now)
+        elif second == 45:
+            turns.incidents.dismiss(OTHER, is_here=True)
+        order = turns.look(now, scene)
+        if order is not None:
+            turns.sent(order, now, is_sure=True)
+            messages.append(order.kind)
+    assert messages == ["lost", "back"]
+
+
+@pytest.mark.parametrize(("still_fails", "follow"), [(True, []), (False, ["back"])])
+def test_people_know_what_fails_on_a_machine_that_restarts_in_order(
+    still_fails: bool, follow: list[str]
+) -> None:
+    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    for second in range(200):
+        now = Instant(1_800_000_000.0 + second, float(second))
+        if second == 1:
+            turns.incidents.lost(OTHER, now, "web")
+        elif second == 30:
+            turns.incidents.leave(OTHER, now)
+        elif second == 90:
+            turns.incidents.well(OTHER, now)
+            (turns.incidents.lost if still_fails else turns.incidents.well)(OTHER, now, "web")
+        order = turns.look(now, scene)
+        if order is not None and turns.renewed(order, now, scene):
+            turns.sent(order, now, is_sure=True)
+            messages.append((order.kind, second > 90))
+    assert messages == [("lost", False), *((kind, True) for kind in follow)]
+
+
+def test_a_rack_that_is_away_for_long_is_told_three_times() -> None:
+    def rack(stage: Stage) -> None:
+        stage.kill(1, 2, 3, 4)
+        stage.at(600, lambda: stage.start(1, 2, 3, 4))
+
+    assert says(rack, until=700) == [["lost", "again", "back"]] * 4
+
+
+def test_a_sender_that_dies_in_its_turn_is_reported_with_the_others() -> None:
+    for seed in range(20):
+        stage = Stage(12, seed)
+        stage.chat = lambda node, stage=stage: "kills" if stage.dead == {3} else "takes"
+        stage.kill(3)
+        stage.run(40)
+        (post,) = stage.posts
+        assert post.about == stage.dead and len(stage.dead) == 2
+
+
+def test_a_liar_that_sends_first_delays_a_message_but_does_not_prevent_it() -> None:
+    for seed in range(4):
+        honest, stage = Stage(12, seed), Stage(12, seed)
+        honest.kill(3)
+        honest.run(20)
+        stage.liars = {honest.posts[0].sender}
+        stage.kill(3)
+        stage.run(320)
+        (post,) = stage.posts
+        assert post.kind == "again" and post.sender not in stage.liars and post.at < 315
+
+
+def dies_twice(stage: Stage) -> None:
+    for at in (0, 40):
+        stage.at(at, lambda: stage.kill(3))
+        stage.at(at + 20, lambda: stage.start(3))
+
+
+def one_of_two_is_back(stage: Stage) -> None:
+    stage.kill(3, 4)
+    stage.at(30, lambda: stage.start(3))
+
+
+def one_dies_while_another_waits_for_its_budget(stage: Stage) -> None:
+    for turns in stage.turns:
+        for number in range(4):
+            turns._budget.spend(Spent(stage.nodes[4], False, OWN, number, 0.0))
+    stage.kill(4)
+    stage.at(100, lambda: stage.kill(3))
+
+
+@pytest.mark.parametrize(
+    ("story", "kind", "at"),
+    [
+        (lambda stage: stage.kill(3), "lost", 8),
+        (lambda stage: stage.kill(3, is_silent=False), "lost", 8),
+        (dies_twice, "back", 75),
+        (one_of_two_is_back, "back", 60),
+        (one_dies_while_another_waits_for_its_budget, "lost", 103),
+    ],
+)
+def test_who_claims_before_its_turn_is_not_believed(story: Story, kind: Kind, at: float) -> None:
+    honest, stage = Stage(12, 0), Stage(12, 0)
+    story(honest)
+    honest.run(200)
+    told = [(post.sender, post.kind) for post in honest.posts]
+    assert kind in dict(told).values()
+    story(stage)
+    for liar in {*range(12)} - {3, 4, *dict(told)}:
+        stage.at(at, lambda liar=liar: stage.claim(liar, kind, 3))
+    stage.run(200)
+    assert [(post.sender, post.kind) for post in stage.posts] == told
+
+
+def test_a_liar_that_fails_since_yesterday_moves_no_turn() -> None:
+    honest = Stage(12, 0)
+    honest.kill(3)
+    honest.run(20)
+    first = honest.posts[0].sender
+    for liar in {*range(12)} - {3, first}:
+        stage = Stage(12, 0)
+        stage.kill(3)
+        stage.at(3, lambda stage=stage, liar=liar: stage.fail(liar, since_s=3600.0 * (1 + liar)))
+        stage.at(8, lambda stage=stage, liar=liar: stage.claim(liar, "lost", 3, liar))
+        stage.run(30)
+        assert [post.sender for post in stage.posts if 3 in post.about] == [first], liar
+
+
+@pytest.mark.parametrize("honest", [False, True])
+def test_a_node_that_was_away_believes_who_was_there_unless_that_is_a_single_one(honest: bool) -> None:
+    turns, scene, messages = Turns(OWN), Scene([OWN, LIAR], 9), []
+    sender = Address("10.0.0.9", 5001)
+    for second in range(60):
+        now = Instant(1_800_000_000.0 + second, float(second))
+        if second == 1:
+            turns.incidents.lost(OTHER, now, "web")
+            (web,) = turns.incidents
+            web.sent["lost"] = web.sent["again"] = Sent(now.mono, sender)
+        elif second == 10:
+            turns.incidents.well(OTHER, now, "web")
+            turns.woke(now, 20.0)
+        elif second == 20:
+            turns.incidents.hear(sender, Claim("back", int(1000 * now.wall), True, [web.mark]), now)
+        elif second == 30:
+            turns.incidents.leave_to_others(dict.fromkeys([sender, LIAR][: 1 + honest], 0.0), 5.0, now)
+        order = turns.look(now, scene)
+        if order is not None:
+            turns.sent(order, now, is_sure=True)
+            messages.append(order.kind)
+    assert messages == ["back"] * (not honest)
+
+
+@pytest.mark.parametrize(("started", "messages"), [(20.0, ["lost"]), (0.0, [])])
+def test_a_service_is_reported_only_if_all_others_were_away_as_well(
+    started: float, messages: list[str]
+) -> None:
+    """Then nobody says that people know of it. Who was there may have heard it from one that has gone."""
+    turns, scene, found = Turns(OWN), Scene([OWN, LIAR], 9), []
+    for second in range(150):
+        now = Instant(1_800_000_000.0 + second, float(second))
+        if second == 50:
+            turns.incidents.lost(OTHER, now, "web", since_s=40.0)
+            turns.incidents.leave_to_others({LIAR: 1_800_000_000.0 + started}, 0.0, now)
+        order = turns.look(now, scene)
+        if order is not None:
+            turns.sent(order, now, is_sure=True)
+            found.append(order.kind)
+    assert found == messages
+
+
+def test_the_alert_budget_remembers_only_as_many_alerts_as_affect_the_delay():
+    budget = Budget()
+    for number in range(1000):
+        budget.spend(Spent(LIAR, True, LIAR, number, float(number)))
+    remembered = budget.to_keep(Instant(0.0, 0.0))
+    assert [each.number for each in remembered] == list(range(1000 - BUDGET_ALERTS_MAX, 1000))
+    assert budget.free_at(Incident(OTHER, "web", False, 0.0, 0.0, 0.0)) == 999.0 + 1800.0

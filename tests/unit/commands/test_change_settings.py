@@ -1,0 +1,276 @@
+"""The commands `set` and `reload`: what they show, what they complete, what they refuse."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from gossip.agent.reload import Tuning
+from gossip.commands import overview
+from gossip.commands.line_completion import candidates
+from gossip.commands.registry import REGISTRY, run
+from gossip.config.loader import ConfigError, with_values
+from gossip.core.events import MemberWell, SettingChanged, StateChanged
+from gossip.core.settings import HookSettings, Settings
+from gossip.core.wire.address import Address
+from gossip.shell.prompt import is_reported
+from tests.support.config_helpers import KEYS
+from tests.support.fake_node import PEER, FakeConsole
+
+
+@pytest.fixture
+def console() -> FakeConsole:
+    return FakeConsole()
+
+
+def rereading(console: FakeConsole, *found: Settings | str) -> FakeConsole:
+    """Let a console read these settings at its reloads, one by one; a text is what is wrong with them."""
+    left = list(found)
+
+    def reread() -> Settings:
+        each = left.pop(0)
+        if isinstance(each, str):
+            raise ConfigError(each)
+        return each
+
+    console.tuning = Tuning(Settings(), reread, console.used.append, console.status, console.tuning._log)
+    return console
+
+
+def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_restart(
+    console: FakeConsole,
+) -> None:
+    run(console, "set gossip.interval_s 1.5")
+    header, *rows = run(console, "set").lines
+    assert header.split() == ["setting", "value", "default", "needs"]
+    assert [row.split()[0] for row in rows] == KEYS
+    assert max(map(len, rows)) < 80  # a terminal has that many columns, and may leave the last one empty
+    by_key = {row.split()[0]: row.split()[1:] for row in rows}
+    assert by_key["gossip.interval_s"] == ["1.5", "3.0"]
+    assert by_key["streams.dialled"] == ["4"]
+    assert by_key["node.listen"] == ["127.0.0.1:5001", "restart"]
+    assert by_key["node.join"] == ["[]"]
+    assert [row.split()[0] for row in run(console, "set gossip").lines[1:]] == [
+        key for key in KEYS if key.startswith("gossip.")
+    ]
+
+
+def test_set_changed_lists_what_is_not_as_by_default(console: FakeConsole) -> None:
+    assert run(console, "set --changed").lines == ("all settings have their defaults",)
+    run(console, "set pull.max_new_lines=99")
+    assert [line.split() for line in run(console, "set --changed").lines[1:]] == [
+        ["pull.max_new_lines", "99", "256"]
+    ]
+    assert json.loads(run(console, "set --changed --json").lines[0]) == [
+        {
+            "setting": "pull.max_new_lines",
+            "value": 99,
+            "default": 256,
+            "allowed": "a whole number from 1 to 1000000",
+            "choices": None,
+            "needs_restart": False,
+        }
+    ]
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        (
+            "set gossip.interval_s",
+            (
+                "gossip.interval_s is 3.0, the default",
+                "allowed: a number from 0.02 to 3600",
+                "a change takes effect at once",
+            ),
+        ),
+        (
+            "set node.state",
+            (
+                "node.state is 0, the default",
+                "allowed: a whole number from 0 to 9",
+                "a change needs a restart; state DIGIT takes effect at once",
+            ),
+        ),
+        (
+            "set gossip.trust",
+            (
+                "gossip.trust is verify, the default",
+                'allowed: "verify" or "hearsay"',
+                "a change takes effect at once",
+            ),
+        ),
+        ("set gossip.interval_s 1.5", ("gossip.interval_s: 3.0 -> 1.5",)),
+        ("set gossip.interval_s=1.5", ("gossip.interval_s: 3.0 -> 1.5",)),
+        ("set gossip.interval_s = 1.5", ("gossip.interval_s: 3.0 -> 1.5",)),
+        ("set gossip.interval_s =1.5", ("gossip.interval_s: 3.0 -> 1.5",)),
+        ("set gossip.interval_s 3", ("gossip.interval_s is already 3",)),
+        ("set node.join a:1, b:2", ("node.join: [] -> a:1,b:2",)),
+        ('set node.join ["a:1"]', ("node.join: [] -> a:1",)),
+        ("set gossip.trust_advertised true", ("gossip.trust_advertised: false -> true",)),
+        ("set tags.role db", ('tags.role: "" -> db',)),
+        ("set tags.role", ("no such tag; set tags.role db adds one",)),
+        ("set tags", ("no such tag; set tags.role db adds one",)),
+        ("set node.name web 1", ('node.name: "" -> web 1',)),
+        ("reload", ("nothing has changed",)),
+    ],
+)
+def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[str, ...]) -> None:
+    assert run(console, line).lines == lines
+
+
+@pytest.mark.parametrize(
+    ("line", "error", "is_misuse"),
+    [
+        ("set interval_s", "no such setting: interval_s; did you mean gossip.interval_s?", True),
+        ("set intervl 3", "no such setting: intervl; did you mean gossip.interval_s?", True),
+        (
+            "set gossip.intervals=3",
+            "no such setting: gossip.intervals; did you mean gossip.interval_s?",
+            True,
+        ),
+        ("set xyzzy", "no such setting: xyzzy; set lists all", True),
+        ("set gossip 3", "no such setting: gossip; did you mean", True),
+        ("set =3", "no such setting: ; set lists all", True),
+        ("set streams.dialled", "", False),
+        ("set streams.dialled=", "set streams.dialled=: expected a whole number from 0 to 32", True),
+        ("set streams.dialled 1 2", "set streams.dialled=1 2: expected a whole number from 0 to 32", True),
+        (
+            "set streams.dialled 1 --changed",
+            "--changed only filters the list of settings, so it takes no new value",
+            True,
+        ),
+        (
+            "set node.listen 127.0.0.1:1",
+            "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
+            False,
+        ),
+    ],
+)
+def test_what_cannot_be_gets_one_line(console: FakeConsole, line: str, error: str, is_misuse: bool) -> None:
+    result = run(console, line)
+    assert (result.ok, result.is_misuse) == (error == "", is_misuse)
+    assert result.lines[0].startswith(error)
+    assert (len(result.lines) == 1) == (error != "")
+    assert console.used == []
+
+
+def test_tags_are_listed_changed_and_taken_away(console: FakeConsole) -> None:
+    for line in ("set tags.role db", "set tags.zone=eu", "set tags.role web"):
+        assert run(console, line).ok
+    assert console.tuning.now.tags == {"role": "web", "zone": "eu"}
+    assert [line.split() for line in run(console, "set tags").lines[1:]] == [
+        ["tags.role", "web", '""'],
+        ["tags.zone", "eu", '""'],
+    ]
+    assert run(console, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
+    assert run(console, 'set tags.role ""').lines == ('tags.role: web -> ""',)
+    assert run(console, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
+    refused = run(console, f"set tags.note {'x' * 600}")
+    assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
+    assert run(console, "reload").lines == ('tags.zone: eu -> ""',)
+    assert console.used[-1].tags == {}
+
+
+def test_what_is_set_already_is_shown_escaped(console: FakeConsole) -> None:
+    (line,) = run(console, ["set", "node.join=[] #\u009b31m\u202e"]).lines
+    assert line == r"node.join is already [] #\x9b31m\u202e"
+
+
+def test_a_reload_tells_each_difference_and_what_waits(console: FakeConsole) -> None:
+    wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("gossip.interval_s", 1.5)])
+    rereading(console, wanted, wanted, wanted)
+    assert run(console, "reload").lines == (
+        "gossip.interval_s: 3.0 -> 1.5",
+        "node.listen: needs a restart, still 127.0.0.1:5001",
+    )
+    assert json.loads(run(console, "reload --json").lines[0]) == {
+        "changed": [],
+        "needs_restart": [{"setting": "node.listen", "value": "127.0.0.1:5001", "wanted": "127.0.0.1:7"}],
+    }
+    run(console, "set gossip.interval_s 9")
+    assert json.loads(run(console, "reload --json").lines[0])["changed"] == [
+        {"setting": "gossip.interval_s", "previous": 9.0, "value": 1.5}
+    ]
+
+
+def test_a_reload_names_what_is_hardly_meant(console: FakeConsole) -> None:
+    rereading(console, with_values(Settings(), [("tags.allow", "10.0.0.0/8")]))
+    assert run(console, "reload").lines == (
+        'tags.allow: "" -> 10.0.0.0/8',
+        'careful: allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?',
+    )
+
+
+def test_a_reload_that_cannot_be_is_one_line(console: FakeConsole) -> None:
+    rereading(console, "my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600")
+    result = run(console, "reload")
+    assert not result.ok and not result.is_misuse
+    assert result.lines == (
+        "not reloaded: my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600",
+    )
+    assert console.used == []
+
+
+def test_completion_offers_settings_with_their_meaning_and_then_values(console: FakeConsole) -> None:
+    offers = {offer.text: offer.meaning for offer in candidates(console, "set ")}
+    assert list(offers) == [f"{key} " for key in KEYS]
+    assert offers["gossip.interval_s "] == "now 3.0, a number from 0.02 to 3600"
+    assert offers["node.listen "] == "now 127.0.0.1:5001, ip:port; needs a restart"
+    assert all(offers.values())
+    assert [offer.text for offer in candidates(console, "set gossip.t")] == [
+        "gossip.trust ",
+        "gossip.trust_advertised ",
+    ]
+    assert [offer.text for offer in candidates(console, "set gossip.trust ")] == ["verify", "hearsay"]
+    assert [offer.text for offer in candidates(console, "set gossip.trust_advertised t")] == ["true"]
+    assert "forge" in [offer.text for offer in candidates(console, "set adversary.strategy ")]
+    assert candidates(console, "set streams.dialled ") == []
+    assert candidates(console, "set gossip.trust verify ") == []
+    assert {offer.text for offer in candidates(console, "set --")} == {"--changed", "--json"}
+
+
+@pytest.mark.parametrize(
+    ("command", "port", "name"),
+    [
+        ("join 127.0.0.1:5002", 5002, "db-1"),
+        ("join 127.0.0.1:5002", 5002, None),
+        ("join db-1", 5002, "db-1"),
+        ("trace 127.0.0.1:5002 --json", 5002, "db-1"),
+        ("drain new disk", 5001, "web-1"),
+        ("undrain", 5001, "web-1"),
+    ],
+)
+def test_the_news_of_what_a_command_does_is_not_shown_again(command: str, port: int, name: str) -> None:
+    def of(port: int, name: str | None) -> str:
+        news = overview.news(FakeConsole(), MemberWell(Address("127.0.0.1", port), 9.0, name))
+        assert news is not None
+        return news
+
+    assert is_reported(of(port, name), command, "web-1")
+    assert not is_reported(of(5003, "web-2"), command, "web-1")
+    assert not is_reported(of(port, name), "members", "web-1")
+
+
+def test_a_change_is_news_but_not_to_who_made_it() -> None:
+    line = overview.news(FakeConsole(), SettingChanged("gossip.trust", "verify", "hearsay"))
+    assert line == "gossip.trust: verify -> hearsay"
+    for command in ("set gossip.trust hearsay", "reload", "reload --json"):
+        assert is_reported(line, command, "web-1")
+        state = overview.news(FakeConsole(), StateChanged(PEER, 1, 3, 1, "first-hand"))
+        assert state is not None and not is_reported(state, command, "web-1")
+    assert not is_reported(line, "members", "web-1")
+    assert {"set", "reload"} <= REGISTRY.keys()
+
+
+def test_no_secret_in_a_setting_is_shown(console: FakeConsole) -> None:
+    secret = "user=curl https://h/?key=SECRET"
+    settings = Settings(hooks=HookSettings(run=(secret,)))
+    rereading(console, settings)
+    assert "https://h/?key=" in run(console, "reload --json").lines[0]
+    console.tuning.live.now = settings
+    for line in ("set", "set hooks.run", "set hooks.run --json", "set hooks.run []"):
+        outcome = run(console, line)
+        shown = "".join(map(str, outcome.lines))
+        assert "SECRET" not in shown and "https://h/?key=" in shown

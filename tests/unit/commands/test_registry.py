@@ -1,0 +1,383 @@
+from __future__ import annotations
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from gossip.api import JoinReport
+from gossip.commands import overview, registry
+from gossip.commands.line_completion import candidates
+from gossip.commands.registry import REGISTRY, Command, Result, run
+from gossip.core.events import MemberAdded
+from gossip.core.wire.address import Address
+from gossip.shell.prompt import is_reported
+from tests.support.fake_node import BAD, OWN, FakeConsole
+
+STRANGER = (
+    "127.0.0.1:5009 has never been a member.",
+    "It refuses connections: the machine runs, but gossipd on it doesn't.",
+)
+
+
+@pytest.fixture
+def console() -> FakeConsole:
+    return FakeConsole()
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        ("", ()),
+        ("# a note", ()),
+        ("state 7 # for the night", ("127.0.0.1:5001 --> 7",)),
+        ("state 7\t#for the night", ("127.0.0.1:5001 --> 7",)),
+        ("state 7 #", ("127.0.0.1:5001 --> 7",)),
+        ("?; # all", ("127.0.0.1:5001 --> 3", "128.84.213.13:5678 --> 1")),
+        ("event deploy see #42", ("sent deploy to all members",)),
+        ("?;", ("127.0.0.1:5001 --> 3", "128.84.213.13:5678 --> 1")),
+        (" \t ", ()),
+        ("!", ("127.0.0.1:5001,1630281124,3", "128.84.213.13:5678,1630281124,1")),
+        ("  ! ", ("127.0.0.1:5001,1630281124,3", "128.84.213.13:5678,1630281124,1")),
+        ("?", ("127.0.0.1:5001 --> 3", "128.84.213.13:5678 --> 1")),
+        ("table", ("127.0.0.1:5001 --> 3", "128.84.213.13:5678 --> 1")),
+        ("state", ("127.0.0.1:5001 --> 3",)),
+        ("state 7", ("127.0.0.1:5001 --> 7",)),
+        ("Y", ("adversarial gossip on: rubbish",)),
+        ("N", ("adversarial gossip off",)),
+        ("adversary", ("adversarial gossip off; help adversary lists the strategies",)),
+        ("adversary on", ("adversarial gossip on: rubbish",)),
+        ("adversary replay", ("adversarial gossip on: replay",)),
+        ("adversary off", ("adversarial gossip off",)),
+        ("block 10.0.0.2:7000", ("10.0.0.2:7000 is blocked",)),
+        ("block 127.0.0.1:5009", ("127.0.0.1:5009 is already blocked",)),
+        ("unblock 127.0.0.1:5009", ("127.0.0.1:5009 is off the blacklist",)),
+        (
+            "explain 128.84.213.13:5678",
+            ("128.84.213.13:5678 is well.", "state 1"),
+        ),
+        (
+            "explain 127.0.0.1:5009",
+            STRANGER,
+        ),
+        ("explain 10.0.0.2:7000", ("10.0.0.2:7000: nothing is known about it",)),
+        ("explain 5009", STRANGER),
+        ("explain :5009", STRANGER),
+        ("block 5678", ("128.84.213.13:5678 is blocked",)),
+        ("unblock 5009", ("127.0.0.1:5009 is off the blacklist",)),
+        (
+            "help explain",
+            (
+                "explain ADDRESS  tell how a node is, since when and why",
+                "  --records  what this node heard of it, and from whom",
+                "  --json     one line of JSON, for scripts",
+                "example: explain 127.0.0.1:5002",
+            ),
+        ),
+        (
+            "help table",
+            (
+                "table  list the table: ip:port --> state (same as ?)",
+                "  --state DIGIT  only nodes in this state; repeatable: 0, 1, 2, 3, 4, 5, 6, 7, 8, 9",
+                "  --json         one line of JSON, for scripts",
+                "example: table --state 7",
+            ),
+        ),
+        ("help +", ("+IP:PORT  same as join",)),
+        ("help 7", ("0 .. 9  set this node's state",)),
+        (
+            "help adversary",
+            (
+                "adversary [on|off|NAME]  show or set how this node lies",
+                "  --json   one line of JSON, for scripts",
+                "  on       same as rubbish",
+                "  off      be honest",
+                "  rubbish  send rubbish",
+                "  replay   repeat the past",
+                "example: adversary on",
+            ),
+        ),
+    ],
+)
+def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[str, ...]) -> None:
+    assert run(console, line) == Result(lines)
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        (
+            "1.2.3.4:5",
+            "no such command: 1.2.3.4:5; type +1.2.3.4:5 to join it, or explain 1.2.3.4:5",
+        ),
+        ("--state 7", "no such command: --state; an option comes after a command, as in members --json"),
+        ("bl", "no such command: bl; did you mean blacklist? (help lists all)"),
+        ("jion 1.2.3.4:5", "no such command: jion; did you mean join? (help lists all)"),
+        (
+            "adversary reply",
+            "no such strategy: reply; did you mean replay? (help adversary lists the strategies)",
+        ),
+        ("trace x", "no known node is called x: expected ip:port, such as 127.0.0.1:5001"),
+        ("10", "the state is one digit, 0 to 9, not 10"),
+        ("-1", "the state is one digit, 0 to 9, not -1"),
+        ("٣", "the state is one digit, 0 to 9, not ٣"),
+        ("state 12", "the state is one digit, 0 to 9, not 12"),
+        ("state ٣", "the state is one digit, 0 to 9, not ٣"),
+        ("tabel", "no such command: tabel; did you mean table? (help lists all)"),
+        ("Table", "no such command: Table; did you mean table? (help lists all)"),
+        ("y", "no such command: y; help lists all"),
+        ("ls", "no such command: ls; did you mean members? (help lists all)"),
+        ("settings", "no such command: settings; did you mean set? (help lists all)"),
+        ("doctor", "no such command: doctor; in a terminal, type python gossipd.py doctor"),
+        (r"\q", r"no such command: \q; did you mean quit? (help lists all)"),
+        (
+            "explain Ann box",
+            "expected explain ADDRESS, got Ann box after explain: one node at a time, "
+            "and a name with spaces in quotes",
+        ),
+        ("explian x", "no such command: explian; did you mean explain? (help lists all)"),
+        ("explain", "expected explain ADDRESS, got nothing after explain"),
+        ("explain x", "no known node is called x: expected ip:port, such as 127.0.0.1:5001"),
+        ("explain 5", "no known node has port 5: expected ip:port, such as 127.0.0.1:5001"),
+        ("block 5001", "127.0.0.1:5001 is this node; it can't block itself"),
+        ("xyzzy", "no such command: xyzzy; help lists all"),
+        ("\x1b[2J", r"no such command: \x1b[2J; help lists all"),
+        ("help tabel", "no such command: tabel; did you mean table? (help lists all)"),
+        ("+foo", "no known node is called foo: expected ip:port, such as 127.0.0.1:5001"),
+        ("+", "expected +IP:PORT, got nothing after +"),
+        ("join", "expected join ADDRESS, got nothing after join"),
+        ("join 1.2.3.4:5 6", "expected join ADDRESS, got 1.2.3.4:5 6 after join"),
+        ("! x", "! takes no arguments, got x"),
+        ("drain --json", "drain has no option --json; it has none"),
+        ("retire --force web-1", "retire has no option --force; it has none"),
+        (
+            "members | grep web",
+            "| works at a terminal; in a script, put it after python gossipd.py members",
+        ),
+        ("history >file", "> works at a terminal; in a script, put it after python gossipd.py history"),
+        (
+            "+1.2.3.4:0",
+            "1.2.3.4:0 is not an address: the port is a whole number from 1 to 65535, without leading zeros",
+        ),
+        ("join 127.0.0.1:5001", "127.0.0.1:5001 is this node; it can't join itself"),
+        ("block 127.0.0.1:5001", "127.0.0.1:5001 is this node; it can't block itself"),
+        ("unblock 10.0.0.2:7000", "10.0.0.2:7000 is not on the blacklist"),
+        ("adversary x\ny", "expected adversary [on|off|NAME], got x y after adversary"),
+        ("adversary nope", "no such strategy: nope; help adversary lists the strategies"),
+        ("x" * 5000, "the line is too long: 5000 characters, at most 4096"),
+        ("x" * 100, f"no such command: {'x' * 37}...; help lists all"),
+    ],
+)
+def test_bad_input_is_one_line_saying_what_would_be_right(
+    console: FakeConsole, line: str, error: str
+) -> None:
+    result = run(console, line)
+    assert (result.lines, result.ok) == ((error,), False)
+    assert console.own.state == 3
+    assert console.strategy is None
+
+
+@pytest.mark.parametrize(
+    ("line", "is_misuse"),
+    [
+        ("tabel", True),
+        ("10", True),
+        ("explain x", True),
+        ("members --sort", True),
+        ("quit --json", True),
+        ("x" * 5000, True),
+        ("join 127.0.0.1:5001", False),
+        ("join 10.0.0.2:7000", False),
+        ("unblock 10.0.0.2:7000", False),
+        ("detach", False),
+    ],
+)
+def test_what_could_never_be_done_is_told_from_what_is_refused(
+    console: FakeConsole, line: str, is_misuse: bool
+) -> None:
+    result = run(console, line)
+    assert (result.ok, result.is_misuse) == (False, is_misuse)
+
+
+@pytest.mark.parametrize(
+    "line", ["+10.0.0.2:7000", "+ 10.0.0.2:7000", " +10.0.0.2:7000 ", "join 10.0.0.2:7000"]
+)
+def test_join_says_what_it_found(console: FakeConsole, line: str) -> None:
+    found = Address("10.0.0.2", 7000)
+    assert run(console, line) == Result(("10.0.0.2:7000 failed: refused; it is blacklisted",), ok=False)
+    console.reports[found] = JoinReport(str(found), None, 4, 2)
+    assert run(console, line) == Result(("10.0.0.2:7000 --> 4: a member",))
+
+
+@pytest.mark.parametrize(
+    ("line", "reports"),
+    [
+        ("+10.0.0.2:7000", True),
+        (" + 10.0.0.2:7000\n", True),
+        ("join --json 10.0.0.2:7000", True),
+        ("+", False),
+        ("join 1.2.3.4:5", False),
+        ("block 10.0.0.2:7000", False),
+        ("", False),
+    ],
+)
+def test_a_join_reports_the_news_of_whom_it_joins(line: str, reports: bool) -> None:
+    for name in ("", "web-2"):
+        event = MemberAdded(Address("10.0.0.2", 7000), 1, 1, "first-hand", name)
+        news = overview.news(FakeConsole(), event)
+        assert news is not None and is_reported(news, line, "web-1") is reports
+
+
+def test_switches_reach_the_node(console: FakeConsole) -> None:
+    run(console, "Y")
+    assert console.strategy == "rubbish"
+    run(console, "adversary replay")
+    assert console.strategy == "replay"
+    run(console, "N")
+    assert console.strategy is None
+    console.refuses = "a loopback address"
+    assert run(console, "Y") == Result(("refused: expected a loopback address",), ok=False)
+    assert console.strategy is None
+    assert run(console, "N").ok
+    run(console, "4")
+    assert console.own.state == 4
+
+
+def test_a_machine_is_not_said_to_be_drained_if_others_can_not_hear_it(
+    console: FakeConsole, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told: list[str | None] = []
+    monkeypatch.setattr(console, "drain", told.append)
+    result = run(console, "drain new disk")
+    assert not result.ok and "the tags leave no room" in str(result.lines[0])
+    assert told == ["new disk", None]
+
+
+def test_a_port_that_several_have_is_not_enough(console: FakeConsole) -> None:
+    other = Address("10.0.0.2", OWN.port)
+    run(console, f"block {other}")
+    result = run(console, f"explain {OWN.port}")
+    assert result.lines == (f"2 nodes have port {OWN.port}: expected one of {OWN}, {other}",)
+    assert result.is_misuse
+
+
+@pytest.mark.parametrize("line", ["quit", "exit"])
+def test_quit_stops_the_node(console: FakeConsole, line: str) -> None:
+    assert run(console, line) == Result(stop=True)
+    assert console.is_stopped
+
+
+@pytest.mark.parametrize(
+    ("line", "kept"),
+    [
+        ("tags note='a # b' # c", "tags note='a # b'"),
+        ('set log.sinks ["a # b"] #c', 'set log.sinks ["a # b"]'),
+        ("drain don't touch # until May", "drain don't touch"),
+        ("event fixed #42 # at last", "event fixed #42"),
+        ("members a#b", "members a#b"),
+        ("+10.0.0.5:5001 # the new one", "+10.0.0.5:5001"),
+        ("#!/bin/sh", ""),
+        ("   # members", ""),
+    ],
+)
+def test_a_comment_is_left_out_and_a_text_with_its_sign_is_not(line: str, kept: str) -> None:
+    assert registry.without_comment(line) == kept
+
+
+@pytest.mark.parametrize(("line", "digit"), [("0", 0), (" 9\r\n", 9), ("7 # by mistake", 7)])
+def test_a_digit_sets_the_state_and_says_how_to_take_that_back(
+    console: FakeConsole, line: str, digit: int
+) -> None:
+    hint = "all members see that state now; 3 takes it back"
+    assert run(console, line) == Result((f"127.0.0.1:5001 --> {digit}",), hint=hint)
+    assert run(console, line) == Result((f"127.0.0.1:5001 --> {digit}",))
+
+
+def test_words_that_a_program_gives_have_no_comments(console: FakeConsole) -> None:
+    run(console, ["tags", "note=#", "x=a # b"])
+    assert run(console, "tags").lines == ("note=# x='a # b'",)
+
+
+def test_members_and_blacklist_are_aligned(console: FakeConsole) -> None:
+    assert run(console, "members").lines == (
+        "address             state  health",
+        "127.0.0.1:5001      3      ok",
+        "128.84.213.13:5678  1      ok",
+    )
+    assert run(console, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"
+
+
+def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(console: FakeConsole) -> None:
+    first, second = run(console, "help").lines, run(console, "help more").lines
+    assert first[-1] == "help more lists the rest; help COMMAND explains one; Tab completes"
+    for page in (first, second):
+        assert len(page) <= 24 - 3  # what was typed, the prompt, and the toolbar
+        assert max(map(len, page)) < 80
+    lines = [*first[:-1], *second[:-1]]
+    groups = ["show:", "change:", "shell:"]
+    assert [line for line in lines if not line.startswith("  ")] == [
+        *groups,
+        *groups,
+        "one character:",
+    ]
+    usages = [line.strip().split("  ")[0] for line in lines if line.startswith("  ")]
+    assert sorted(usages) == sorted({found.usage for found in REGISTRY.values()})
+    assert usages[-6:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N", "q"]
+
+
+def test_a_new_command_is_one_function(console: FakeConsole, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "REGISTRY", dict(REGISTRY))
+
+    @registry.command("hello", "greet")
+    def _hello(console: object, args: list[str]) -> Result:
+        return Result(("hello",))
+
+    assert run(console, "hello") == Result(("hello",))
+    assert "hello" in [line.split()[0] for line in run(console, "help").lines]
+    with pytest.raises(ValueError, match="registered twice"):
+        registry.register(Command("hello", "hello", "again", _hello))
+
+
+OPTIONS = sorted({f"--{option.name}" for found in REGISTRY.values() for option in found.options})
+_WORDS = st.sampled_from(
+    [*REGISTRY, *OPTIONS, "1.2.3.4:5", str(OWN), str(BAD), "[::1]:7", "on", " ", "\n", "\x1b[m"]
+)
+_LINES = st.one_of(st.text(), st.lists(st.one_of(_WORDS, st.text(max_size=9))).map(" ".join))
+
+
+@example("event \x1b")
+@given(_LINES)
+def test_any_text_gives_printable_lines(line: str) -> None:
+    result = run(FakeConsole(), line)
+    assert all(shown.isprintable() for shown in result.lines)
+    assert result.ok or len(result.lines) == 1
+
+
+@pytest.mark.parametrize("line", ["members --help", "members -h"])
+def test_a_command_explains_itself(console: FakeConsole, line: str) -> None:
+    assert run(console, line) == run(console, "help members")
+    run(console, "ask df -h")
+    assert console.sent[0][:2] == ("df", "-h")
+
+
+@given(_LINES)
+def test_any_text_can_be_completed(text: str) -> None:
+    for candidate in candidates(FakeConsole(), text):
+        assert 0 <= candidate.replaces <= len(text)
+
+
+def test_a_command_whose_files_were_replaced_fails_alone(
+    console: FakeConsole, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def strategies() -> None:
+        raise ImportError("cannot import name 'Scene'")
+
+    monkeypatch.setattr(console, "strategies", strategies)
+    monkeypatch.setattr(console, "set_adversary", lambda _: strategies())
+    outcome = run(console, "adversary forge")
+    assert not outcome.ok and "restart this node" in outcome.lines[0]
+
+
+def test_a_command_reads_no_members_unless_it_needs_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    console = FakeConsole()
+    monkeypatch.setattr(console, "members", lambda: pytest.fail("there may be 10,000"))
+    assert run(console, "state 7").ok

@@ -1,0 +1,75 @@
+"""`disagree`: whom the members call alive, and who differs."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from gossip.commands.registry import run
+from gossip.core.views.disagreement import Opinions, told
+from gossip.core.views.models import MemberView
+from gossip.core.wire.address import Address
+from tests.support.fake_node import BAD, OWN, PEER, FakeConsole, gone
+
+A, B, C, D, E, F, G, H = (Address("10.0.0.1", port) for port in range(1, 9))
+NAMES = dict(zip((A, B, C, D, E, F, G, H), "abcdefgh", strict=True))
+ALL = set(NAMES)
+
+
+def sentences(
+    said: dict[Address, set[Address]], dead: str = "", silent: tuple[Address, ...] = (), others: int = 7
+) -> list[str]:
+    alive = {each: name for each, name in NAMES.items() if name not in dead}
+    gone = {each: name for each, name in NAMES.items() if name in dead}
+    return told(Opinions(A, alive, gone, said, silent, others))
+
+
+def others_say(*but: Address, **other: set[Address]) -> dict[Address, set[Address]]:
+    """Return that all others list everybody, but some say something else."""
+    return {each: other.get(NAMES[each], ALL) for each in NAMES if each != A and each not in but}
+
+
+@pytest.mark.parametrize(
+    ("found", "lines"),
+    [
+        (sentences(others_say()), ["All 7 others agree with a."]),
+        (sentences({B: ALL}, others=1), ["b agrees with a."]),
+        (sentences({}, silent=(B, C), others=2), ["Nobody else answers.", "b and c don't answer."]),
+        (
+            sentences(others_say(H), silent=(H,)),
+            ["The 6 others that answer agree with a.", "h doesn't answer."],
+        ),
+        (
+            sentences(others_say(H, **dict.fromkeys("defg", ALL - {H}), c=ALL - {H}), dead="h", others=6),
+            ["b calls h alive. The 6 others that answer call it dead, a among them."],
+        ),
+        (
+            sentences(others_say(H), dead="h", others=6),
+            ["a calls h dead. The 6 others that answer call it alive."],
+        ),
+        (
+            sentences(others_say(b=ALL - {C}, c=ALL - {B})),
+            ["b and c call each other dead, all others call both alive: the link between them is broken."],
+        ),
+        (
+            sentences({B: ALL, C: ALL}, others=99),
+            ["The 2 others that answer agree with a.", "2 of 99 were asked, chosen at random."],
+        ),
+    ],
+)
+def test_who_differs_is_said_in_a_sentence(found: list[str], lines: list[str]) -> None:
+    assert found == lines
+
+
+def test_the_command_asks_each_member_for_its_table() -> None:
+    console = FakeConsole()
+    console.blocked = [gone(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
+    console.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
+    assert run(console, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
+    (line,) = run(console, "disagree --json").lines
+    assert json.loads(line)["differences"] == [
+        {"address": str(BAD), "alive": [str(PEER)], "dead": [str(OWN)]}
+    ]
+    console.tables.clear()
+    assert run(console, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")

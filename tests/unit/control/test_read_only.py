@@ -1,0 +1,164 @@
+"""The socket of the machine's service: its group reads, and nobody else changes the node."""
+
+from __future__ import annotations
+
+import os
+import socket as native
+import stat
+import struct
+import sys
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import gevent
+import pytest
+
+from gossip.client.connection import dial
+from gossip.commands.registry import CHANGE, REGISTRY
+from gossip.control import server, sockets
+from gossip.control.client import Link
+from gossip.control.credentials import may_change, user
+from gossip.control.sockets import SocketError, listen_at, reach
+from tests.support.control_socket import Client, Serve, Served
+from tests.support.fake_node import OWN, PEER, FakeConsole
+from tests.support.processes import DEADLINE_S
+
+STRANGER = 54_321
+READS = (
+    "?",
+    "members",
+    "status --json",
+    "explain {peer}",
+    "pull {peer}",
+    "state",
+    "tags",
+    "adversary",
+    "help",
+)
+CHANGES = {
+    "+": "+{peer}",
+    "N": "N",
+    "Y": "Y",
+    "adversary": "adversary on",
+    "ask": "ask load",
+    "block": "block {peer}",
+    "drain": "drain disk",
+    "event": "event deploy",
+    "join": "join {peer}",
+    "reload": "reload",
+    "retire": "retire 127.0.0.1:5009",
+    "set": "set log.level debug",
+    "state": "state 7",
+    "tags": "tags role=db",
+    "unblock": "unblock 127.0.0.1:5009",
+    "undrain": "undrain",
+    **{str(digit): str(digit) for digit in range(10)},
+}
+
+
+@pytest.fixture
+def service(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let the test's socket be the service's, on a machine without other nodes."""
+    monkeypatch.setattr(sockets, "SERVICE", socket_path)
+    monkeypatch.setattr(sockets, "is_told_apart", lambda: True)  # CI runs as nobody
+    monkeypatch.setattr(sockets, "_TEMPORARY", (".",))  # a path may have 103 bytes
+    monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
+    monkeypatch.delenv("TMPDIR", raising=False)
+    monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
+    return socket_path
+
+
+@pytest.fixture
+def reader(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Client:
+    monkeypatch.setattr(server, "may_change", lambda sock: False)
+    return serve().dial()
+
+
+def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    pair = native.socketpair()
+    with closing(pair[0]), closing(pair[1]):
+        assert may_change(pair[0])
+    is_root = os.geteuid() == 0
+    if is_root:
+        os.seteuid(STRANGER)
+    try:
+        pair = native.socketpair()
+    finally:
+        if is_root:
+            os.seteuid(0)
+        else:  # it can't become a stranger, so the node is one
+            monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
+    with closing(pair[0]), closing(pair[1]):
+        assert not may_change(pair[0])
+
+
+@pytest.mark.parametrize(
+    ("system", "said"), [("linux", (77, 3_000_000_000, 5)), ("openbsd7", (3_000_000_000, 5, 77))]
+)
+def test_each_system_has_its_own_order(
+    system: str, said: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer = SimpleNamespace(getsockopt=lambda *_: struct.pack("=3I", *said))
+    monkeypatch.setattr(sys, "platform", system)
+    monkeypatch.setattr(native, "SO_PEERCRED", 17, raising=False)
+    for own, may in ((3_000_000_000, True), (5, False), (77, False)):
+        monkeypatch.setattr(os, "geteuid", lambda own=own: own)
+        assert may_change(cast(native.socket, peer)) is may
+
+
+def test_everybody_finds_the_service_and_their_own_node_first(service: Path, serve: Serve) -> None:
+    with pytest.raises(SocketError, match=r"^c\.sock: no node listens there$"):
+        reach(None)
+    serve(FakeConsole())
+    assert stat.S_IMODE(service.stat().st_mode) == 0o660
+    elsewhere = gevent.get_hub().threadpool  # it waits for the server, which runs here
+    for where in (None, str(OWN), str(OWN.port), str(service)):
+        with closing(elsewhere.apply(lambda where: Link(reach(where)), (where,))) as link:
+            assert link.address == str(OWN)
+    with closing(elsewhere.apply(dial, (None,))) as link:
+        assert link.where == str(service), "its address may be another one after a restart"
+    with closing(sockets.listen_for(PEER)[0]) as own, closing(reach(None)):
+        own.settimeout(DEADLINE_S)
+        own.accept()[0].close()
+
+
+def test_a_reader_sees_everything(reader: Client) -> None:
+    for line in READS:
+        outcome = reader.run(line.format(peer=PEER))
+        assert outcome["ok"] or "refused" in outcome["lines"][0], outcome  # nobody is at that address
+    assert reader.ask(b'{"do":"complete","id":1,"text":"block "}\n')["offers"]
+    assert reader.ask(b'{"do":"look","id":1}\n')["picture"]["rows"]
+    assert reader.ask(b'{"do":"follow","id":1,"json":true}\n')["ok"]
+
+
+def test_a_reader_changes_nothing(serve: Serve, reader: Client) -> None:
+    assert CHANGES.keys() == {name for name, found in REGISTRY.items() if found.group == CHANGE}
+    who = f"only {user(os.geteuid())}"
+    for line in (*CHANGES.values(), "stop", "pull 10.9.8.7:80"):
+        outcome = reader.run(line.format(peer=PEER))
+        assert not outcome["ok"] and not outcome["stop"], line
+        assert who in outcome["lines"][0], outcome
+    assert not reader.ask(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
+    assert reader.run("quit")["stop"]
+
+
+def test_readers_leave_room_for_the_nodes_user(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    served: Served = serve(max_clients=1)
+    monkeypatch.setattr(server, "may_change", lambda sock: False)
+    assert served.dial().hello["is"] == "hello"
+    assert served.dial().hello["is"] == "problem"
+    monkeypatch.setattr(server, "may_change", lambda sock: True)
+    assert served.dial().hello["is"] == "hello"
+
+
+def test_who_may_not_ask_hears_who_may(service: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    listen_at(service, is_default=False).close()
+
+    def refuse(path: Path) -> set[int]:
+        raise PermissionError(13, "Permission denied")
+
+    monkeypatch.setattr(sockets, "trusted_at", refuse)
+    with pytest.raises(SocketError, match=r"only .*, root and members of the group .* can ask this machine"):
+        reach(None)

@@ -1,0 +1,245 @@
+"""Where control sockets are: for their owner alone, stale and live ones, finding them."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import socket as native
+import stat
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import pytest
+from gevent import Timeout, socket
+
+from gossip.control import client, sockets
+from gossip.control.sockets import Ambiguous, SocketError, listen_at, reach
+from gossip.core.wire.address import Address
+from gossip.deploy import bootstrap
+from gossip.deploy.inventory import inventory
+from tests.support.control_socket import Serve
+
+STRANGER = 54_321
+
+
+def test_only_the_owner_may_open_it_and_nothing_else_is_left(socket_path: Path, serve: Serve) -> None:
+    serve()
+    assert stat.S_IMODE(socket_path.stat().st_mode) == 0o600
+    assert [found.name for found in Path(".").iterdir()] == ["c.sock"]
+
+
+def test_a_stale_socket_is_replaced_and_a_live_one_respected(socket_path: Path, serve: Serve) -> None:
+    with closing(native.socket(native.AF_UNIX)) as left:
+        left.bind(str(socket_path))
+    served = serve()
+    with pytest.raises(SocketError, match=r"^c\.sock: another process listens there; choose another path$"):
+        listen_at(socket_path, is_default=False)
+    assert served.dial().run("?")["ok"]
+
+
+def test_a_lock_on_the_folder_which_any_reader_can_take_holds_up_no_start(socket_path: Path) -> None:
+    folder = os.open(".", os.O_RDONLY)
+    try:
+        fcntl.flock(folder, fcntl.LOCK_SH)
+        listen_at(socket_path, is_default=False).close()
+    finally:
+        os.close(folder)
+
+
+def test_a_start_waits_for_another_one_of_this_user(
+    socket_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sockets, "_LOCK_TRIES", 3)
+    with sockets._locked(Path(".")):
+        (lock,) = Path(".").iterdir()
+        assert stat.S_IMODE(lock.stat().st_mode) == 0o600
+        with pytest.raises(SocketError, match="another process holds a lock"):
+            listen_at(socket_path, is_default=False)
+    listen_at(socket_path, is_default=False).close()
+
+
+def test_one_that_hangs_holds_up_no_start_and_no_processor(socket_path: Path) -> None:
+    with closing(native.socket(native.AF_UNIX)) as hung, ExitStack() as waiting:
+        hung.bind(str(socket_path))
+        hung.listen(0)
+        with suppress(BlockingIOError):
+            while True:  # until its queue is full
+                caller = waiting.enter_context(closing(native.socket(native.AF_UNIX)))
+                caller.setblocking(False)
+                caller.connect(str(socket_path))
+        with Timeout(sockets._CONNECT_S / 2), pytest.raises(SocketError, match="another process listens"):
+            listen_at(socket_path, is_default=False)
+        began = time.process_time()
+        with pytest.raises(SocketError, match=r"c\.sock: can't be reached \(timed out\)"):
+            reach(str(socket_path))
+        assert time.process_time() - began < sockets._CONNECT_S / 4
+
+
+def test_what_is_no_socket_is_left_as_it_is(socket_path: Path) -> None:
+    socket_path.write_text("precious")
+    with pytest.raises(SocketError, match=r"^c\.sock: is not a socket; choose another path"):
+        listen_at(socket_path, is_default=False)
+    assert socket_path.read_text() == "precious"
+    with pytest.raises(SocketError, match="no node listens there"):
+        reach(str(socket_path))
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("no/such/c.sock", "No such file or directory"), ("x" * 200, "expected a path of at most 103 bytes")],
+)
+def test_a_path_that_cannot_be_is_one_line(socket_path: Path, name: str, error: str) -> None:
+    with pytest.raises(SocketError, match=error):
+        listen_at(Path(name), is_default=False)
+    assert list(Path(".").iterdir()) == []
+
+
+@pytest.fixture
+def runtime(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """A runtime folder for this test, and a temporary one, with short names."""
+    with tempfile.TemporaryDirectory(prefix="gd-") as folder:
+        (Path(folder) / "run").mkdir()
+        (Path(folder) / "tmp").mkdir()
+        monkeypatch.setenv("XDG_RUNTIME_DIR", str(Path(folder) / "run"))
+        monkeypatch.setattr(sockets, "_TEMPORARY", (str(Path(folder) / "tmp"),))
+        monkeypatch.setattr(sockets, "SERVICE", Path(folder) / "service" / "control.sock")
+        monkeypatch.delenv("TMPDIR", raising=False)
+        monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
+        yield Path(folder)
+
+
+def _listen(address: str) -> socket.socket:
+    return sockets.listen_for(Address.parse(address))[0]
+
+
+def test_the_only_node_is_found_and_several_are_listed(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(SocketError, match="no running node of yours") as none:
+        reach(None)
+    assert not isinstance(none.value, Ambiguous)
+    with closing(_listen("127.0.0.1:5001")):
+        reach(None).close()
+        monkeypatch.delenv("XDG_RUNTIME_DIR")  # as a service is started
+        with closing(_listen("[::1]:5002")):
+            monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
+            with pytest.raises(Ambiguous, match=r"--socket: 127\.0\.0\.1:5001, \[::1\]:5002$"):
+                reach(None)
+            for chosen in ("127.0.0.1:5001", "[::1]:5002"):
+                reach(chosen).close()
+        reach(None).close()  # what the other one left is stale
+    left = runtime / "run" / "gossipd" / "127.0.0.1_5001.sock"
+    assert left.exists()
+    with closing(_listen("127.0.0.1:5003")):
+        assert not left.exists()  # and the next one to start takes it away
+
+
+def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monkeypatch):
+    sockets.SERVICE.parent.mkdir()
+    with ExitStack() as stack:
+        stack.enter_context(closing(listen_at(sockets.SERVICE, is_default=False)))
+        stack.enter_context(closing(_listen("127.0.0.1:5001")))
+        monkeypatch.delenv("XDG_RUNTIME_DIR")
+        stack.enter_context(closing(_listen("127.0.0.1:5002")))  # in the temporary directory
+
+        monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
+        monkeypatch.setenv("GOSSIPD_SOCKET_DIR", str(runtime / "isolated"))
+        monkeypatch.setattr(sockets, "_hello_at", pytest.fail)
+        for choice in (None, "127.0.0.1:5001", "127.0.0.1:5002", "5001", "web-1"):
+            with pytest.raises(SocketError, match=r"no running node|no node listens there"):
+                reach(choice)
+        assert inventory([]) == 3
+        assert bootstrap.control_sockets() == []
+
+        stack.enter_context(closing(_listen("127.0.0.1:5003")))
+        reach(None).close()
+        assert bootstrap.control_sockets() == [str(runtime / "isolated" / "127.0.0.1_5003.sock")]
+
+
+@pytest.mark.parametrize(
+    ("names", "listed"),
+    [
+        (["web-1", "Ann's box"], "web-1, 'Ann'\"'\"'s box'"),
+        (["web-1", "web-1"], "127.0.0.1:5001, 127.0.0.1:5002"),
+        (["5002", "a:1"], "127.0.0.1:5001, 127.0.0.1:5002"),
+    ],
+)
+def test_several_are_listed_as_one_can_type_them(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch, names: list[str], listed: str
+) -> None:
+    def hello(path: Path, within_s: float = 0.0) -> dict[str, object]:
+        return {"name": names[int(path.stem[-1]) - 1]} if path != sockets.SERVICE else {}
+
+    monkeypatch.setattr(sockets, "_hello_at", hello)
+    with closing(_listen("127.0.0.1:5001")), closing(_listen("127.0.0.1:5002")):
+        with pytest.raises(Ambiguous, match=f"--socket: {re.escape(listed)}$"):
+            reach(None)
+        with pytest.raises(SocketError, match=f"is called web-9; running: {re.escape(listed)}$"):
+            reach("web-9")
+        assert inventory([]) == 2  # as for any other command
+
+
+def test_a_node_that_hangs_is_not_called_missing(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sockets, "_CONNECT_S", 0.05)
+    monkeypatch.setattr(client, "_HELLO_S", 0.05)
+    with closing(_listen("127.0.0.1:5001")):
+        with pytest.raises(SocketError, match=r"is called web-1; 127\.0\.0\.1:5001 doesn't answer$"):
+            reach("web-1")
+        with pytest.raises(SocketError, match="no answer at the control socket: the node hangs"):
+            client.Link(reach("127.0.0.1:5001"))
+
+
+def test_a_folder_that_takes_no_socket_is_left_out(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    deep = runtime / "run" / ("x" * 80)
+    deep.mkdir()
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(deep))  # too long for the path of a socket
+    monkeypatch.setenv("TMPDIR", str(runtime / "gone"))
+    with closing(_listen("127.0.0.1:5001")):
+        assert len(list((runtime / "tmp").glob("gossipd-*/*.sock"))) == 1
+        reach(None).close()
+        reach("127.0.0.1:5001").close()
+
+
+def test_a_folder_that_others_may_write_is_not_used(runtime: Path) -> None:
+    folder = runtime / "run" / "gossipd"
+    with closing(_listen("127.0.0.1:5001")):
+        assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+        folder.chmod(0o770)
+        with pytest.raises(SocketError, match="no running node of yours"):
+            reach(None)
+        with pytest.raises(SocketError, match="gossipd: expected a folder with mode 0700 that belongs"):
+            listen_at(folder / "s", is_default=True)
+        with pytest.raises(SocketError, match="not used, because anybody may answer there"):
+            reach("127.0.0.1:5001")
+        with closing(_listen("127.0.0.1:5002")):  # in the next folder
+            reach(None).close()
+            reach("127.0.0.1:5002").close()
+        folder.chmod(0o700)
+        reach(None).close()
+
+
+def test_a_socket_that_a_stranger_may_have_planted_is_told_nothing(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_to_all, private, is_root = runtime / "tmp", runtime / "run", os.geteuid() == 0
+    open_to_all.chmod(0o1777)
+    (private / "link").symlink_to("../run/../tmp")
+    with ExitStack() as listening:
+        for folder in (open_to_all, private):
+            sock = listening.enter_context(closing(native.socket(native.AF_UNIX)))
+            sock.bind(str(folder / "s"))
+            sock.listen()
+            reach(str(folder / "s")).close()
+            if is_root:
+                os.chown(folder / "s", STRANGER, -1)
+        if not is_root:  # it can't give its sockets away, so it looks at them with another's eyes
+            monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
+        for path in (open_to_all / "s", private / "link" / "s"):
+            with pytest.raises(SocketError, match=r" belongs to .*, and anybody can write to .*/tmp;"):
+                reach(str(path))
+        if is_root:  # for others, the whole folder is a stranger's
+            reach(str(private / "s")).close()  # only its owner can write there

@@ -1,0 +1,163 @@
+"""Joining: which addresses of `node.join` are pulled, and when they are tried again."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.core.effects import Join, Output, Purpose
+from gossip.core.events import JoinAnswered, JoinFailed
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import Failure
+from tests.support.core.harness import OWN, A, B, C, D, World, asked, of_kind, pulls
+
+NAMES = {"join": ("one.example:5001", "two.example:5001")}
+ROUND_S = 3.0
+
+
+def joined_through_a(**sections: dict[str, object]) -> World:
+    """Return a node that tried to join through A and B. Only A answered."""
+    world = World(node=NAMES, **sections)
+    world.node.handle_start(world.now)
+    world.node.handle_join([A, B], world.now)
+    world.fail(B)
+    world.answer(A, world.entry(A))
+    return world
+
+
+def rounds_asked(world: World, rounds: int) -> list[int]:
+    """Return the rounds in which the names are looked up, while A goes on answering and B does not."""
+    rounds_with_a_lookup = []
+    for number in range(1, rounds + 1):
+        out = world.tick(ROUND_S)
+        for peer in pulls(out.effects):
+            world.answer(peer, world.entry(peer))
+        if Join() in out.effects:
+            rounds_with_a_lookup.append(number)
+            assert asked(world.node.handle_join([A, B], world.now)) == [(B, Purpose.JOIN)]
+            world.fail(B)
+    return rounds_with_a_lookup
+
+
+def test_who_did_not_answer_is_asked_again_after_waits_that_double() -> None:
+    assert rounds_asked(joined_through_a(), 70) == [1, 3, 7, 15, 31, 63]
+
+
+def test_the_waits_end_at_the_longest_of_the_blacklist() -> None:
+    world = joined_through_a(blacklist={"blacklist_max_s": 4 * ROUND_S})
+    assert rounds_asked(world, 30) == [1, 3, 7, 11, 15, 19, 23, 27]
+
+
+def test_waits_are_never_shorter_than_a_round() -> None:
+    assert rounds_asked(joined_through_a(blacklist={"blacklist_max_s": 0.05}), 5) == [1, 2, 3, 4, 5]
+
+
+def test_members_and_the_blacklisted_are_not_pulled_to_join_again() -> None:
+    world = joined_through_a()
+    world.node.connect(C, world.now)
+    world.fail(C)
+    assert C in world.blacklisted()
+    assert asked(world.node.handle_join([D, A, C, OWN, D], world.now)) == [(D, Purpose.JOIN)]
+
+
+def test_a_failed_try_after_joining_counts_for_nothing() -> None:
+    world = joined_through_a()
+    world.node.handle_join([B], world.now)
+    world.fail(B)
+    assert world.blacklisted() == {}
+    world.node.handle_join([B], world.now)
+    world.answer(B, world.entry(B))
+    assert set(world.believed()) == {A, B}
+
+
+def test_a_node_that_is_alone_again_asks_in_every_round_and_begins_with_short_waits_anew() -> None:
+    world = joined_through_a()
+    assert rounds_asked(world, 20) == [1, 3, 7, 15]
+    world.node.connect(A, world.now)
+    world.fail(A)
+    assert world.believed() == {}
+    assert [Join() in world.tick(ROUND_S).effects for _ in range(2)] == [True] * 2
+    world.node.handle_join([A], world.now)
+    world.answer(A, world.entry(A))
+    assert rounds_asked(world, 8) == [1, 3, 7]
+
+
+@pytest.mark.parametrize("names", [(), NAMES["join"]])
+def test_only_a_node_that_has_names_asks_for_them(names: tuple[str, ...]) -> None:
+    world = World(node={"join": names})
+    world.admit_classic(A)
+    asked = [Join() in world.tick(ROUND_S).effects for _ in range(40)]
+    assert any(asked) is bool(names)
+
+
+# What the log says.
+
+
+def told(out: Output) -> list[object]:
+    return [*of_kind(out, JoinFailed, JoinAnswered)]
+
+
+def test_a_name_that_fails_is_told_once_for_each_reason_and_again_when_it_answers() -> None:
+    world = World(node=NAMES)
+    found = {"one.example:5001": [A], "two.example:5001": "Name or service not known"}
+    failures = [Failure("refused")] * 3 + [Failure("timeout"), Failure("refused")]
+    outs: list[Output] = []
+    for failure in failures:
+        outs += [world.node.handle_join([A], world.now, found), world.fail(A, failure)]
+    assert [event for out in outs for event in told(out)] == [
+        JoinFailed("two.example:5001", "Name or service not known"),
+        JoinFailed("one.example:5001", "refused"),
+        JoinFailed("one.example:5001", "timeout"),
+    ]
+    world.node.handle_join([A], world.now, found)
+    assert told(world.answer(A, world.entry(A))) == [JoinAnswered("one.example:5001")]
+    world.tick()
+    assert told(world.answer(A, world.entry(A))) == []
+
+
+def test_a_name_fails_when_all_its_addresses_do() -> None:
+    world = World(node=NAMES)
+    found = {"one.example:5001": [A, B, OWN], "two.example:5001": [C, D]}
+    world.node.handle_join([A, B, OWN, C, D], world.now, found)
+    assert told(world.fail(A)) == []
+    assert told(world.fail(B)) == [JoinFailed("one.example:5001", "refused")]
+    assert told(world.fail(C)) == []
+    assert told(world.answer(D, world.entry(D))) == []
+    world.node.handle_join([A, B, OWN, C, D], world.now, found)
+    assert told(world.fail(C)) == []
+
+
+def test_a_peer_that_answers_and_is_no_member_has_failed_unless_it_told_of_others() -> None:
+    world = World(node=NAMES)
+    world.node.handle_join([A, B, C, D], world.now)
+    assert told(world.answer(A)) == [JoinFailed(str(A), "no_own_entry")]
+    assert told(world.answer(B, world.entry(D))) == []
+    ahead = world.entry(C, age_s=-600)
+    late = "its own entry is refused: future"
+    assert told(world.answer(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
+    behind = "its clock is ahead of this one"
+    assert told(world.answer(D, world.word(D, age_s=-600))) == [JoinFailed(str(D), "no_own_entry", behind)]
+
+
+def test_a_member_that_is_of_another_cluster_now_has_not_answered() -> None:
+    world = World(node=NAMES)
+    world.admit_classic(A)
+    for meant in ("Name or service not known", [A]):
+        world.node.handle_join([], world.now, {"one.example:5001": meant})
+    assert told(world.say(A, b"#cluster prod", world.entry(A))) == []
+    assert told(world.say(A, world.entry(A))) == [JoinAnswered("one.example:5001")]
+
+
+def test_twenty_nodes_of_one_host_that_a_peer_names_are_all_asked_within_the_round() -> None:
+    """The first must answer before others on its IP are asked; then they are asked eight at a time."""
+    world = World()
+    (a,) = world.admit_classic(A)
+    words = {peer: world.entry(peer) for peer in (Address("10.0.2.1", 5001 + at) for at in range(20))}
+    asked = pulls(world.say(A, a, *words.values()).effects)
+    assert len(asked) == 1
+    steps = 0
+    while asked:
+        steps += 1
+        answers = [world.answer(peer, words[peer]) for peer in asked]  # together
+        asked = [peer for out in answers for peer in pulls(out.effects)]
+    assert words.keys() <= world.believed().keys()
+    assert steps <= 4

@@ -1,0 +1,233 @@
+"""A node's own word: whatever the clock does and whatever is restored, no recorded word comes back."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.core import events as ev
+from gossip.core.effects import Instant
+from gossip.core.membership.local_node import Identity, OwnWord
+from gossip.core.settings import LiveSettings
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.record import Word, read_word
+from tests.support.core.harness import ED, OWN, SKEW_S, WALL, A, World, make_settings, of_kind, sent
+
+
+def at(wall: float) -> Instant:
+    return Instant(wall, 0.0)
+
+
+def own_word(wall: float = WALL, kept: Identity | None = None, **node: object) -> OwnWord:
+    return OwnWord(LiveSettings(make_settings(node=node)), OWN, ED, at(wall), kept)
+
+
+def test_a_new_word_beats_the_last_one_within_the_same_millisecond() -> None:
+    own = own_word()
+    for state in (3, 2, 2):
+        before = own.word
+        after = own.say(at(WALL), state=state)
+        assert after.beats(before)
+        assert (after.key, after.state) == (before.key, state)
+        assert after.is_signed("", ED)
+
+
+def test_a_restart_keeps_the_key_and_goes_on_in_time() -> None:
+    own = own_word()
+    own.say(at(WALL + 5))
+    again = own_word(WALL + 5, own.identity)
+    assert again.word.beats(own.word)
+    assert again.word.key == own.word.key
+
+
+def test_a_node_whose_clock_was_ahead_makes_a_new_key_before_it_goes_back_in_time() -> None:
+    own = own_word(WALL + 1000)
+    ahead = own.word
+    back = own.say(at(WALL))
+    assert back.key != ahead.key
+    assert back.time_ms == 1000 * WALL
+
+
+@dataclass
+class Peer:
+    """What a peer would believe that is told everything that was ever said, in any order, by anybody."""
+
+    said: list[Word] = field(default_factory=list)
+
+    def newest(self, key: bytes, wall: float) -> Word:
+        latest = 1000 * (wall + SKEW_S)
+        return max(
+            (word for word in self.said if word.key == key and word.time_ms <= latest),
+            key=lambda word: (word.time_ms, word.line),
+        )
+
+
+steps = st.lists(
+    st.one_of(
+        st.tuples(st.just("clock"), st.sampled_from([-5000.0, -31.0, -29.0, -0.5, 0.001, 20.0, 5000.0])),
+        st.tuples(st.just("say"), st.integers(0, 9)),
+        st.tuples(st.just("back up"), st.just(0)),
+        st.tuples(st.just("restore"), st.integers(0, 9)),
+    ),
+    max_size=25,
+)
+
+
+@given(steps)
+def test_no_recorded_word_beats_the_last_one_once_this_node_has_met_it(
+    steps: list[tuple[str, float]],
+) -> None:
+    """Peers hold the key that the node showed last, in person, and believe the newest word under it."""
+    wall = float(WALL)
+    own = own_word(wall)
+    backups = [own.identity]
+    peer = Peer([own.word])
+    for what, value in steps:
+        restored = False
+        match what:
+            case "clock":
+                wall += value
+                own.say(at(wall))  # at the latest in the next round
+            case "say":
+                own.say(at(wall), state=int(value))
+            case "back up":
+                backups.append(own.identity)
+            case "restore":
+                own, restored = own_word(wall, backups[int(value) % len(backups)]), True
+        peer.said.append(own.word)
+        recorded = peer.newest(own.word.key, wall)
+        if recorded != own.word:
+            assert restored, "only a restored data folder makes a node forget what it said"
+            own.outdo(recorded.time_ms, at(wall))
+            peer.said.append(own.word)
+        assert peer.newest(own.word.key, wall) == own.word
+        assert own.word.time_ms <= own.latest_allowed_ms(at(wall))
+
+
+def test_a_node_answers_a_newer_word_of_its_own_with_a_newer_one() -> None:
+    """Its data folder is a backup: others hold what it has forgotten."""
+    world = World(node={"data_dir": "somewhere"})
+    backup = world.node.snapshot(world.now)
+    world.mono += 1.0
+    world.node.set_state(7, world.now)
+    forgotten = world.node.own
+    world.wall_ahead = -2.0
+    world.node = world.new_node(kept=backup)
+    assert forgotten.beats(world.node.own)
+    world.admit(A)
+    stream = world.dialled(A)
+    out = world.news(stream, forgotten)
+    assert world.node.own.beats(forgotten)
+    assert world.node.own.state == 0
+    assert sent(out) == {stream: [world.node.own.line]}  # also to the peer that holds the old one
+
+
+def test_nobody_else_makes_a_node_say_anything() -> None:
+    world = World()
+    world.admit(A)
+    own, stream = world.node.own, world.dialled(A)
+    for lie in (world.forged(OWN), world.word(OWN, 9, age_s=-20), world.word(OWN, 9, life=3)):
+        world.news(stream, lie)
+        assert world.node.own == own
+
+
+def test_readers_of_the_classic_table_get_a_lower_state_of_the_same_second_a_round_later() -> None:
+    """They keep the greater digit of two that were set within one second."""
+    world = World()
+    world.node.set_state(7, world.now)
+    shown = world.node.own.entry
+    world.node.set_state(2, world.now)
+    assert shown.beats(world.node.own.entry)
+    world.tick()
+    assert world.node.own.entry.beats(shown)
+    assert world.node.own.state == 2
+    said = world.node.own
+    world.tick()
+    assert world.node.own == said
+
+
+def test_a_clock_that_went_back_is_told_in_the_next_round() -> None:
+    world = World()
+    world.wall_ahead = -1000.0
+    out = world.tick()
+    (jumped,) = of_kind(out, ev.ClockJumped)
+    assert isinstance(jumped, ev.ClockJumped)
+    assert jumped.ahead_s == 997.0
+    assert world.node.own.entry == Entry(OWN, int(world.now.wall), 0)
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from(["by hand", "settings", "restart", "settings while it is down"]),
+            st.sampled_from(["", "a", "b"]),
+            st.integers(0, 2),
+        ),
+        max_size=12,
+    )
+)
+def test_what_is_set_by_hand_holds_until_the_settings_change_it(steps: list[tuple[str, str, int]]) -> None:
+    """What counts is what was changed last, and a restart changes nothing."""
+    configured, state, now = {"role": "a"}, 0, at(WALL)
+    live = LiveSettings(make_settings(tags=configured))
+    own = OwnWord(live, OWN, ED, now)
+    expected_role, expected_state = "a", 0
+    for step, role, digit in steps:
+        if step == "by hand":
+            own.say(now, state=digit, tags={"role": role})
+            expected_role, expected_state = role, digit
+        elif step != "restart":
+            expected_role = expected_role if role == configured.get("role", "") else role
+            expected_state = expected_state if digit == state else digit
+            configured, state = {"role": role} if role else {}, digit
+        live.now = make_settings(tags=configured, node={"state": state})
+        if step == "settings":
+            if own.follow_settings():
+                own.say(now)
+        elif step != "by hand":
+            own = OwnWord(live, OWN, ED, now, own.identity)
+        assert (own.word.tags, own.word.state) == (
+            {"role": expected_role} if expected_role else {},
+            expected_state,
+        )
+
+
+def test_a_service_that_failed_before_a_restart_fails_until_it_was_checked_again() -> None:
+    live = LiveSettings(replace(make_settings(), checks={"web": "exec:true", "db": "exec:true"}))
+    own = OwnWord(live, OWN, ED, at(WALL))
+    for name in ("web", "db"):
+        own.note_check(name, "no answer", at(WALL))
+    live.now = replace(live.now, checks={"web": "exec:true"})
+    again = OwnWord(live, OWN, ED, at(WALL + 60), own.identity)
+    assert again.word.ill is not None
+    assert [(each.name, each.since) for each in again.word.ill.failing] == [("web", WALL)]
+    assert again.note_check("web", None, at(WALL + 61)) and again.say(at(WALL + 61)).ill is None
+
+
+def test_tags_that_no_longer_fit_beside_those_of_the_settings_are_dropped() -> None:
+    own = OwnWord(LiveSettings(make_settings()), OWN, ED, at(WALL))
+    own.say(at(WALL), state=4, tags={"by-hand": "x" * 400})
+    later = make_settings(tags={"configured": "y" * 400})
+    again = OwnWord(LiveSettings(later), OWN, ED, at(WALL), own.identity)
+    assert (again.word.state, again.word.tags) == (4, later.tags)
+    assert read_word(again.word.line) is not None
+
+
+def test_a_changed_tag_goes_to_all_streams_and_one_that_no_word_can_carry_is_refused() -> None:
+    world = World(tags={"role": "web", "zone": "eu"})
+    world.admit(A)
+    stream = world.dialled(A)
+    out = world.node.set_tags({"role": "db", "zone": "", "rack": ""}, world.now)
+    assert world.node.own.tags == {"role": "db"}
+    assert sent(out) == {stream: [world.node.own.line]}
+    assert of_kind(out, ev.SettingChanged) == [
+        ev.SettingChanged("tags.role", "web", "db"),
+        ev.SettingChanged("tags.zone", "eu", ""),
+    ]
+    assert sent(world.node.set_tags({"role": "db"}, world.now)) == {}
+    with pytest.raises(ValueError, match="expected at most 512 bytes for all tags, not 516"):
+        world.node.set_tags({"big": "x" * 504}, world.now)

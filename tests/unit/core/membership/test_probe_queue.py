@@ -1,0 +1,298 @@
+"""The queue of whom to ask next: it misses nobody, and no crowd delays or displaces others."""
+
+from __future__ import annotations
+
+from math import inf
+from time import process_time
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.core.membership.probe_queue import CheckQueue, Kind, Mention
+from gossip.core.settings import LiveSettings
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from tests.support.core.harness import WALL, A, B, C, D, World, at, make_settings, nth
+
+WORLD = World()
+
+
+def anybody(subject: Address) -> bool:
+    return True
+
+
+def check_queue(**limits: int) -> CheckQueue:
+    return CheckQueue(LiveSettings(make_settings(attention=limits)), WORLD.node.table)
+
+
+def mention(
+    subject: Address, source: Address | None, kind: Kind = Kind.HINT, due: float = 0.0, stamp: int = WALL
+) -> Mention:
+    """Return what a peer says, or without a source a finding of this node."""
+    return Mention(subject, source, kind, due, Entry(subject, stamp, 0) if source else None)
+
+
+def caller(subject: Address) -> Mention:
+    return mention(subject, None, Kind.CALLER)
+
+
+def take_all(queue: CheckQueue, now: float = 0.0, *, answered: bool = True) -> list[Address]:
+    taken = []
+    while mentions := queue.take(now, anybody, fragile=True):
+        taken.append(mentions[0].subject)
+        queue.done(mentions, now, answered=answered)
+    return taken
+
+
+# What is asked, and when.
+
+
+def test_taking_a_subject_takes_all_mentions_of_it() -> None:
+    queue = check_queue()
+    for subject, source in ((A, B), (A, C), (D, B)):
+        queue.add(mention(subject, source))
+    assert {(m.subject, m.source) for m in queue.take(0.0, anybody, fragile=True)} == {(A, C), (A, B)}
+    assert len(queue) == 1
+    assert [m.subject for m in queue.collect(D)] == [D]
+    assert queue.collect(D) == []
+    assert len(queue) == 0
+
+
+def test_the_same_again_from_the_same_source_is_no_news_but_the_newest_stays() -> None:
+    queue = check_queue()
+    assert queue.add(mention(A, B, due=5.0))
+    assert not queue.add(mention(A, B, due=9.0, stamp=WALL + 7))
+    word = WORLD.word(A)
+    assert not queue.add(Mention(A, B, Kind.HINT, 7.0, None, word))
+    assert not queue.add(Mention(A, B, Kind.HINT, 7.0, None, WORLD.word(A, age_s=99)))
+    (kept,) = queue.take(5.0, anybody, fragile=True)
+    assert (kept.due, kept.entry, kept.word) == (5.0, Entry(A, WALL + 7, 0), word)
+
+
+def test_a_busy_subject_waits_and_holds_up_no_other() -> None:
+    queue = check_queue()
+    queue.add(mention(A, C))
+    queue.add(mention(B, C))
+    assert [m.subject for m in queue.take(0.0, lambda subject: subject != A, fragile=True)] == [B]
+    assert queue.take(0.0, lambda subject: subject != A, fragile=True) == []
+    queue.wake()
+    assert [m.subject for m in queue.take(0.0, anybody, fragile=True)] == [A]
+
+
+def test_nodes_that_callers_could_stop_wait_for_the_budget_and_hold_up_no_other() -> None:
+    queue = check_queue()
+    queue.add(mention(A, D))
+    queue.add(Mention(B, D, Kind.HINT, 0.0, None, WORLD.word(B)))
+    queue.add(caller(C))
+    taken = {queue.take(0.0, anybody, fragile=False)[0].subject for _ in range(2)}
+    assert taken == {B, C}
+    assert queue.take(0.0, anybody, fragile=False) == []
+    assert queue.next_due() == inf  # time does not help it: the next round does
+    queue.wake()
+    assert [m.subject for m in queue.take(0.0, anybody, fragile=True)] == [A]
+
+
+def test_a_refused_stranger_is_queued_again_after_a_while_or_when_it_says_something_new() -> None:
+    queue = CheckQueue(LiveSettings(make_settings(attention={"candidate_retry_s": 10.0})), WORLD.node.table)
+    said, now = WORLD.word(A), at(0.0, WORLD.now.wall)
+    claims = [Mention(A, B, Kind.STRANGER, 0.0, None, said)]
+    assert queue.refuse(A, now, claims, is_silent=False)
+    assert not queue.refuse(A, now, claims, is_silent=False)
+    assert not queue.add(mention(A, B, Kind.STRANGER, due=9.9))
+    assert not queue.add(Mention(A, B, Kind.STRANGER, 9.9, None, said))
+    assert queue.add(Mention(A, B, Kind.STRANGER, 9.9, None, WORLD.word(A, age_s=0)))
+    assert queue.add(mention(A, C, Kind.STRANGER, due=10.0))
+    assert queue.add(caller(A))
+
+
+def test_what_others_say_of_a_node_that_was_just_asked_waits() -> None:
+    queue = check_queue()
+    queue.cool(A, 10.0)
+    queue.cool(A, 5.0)
+    assert queue.add(mention(A, B, due=1.0))
+    assert queue.take(9.9, anybody, fragile=True) == []
+    assert queue.next_due() == 10.0
+    assert len(queue.take(10.0, anybody, fragile=True)) == 1
+    queue.add(mention(A, None, Kind.RETRY, due=1.0))
+    assert len(queue.take(1.0, anybody, fragile=True)) == 1
+
+
+subjects = st.sampled_from([A, B, C, D])
+actions = st.lists(
+    st.one_of(
+        st.tuples(st.just("add"), st.one_of(st.none(), subjects), subjects, st.integers(0, 20).map(float)),
+        st.tuples(st.just("take"), st.frozensets(subjects, max_size=2), st.booleans()),
+        st.tuples(st.just("collect"), subjects),
+    ),
+    max_size=30,
+)
+
+
+@given(actions)
+def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tuple[object, ...]]) -> None:
+    queue, now, called = check_queue(), 0.0, frozenset[Address]()
+    waiting: dict[tuple[Address | None, Address], float] = {}  # the model: when each is due
+
+    def take(busy: frozenset[Address]) -> None:
+        while taken := queue.take(now, lambda subject: subject not in busy, fragile=True):
+            assert min(m.due for m in taken) <= now
+            assert taken[0].subject not in busy
+            for m in taken:
+                del waiting[m.source, m.subject]
+            queue.done(taken, now, answered=None)
+        assert all(due > now or subject in busy for (_, subject), due in waiting.items())
+
+    for step in steps:
+        match step:
+            case ("add", source, Address() as subject, float() as delay):
+                said = mention(subject, source, Kind.HINT if source else Kind.RETRY, now + delay)  # type: ignore[arg-type]
+                key = (said.source, subject)
+                waiting[key] = min(said.due, waiting.get(key, inf))
+                queue.add(said)
+            case ("take", frozenset() as busy, bool()):
+                if called - busy:
+                    queue.wake()  # a call ended
+                take(called := busy)
+            case ("collect", Address() as subject):
+                queue.done(queue.collect(subject), now, answered=None)
+                waiting = {key: due for key, due in waiting.items() if key[1] != subject}
+        assert len(queue) == len(waiting)
+    queue.wake()
+    take(frozenset())
+    while (due := queue.next_due()) < inf:
+        assert due > now  # a timer set for it makes progress
+        now = due
+        take(frozenset())
+    assert not waiting
+    assert len(queue) == 0
+
+
+# Lanes.
+
+
+def test_one_that_speaks_of_thousands_delays_nobody_who_speaks_of_one() -> None:
+    queue = check_queue()
+    for number in range(2000):
+        queue.add(mention(nth(number), A))
+    queue.add(mention(nth(3000), B))
+    queue.add(mention(nth(4000), C))
+    assert {nth(3000), nth(4000)} < set(take_all(queue)[:3])
+
+
+@pytest.mark.parametrize("flooded", list(Kind))
+def test_each_kind_gets_its_turn_whichever_floods(flooded: Kind) -> None:
+    queue = check_queue()
+    own = (Kind.RETRY, Kind.CALLER)
+    for number in range(300):
+        queue.add(mention(nth(number), None if flooded in own else nth(1000 + number % 50), flooded))
+    others = {kind: Address("10.9.9.9", at) for at, kind in enumerate(Kind, 1) if kind is not flooded}
+    for kind, subject in others.items():
+        queue.add(mention(subject, None if kind in own else D, kind))
+    assert set(others.values()) < set(take_all(queue)[:7])
+
+
+def test_a_lane_that_names_silent_nodes_rests_longer_and_longer_and_others_do_not() -> None:
+    queue = check_queue()
+    for number in range(1000):
+        queue.add(mention(nth(number), A))
+    now, asked = 0.0, 0
+    while now < 60.0:
+        asked += len(take_all(queue, now, answered=False))
+        now = max(now + 0.01, min(queue.next_due(), 60.0))
+    assert 10 <= asked <= 40
+    queue.add(mention(D, B))
+    assert take_all(queue, now)[0] == D
+
+
+def test_an_answer_lets_a_lane_have_more_calls_open() -> None:
+    queue = check_queue()
+    for number in range(500):
+        queue.add(mention(nth(number), A))
+    most, open_now = 0, []
+    for _ in range(100):
+        while mentions := queue.take(0.0, anybody, fragile=True):
+            open_now.append(mentions)
+        most = max(most, len(open_now))
+        queue.done(open_now.pop(0), 0.0, answered=True)
+    assert most == 64
+
+
+@given(st.lists(st.tuples(st.one_of(st.none(), subjects), st.integers(0, 30).map(nth)), max_size=60))
+def test_no_flood_exceeds_the_bounds(flood: list[tuple[Address | None, Address]]) -> None:
+    queue = check_queue(queue_max=8, queue_max_per_source=3)
+    for source, subject in flood:
+        queue.add(mention(subject, source, Kind.HINT if source else Kind.CALLER))
+        assert len(queue) <= 8
+    queued = [m.source for _ in flood for m in queue.take(0.0, anybody, fragile=True)]
+    assert all(queued.count(source) <= 3 for source in (A, B, C, D))
+
+
+def test_a_full_queue_makes_room_at_the_cost_of_the_fullest_lane() -> None:
+    queue = check_queue(queue_max=10, queue_max_per_source=10)
+    for number in range(9):
+        queue.add(mention(nth(number), A))
+    queue.add(mention(B, B))
+    assert queue.add(mention(C, C))
+    assert len(queue) == 10
+    assert not queue.add(mention(D, A))
+    assert set(take_all(queue)) == {B, C, *(nth(number) for number in range(8))}
+
+
+def test_of_a_peer_that_speaks_of_too_many_the_first_stay() -> None:
+    queue = check_queue(queue_max_per_source=2)
+    assert [queue.add(mention(subject, D)) for subject in (A, B, C)] == [True, True, False]
+    assert take_all(queue) == [A, B]
+
+
+def test_what_a_source_hinted_is_dropped_and_nothing_else() -> None:
+    queue = check_queue()
+    for said in (mention(A, D), mention(B, D), mention(A, B), mention(C, D, Kind.STRANGER)):
+        queue.add(said)
+    queue.drop(D)
+    queue.drop(D)  # nothing is left to drop
+    assert set(take_all(queue)) == {A, C}
+
+
+# Strangers that call.
+
+
+@pytest.mark.parametrize("flood", ["6.6.6.6", "2001:db8::%x"])
+def test_a_network_that_had_its_turn_takes_no_place_of_other_callers(flood: str) -> None:
+    queue = check_queue(queue_max_per_source=100)
+    hosts = [flood % number if "%" in flood else flood for number in range(1, 500)]
+    queue.add(caller(A))
+    for number, host in enumerate(hosts, 2):
+        queue.add(caller(Address(host, number)))
+    assert A in take_all(queue)[:2]
+
+
+def test_of_one_network_the_newest_caller_comes_first_and_the_one_that_waited_longest_makes_room() -> None:
+    queue = check_queue(queue_max_per_source=3)
+    callers = [Address("6.6.6.6", port) for port in range(1, 6)]
+    for each in callers:
+        assert queue.add(caller(each))
+    assert not queue.add(caller(callers[3]))  # it calls again
+    assert take_all(queue) == [callers[3], callers[4], callers[2]]
+
+
+def test_strangers_from_many_networks_cost_little_and_the_newest_comes_first() -> None:
+    queue = check_queue(queue_max=2000)
+    began = process_time()
+    for number in range(10_000):
+        network = Address(f"2001:db8:{number:x}::1", 5001)
+        assert queue.add(caller(network))
+        assert len(queue) <= 2000
+        if number % 10 == 0:
+            (taken,) = queue.take(0.0, anybody, fragile=True)
+            assert taken.subject == network
+            queue.done([taken], 0.0, answered=False)
+    assert process_time() - began < 2.0  # 14 s when each step looked at all lanes
+
+
+def test_refused_strangers_are_remembered_up_to_a_bound() -> None:
+    queue = check_queue(queue_max=10)
+    for number in range(50):
+        queue.refuse(nth(number), at(100.0), [], is_silent=False)
+    assert not queue.add(mention(nth(49), A, Kind.STRANGER))
+    assert queue.add(mention(nth(0), A, Kind.STRANGER))

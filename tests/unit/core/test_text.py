@@ -1,0 +1,67 @@
+"""Text that is safe to print."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.core.redaction import unsecret
+from gossip.core.text import distinct, in_place, printable
+
+
+@given(st.text(), st.integers(4, 50))
+def test_printable_is_printable_and_cut(text: str, limit: int) -> None:
+    shown = printable(text, limit)
+    assert shown.isprintable()
+    assert len(shown) <= limit
+
+
+def test_printable_keeps_what_is_and_escapes_the_rest() -> None:
+    assert printable("é x") == "é x"
+    assert printable("a\x1b[31m\n\u202e\ud800") == r"a\x1b[31m\n\u202e\ud800"
+    assert printable("abcdefgh", 6) == "abc..."
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("http://h:1/input?api-key=SECRET&a=SECRET#type=x/y", "http://h:1/input?api-key=…&a=…#type=x/y"),
+        ("https://h/?SECRET", "https://h/?…"),
+        ("loki+https://me:SECRET@h/push?label=a:b", "loki+https://…@h/push?label=a:b"),
+        ("user=curl -H 'X-Api-Key: SECRET SECRET' -sf h", "user=curl -H 'X-Api-Key: …' -sf h"),
+        ("/opt/notify --token SECRET --api-key=SECRET --to me", "/opt/notify --token … --api-key=… --to me"),
+        ("""x --token 'SECRET SECRET' --to me""", "x --token … --to me"),
+        ("""x --token "SECRET" --to me""", "x --token … --to me"),
+        ("""sh -c 'x --token SECRET'""", "sh -c 'x --token …'"),
+        ("loki+http://h/#header=DD:SECRET&label=a:b", "loki+http://h/#header=DD:…&label=a:b"),
+        (
+            "curl https://hooks.slack.com/services/T0/B0/abcdEFGHijklMNOPqrstUVWX",
+            "curl https://hooks.slack.com/services/T0/B0/…",
+        ),
+        ("https://chat.example.org/hooks/6wnrf4ihsibg3fjnbtpmf1xtnh", "https://chat.example.org/hooks/…"),
+        (
+            "http://h/loki/api/v1/push http://h/gossipd-events-prod/_bulk",
+            "http://h/loki/api/v1/push http://h/gossipd-events-prod/_bulk",
+        ),
+        ("ftp://h/?key=SECRET", "ftp://h/?key=…"),
+        ("tls.key=/etc/gossipd/node.key", "tls.key=/etc/gossipd/node.key"),
+        ("http://h/@me http://h?a=", "http://h/@me http://h?a="),
+        ("http://me:SEC/RET?@h/x fails", "http://…@h/x fails"),
+        ("http://h:80/@me http://[::1]:80/@me", "http://h:80/@me http://[::1]:80/@me"),
+    ],
+)
+def test_secrets_are_left_out_of_addresses_and_commands(text: str, shown: str) -> None:
+    assert unsecret(text) == shown
+
+
+def test_names_that_differ_look_different() -> None:
+    assert distinct("web\u3164-1\ufe0f") == r"web\u3164-1\ufe0f"
+    for text in ("web-1", "東京", "é", "\u2764\ufe0f"):  # an emoji
+        assert distinct(text) == text
+
+
+def test_a_name_from_right_to_left_stays_in_its_column() -> None:
+    name = "\u05e9\u05e8\u05ea \u05d0"
+    assert in_place(f"{name}-1  10.0.0.7:5001") == f"{name}\u200e-1  10.0.0.7:5001"
+    assert in_place("é  7") == "é  7"

@@ -1,0 +1,387 @@
+"""Events and questions: who hears them, and that nobody can forge or repeat one."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.core import events as ev
+from gossip.core import user_messages
+from gossip.core.effects import Output
+from gossip.core.user_messages import LINE_BYTES, TEXT_BYTES, read_message
+from gossip.core.wire.address import Address
+from tests.support.core.harness import OWN, A, B, C, World, of_kind, sent
+
+names = st.from_regex(r"[A-Za-z0-9._:-]{1,64}", fullmatch=True)
+texts = st.text(max_size=TEXT_BYTES).filter(lambda text: len(text.encode("utf-8", "replace")) <= TEXT_BYTES)
+
+
+def two(**sections: dict[str, object]) -> tuple[World, World, int]:
+    """Return a node, and one at A that is its member with a stream to it."""
+    here, there = World(**sections), World(5, own=A)
+    here.say(A, there.node.own)
+    return here, there, here.dialled(A)
+
+
+def event_of(world: World, name: str = "deploy", text: str = "v42", **tags: str) -> bytes:
+    """Return the line of an event that this node's user sends."""
+    number = world.dialled(C) if C in world.believed() else None
+    if number is None:
+        world.admit(C)
+        number = world.dialled(C)
+    (line,) = sent(world.node.send_event(name, text, tags, world.now))[number]
+    return line
+
+
+def heard(out: Output) -> list[ev.Event]:
+    return of_kind(out, ev.UserEventHeard)
+
+
+@given(names, texts)
+def test_an_event_arrives_as_it_was_sent(name: str, text: str) -> None:
+    here, there, stream = two()
+    assert heard(here.news(stream, event_of(there, name, text))) == [
+        ev.UserEventHeard(A, name, text.encode("utf-8", "replace").decode())
+    ]
+
+
+@given(st.binary(max_size=300))
+@pytest.mark.parametrize("begin", [b"#event ", b"#question ", b"#event 10.0.0.1:5001 5 a - - "])
+def test_rubbish_is_no_message(begin: bytes, data: bytes) -> None:
+    assert read_message(begin + data) is None
+
+
+def test_an_event_is_heard_once_and_passed_on_at_once() -> None:
+    here, there, stream = two()
+    here.admit(B)
+    other = here.dialled(B)
+    line = event_of(there)
+    assert sent(here.news(stream, line)) == {other: [line]}
+    again = here.news(other, line)
+    assert (heard(again), sent(again)) == ([], {})
+
+
+def test_an_event_for_some_tags_is_passed_on_by_all_and_heard_by_those_that_have_them() -> None:
+    here, there, stream = two(tags={"role": "web", "zone": "eu"})
+    here.admit(B)
+    other = here.dialled(B)
+    for tags, reaches in (
+        ({"role": "web"}, True),
+        ({"role": "web", "zone": "eu"}, True),
+        ({"role": "db"}, False),
+        ({"role": "web", "rack": "1"}, False),
+    ):
+        out = here.news(stream, event_of(there, **tags))
+        assert (bool(heard(out)), len(sent(out)[other])) == (reaches, 1)
+        assert bool(heard(here.node.send_event("mine", "", tags, here.now))) is reaches
+
+
+def test_a_node_that_was_cut_off_gets_events_with_its_next_pull() -> None:
+    here, there, _ = two()
+    event_of(there)
+    there.say(OWN, here.node.own)
+    request = here.node.merge.pull_line(here.now)
+    answer = there.node.answer(OWN.host, request, there.now)
+    assert isinstance(answer, bytes)
+    here.node.connect(A, here.now)
+    assert heard(here.answer(A, *answer.splitlines())) == [ev.UserEventHeard(A, "deploy", "v42")]
+    assert there.node.messages.digests(there.now) == here.node.messages.digests(here.now) != []
+
+
+def test_pulls_cost_nothing_more_once_events_are_old() -> None:
+    world = World()
+    before = world.node.merge.pull_line(world.now)
+    event_of(world)
+    assert len(world.node.merge.pull_line(world.now)) > 2 * len(before) - 10
+    world.mono += 61
+    assert len(world.node.merge.pull_line(world.now)) == len(before)
+
+
+# Lies.
+
+
+def test_nobody_can_forge_an_event() -> None:
+    here, there, stream = two()
+    line = event_of(there)
+    for forged in (line.replace(b" deploy ", b" delete "), line.replace(b" djQy ", b" djQz ")):
+        assert forged != line
+        out = here.news(stream, forged)
+        assert not heard(out)
+        assert of_kind(out, ev.StrikeGiven, ev.StreamEnded)
+        stream = here.dialled(A)
+
+
+def test_a_stranger_and_a_member_under_another_key_send_no_events() -> None:
+    here, there, stream = two()
+    stranger, restarted = World(7, own=B), World(8, own=A)
+    for world in (stranger, restarted):
+        out = here.news(stream, event_of(world))
+        assert (heard(out), sent(out), of_kind(out, ev.StrikeGiven)) == ([], {}, [])
+    assert heard(here.news(stream, event_of(there)))
+
+
+def test_a_member_that_misbehaved_or_is_blocked_sends_no_events() -> None:
+    here, there, _ = two()
+    here.admit(B)
+    stream = here.dialled(B)
+    here.node.block(A, here.now)
+    assert not heard(here.news(stream, event_of(there)))
+
+
+@pytest.mark.parametrize("kept", [True, False], ids=["with data", "without data"])
+def test_a_recorded_event_runs_nothing_after_a_restart(kept: bool) -> None:
+    here, there, stream = two()
+    there.wall_ahead = 30  # so that the event seems younger than the restart
+    lines = [event_of(there)]
+    here.news(stream, *lines)
+    there.wall_ahead = 0
+    lines.append(event_of(there, "later"))
+    here.news(stream, *lines)
+    snapshot = here.node.snapshot(here.now) if kept else None
+    here.mono += 1
+    here.node = here.new_node(kept=snapshot)
+    here.say(A, there.node.own)
+    out = here.news(here.dialled(A), *lines)
+    assert [event.name for event in heard(out)] == ([] if kept else ["deploy"])  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(("ahead_s", "is_heard"), [(-61, False), (-59, True), (59, True), (61, False)])
+def test_an_event_counts_for_a_minute(ahead_s: int, is_heard: bool) -> None:
+    here, there, stream = two()
+    here.mono += 100  # a node that has just started obeys nothing older than itself
+    there.mono += 100
+    there.wall_ahead = ahead_s
+    assert bool(heard(here.news(stream, event_of(there)))) is is_heard
+
+
+def test_a_clock_that_is_set_lets_nobody_repeat_an_event() -> None:
+    here, there, stream = two()
+    line = event_of(there)
+    here.news(stream, line)
+    for ahead_s in (3600, 0, -30, 0):
+        here.wall_ahead = ahead_s
+        here.answer_all()
+        here.tick(1)
+        assert not heard(here.news(here.dialled(A), line))
+
+
+@pytest.mark.parametrize("wrong_s", [3600, -3600])
+def test_a_clock_that_was_wrong_at_the_start_keeps_no_event_away(wrong_s: int) -> None:
+    here, there, _ = two()
+    here.wall_ahead = wrong_s
+    here.node = here.new_node()
+    here.wall_ahead = 0
+    here.say(A, there.node.own)
+    assert heard(here.news(here.dialled(A), event_of(there)))
+
+
+def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_comes() -> None:
+    here, there, _ = two()
+    there.wall_ahead = 3600
+    event_of(there, "reboot")
+    there.wall_ahead = 0
+    for world in (here, there):
+        world.answer_all()
+        world.tick(3600 - 30)
+    here.answer_all()
+    answer = there.node.answer(OWN.host, here.node.merge.pull_line(here.now), there.now)
+    assert isinstance(answer, bytes)
+    here.node.connect(A, here.now)
+    assert not heard(here.answer(A, *answer.splitlines()))
+
+
+def test_events_from_before_a_change_of_the_clusters_name_make_nobody_a_liar() -> None:
+    before = World(5, own=A)
+    event_of(before)
+    red = {"cluster": "red"}
+    here, there = World(node=red), World(6, own=A, kept=before.node.snapshot(before.now), node=red)
+    here.say(A, there.node.own)
+    answer = there.node.answer(OWN.host, here.node.merge.pull_line(here.now), there.now)
+    assert isinstance(answer, bytes)
+    here.node.connect(A, here.now)
+    assert not of_kind(here.answer(A, *answer.splitlines()), ev.StrikeGiven)
+
+
+def test_of_forged_events_the_first_is_enough() -> None:
+    here, there, stream = two()
+    line = event_of(there)
+    forged = [line.replace(b" deploy ", b" delete%d " % number) for number in range(3)]
+    here.node._own._signatures.verify = verify = Mock(return_value=False)  # type: ignore[method-assign]
+    here.news(stream, *forged)
+    assert verify.call_count == 1
+
+
+def test_callers_share_the_events_that_they_get() -> None:
+    world = World()
+    for _ in range(99):
+        world.node.send_event("a", "x" * TEXT_BYTES, {}, world.now)
+    request = world.node.merge.pull_line(world.now).rpartition(b" ")[0]
+    first, second = (list(world.node.answer(A.host, request, world.now) or ()) for _ in range(2))
+    of_its_own = [piece for piece in second if not any(piece is other for other in first)]
+    assert sum(map(len, of_its_own)) < LINE_BYTES  # type: ignore[arg-type]
+
+
+def test_a_member_that_floods_fills_no_memory_and_keeps_no_other_from_being_heard() -> None:
+    here, there, stream = two()
+    other = World(9, own=B)
+    here.say(B, other.node.own)
+    told = 0
+    for number in range(150):
+        there.node.messages._by_origin.clear()  # a liar has no limit for itself
+        told += len(heard(here.news(stream, event_of(there, f"n{number}"))))
+    assert told == 100
+    assert heard(here.news(stream, event_of(other)))
+    here.mono += 200
+    here.node.messages.expire(here.now)
+    assert here.node.messages.lines == []
+
+
+def test_a_machine_that_is_many_members_keeps_no_other_from_being_heard(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(user_messages, "_IN_ALL", 40)
+    here, there, stream = two()
+    for port in range(20):
+        sybil = World(port, own=Address(B.host, 6000 + port))
+        here.say(sybil.node.own.address, sybil.node.own)
+        told = [bool(heard(here.news(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
+        assert told[0]
+    assert len(here.node.messages.lines) < 4 * 40
+    assert all(heard(here.news(stream, event_of(there, f"n{number}"))) for number in range(20))
+
+
+# What the user is told.
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "problem"),
+    [
+        ("", "", "a name has 1 to 64 letters, digits, or . _ : -"),
+        ("two words", "", "two words: a name has"),
+        ("a", "é" * 257, "the text has 514 bytes; at most 512 fit"),
+    ],
+)
+def test_what_can_not_be_sent_is_said(name: str, text: str, problem: str) -> None:
+    with pytest.raises(ValueError, match=problem.replace(".", r"\.")):
+        World().node.send_event(name, text, {}, World().now)
+
+
+def test_a_long_text_leaves_less_room_for_tags() -> None:
+    world = World()
+    with pytest.raises(ValueError, match=r"together are [0-9]+ bytes too long"):
+        world.node.send_event("a", "x" * 512, {"role": "x" * 200}, world.now)
+    with pytest.raises(ValueError, match="at most 512 bytes for all tags, not 605"):
+        world.node.send_event("a", "", {"role": "x" * 600}, world.now)
+    assert len(event_of(world, "a" * 64, "x" * 512, role="web")) <= LINE_BYTES
+
+
+def test_too_many_events_are_refused_where_they_are_sent() -> None:
+    world = World()
+    for _ in range(100):
+        world.node.send_event("a", "", {}, world.now)
+    with pytest.raises(ValueError, match="others take no more than 100 events in 120 s"):
+        world.node.send_event("a", "", {}, world.now)
+    world.mono += 200
+    world.node.messages.expire(world.now)
+    world.node.send_event("a", "", {}, world.now)
+
+
+# Questions.
+
+
+def question(there: World, peer: Address = OWN) -> bytes:
+    return there.node.messages.question(peer, "uptime", "now", there.now)
+
+
+def test_a_member_may_ask_once_and_from_its_own_ip() -> None:
+    here, there, _ = two()
+    line = question(there)
+    assert here.node.answer(A.host, line, here.now) is None
+    for host, found in (
+        (B.host, ev.CallerRefused(B.host, "forged_address")),
+        (A.host, ev.QuestionHeard(A, "uptime", "now")),
+        (A.host, ev.CallerRefused(A.host, "repeated")),
+    ):
+        assert here.node.handle_question(host, line, here.now).events == [found]
+
+
+def test_others_may_not_ask() -> None:
+    here, there, _ = two()
+    for line, problem in (
+        (question(there, C), "not_for_this_node"),
+        (question(there).replace(b" uptime ", b" reboot "), "forged"),
+        (question(World(8, own=A)), "unknown_key"),
+        (event_of(there), "bad_line"),
+        (b"#question ", "bad_line"),
+    ):
+        assert here.node.handle_question(A.host, line, here.now).events == [ev.CallerRefused(A.host, problem)]
+
+
+def test_a_recorded_question_runs_nothing_after_a_restart_without_data() -> None:
+    here, there, _ = two()
+    line = question(there)
+    here.mono += 1
+    here.node = here.new_node()
+    here.say(A, there.node.own)
+    assert here.node.handle_question(A.host, line, here.now).events == [ev.CallerRefused(A.host, "too_old")]
+
+
+def test_a_member_that_asks_much_can_still_send_events() -> None:
+    here, there, stream = two()
+    refused = [
+        of_kind(here.node.handle_question(A.host, question(there), here.now), ev.CallerRefused)
+        for _ in range(101)
+    ]
+    assert refused == [*([[]] * 100), [ev.CallerRefused(A.host, "too_many")]]
+    assert heard(here.news(stream, event_of(there)))
+
+
+def test_a_question_is_not_passed_on() -> None:
+    here, there, _ = two()
+    assert here.node.handle_question(A.host, question(there), here.now).effects == []
+    there.say(OWN, here.node.own)
+    answer = here.node.answer(A.host, there.node.merge.pull_line(there.now), here.now)
+    assert isinstance(answer, bytes) and b"#question" not in answer
+
+
+# What the program itself sends.
+
+
+def told_by(world: World) -> bytes:
+    """Return the line by which a node says that it told people."""
+    world.admit(C)
+    number = world.dialled(C)
+    (line,) = sent(world.node.tell_notifiers("lost", "x", world.now))[number]
+    return line
+
+
+def test_the_programs_events_reach_only_those_who_notify_and_no_user() -> None:
+    for urls in ((), ("exec:true",)):
+        here, there, stream = two(notify={"urls": urls})
+        out = here.news(stream, told_by(there))
+        assert heard(out) == []
+        assert of_kind(out, ev.NotifierHeard) == [ev.NotifierHeard(A, "gossipd:lost", "x")] * len(urls)
+    with pytest.raises(ValueError, match="for gossipd itself"):
+        there.node.send_event("gossipd:lost", "x", {}, there.now)
+
+
+def test_a_users_events_leave_room_for_the_programs() -> None:
+    here, there, stream = two(notify={"urls": ("exec:true",)})
+    for nth in range(user_messages._PER_SENDER):
+        here.news(stream, event_of(there, "x", str(nth)))
+    with pytest.raises(ValueError, match="others take no more"):
+        there.node.send_event("x", "", {}, there.now)
+    assert of_kind(here.news(stream, told_by(there)), ev.NotifierHeard)
+
+
+def test_members_see_who_notifies_but_not_as_a_tag() -> None:
+    here = World()
+    other = World(own=A, notify={"urls": ("https://ntfy.sh/x",)}, tags={"role": "db"})
+    here.say(A, other.node.own)
+    view = here.node.shown.members(here.now)[1]
+    assert view.notifies and view.tags == {"role": "db"}
+    mark = other.node.own.notifies
+    assert (here.node.shown.senders(mark), here.node.shown.senders(mark[1:])) == ([OWN, A], [OWN])

@@ -1,0 +1,360 @@
+"""`gossipd secret --replace`, while machines fail. `tests/outside/test_secret.py` has real ones."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import ssl
+from collections.abc import Callable
+from itertools import count, permutations
+from pathlib import Path
+from random import Random
+from threading import Lock
+from typing import Any, ClassVar
+
+import pytest
+
+from gossip.cli.main import main
+from gossip.config.secret_file import UNFINISHED, new_secret, read_secrets, successors, written
+from gossip.deploy import InstallError, bootstrap
+from gossip.deploy.fleet import Fleet
+from gossip.deploy.secret_rotation import is_one_of, named
+from gossip.net.tls.certificates import secret_of
+from gossip.net.tls.der import read_certificate
+from gossip.net.tls.secret import pass_for
+
+BOOT = Lock()  # its paths are those of one machine
+NAMES = ("web-1", "web-2", "guest")
+
+
+class There:
+    """A machine with a real file, whose node accepts what it read last. It stands for a `Remote`, too."""
+
+    statuses: ClassVar[dict[str, str]] = {}  # by name, of members that aren't well
+    former: ClassVar[list[str]] = []  # the names of members that have another address now
+
+    def __init__(self, folder: Path, text: str) -> None:
+        folder.mkdir()
+        self.settings, self.file = folder / "gossipd.toml", folder / "own"
+        self.settings.write_text('[tls]\nsecret = "own"\n')
+        self.file.write_text(text)
+        self.file.chmod(0o640)
+        self.row = {"address": f"10.0.0.{NAMES.index(folder.name)}:5001", "name": folder.name}
+        self.named = "own"  # as its node names the file
+        self.runs = True
+        self.fails: Callable[[], object] = lambda: None
+        self.reload()
+
+    def reload(self) -> None:
+        text = self.file.read_text()
+        if "BEGIN" in text:
+            blocks = text.replace("-----BEGIN CERT", "\0-----BEGIN CERT").split("\0")[1:]
+            issuers = [read_certificate(ssl.PEM_cert_to_DER_cert(block)).issuer for block in blocks]
+            self.shows, *self.accepts = [known.text for known in map(secret_of, issuers) if known]
+        else:
+            self.accepts = [named(each).text for each in read_secrets(text)]
+            self.shows = self.accepts[0]
+
+    def ask(self, **order: Any) -> dict[str, Any]:
+        self.fails()
+        if "node" in order and not self.runs:
+            return {"problem": "no node answers there", "state": "failed"}
+        if "node" in order:
+            return self._answer(**order["request"])
+        with BOOT, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(bootstrap, "SETTINGS", str(self.settings))
+            said = json.dumps([{"value": [self.named]}])
+            patch.setattr(bootstrap, "answer_of", lambda node, request: {"ok": True, "lines": [said]})
+            return bootstrap.secret_of(**order)
+
+    def _answer(self, do: str, line: str = "") -> dict[str, Any]:
+        if do == "look":
+            rows = [
+                {"address": f"10.0.0.{at}:5001", "name": name, "tags": {}, "state": 0}
+                | {"status": self.statuses.get(f"10.0.0.{at}:5001", self.statuses.get(name, "ok"))}
+                for at, name in enumerate([*NAMES, *self.former])
+            ]
+            return {"picture": {"rows": rows}}
+        if line == "reload":
+            self.reload()
+        return {"ok": True, "lines": [json.dumps(self.row | {"secrets": self.accepts})]}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, There]:
+    """Two machines with the secret that is in the file `secret`, and one with a pass."""
+    monkeypatch.chdir(tmp_path)
+    secret = new_secret()
+    Path("secret").write_text(written([secret]))
+    texts = [written([secret]), written([secret]), pass_for(["10.0.0.2"], [secret])]
+    found = {name: There(tmp_path / name, text) for name, text in zip(NAMES, texts, strict=True)}
+    monkeypatch.setattr(Fleet, "reach", lambda fleet, name, where: found[name.rpartition("@")[2]])
+    return found
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_however_often_it_stops_it_goes_on_and_all_understand_each_other(
+    cluster: dict[str, There], seed: int
+) -> None:
+    rng, off = Random(seed), set[str]()
+    if seed % 2:  # passes understand each other, too
+        there, secrets = cluster["web-2"], read_secrets(Path("secret").read_text())
+        there.file.write_text(pass_for(["10.0.0.1"], secrets))
+        there.reload()
+
+    def fail(name: str) -> None:
+        for one, other in permutations(cluster.values(), 2):
+            assert one.shows in other.accepts
+        if name in off or rng.random() < 0.1:
+            off.add(name)
+            raise InstallError("it is off")
+
+    for name, there in cluster.items():
+        there.fails = lambda name=name: fail(name)  # type: ignore[misc]
+    while main(["secret", "--replace", "secret", *NAMES]):
+        off.clear()
+    (new,) = read_secrets(Path("secret").read_text())
+    assert new.number == 2 and Path("secret").read_text() == written([new])
+    assert [there.accepts for there in cluster.values()] == [[named(new).text]] * 3
+    assert {there.file.stat().st_mode & 0o777 for there in cluster.values()} == {0o640}
+
+
+def test_nobody_is_locked_out_who_is_not_given_up(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    before = Path("secret").read_text()
+    assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 1
+    assert "1 member would be locked out: guest, 10.0.0.2:5001." in capsys.readouterr().out
+    cluster["guest"].file.write_text(written([new_secret()]))
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert "guest  it has another secret; " in capsys.readouterr().out
+    assert Path("secret").read_text() == before
+    assert main(["secret", "--replace", "secret", *NAMES, "--without", "ada@guest"]) == 0
+    assert capsys.readouterr().out.endswith("as by `gossipd install --secret secret HOST`: ada@guest\n")
+    assert cluster["web-1"].accepts != cluster["guest"].accepts
+
+
+@pytest.mark.parametrize("step", [1, 2])
+def test_a_machine_that_is_given_up_halfway_does_not_keep_the_new_secret(
+    cluster: dict[str, There], step: int
+) -> None:
+    def fail() -> None:
+        if len(cluster["web-2"].accepts) > 1 and cluster["web-2"].shows.startswith(str(step)):
+            raise InstallError("it is off")
+
+    cluster["web-2"].fails = fail
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert main(["secret", "--replace", "secret", *NAMES, "--without", "web-2"]) == 0
+    (new,) = read_secrets(Path("secret").read_text())
+    assert new.number == 3 and cluster["web-1"].accepts == cluster["guest"].accepts == [named(new).text]
+    assert named(new).text not in cluster["web-2"].accepts and len(cluster["web-2"].accepts) == 2
+
+
+def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    (old,), (new, other) = read_secrets(Path("secret").read_text()), (new_secret(2), new_secret(2))
+    for there, copy in (([new], [old]), ([old, new], [old]), ([old, new], [old, other])):
+        cluster["web-1"].file.write_text(written(there))
+        Path("copy").write_text(written(copy))
+        assert main(["secret", "--replace", "copy", *NAMES]) == 1
+        assert "web-1  it has a newer secret; " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("copied", "reached"), [(1, 1), (1, 2), (1, 3), (2, 1), (2, 2), (2, 3), (3, 2), (3, 3)]
+)
+def test_it_goes_on_from_any_copy_of_the_file_and_never_back(
+    cluster: dict[str, There], reached: int, copied: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The file was copied in one step, and the machines have got to another one since."""
+    steps = [read_secrets(Path("secret").read_text())]
+    for _ in range(3):
+        steps.append(successors(steps[-1]))
+    for name in ("web-1", "web-2"):
+        cluster[name].file.write_text(written(steps[reached]))
+    cluster["guest"].file.write_text(pass_for(["10.0.0.2"], steps[reached]))
+    accepted = [there.reload() or {*there.accepts} for there in cluster.values()]
+    Path("copy").write_text(written(steps[copied]) + UNFINISHED)
+
+    def look() -> None:
+        for one, other in permutations(cluster.values(), 2):
+            assert one.shows in other.accepts
+        if reached >= copied:
+            assert all({*there.accepts} <= had for there, had in zip(cluster.values(), accepted, strict=True))
+
+    for there in cluster.values():
+        there.fails = look
+    assert main(["secret", "--replace", "copy", *NAMES]) == 0
+    assert Path("copy").read_text() == written(steps[3])
+    assert {*map(tuple, (there.accepts for there in cluster.values()))} == {(named(steps[3][0]).text,)}
+    assert ("To replace secret 2 (" in capsys.readouterr().out) is (reached == 3)
+    for there in cluster.values():
+        there.fails = lambda: None
+    assert main(["secret", "--replace", "copy", *NAMES]) == 0
+    assert [each.number for each in read_secrets(Path("copy").read_text())] == [3]
+
+
+def test_who_forgets_a_machine_in_the_last_step_hears_that_it_accepts_the_old_secret(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fail() -> None:
+        text = Path("secret").read_text()
+        if UNFINISHED in text and len(read_secrets(text)) == 1:
+            raise InstallError("it is off")
+
+    cluster["web-2"].fails = fail
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert len(cluster["web-2"].accepts) == 2
+    capsys.readouterr()
+    assert main(["secret", "--replace", "secret", "web-1", "guest"]) == 1
+    said = capsys.readouterr().out
+    assert "1 member may still accept the old secret: web-2, 10.0.0.1:5001." in said
+    cluster["web-2"].fails = lambda: None
+    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert len(cluster["web-2"].accepts) == 1
+
+
+def test_a_machine_whose_pass_is_too_old_gets_no_secret_instead(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    for file in (Path("secret"), cluster["web-1"].file, cluster["web-2"].file):  # replaced twice without it
+        file.write_text(written([new_secret(3)]) if file.name == "secret" else Path("secret").read_text())
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    said = capsys.readouterr().out
+    assert "guest  it has another secret; `gossipd install --secret` brings it a new pass" in said
+
+
+def test_it_goes_on_by_the_file_of_a_node_on_this_machine(cluster: dict[str, There]) -> None:
+    own, calls = str(cluster["web-1"].file), iter(range(99))
+
+    def fail() -> None:
+        if next(calls) >= 11:
+            raise InstallError("it is off")
+
+    cluster["web-2"].fails = fail
+    assert main(["secret", "--replace", own, *NAMES]) == 1
+    assert (
+        cluster["web-1"].accepts != cluster["web-2"].accepts and len(read_secrets(Path(own).read_text())) == 1
+    )
+    cluster["web-2"].fails = lambda: None
+    assert main(["secret", "--replace", own, *NAMES]) == 0
+    assert {each.number for each in read_secrets(Path(own).read_text())} == {2}
+
+
+def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    before, theirs = (
+        Path("secret").read_text(),
+        written([*read_secrets(Path("secret").read_text()), new_secret(2)]),
+    )
+    calls, first = count(), cluster["web-1"]
+
+    def fail() -> None:
+        if next(calls) == 3:  # it has been met, and what it has was right
+            first.file.write_text(theirs)
+
+    first.fails = fail
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    said = capsys.readouterr().out
+    assert "web-1  somebody else is replacing its secret, too\nNothing has been changed." in said
+    assert Path("secret").read_text() == before and first.file.read_text() == theirs
+    assert len(cluster["web-2"].accepts) == 1
+
+
+def test_who_interrupts_it_is_told_that_both_secrets_count(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    def interrupt() -> None:
+        if "It isn't everywhere yet" in Path("secret").read_text():
+            raise KeyboardInterrupt
+
+    cluster["web-2"].fails = interrupt
+    assert main(["secret", "--replace", "secret", *NAMES]) == 130
+    assert capsys.readouterr().out.startswith("Half done, and the old secret still counts.")
+
+
+def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
+    cluster: dict[str, There],
+) -> None:
+    there = cluster["web-2"]
+    there.file, stale = there.file.with_name("other"), there.file
+    there.named = str(there.file)
+    there.file.write_text(stale.read_text())
+    before = stale.read_text()
+    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert stale.read_text() == before != there.file.read_text() == Path("secret").read_text()
+
+
+def test_a_file_as_windows_writes_it_is_as_good_there_as_for_a_node(cluster: dict[str, There]) -> None:
+    for name, encoding in (("web-1", "utf-16"), ("web-2", "utf-8-sig"), ("guest", "utf-16")):
+        file = cluster[name].file
+        file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
+    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert {tuple(there.accepts) for there in cluster.values()} == {tuple(cluster["web-1"].accepts)}
+
+
+def test_a_machine_whose_disk_is_full_or_that_has_no_secret_says_so(
+    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def rewrite(path: str, text: str) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(bootstrap, "rewrite", rewrite)
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert f"web-1  {cluster['web-1'].file}: No space left on device\n" in capsys.readouterr().out
+    cluster["web-2"].file.unlink()
+    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert "own is missing; `gossipd install --secret` closes a node\n" in capsys.readouterr().out
+
+
+def test_a_member_that_is_off_and_not_named_is_told_of_at_the_end(
+    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+) -> None:
+    There.statuses = {"guest": "dead"}
+    try:
+        assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 0
+    finally:
+        There.statuses = {}
+    assert capsys.readouterr().out.endswith("as by `gossipd install --secret secret HOST`: guest\n")
+
+
+def test_a_machine_that_has_another_ip_now_is_not_told_of_as_locked_out(
+    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(There, "former", ["guest"])
+    monkeypatch.setattr(There, "statuses", {"10.0.0.3:5001": "dead"})
+    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
+
+
+def test_a_machine_whose_node_is_off_gets_the_new_secret_and_is_not_called_locked_out(
+    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster["web-2"].runs = False
+    monkeypatch.setattr(There, "statuses", {"web-2": "dead"})
+    assert main(["secret", "--replace", "secret", "web-1", "root@web-2", "guest"]) == 0
+    assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
+    assert cluster["web-2"].file.read_text() == Path("secret").read_text()
+
+
+def test_a_secret_that_stands_twice_in_a_file_counts_once(cluster: dict[str, There]) -> None:
+    (old,) = read_secrets(Path("secret").read_text())
+    Path("secret").write_text(written([old, old]))
+    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert [each.number for each in read_secrets(Path("secret").read_text())] == [2]
+
+
+@pytest.mark.parametrize(
+    ("word", "names"),
+    [
+        ("[fd00::7]", ("web-7", "[fd00::7]:5001", "fd00::7")),
+        ("ada@Web-7", ("web-7",)),
+        ("10.0.0.*", ("10.0.0.9",)),
+    ],
+)
+def test_a_machine_is_given_up_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
+    assert is_one_of([word], *names)
+    assert not is_one_of([word], "web-8", "fd00::8", "10.0.1.9")

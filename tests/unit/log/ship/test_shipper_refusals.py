@@ -1,0 +1,261 @@
+"""An event that a collector never takes ends in a file, and others arrive once. An outage costs nothing."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import socket
+import struct
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import gevent
+import pytest
+
+from gossip.core.events import Event
+from gossip.log.daemon_events import ShippingFailed
+from gossip.log.ship.spool import REFUSED, REFUSED_MAX_BYTES, Spool
+from tests.support.log.collectors import Ship, Shipping, shipping
+from tests.support.peers import until
+from tests.support.processes import HOST
+
+pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
+RESET = 0
+Judge = Callable[[list[dict[str, Any]]], int]
+
+
+class Judging:
+    """A collector in real threads that answers what `judge` says of each batch, and keeps it after a 2xx."""
+
+    def __init__(self, judge: Judge) -> None:
+        self.judge = judge
+        self.taken: list[dict[str, Any]] = []
+        self.requests = 0
+        self.reads_gzip = True
+        owner = self
+
+        class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                is_gzipped = self.headers["Content-Encoding"] == "gzip"
+                lines = (gzip.decompress(body) if is_gzipped else body).splitlines()
+                events = [json.loads(line) for line in lines]
+                owner.requests += 1
+                status = 415 if is_gzipped and not owner.reads_gzip else owner.judge(events)
+                if status == RESET:
+                    self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                    self.close_connection = True
+                    return
+                if status < 300:
+                    owner.taken += events
+                self.send_response(status)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+            def log_message(self, format: str, *args: object) -> None:
+                """Say nothing."""
+
+        self._server = ThreadingHTTPServer((HOST, 0), Handler)
+        self._server.daemon_threads = True
+        self.url = f"http://{HOST}:{self._server.server_port}/"
+        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
+
+    def stop(self) -> None:
+        self._server.shutdown()
+        self._server.server_close()
+
+    def numbers(self) -> list[int]:
+        return [event["value"] for event in self.taken if event["event"] == "setting_changed"]
+
+
+@contextmanager
+def judging(judge: Judge) -> Iterator[Judging]:
+    collector = Judging(judge)
+    yield collector
+    collector.stop()
+
+
+@pytest.fixture
+def ship(closes_its_sockets: None) -> Iterator[Ship]:
+    with shipping() as start:
+        yield start
+
+
+def refusing(status: int, *numbers: int) -> Judge:
+    """Return what refuses batches with any of these events, and accepts all others."""
+    return lambda events: status if any(event.get("value") in numbers for event in events) else 204
+
+
+def kept(folder: Path) -> list[int]:
+    """Return the numbers of the events in the file of refused ones."""
+    (path,) = folder.glob(f"*{REFUSED}")
+    return [json.loads(line)["value"] for line in path.read_bytes().splitlines()]
+
+
+def is_done(one: Shipping) -> Callable[[], bool]:
+    """Return what tells whether all that was said has been sent or refused."""
+
+    def holds() -> bool:
+        (view,) = one.outlet.shippers()
+        return view.sent + view.refused >= one.said and view.lag_events == 0
+
+    return holds
+
+
+@pytest.mark.parametrize(
+    ("status", "bad"),
+    [
+        (413, (0, 20, 21, 22, 23)),
+        (500, (0, 30)),
+        (403, (39,)),
+        (RESET, (20,)),
+    ],
+    ids=str,
+)
+def test_what_is_never_taken_is_kept_and_all_others_arrive(
+    status: int, bad: tuple[int, ...], ship: Ship, tmp_path: Path
+) -> None:
+    with judging(refusing(status, *bad)) as collector:
+        one = ship(tmp_path, collector.url)
+        one.say(40)
+        until(is_done(one), "everything decided")
+        (view,) = one.outlet.shippers()
+    taken = collector.numbers()
+    assert set(taken) == set(range(40)) - set(bad)
+    repeats = len(taken) - len(set(taken))
+    assert repeats <= 3 * (39 in bad)  # if no later one is left to try, an earlier one is
+    assert (view.sent, view.refused, view.dropped) == (40 - len(bad), len(bad), 0)
+    assert kept(tmp_path) == list(bad)
+    told = one.of("event_refused")
+    assert len(told) == len(bad) and Path(str(told[0]["path"])).parent == tmp_path
+
+
+@pytest.mark.parametrize("status", [400, 429, RESET])
+def test_while_none_is_taken_none_is_to_blame(status: int, ship: Ship, tmp_path: Path) -> None:
+    with judging(lambda events: status) as collector:
+        one = ship(tmp_path, collector.url, retry_max_s=0.01)
+        one.say(40)
+        until(lambda: one.outlet.shippers()[0].retries > 12, "many tries")
+        (view,) = one.outlet.shippers()
+        assert (view.sent, view.refused, view.lag_events) == (0, 0, 40)
+        assert len(one.of("shipping_failed")) == 1
+        collector.judge = lambda events: 204
+        until(is_done(one), "all sent")
+    assert sorted(collector.numbers()) == list(range(40))
+    assert not list(tmp_path.glob(f"*{REFUSED}"))
+
+
+class Loki:
+    """Refuses what is older than `oldest`, and what comes long after newer lines of the same stream."""
+
+    def __init__(self) -> None:
+        self.oldest = 0
+        self.taken: set[int] = set()
+        self._newest: dict[str, int] = {}
+
+    def judge(self, body: list[dict[str, Any]]) -> int:
+        """Take each line or refuse it, and answer 400 if any was refused."""
+        status = 204
+        for stream in body[0]["streams"]:
+            labels = json.dumps(stream["stream"])
+            for _, text in stream["values"]:
+                number = json.loads(text)["value"]
+                newest = self._newest[labels] = max(number, self._newest.get(labels, 0))
+                if number < max(self.oldest, newest - 20):
+                    status = 400
+                else:
+                    self.taken.add(number)
+        return status
+
+
+@pytest.mark.parametrize("before", [0, 5])
+def test_loki_gets_the_rest_although_many_events_became_too_old(
+    before: int, ship: Ship, tmp_path: Path
+) -> None:
+    loki = Loki()
+    with judging(loki.judge) as collector:
+        one = ship(tmp_path, f"loki+{collector.url}", retry_max_s=0.01, batch_max_bytes=4096)
+        one.say(before)
+        until(is_done(one), "those before the outage")
+        collector.judge = lambda events: 503
+        one.say(110)
+        until(lambda: one.outlet.shippers()[0].lag_events == 110, "all in the spool")
+        loki.oldest = 80
+        collector.judge = loki.judge
+        until(is_done(one), "everything decided")
+    assert loki.taken == {*range(before), *range(80, 110 + before)}
+    assert kept(tmp_path) == [*range(before, 80)]
+
+
+def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(ship: Ship, tmp_path: Path) -> None:
+    rng = Random(1)
+    with judging(lambda events: rng.choice((204, 502))) as collector:
+        one = ship(tmp_path, collector.url, batch_max_events=1, retry_max_s=0.01)
+        one.say(60)
+        until(is_done(one), "all sent")
+    assert set(collector.numbers()) == set(range(60))
+
+
+def test_one_that_cannot_read_gzip_gets_everything_plain(ship: Ship, tmp_path: Path) -> None:
+    with judging(lambda events: 204) as collector:
+        collector.reads_gzip = False
+        one = ship(tmp_path, collector.url, batch_max_events=10)
+        one.say(30)
+        until(is_done(one), "all sent")
+    assert (collector.numbers(), one.told) == (list(range(30)), [])
+
+
+def test_the_only_event_waits_until_another_shows_that_it_is_to_blame(ship: Ship, tmp_path: Path) -> None:
+    with judging(refusing(400, 0)) as collector:
+        one = ship(tmp_path, collector.url)
+        one.say(1)
+        until(lambda: one.of("shipping_failed"), "the failure")
+        assert one.outlet.shippers()[0].refused == 0
+        one.say(1)
+        until(is_done(one), "both decided")
+    assert (collector.numbers(), kept(tmp_path)) == ([1], [0])
+    assert [name for name, _ in one.told] == ["shipping_failed", "event_refused", "shipping_resumed"]
+
+
+@pytest.mark.parametrize("status", [400, RESET])
+def test_what_we_log_of_a_collector_that_refuses_it_comes_to_an_end(
+    status: int, ship: Ship, tmp_path: Path
+) -> None:
+    reports = {"event_refused", "shipping_failed", "shipping_resumed"}
+    with judging(
+        lambda events: status if reports & {event["event"] for event in events} else 204
+    ) as collector:
+        one = ship(tmp_path, collector.url)
+
+        def tell_and_log(event: Event) -> None:
+            one._tell(event)
+            one.log.emit(event)
+
+        one.outlet._shippers[0]._emit = tell_and_log
+        one.say(1)
+        tell_and_log(ShippingFailed("sink", "reason"))
+        one.say(30)
+        until(is_done(one), "everything decided")
+        said = len(one.told)
+        gevent.sleep(0.2)
+        assert len(one.told) == said < 12
+    assert set(collector.numbers()) == set(range(31))
+
+
+def test_the_file_of_refused_events_has_a_bound(tmp_path: Path) -> None:
+    path, spool = tmp_path / f"sink{REFUSED}", Spool(tmp_path, 2**20)
+    line = b"x" * (REFUSED_MAX_BYTES // 4) + b"\n"
+    for _ in range(12):
+        spool.keep_refused(path, line)
+    spool.close()
+    spool.release()
+    sizes = [file.stat().st_size for file in tmp_path.glob(f"*{REFUSED}*")]
+    assert len(sizes) == 2 and max(sizes) <= REFUSED_MAX_BYTES
+    assert path.stat().st_mode & 0o077 == 0

@@ -1,0 +1,164 @@
+"""What HTTP collectors answer, when they mean ill: each answer is a failure or a success, within bounds."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+
+import gevent
+import pytest
+from gevent import socket
+from gevent.monkey import get_original
+
+from gossip.config.sinks import parse_sink
+from gossip.log.ship import transports
+from gossip.log.ship.transports import Unsent, retry_after_s, transport
+from tests.support.peers import ON_LOOPBACK
+from tests.support.processes import HOST
+
+pytestmark = ON_LOOPBACK
+OK = b"HTTP/1.1 200 OK\r\n"
+CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
+GIVE_UP_BYTES = 64 * 1024 * 1024
+native_socket = get_original("socket", "socket")
+
+
+class Talker:
+    """Says something, then something else again and again for as long as it is heard, in a real thread."""
+
+    def __init__(self, first: bytes, further: bytes) -> None:
+        self._first, self._further = first, further
+        self._listener = native_socket(socket.AF_INET, socket.SOCK_STREAM)
+        self._listener.bind((HOST, 0))
+        self._listener.listen()
+        self.url = f"http://{HOST}:{self._listener.getsockname()[1]}/"
+        self.said = 0
+        self._thread = threading.Thread(target=self._talk)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        self._thread.start()
+        yield
+        self._thread.join()
+        self._listener.close()
+
+    def _talk(self) -> None:
+        sock, _ = self._listener.accept()
+        with suppress(OSError), sock:
+            sock.recv(65_536)
+            sock.sendall(self._first)
+            while self._further and self.said < GIVE_UP_BYTES:
+                sock.sendall(self._further)
+                self.said += len(self._further)
+
+
+def deliver(talker: Talker, payload: bytes = b"{}\n") -> str:
+    """Deliver a batch, and return what became of it."""
+    with talker.running():
+        way = transport(parse_sink(f"{talker.url}#gzip=no"))
+        try:
+            way.deliver([payload])
+        except Unsent as error:
+            return str(error)
+        finally:
+            way.close()
+    return ""
+
+
+def test_a_long_reason_phrase_is_truncated():
+    problem = deliver(Talker(b"HTTP/1.1 500 " + b"x" * 60_000 + b"\r\nContent-Length: 0\r\n\r\n", b""))
+    assert problem.endswith("500 " + "x" * 200)
+
+
+def test_a_chunk_of_a_size_below_nothing_is_a_failure_and_no_bug() -> None:
+    assert "the answer is not HTTP" in deliver(Talker(CHUNKED + b"-5\r\nabc\r\n", b""))
+
+
+@pytest.mark.parametrize(
+    ("first", "further", "problem"),
+    [
+        (b"", b"HTTP/1.1 100 Continue\r\n\r\n" * 4000, "the answer is not HTTP"),
+        (CHUNKED + b"-1\r\n", b"x" * 100_000, "the answer is not HTTP"),
+        (CHUNKED + b"0\r\n", b"a: b\r\n" * 20_000, ""),  # its status was said; no more is asked of it
+        (OK + b"\r\n", b"x" * 100_000, ""),
+    ],
+    ids=["continue", "chunk", "trailers", "body"],
+)
+def test_one_without_an_end_is_cut_off_and_others_have_their_turn(
+    first: bytes, further: bytes, problem: str
+) -> None:
+    talker = Talker(first, further)
+    turns = 0
+
+    def count() -> None:
+        nonlocal turns
+        while True:
+            gevent.sleep(0)
+            turns += 1
+
+    counting = gevent.spawn(count)
+    assert problem in deliver(talker)
+    counting.kill()
+    assert talker.said < GIVE_UP_BYTES / 2
+    assert turns > 3
+
+
+def test_one_that_ends_in_the_middle_is_heard_if_it_says_why() -> None:
+    large = b"x" * 32 * 1024 * 1024
+    too_large = b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n"
+    assert "413 Content Too Large" in deliver(Talker(too_large, b""), large)
+    assert "closed the connection" in deliver(Talker(b"", b""), large)
+
+
+@pytest.mark.parametrize(
+    ("answer", "advice"),
+    [
+        (b"308 Permanent Redirect\r\nLocation: https://h/in", "should be https://h/in"),
+        (b"415 Unsupported Media Type", "see the option type"),
+    ],
+)
+def test_a_failure_that_settings_can_mend_names_them(answer: bytes, advice: str) -> None:
+    assert advice in deliver(Talker(b"HTTP/1.1 " + answer + b"\r\nContent-Length: 0\r\n\r\n", b""))
+
+
+def test_one_that_never_says_hello_leaves_no_descriptor_open(closes_its_sockets: None) -> None:
+    with native_socket() as silent:
+        silent.bind((HOST, 0))
+        silent.listen()
+        way = transport(parse_sink(f"https://{HOST}:{silent.getsockname()[1]}/"))
+        with pytest.raises(gevent.Timeout), gevent.Timeout(0.1):
+            way.deliver([b"{}\n"])
+        way.close()
+
+
+@pytest.mark.parametrize(
+    ("value", "wait_s"),
+    [
+        ("", 0),
+        ("120", 120),
+        ("999999", 3600),
+        ("Tue, 22 Dec 2026 00:01:00 GMT", 60),
+        ("Tue, 22 Dec 2026 00:00:00 GMT", 0),
+        ("soon", 0),
+    ],
+)
+def test_how_long_a_collector_wants_to_be_left_alone(value: str, wait_s: float) -> None:
+    assert retry_after_s(value, 1_797_897_600.0) == wait_s
+
+
+def test_an_address_that_does_not_answer_leaves_time_for_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transports, "_CONNECT_S", 0.1)
+    with ExitStack() as opened:
+        full, open_ = (opened.enter_context(socket.socket()) for _ in range(2))
+        for listener in (full, open_):
+            listener.bind((HOST, 0))
+            listener.listen(0 if listener is full else 5)
+        for _ in range(4):  # its queue is full, so the system answers nobody else
+            waiting = opened.enter_context(socket.socket())
+            waiting.setblocking(False)
+            waiting.connect_ex(full.getsockname())
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", each.getsockname()) for each in (full, open_)]
+        monkeypatch.setattr(transports, "addresses", lambda sink, kind: found)
+        connected = opened.enter_context(transports.connect(parse_sink("tcp://two-addresses:1")))
+        assert connected.getpeername() == open_.getsockname()

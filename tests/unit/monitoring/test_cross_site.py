@@ -1,0 +1,44 @@
+"""Which web pages may read a node's answers, and that programs may ask by any name."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.monitoring.cross_site import refusal
+
+BROWSER = {"accept_language": "en-US,en;q=0.5"}
+
+
+def asked(path: str, host: str = "127.0.0.1:81", **headers: str) -> int:
+    environ = {f"HTTP_{name.upper()}": value for name, value in headers.items()}
+    page = refusal({"PATH_INFO": path, "HTTP_HOST": host, **environ}, ["members.example", "X.example"])
+    return 200 if page is None else int(page.status[:3])
+
+
+@pytest.mark.parametrize("path", ["/", "/metrics", "/members", "/sd", "/readyz", "/page/events"])
+def test_browsers_ask_by_an_ip_or_a_name_in_the_settings(path: str) -> None:
+    for host in ("127.0.0.1:5101", "[::1]:5101", "localhost:81", "Members.example", "x.example:8"):
+        assert asked(path, host, **BROWSER) == 200
+    for host in ("", "evil.example:81", "127.0.0.1.evil.example", "members.example\n"):
+        assert asked(path, host, **BROWSER) == 421
+        assert asked(path, host, accept_language="") == asked(path, host, user_agent="Mozilla/5.0") == 421
+        assert asked(path, host, user_agent="Prometheus/3.5.0") == (421 if "page" in path else 200)
+
+
+def test_whoever_watches_the_health_may_use_any_name() -> None:
+    assert asked("/healthz", "node.example", **BROWSER) == 200
+
+
+@pytest.mark.parametrize(
+    ("headers", "members", "events"),
+    [
+        ({"origin": "http://127.0.0.1:81"}, 200, 200),
+        ({"origin": "http://evil.example"}, 403, 403),
+        ({"origin": "null"}, 403, 403),
+        ({"sec_fetch_site": "same-origin", "sec_fetch_mode": "cors"}, 200, 200),
+        ({"sec_fetch_site": "cross-site", "sec_fetch_mode": "no-cors"}, 403, 403),
+        ({"sec_fetch_site": "same-site", "sec_fetch_mode": "navigate"}, 200, 403),  # somebody followed a link
+    ],
+)
+def test_other_sites_can_only_link_here(headers: dict[str, str], members: int, events: int) -> None:
+    assert (asked("/members", **headers), asked("/page/events", **headers)) == (members, events)

@@ -1,0 +1,406 @@
+"""The listener against callers that misbehave: each costs itself only; an honest one is answered whole."""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from operator import methodcaller
+
+import gevent
+import pytest
+from gevent import Greenlet
+from msgspec.structs import replace
+
+from gossip.core.adversary.attacks import Step
+from gossip.core.settings import ListenerSettings, PullSettings
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import End, Pulled
+from gossip.net import listener as listener_module
+from gossip.net.listener import Answer, Listener
+from gossip.net.server import listening_socket
+from tests.support.daemons import QUICK, pull_once, served
+from tests.support.fork_server import PORTABLE
+from tests.support.peers import (
+    ON_LOOPBACK,
+    PATIENCE_S,
+    Crowd,
+    call,
+    free_addresses,
+    has_ended,
+    in_thread,
+    is_connected,
+    read_away,
+    read_to_end,
+    reset,
+    until,
+)
+
+pytestmark = [*ON_LOOPBACK, pytest.mark.portable]
+
+PATIENT = PullSettings(pull_timeout_s=20.0, quiet_s=15.0, max_bytes=32 * 1024 * 1024, max_lines=1_000_000)
+TABLE = b"127.0.0.1:5001,1630281124,1\n10.0.0.2:7000,1630281124,2\n"
+LARGE = TABLE * 10_000  # 550 kB
+HUGE = TABLE * 300_000  # 16 MB: more than the system buffers
+SLOW = ListenerSettings(answer_timeout_s=30)  # who ends within a test was made to
+
+
+def is_answered(address: Address, table: bytes) -> bool:
+    return pull_once(address, PATIENT, None) == Pulled(table, End.CLOSED)
+
+
+def waits(*_: object) -> Iterator[Step]:
+    yield 60.0
+
+
+# The answer.
+
+
+@pytest.mark.parametrize("table", [TABLE, LARGE, HUGE, b""])
+def test_a_caller_gets_exactly_the_table_and_then_the_end(table: bytes) -> None:
+    with served(lambda *_: table, SLOW) as address, call(address) as sock:
+        assert in_thread(read_to_end, sock) == table
+
+
+@pytest.mark.parametrize("first", [b"GET / HTTP/1.1\r\n\r\n", b"x" * 60_000])
+def test_a_caller_that_sent_something_first_is_not_reset(first: bytes) -> None:
+    def dialogue(address: Address) -> bytes:
+        with call(address, first) as sock:
+            sock.sendall(b"and more")
+            received = read_to_end(sock)
+            sock.shutdown(socket.SHUT_WR)
+            return received + read_to_end(sock)
+
+    with served(lambda *_: LARGE, SLOW) as address:
+        assert in_thread(dialogue, address) == LARGE
+
+
+def test_a_caller_that_ends_its_side_first_gets_the_whole_table() -> None:
+    def half_close(address: Address) -> bytes:
+        with call(address, b"#from nobody\n") as sock:
+            sock.shutdown(socket.SHUT_WR)
+            return read_to_end(sock)
+
+    with served(lambda *_: LARGE, SLOW) as address:
+        assert in_thread(half_close, address) == LARGE
+
+
+@pytest.mark.parametrize("table", [TABLE, LARGE])
+def test_a_caller_that_holds_its_connection_open_is_let_go(table: bytes) -> None:
+    with served(lambda *_: table, SLOW) as address, call(address) as sock:
+        assert in_thread(read_to_end, sock) == table
+        until(lambda: not is_connected(sock), "the listener's close")
+
+
+@pytest.mark.skipif(bool(PORTABLE), reason="only Linux has all of 127.0.0.0/8")
+def test_the_answer_is_told_the_callers_ip() -> None:
+    callers: list[str] = []
+
+    def answer(caller: str, _: bytes) -> bytes:
+        callers.append(caller)
+        return TABLE
+
+    with served(answer, SLOW) as address:
+        assert pull_once(address, PATIENT, "127.0.0.3") == Pulled(TABLE, End.CLOSED)
+    with served(answer, SLOW, "::") as address:
+        assert is_answered(Address("::1", address.port), TABLE)
+        assert is_answered(Address("127.0.0.1", address.port), TABLE)
+    assert callers == ["127.0.0.3", "::1", "127.0.0.1"]
+
+
+@pytest.mark.skipif(bool(PORTABLE), reason="elsewhere than on Linux, each caller has a moment to speak")
+def test_a_crowd_from_one_ip_that_says_nothing_gets_one_table() -> None:
+    asked: list[str] = []
+
+    def answer(caller: str, _: bytes) -> bytes:
+        asked.append(caller)
+        return b"%d\n" % len(asked)
+
+    with served(answer, SLOW) as address, ExitStack() as stack:
+        crowd = [stack.enter_context(call(address)) for _ in range(40)]  # accepted once gevent runs
+        answers = [in_thread(read_to_end, sock) for sock in crowd]
+    assert all(answers)
+    assert len(asked) == len(set(answers)) < 10
+
+
+def test_a_crowd_gets_a_lie_each() -> None:
+    def lie(*_: object) -> Iterator[Step]:
+        yield TABLE
+
+    with served(lie, SLOW) as address, ExitStack() as stack:
+        crowd = [stack.enter_context(call(address)) for _ in range(10)]
+        assert {in_thread(read_to_end, sock) for sock in crowd} == {TABLE}
+
+
+# What a caller says first.
+
+
+def echo(_: str, line: bytes) -> bytes:
+    return b"<%s>\n" % line
+
+
+@pytest.mark.parametrize(
+    ("said", "line"),
+    [
+        (b"#ask\n", b"#ask"),
+        (b"#ask\nmore", b"#ask"),
+        (b"#" + b"x" * 1022 + b"\n", b"#" + b"x" * 1022),
+        (b"#" + b"x" * 1023 + b"\n", b""),  # too long
+        (b"#ask", b""),  # not whole
+        (b"\n#ask\n", b""),
+        (b"GET / HTTP/1.1\r\n\r\n", b""),
+    ],
+)
+def test_a_line_that_is_there_at_accept_is_a_request_if_it_begins_with_a_hash(
+    said: bytes, line: bytes
+) -> None:
+    with served(echo, SLOW) as address, call(address, said) as sock:  # accepted once gevent runs
+        assert in_thread(read_to_end, sock) == b"<%s>\n" % line
+
+
+def test_a_line_of_a_caller_of_ours_is_always_there_in_time() -> None:
+    with served(echo, SLOW) as address:
+        answers = {pull_once(address, PATIENT, None, b"#ask") for _ in range(200)}
+    assert answers == {Pulled(b"<#ask>\n", End.CLOSED)}
+
+
+def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> None:
+    """As from a Mac, which can't hold back the handshake."""
+
+    def ask_late(address: Address) -> tuple[bytes, bool]:
+        """Return the answer, and whether the line came in time: on a busy machine some don't."""
+        began, answer = time.monotonic(), b""
+        with socket.create_connection(address, PATIENCE_S) as sock:
+            time.sleep(0.0005)  # the listener has long accepted
+            with suppress(ConnectionError):  # it was so late that the connection had ended
+                sock.sendall(b"#ask\n")
+                is_in_time = time.monotonic() < began + listener_module._SPEAK_S
+                answer = read_to_end(sock)
+                return answer, is_in_time
+        return answer, False
+
+    sock = listening_socket("127.0.0.1", 0, 50)
+    with Listener(sock, SLOW, echo, *[pytest.fail] * 3) as listener:
+        listener.start()
+        address = Address("127.0.0.1", listener.server_port)
+        # A busy listener may find the first lines there when it accepts: those weren't late for it.
+        until(lambda: in_thread(ask_late, address) and listener._late_ips, "a line that comes late")
+        heard: list[bytes] = []
+        while len(heard) < 25:
+            answer, is_in_time = in_thread(ask_late, address)
+            heard += [answer] * is_in_time
+        listener.close_callers()
+    assert set(heard) == {b"<#ask>\n"}
+
+
+@pytest.mark.parametrize("table", [TABLE, LARGE])
+def test_a_caller_that_speaks_late_gets_the_whole_table(table: bytes) -> None:
+    callers: list[str] = []
+
+    def answer(caller: str, line: bytes) -> bytes:
+        callers.append(caller)
+        return table
+
+    def speak_late(sock: socket.socket) -> bytes:
+        sock.sendall(b"#ask\n")
+        return read_to_end(sock)
+
+    with served(answer, SLOW) as address, call(address, receive_buffer=4096) as sock:
+        until(lambda: callers, "the accept")
+        assert in_thread(speak_late, sock) == table
+
+
+def test_a_caller_that_asks_for_a_stream_is_handed_over_with_what_it_said_after_that() -> None:
+    streams: list[tuple[socket.socket, str, bytes, object]] = []
+    hello = b"#stream a b"
+    few = replace(SLOW, max_callers=1)
+    with (
+        served(
+            lambda _, line: None if line == hello else TABLE, few, on_stream=lambda *a: streams.append(a)
+        ) as address,
+        call(address, hello + b"\n#word\n") as sock,
+    ):
+        until(lambda: streams, "the stream")
+        crowd = [call(address, b"and more") for _ in range(20)]  # these have no place but one
+        until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
+        ours, *said = streams[0]
+        assert said == ["127.0.0.1", hello, None]
+        assert ours.recv(100) == b"#word\n"
+        ours.sendall(b"#still here\n")
+        assert sock.recv(100) == b"#still here\n"
+        ours.close()
+        for each in crowd:
+            each.close()
+
+
+# Fifty of a kind, all held at once.
+
+end_first = methodcaller("shutdown", socket.SHUT_WR)
+
+
+def never_read(sock: socket.socket) -> None:
+    pass
+
+
+def read_slowly(sock: socket.socket) -> None:
+    sock.recv(7)
+
+
+def send_rubbish(sock: socket.socket) -> None:
+    sock.send(b"\xff\0rubbish\n" * 100)
+
+
+@pytest.mark.parametrize("act", [never_read, read_slowly, send_rubbish, end_first])
+@pytest.mark.parametrize("send_buffer", [0, 8192])
+def test_fifty_stuck_callers_delay_nobody(act: Callable[[socket.socket], object], send_buffer: int) -> None:
+    # With the small buffer the table can't be sent; without it the listener waits for the caller's end.
+    with served(lambda *_: LARGE, replace(SLOW, send_buffer_bytes=send_buffer)) as address:
+        with Crowd([call(address, receive_buffer=4096) for _ in range(50)], act):
+            assert is_answered(address, LARGE)
+            assert is_answered(address, LARGE)
+        assert is_answered(address, LARGE)
+
+
+@pytest.mark.parametrize("leave", [socket.socket.close, reset])
+def test_fifty_callers_that_leave_at_once_harm_nobody(leave: Callable[[socket.socket], object]) -> None:
+    with served(lambda *_: LARGE, SLOW) as address:
+        for _ in range(50):
+            leave(call(address))
+        assert is_answered(address, LARGE)
+        later = [call(address, receive_buffer=4096) for _ in range(50)]
+        assert is_answered(address, LARGE)  # by now the listener is in the midst of their answers
+        for sock in later:
+            leave(sock)
+        assert is_answered(address, LARGE)
+
+
+# Bounds.
+
+
+def test_the_deadline_ends_a_caller_that_never_reads() -> None:
+    with served(lambda *_: HUGE, QUICK) as address, call(address, receive_buffer=4096) as sock:
+        gevent.sleep(QUICK.answer_timeout_s + 0.2)  # the rule is about time
+        assert len(in_thread(read_to_end, sock)) < len(HUGE)
+
+
+def test_the_deadline_is_one_for_the_whole_answer_and_not_one_a_line() -> None:
+    def drip(*_: object) -> Iterator[Step]:
+        while True:
+            yield b"10.0.0.2:7000,1630281124,2\n"
+            yield 0.05
+
+    began = time.monotonic()
+    with served(drip, QUICK) as address, call(address) as sock:
+        received = in_thread(read_to_end, sock)
+        assert 0.4 < time.monotonic() - began < PATIENCE_S
+    assert 2 <= received.count(b"\n") <= 11
+
+
+def test_a_burst_beyond_max_callers_makes_those_held_longest_leave() -> None:
+    with served(waits, ListenerSettings(max_callers=5, answer_timeout_s=60)) as address:
+        sockets = [call(address, b"#hello\n") for _ in range(50)]  # the first silent ones are served later
+        until(lambda: sum(map(has_ended, sockets)) == 45, "the end of 45 callers")
+        assert [has_ended(sock) for sock in sockets] == [True] * 45 + [False] * 5
+        for sock in sockets:
+            sock.close()
+
+
+def test_beyond_max_callers_a_new_caller_is_answered_at_the_cost_of_the_one_held_longest() -> None:
+    answers: list[Answer] = [waits(), waits(), TABLE, LARGE]
+    with served(lambda *_: answers.pop(0), ListenerSettings(max_callers=2, answer_timeout_s=60)) as address:
+        held = [call(address, b"#hello\n"), call(address, b"#hello\n")]
+        until(lambda: len(answers) == 2, "two held callers")
+        assert is_answered(address, TABLE)  # such a short answer needs no place
+        assert not has_ended(held[0])
+        assert is_answered(address, LARGE)
+        until(lambda: has_ended(held[0]), "the end of the first")
+        assert not has_ended(held[1])
+        held[0].close()
+        held[1].close()
+
+
+# Answers over time, and bugs.
+
+
+def test_an_answer_over_time_is_sent_step_by_step() -> None:
+    def answer(*_: object) -> Iterator[Step]:
+        yield b"a"
+        yield 0.05
+        yield b""
+        yield 0.0
+        yield -1.0
+        yield b"b\n"
+
+    with served(answer, SLOW) as address:
+        assert is_answered(address, b"ab\n")
+
+
+ENDLESS: list[Step] = [b"x", b"x" * 100_000, b"", 0.0, 0.01]
+
+
+@pytest.mark.parametrize("step", ENDLESS)
+def test_a_strategy_that_yields_for_ever_ends_with_the_deadline(step: Step) -> None:
+    with served(lambda *_: iter(lambda: step, None), QUICK) as address, call(address) as sock:
+        in_thread(read_away, sock)
+
+
+@pytest.mark.parametrize("step", ENDLESS)
+def test_a_strategy_that_yields_for_ever_to_a_fast_reader_delays_nobody(step: Step) -> None:
+    answers: list[Answer] = [TABLE, TABLE, iter(lambda: step, None)]
+    with served(lambda *_: answers.pop(), SLOW) as address, call(address) as sock:
+        reading = gevent.spawn(in_thread, read_away, sock)
+        until(lambda: len(answers) == 2, "the endless answer's start")
+        assert is_answered(address, TABLE)
+        assert is_answered(address, TABLE)
+        assert not reading.ready()
+        sock.shutdown(socket.SHUT_RDWR)
+        reading.get(timeout=PATIENCE_S)
+
+
+def test_a_bug_in_the_answer_is_reported_and_the_next_caller_is_served(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def breaks(*_: object) -> Iterator[Step]:
+        yield b"a"
+        yield b"b" * (1 // 0)
+
+    reported: list[type[BaseException]] = []
+    monkeypatch.setattr(gevent.get_hub(), "print_exception", lambda *what: reported.append(what[1]))
+    answers: list[Callable[[], Answer]] = [lambda: TABLE, lambda: breaks(), lambda: {}["bug"]]
+    crashes: list[Greenlet] = []
+    with served(lambda *_: answers.pop()(), SLOW, crashes=crashes) as address:
+        assert is_answered(address, b"")
+        assert is_answered(address, b"a")
+        assert is_answered(address, TABLE)
+        until(lambda: crashes, "the report")
+    assert [type(greenlet.exception) for greenlet in crashes] == [ZeroDivisionError]
+    assert reported[0] is KeyError
+
+
+def test_close_callers_ends_one_in_the_midst_of_a_large_answer() -> None:
+    callers: list[str] = []
+    with served(lambda caller, _: callers.append(caller) or HUGE, SLOW) as address:
+        sock = call(address, receive_buffer=4096)
+        until(lambda: callers, "the caller's greenlet")
+    assert len(in_thread(read_to_end, sock)) < len(HUGE)
+    sock.close()
+
+
+# The port.
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
+def test_a_restart_finds_its_port_at_once(host: str) -> None:
+    address = free_addresses(1, host)[0]
+    for _ in range(3):
+        sock = listening_socket(address.host, address.port, 16)
+        with Listener(sock, SLOW, lambda *_: TABLE, *[pytest.fail] * 3) as listener:
+            listener.start()
+            assert is_answered(address, TABLE)
+            listener.close_callers()
+
+
+def test_a_port_in_use_is_an_error() -> None:
+    with served(lambda *_: TABLE) as address, pytest.raises(OSError, match="in use"):
+        listening_socket(address.host, address.port, 16)

@@ -1,0 +1,104 @@
+"""The listener in a crowd: too few descriptors or places, many slow readers of a long table."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossip.core.settings import ListenerSettings
+from gossip.core.wire.address import Address
+from gossip.net.listener import Listener
+from gossip.net.server import listening_socket
+from tests.support.daemons import served
+from tests.support.peers import ON_LOOPBACK, call, has_ended, in_thread, read_to_end, until
+from tests.support.processes import LoudNode, answers, free_ports, starting, wait_until
+from tests.unit.net.test_listener import HUGE, LARGE, SLOW, TABLE, is_answered
+
+pytestmark = ON_LOOPBACK
+
+
+class Exhausted:
+    """A listening socket that has no descriptor for the first few callers."""
+
+    def __init__(self, sock: Any, times: int) -> None:
+        self._sock = sock
+        self.times = times
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._sock, name)
+
+    def _accept(self) -> Any:
+        if self.times:
+            self.times -= 1
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+        return self._sock._accept()
+
+
+def test_running_out_of_descriptors_is_told_once_and_the_caller_is_answered_later() -> None:
+    told: list[OSError] = []
+    sock = listening_socket("127.0.0.1", 0, 16)
+    with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, told.append) as listener:
+        listener.start()
+        address = Address("127.0.0.1", listener.server_port)
+        with call(address):
+            until(lambda: listener.counts[0] == 1, "the caller held longest")
+            scarce = listener.socket = Exhausted(listener.socket, times=3)
+            assert is_answered(address, LARGE)
+            assert scarce.times == 0
+        assert [error.errno for error in told] == [errno.EMFILE]
+        listener.close_callers()
+
+
+def test_in_a_crowd_a_long_table_is_still_answered_whole() -> None:
+    settings = ListenerSettings(answer_timeout_s=30, send_buffer_bytes=8192)
+    with served(lambda *_: LARGE, settings) as address:
+        crowd = [call(address, receive_buffer=4096) for _ in range(400)]
+        assert is_answered(address, LARGE)
+        late = crowd[-1]
+        assert in_thread(read_to_end, late) == LARGE
+        for sock in crowd:
+            sock.close()
+        assert is_answered(address, LARGE)
+
+
+def test_callers_that_have_their_answer_make_room_before_one_that_still_reads() -> None:
+    answers = [LARGE] * 40 + [HUGE]
+    few = ListenerSettings(max_callers=10, answer_timeout_s=30)
+    with served(lambda *_: answers.pop(), few) as address, ExitStack() as stack:
+        reading = stack.enter_context(call(address, b"#hello\n", receive_buffer=4096))  # served first
+        through = [stack.enter_context(call(address)) for _ in range(40)]
+        until(lambda: not answers, "all callers")
+        assert [in_thread(read_to_end, sock) for sock in (reading, *through)] == [HUGE] + [LARGE] * 40
+
+
+def test_a_caller_that_makes_room_is_not_reset() -> None:
+    with served(lambda *_: TABLE, ListenerSettings(max_callers=2)) as address, ExitStack() as stack:
+        callers = [stack.enter_context(call(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
+        assert is_answered(address, TABLE)
+        assert [in_thread(read_to_end, sock) for sock in callers[:38]] == [TABLE] * 38
+
+
+def test_who_is_through_takes_no_place_but_its_own() -> None:
+    few = ListenerSettings(max_callers=2, answer_timeout_s=30)
+    with served(lambda *_: HUGE, few) as address, ExitStack() as stack:
+        one, other = (stack.enter_context(call(address, receive_buffer=4096)) for _ in range(2))
+        assert in_thread(read_to_end, other) == HUGE
+        assert in_thread(read_to_end, one) == HUGE
+
+
+def test_a_node_with_few_descriptors_lets_those_held_longest_go(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    few = ("sh", "-c", 'ulimit -n 200; exec "$@"', "sh")
+    with starting(tmp_path) as start, ExitStack() as stack:
+        node = start(LoudNode, port, prefix=few)
+        wait_until(lambda: answers(port), node.log)
+        held = [stack.enter_context(closing(call(Address("127.0.0.1", port)))) for _ in range(300)]
+        wait_until(lambda: answers(port), node.log)
+        wait_until(lambda: sum(map(has_ended, held)) >= 200, "the end of the first callers")
+        assert node.stop() == 0
+        assert not node.events("greenlet_crashed") + node.events("hub_error")

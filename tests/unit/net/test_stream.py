@@ -1,0 +1,353 @@
+"""Streams on real sockets: lines both ways, signs of life, and peers that misbehave."""
+
+from __future__ import annotations
+
+import select
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import gevent
+import gevent.socket
+import pytest
+from gevent import Greenlet
+from msgspec.structs import replace
+
+from gossip.core.settings import ListenerSettings, StreamSettings
+from gossip.core.wire.address import Address
+from gossip.net.client import connect
+from gossip.net.stream import Channel, Connection, open_stream
+from gossip.net.tls.policy import Tls
+from tests.support.daemons import served
+from tests.support.peers import (
+    ON_LOOPBACK,
+    PATIENCE_S,
+    Peer,
+    call,
+    in_thread,
+    reset,
+    sends,
+    sends_for_ever,
+    until,
+)
+from tests.support.tls import Party, written
+
+pytestmark = ON_LOOPBACK
+
+HELLO = b"#stream 127.0.0.1:1 127.0.0.1:2"
+WORD = b"#word 127.0.0.1:2 1 0 here"
+TABLE = b"127.0.0.1:5001,1630281124,1\n" * 20
+USUAL = StreamSettings(silent_s=60, read_bytes_a_second=64 * 1024 * 1024)
+QUICK = StreamSettings(silent_s=0.5)
+SLOW = ListenerSettings(answer_timeout_s=30)
+
+
+class End:
+    """One end of a stream, and what it heard."""
+
+    def __init__(self, connection: Connection | Channel, settings: StreamSettings = USUAL) -> None:
+        self.channel = connection if isinstance(connection, Channel) else Channel(connection, settings)
+        self.heard: list[bytes] = []
+        self.chunks: list[int] = []
+        self.running: Greenlet = gevent.spawn(self.channel.run, self._hear)
+
+    def _hear(self, lines: list[bytes]) -> None:
+        self.heard += lines
+        self.chunks.append(len(lines))
+
+
+@contextmanager
+def streamed(
+    settings: StreamSettings = USUAL, host: str = "127.0.0.1", tls: Tls | None = None
+) -> Iterator[tuple[End, End, list[object]]]:
+    """Dial a stream; yield the caller's end, the listener's, and what the listener was told of the caller."""
+    ends: list[End] = []
+    told: list[object] = []
+
+    def on_stream(connection: Connection, *about: object) -> None:
+        told.extend(about)
+        ends.append(End(connection, settings))
+        ends[0].channel.send(WORD + b"\n")
+
+    with served(lambda *_: None, SLOW, host, on_stream=on_stream, tls=tls) as address:
+        ours = End(open_stream(address, HELLO, settings, PATIENCE_S, None, tls))
+        (theirs,) = ends
+        yield ours, theirs, told
+        for end in (ours, theirs):
+            end.channel.close()
+        gevent.joinall([ours.running, theirs.running], timeout=PATIENCE_S, raise_error=True)
+
+
+@contextmanager
+def dialled(peer: Peer, settings: StreamSettings = USUAL) -> Iterator[End]:
+    """Dial a stream to a peer that answers as it likes."""
+    end = End(open_stream(peer.address, HELLO, settings, PATIENCE_S, None))
+    yield end
+    end.channel.close()
+    end.running.join(PATIENCE_S)
+
+
+# Both ways.
+
+
+@pytest.mark.parametrize("way", ["127.0.0.1", "::1", "tls"])
+def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_end(
+    way: str, tmp_path: Path
+) -> None:
+    tls = Party(written(tmp_path / "n1")).tls if way == "tls" else None
+    host = "127.0.0.1" if way == "tls" else way
+    news = [b"#word %d" % n + b"x" * 300 for n in range(1000)]
+    with streamed(host=host, tls=tls) as (ours, theirs, told):
+        assert told == [host, HELLO, frozenset({host}) if tls else None]
+        for line in news:
+            assert ours.channel.send(line + b"\n")
+        until(lambda: len(theirs.heard) == len(news), "the news")
+        theirs.channel.send(b"#suspect 1\n\n#suspect 2\n")
+        theirs.channel.close()
+        assert theirs.channel.send(b"#too late\n")
+        until(ours.running.ready, "the end")
+        until(theirs.running.ready, "the end at the other side")
+    assert theirs.heard == news
+    assert ours.heard == [WORD, b"#suspect 1", b"#suspect 2"]
+    assert max(theirs.chunks) > 1  # one write for many lines
+
+
+def test_a_line_that_comes_in_pieces_is_passed_on_whole_and_what_came_with_the_answer_first() -> None:
+    pieces = sends(b"#cluster red\n#wo", 0.05, b"rd 1\n#sus", 0.05, b"pect 2", 0.05, b"\n")
+    with Peer(pieces) as peer, dialled(peer) as end:
+        end.running.join(PATIENCE_S)
+        assert end.heard == [b"#cluster red", b"#word 1", b"#suspect 2"]
+
+
+def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces(tmp_path):
+    tls, ends = Party(written(tmp_path / "n1")).tls, []
+    with served(
+        lambda *_: None, SLOW, on_stream=lambda accepted, *_: ends.append(End(accepted)), tls=tls
+    ) as address:
+        sender = connect(address, HELLO, time.monotonic() + PATIENCE_S, None, tls)
+        until(lambda: ends, "the stream")
+    (end,) = ends
+    sender.sendall(b"#the first line is complete\n#beginning")
+    until(lambda: end.heard, "the first line")
+    record = sender.seal(b" and end\n")
+    sender.sock.sendall(record[:10])
+    until(lambda: not select.select([end.channel._sock], [], [], 0)[0], "the read of the first piece")
+    sender.sock.sendall(record[10:] + sender.seal_end())
+    end.running.join(PATIENCE_S)
+    sender.close()
+    assert end.heard == [b"#the first line is complete", b"#beginning and end"]
+
+
+def test_the_callback_may_close_its_stream() -> None:
+    with streamed() as (ours, theirs, _):
+        until(lambda: ours.heard, "the first word")
+        theirs.running.kill()
+        until(ours.running.ready, "the end")
+
+
+# Peers that don't take a stream.
+
+
+@pytest.mark.parametrize(
+    "table", [TABLE, b"#cluster red\n" + TABLE, TABLE[:9], b"Gossiping something adversarial:)"]
+)
+def test_a_table_in_answer_to_a_hello_is_no_stream_and_is_read_to_its_end(table: bytes) -> None:
+    """A node of Pygossip's stops for good if a caller leaves before that."""
+    too_late = pytest.raises(OSError, match="the hello came too late")
+    with Peer(sends(table[:20], 0.05, table[20:], 0.05, b"\n")) as peer, too_late:
+        open_stream(peer.address, HELLO, USUAL, PATIENCE_S, None)
+    assert peer.faults == []
+
+
+def test_a_hello_that_comes_late_gets_the_table() -> None:
+    callers: list[bytes] = []
+    with served(lambda _, line: callers.append(line) or TABLE, SLOW) as address, call(address) as sock:
+        until(lambda: callers, "the accept")
+        sock.sendall(HELLO + b"\n")
+        assert in_thread(sock.recv, 1000) == TABLE
+    assert callers == [b""]
+
+
+@pytest.mark.parametrize(
+    ("answer", "within_s", "error"),
+    [
+        (sends(), PATIENCE_S, ConnectionResetError),
+        (sends(b"#word"), PATIENCE_S, ConnectionResetError),
+        (sends(keep_open=True), 0.3, TimeoutError),
+        (sends_for_ever(b"#" * 100), PATIENCE_S, OSError),
+    ],
+)
+def test_a_peer_that_says_no_line_is_no_stream(answer: object, within_s: float, error: type[OSError]) -> None:
+    with Peer(answer) as peer, pytest.raises(error):  # type: ignore[arg-type]
+        open_stream(peer.address, HELLO, USUAL, within_s, None)
+
+
+def test_nobody_there_is_an_error() -> None:
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        with pytest.raises(ConnectionRefusedError):
+            open_stream(Address(*bound.getsockname()), HELLO, USUAL, PATIENCE_S, None)
+
+
+# Signs of life.
+
+
+def test_an_idle_stream_stays_open_and_its_signs_of_life_are_not_passed_on() -> None:
+    with streamed(QUICK) as (ours, theirs, _):
+        gevent.sleep(4 * QUICK.silent_s)  # the rule is about time
+        assert not ours.running.ready() and not theirs.running.ready()
+    assert (ours.heard, theirs.heard) == ([WORD], [])
+
+
+def test_a_silent_peer_ends_the_stream_in_time() -> None:
+    with Peer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, QUICK) as end:
+        began = time.monotonic()
+        end.running.join(PATIENCE_S)
+        assert QUICK.silent_s <= time.monotonic() - began < PATIENCE_S
+
+
+def test_the_time_in_which_this_process_stood_still_is_no_silence_of_its_peers() -> None:
+    pause_s = 3 * QUICK.silent_s
+    with Peer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer, dialled(peer, QUICK) as end:
+        until(lambda: end.heard, "the first word")
+        time.sleep(pause_s)  # gevent stands still, too, as if the machine had slept
+        until(lambda: len(end.heard) == 2, "the second")
+
+
+def test_a_node_says_something_every_second_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    heard: list[float] = []
+
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        assert conn.recv(1000) == HELLO + b"\n"
+        conn.sendall(b"#word\n")
+        while conn.recv(1000) == b"\n":
+            heard.append(time.monotonic())
+
+    began = time.monotonic()
+    with Peer(behave) as peer, dialled(peer) as end:
+        until(lambda: len(heard) == 3, "three signs of life")
+        assert end.channel.send(b"#end\n")
+    assert 1.9 < heard[2] - began < 3 * PATIENCE_S  # a busy machine may hear them late, but never early
+
+
+# Peers that misbehave.
+
+
+def test_a_peer_that_does_not_read_is_told_of_and_nobody_waits() -> None:
+    small = replace(USUAL, queue_max_bytes=65_536)
+    with Peer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, small) as end:
+        fitted = 0
+        while end.channel.send(b"x" * 999 + b"\n"):
+            fitted += 1
+            assert fitted < 100_000
+        end.channel.close()
+        end.running.join(PATIENCE_S)
+        assert end.running.ready()
+
+
+def test_a_slow_reader_gets_everything_in_order() -> None:
+    lines = [b"#%0999d\n" % n for n in range(3000)]
+    received: list[bytes] = []
+
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        conn.sendall(b"#word\n")
+        while data := conn.recv(50_000):
+            received.append(data)
+            peer.over.wait(0.001)
+
+    with Peer(behave) as peer, dialled(peer, replace(USUAL, queue_max_bytes=4 * 1024 * 1024)) as end:
+        assert all(end.channel.send(line) for line in lines)
+        until(lambda: sum(map(len, received)) >= len(HELLO) + 1 + sum(map(len, lines)), "all lines")
+    assert b"".join(received).replace(b"\n\n", b"\n") == HELLO + b"\n" + b"".join(lines)
+
+
+def test_a_flood_is_passed_on_in_chunks_and_others_run_between_them() -> None:
+    turns: list[int] = []
+
+    def others() -> None:
+        while True:
+            turns.append(1)
+            gevent.sleep(0)
+
+    other = gevent.spawn(others)
+    with Peer(sends(b"#word\n", b"#news\n" * 500_000, keep_open=True)) as peer, dialled(peer) as end:
+        until(lambda: len(end.heard) == 500_001, "the flood")
+        assert max(end.chunks) * len(b"#news\n") <= 65_536
+        assert len(turns) >= len(end.chunks) / 2
+    other.kill()
+
+
+def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
+    line = b"#" + b"x" * 1000
+    with Peer(sends(WORD + b"\n", (line + b"\n") * 300, keep_open=True)) as peer:
+        began = time.monotonic()
+        with dialled(peer, replace(USUAL, read_bytes_a_second=100_000)) as end:
+            until(lambda: end.heard.count(line) == 300, "all of it")
+            assert time.monotonic() - began > 1.0
+
+
+def test_little_is_read_of_a_caller_until_it_is_proven_who_it_is() -> None:
+    proven: list[bool] = []
+    with Peer(sends(WORD + b"\n", b"#news\n" * 50_000, keep_open=True)) as peer:
+        channel = Channel(
+            gevent.socket.create_connection(peer.address), QUICK, is_proven=lambda: bool(proven)
+        )
+        end = End(channel)
+        until(lambda: len(end.chunks) >= 3, "a few chunks")
+        assert max(end.chunks) * len(b"#news\n") <= 1024 + len(WORD)
+        proven.append(True)
+        until(lambda: len(end.heard) > 10_000, "much more")
+        channel.close()
+        end.running.join(PATIENCE_S)
+
+
+def test_lines_that_come_all_the_time_are_taken_together_and_later_ones_one_by_one_again() -> None:
+    quick = replace(QUICK, read_bytes_a_second=USUAL.read_bytes_a_second)
+    often = (b"#news\n" * 20, 0.002) * 1000
+    with (
+        Peer(sends(b"#word\n", *often, 0.5, b"#last\n", keep_open=True)) as peer,
+        dialled(peer, quick) as end,
+    ):
+        until(lambda: len(end.heard) > 5000, "a quarter of them")  # half a second, so it has noticed
+        before, began = len(end.chunks), time.monotonic()
+        until(lambda: len(end.heard) > 20_000, "all of them")
+        assert len(end.chunks) - before <= (time.monotonic() - began) / 0.02 + 2
+        until(lambda: end.heard[-1] == b"#last", "the last one")
+
+
+@pytest.mark.parametrize("flood", [b"x" * 1025 + b"\n#more\n", b"x" * 5000])
+def test_a_line_that_is_too_long_ends_the_stream(flood: bytes) -> None:
+    said = sends(b"#word\n" + b"y" * 1024 + b"\n", 0.05, flood, keep_open=True)
+    with Peer(said) as peer, dialled(peer) as end:
+        end.running.join(PATIENCE_S)
+        assert end.heard == [b"#word", b"y" * 1024]
+
+
+def test_a_reset_ends_the_stream() -> None:
+    def behave(conn: socket.socket, peer: Peer) -> None:
+        conn.sendall(b"#word\n")
+        peer.over.wait(0.1)
+        reset(conn)
+
+    with Peer(behave) as peer, dialled(peer) as end:
+        end.running.join(PATIENCE_S)
+        assert end.running.successful()
+        assert end.channel.send(b"#anybody?\n")
+
+
+def test_a_peer_that_goes_on_after_the_end_does_not_keep_the_stream() -> None:
+    with Peer(sends_for_ever(b"#word\n" * 100)) as peer, dialled(peer) as end:
+        until(lambda: end.heard, "the first word")
+        end.channel.close()
+        heard = len(end.heard)
+        end.running.join(PATIENCE_S)
+        assert len(end.heard) == heard
+
+
+def test_a_stream_that_is_closed_before_it_runs_ends_soon() -> None:
+    with Peer(sends(b"#word\n", keep_open=True)) as peer:
+        channel = open_stream(peer.address, HELLO, QUICK, PATIENCE_S, None)
+        channel.close()
+        channel.run(pytest.fail)

@@ -1,0 +1,78 @@
+"""What certificates say is read as `cryptography` reads it, and nonsense ends in a ValueError."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from ipaddress import ip_address
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import NameOID
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.core.text import printable
+from gossip.net.tls.der import TEXT_MAX, read_certificate
+
+KEY = ec.generate_private_key(ec.SECP256R1())
+KINDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATION_NAME, NameOID.LOCALITY_NAME, NameOID.TITLE)
+texts = st.text(st.characters(codec="utf-8", exclude_categories=["Cc"]), min_size=1, max_size=20)
+attributes = st.builds(x509.NameAttribute, st.sampled_from(KINDS), texts)
+names = st.lists(attributes, max_size=3).map(x509.Name)
+
+
+def signed(subject: x509.Name, issuer: x509.Name, *alternatives: x509.GeneralName) -> x509.Certificate:
+    since, until = datetime(2049, 12, 31, tzinfo=UTC), datetime(2050, 1, 1, tzinfo=UTC)
+    unsigned = x509.CertificateBuilder(issuer, subject, KEY.public_key(), 300, since, until)
+    if alternatives:
+        unsigned = unsigned.add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
+    return unsigned.sign(KEY, hashes.SHA256())
+
+
+@given(names, names)
+def test_names_are_written_as_rfc_4514_has_them(subject: x509.Name, issuer: x509.Name) -> None:
+    cert = signed(subject, issuer)
+    said = read_certificate(cert.public_bytes(Encoding.DER))
+    for ours, theirs in ((said.subject, subject), (said.issuer, issuer)):
+        assert ours == (printable(theirs.rfc4514_string(), TEXT_MAX) or "(no name)")
+    assert (said.since, said.until) == (cert.not_valid_before_utc, cert.not_valid_after_utc)
+    assert (said.ips, said.dns, said.is_for_any) == (frozenset(), (), False)
+
+
+def test_ips_and_names_are_told_without_wildcards() -> None:
+    ips = ("10.0.0.7", "2001:db8::1")
+    alternatives = (
+        *(x509.DNSName(name) for name in ("web-7", "*.example.org", "*")),
+        *(x509.IPAddress(ip_address(ip)) for ip in ips),
+        x509.RFC822Name("admin@example.org"),
+    )
+    said = read_certificate(signed(x509.Name([]), x509.Name([]), *alternatives).public_bytes(Encoding.DER))
+    assert (said.ips, said.dns, said.is_for_any) == (frozenset(ips), ("web-7",), True)
+
+
+@given(st.lists(st.tuples(st.integers(0, 10_000), st.integers(0, 255)), max_size=4), st.integers(0, 10_000))
+def test_a_damaged_certificate_is_read_or_refused(changes: list[tuple[int, int]], end: int) -> None:
+    data = bytearray(DER)
+    for place, byte in changes:
+        data[place % len(data)] = byte
+    try:
+        read_certificate(bytes(data[: end if end % 4 == 0 else None]))
+    except ValueError as error:
+        assert str(error)
+
+
+@pytest.mark.parametrize("data", [b"", b"0", b"\x30\x82", b"\x30\x03\x02\x01\x00", bytes(999), b"\xff" * 999])
+def test_what_is_no_certificate_is_refused(data: bytes) -> None:
+    with pytest.raises(ValueError, match=r"."):
+        read_certificate(data)
+
+
+DER = signed(
+    x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "web-7")]),
+    x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Ours")]),
+    x509.DNSName("web-7"),
+    x509.IPAddress(ip_address("10.0.0.7")),
+).public_bytes(Encoding.DER)

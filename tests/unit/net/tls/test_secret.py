@@ -1,0 +1,283 @@
+"""A cluster's secret and passes: as texts, as certificates, and between two nodes."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from time import monotonic, time
+
+import gevent
+import pytest
+from gevent import Greenlet
+from msgspec.structs import replace
+
+from gossip.agent.check_config import exposed_keys
+from gossip.cli.main import main
+from gossip.config.loader import ConfigError, load_rereadable, load_settings
+from gossip.config.secret_file import UNFINISHED, Secret, new_secret, read_secrets, successors
+from gossip.config.secret_file import written as secrets_text
+from gossip.core.settings import StreamSettings, TlsSettings
+from gossip.core.wire.reply import End, Failure, Pulled
+from gossip.net.client import connect
+from gossip.net.stream import Channel, Connection
+from gossip.net.tls.certificates import secret_of
+from gossip.net.tls.der import read_certificate
+from gossip.net.tls.files import TlsFileError
+from gossip.net.tls.secret import authority, pass_for
+from tests.support.peers import ON_LOOPBACK, until
+from tests.support.tls import HOST, Party, serving
+from tests.support.tls import written as certificates
+
+pytestmark = ON_LOOPBACK
+
+TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
+OLD, NEW, OTHER = Secret(1, bytes(32)), new_secret(2), new_secret()
+
+
+def party(folder: Path, *secrets: Secret | str, own: str = HOST) -> Party:
+    """Start a node with a file of secrets, or with a pass."""
+    file = folder / f"{len(list(folder.iterdir()))}.secret"
+    file.write_text(
+        "".join(each if isinstance(each, str) else secrets_text([each]) for each in secrets), "utf-8"
+    )
+    return Party(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30), own)
+
+
+def pulled(caller: Party, listening: Party, *, refuses: bool = False) -> Pulled | Failure:
+    with serving(listening, lambda *_: TABLE) as address:
+        result = caller.pull(address)
+        if refuses:
+            until(listening.refused, "the refusal")
+        return result
+
+
+def test_secrets_are_read_as_they_were_written() -> None:
+    assert read_secrets(secrets_text([NEW, OLD])) == [NEW, OLD]
+    for text, problem in (
+        ("", "has no secret in it"),
+        ("# a comment\n", "has no secret in it"),
+        (secrets_text([NEW])[:-9], "line 2 is cut off or damaged"),
+        ("hello", "line 1 is no secret"),
+    ):
+        with pytest.raises(ValueError, match=problem):
+            read_secrets(text)
+
+
+def test_each_step_of_a_change_understands_the_one_before() -> None:
+    steps = [[OLD]]
+    for _ in range(3):
+        steps.append([*successors(steps[-1])])
+        for one, other in (steps[-2:], steps[:-3:-1]):
+            assert one[0] in other
+    assert [[each.number for each in step] for step in steps] == [[1], [1, 2], [2, 1], [2]]
+    assert steps[2][0] == steps[3][0] == steps[1][1]
+
+
+def test_the_timeout_for_signing_starts_when_signing_does(tmp_path, monkeypatch):
+    """With an outdated clock in the event loop, the timeout could expire before the child had started."""
+    run, loop_times = gevent.subprocess.run, []
+
+    def run_and_record(*args, **kwargs):
+        loop_times.append(gevent.get_hub().loop.now())
+        return run(*args, **kwargs)
+
+    monkeypatch.setattr(gevent.subprocess, "run", run_and_record)
+    gevent.get_hub().loop.update_now()
+    began = time()
+    party(tmp_path, OLD)
+    assert loop_times[0] > began
+
+
+def test_a_secret_stands_for_the_same_ca_in_every_version() -> None:
+    known = secret_of(read_certificate(authority(OLD).cert).subject)
+    assert known is not None and known.text == "1 (2714fc86)"
+
+
+def test_nodes_with_the_same_secret_understand_each_other_at_any_address(tmp_path: Path) -> None:
+    assert pulled(party(tmp_path, OLD), party(tmp_path, OLD, own="10.0.0.9")) == Pulled(TABLE, End.CLOSED)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "problem"),
+    [
+        ([OLD], [OLD, NEW], ""),
+        ([OLD, NEW], [NEW, OLD], ""),
+        ([NEW], [NEW, OLD], ""),
+        ([OLD], [NEW], r"another secret: that node has 2 \(\w+\), this one has 1 \(\w+\), and lacks the new"),
+        ([NEW], [OLD], r"another secret: that node has 1 \(\w+\), this one has 2 \(\w+\)$"),
+        ([OTHER], [OLD], r"another secret: that node has 1 \(\w+\), this one has 1 \(\w+\)$"),
+    ],
+)
+def test_the_first_secret_signs_and_all_are_accepted(
+    tmp_path: Path, ours: list[Secret], theirs: list[Secret], problem: str
+) -> None:
+    listening = party(tmp_path, *theirs)
+    result = pulled(party(tmp_path, *ours), listening, refuses=bool(problem))
+    if not problem:
+        assert result == Pulled(TABLE, End.CLOSED)
+        return
+    assert isinstance(result, Failure) and result.reason == "tls_other_secret"
+    assert re.match(problem, result.detail or "")
+    (refused,) = listening.refused()
+    assert refused.reason == "tls_other_secret"
+    assert refused.detail.startswith("another secret: that node doesn't know ")
+
+
+def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path) -> None:
+    holder, guest = party(tmp_path, OLD), party(tmp_path, pass_for([HOST, "web-7"], [OLD]))
+    assert pulled(guest, holder) == pulled(holder, guest) == Pulled(TABLE, End.CLOSED)
+    stolen = party(tmp_path, pass_for(["10.0.0.9"], [OLD]), own="10.0.0.9")
+    result = pulled(stolen, holder, refuses=True)
+    assert isinstance(result, Failure) and result.reason == "tls_rejected"
+    assert result.detail.startswith("it is called from 127.0.0.1, and this node's pass isn't for that: ")
+    (refused,) = holder.refused()
+    assert (refused.reason, refused.caller) == ("tls_wrong_name", HOST)
+    posing = pulled(holder, stolen)
+    assert isinstance(posing, Failure) and posing.reason == "tls_wrong_name"
+
+
+@pytest.mark.parametrize("calls", [True, False])
+def test_who_gives_an_old_secret_up_ends_the_streams_by_it_and_no_others(tmp_path: Path, calls: bool) -> None:
+    changing = party(tmp_path, NEW, OLD)
+    kept: list[list[Greenlet]] = []
+
+    def keep(connection: Connection) -> None:
+        kept[-1].append(gevent.spawn(Channel(connection, StreamSettings()).run, pytest.fail))
+
+    for other in (party(tmp_path, OLD, NEW), party(tmp_path, NEW, OLD)):
+        kept.append([])
+        caller, listening = (changing, other) if calls else (other, changing)
+        with serving(listening, lambda *_: None, on_stream=lambda ours, *_: keep(ours)) as address:
+            keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
+            until(lambda: len(kept[-1]) == 2, "the stream")
+    Path(changing.tls.settings.secret[0]).write_text(secrets_text([NEW]))
+    assert changing.tls.reload(changing.tls.settings) is None
+    by_old, by_new = kept
+    assert len(gevent.joinall(by_old, 60)) == 2
+    assert all(by_new)  # they run
+    gevent.killall(by_new)
+
+
+def test_a_pass_from_a_change_of_secrets_gives_the_old_one_up_at_the_first_sight_of_the_new_one(
+    tmp_path: Path,
+) -> None:
+    guest = party(tmp_path, pass_for([HOST], [NEW, OLD]))
+    behind, holder = party(tmp_path, OLD, NEW), party(tmp_path, NEW)
+    assert (
+        pulled(behind, guest) == pulled(guest, behind) == pulled(holder, guest) == Pulled(TABLE, End.CLOSED)
+    )
+    assert isinstance(pulled(behind, guest, refuses=True), Failure)
+    assert len(guest.tls.secrets) == 1
+    renewed = party(tmp_path, UNFINISHED, pass_for([HOST], [NEW, OLD]))  # as by `secret --replace`
+    for other in (holder, behind, holder, behind):
+        assert pulled(other, renewed) == Pulled(TABLE, End.CLOSED)
+
+
+def test_a_pass_for_another_address_or_half_of_one_is_refused_at_the_start(tmp_path: Path) -> None:
+    with pytest.raises(
+        TlsFileError, match=r"is for 10.0.0.9, not for 127.0.0.1; expected a pass for 127.0.0.1"
+    ):
+        party(tmp_path, pass_for(["10.0.0.9"], [OLD]))
+    with pytest.raises(TlsFileError, match="is no whole pass"):
+        party(tmp_path, pass_for([HOST], [OLD])[:600])
+
+
+def test_a_pass_or_a_key_may_be_indented_and_have_empty_lines(tmp_path: Path) -> None:
+    """As after a copy from a mail, a chat or a file in YAML."""
+    files = certificates(tmp_path / "n1")
+    key, own = Path(files.key).read_text(), pass_for([HOST], [OLD])
+    for end in ("\n\n", "\n    ", "\u00a0\n"):
+        Path(files.key).write_text(key.replace("\n", end), "utf-8")
+        assert Party(files).told
+        assert party(tmp_path, own.replace("\n", end)).told
+
+
+def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.secret"
+    file.write_text(secrets_text([OLD]), "utf-8")
+    before = certificates(tmp_path / "n1")
+    both = replace(before, secret=(str(file),))
+    after = replace(both, cert="", key="")
+    for one, other in ((before, both), (both, after), (after, replace(after, ca=""))):
+        for caller, listening in ((one, other), (other, one)):
+            assert pulled(Party(caller), Party(listening)) == Pulled(TABLE, End.CLOSED)
+
+
+@pytest.mark.parametrize(
+    ("word", "host"),
+    [
+        ("::1", "::1"),
+        ("[FD00::7]:5001", "fd00::7"),
+        ("müller.example", "xn--mller-kva.example"),
+        ("web-7", "web-7"),
+    ],
+)
+def test_a_pass_is_made_for_an_address_or_a_name_as_people_write_it(
+    tmp_path: Path, word: str, host: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "cluster.secret"
+    file.write_text(secrets_text([OLD]))
+    assert main(["pass", word, "--secret", str(file)]) == 0
+    assert capsys.readouterr().out.startswith(f"# A pass for {host}\n")
+    assert main(["pass", f"{word}, 10.0.0.8", "--secret", str(file)]) == 2
+
+
+# The setting.
+
+
+def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "cluster.secret"
+    file.write_text(secrets_text([OLD]))
+
+    def start(*sets: str) -> tuple[str, str, str]:
+        settings, reread = load_rereadable(None, sets, {}, lambda join: ("0.0.0.0:5001", "10.0.0.7:5001"))
+        assert reread() == settings
+        return settings.tls.mode, settings.node.listen, settings.node.advertise
+
+    assert start() == ("off", "127.0.0.1:5001", "")
+    assert start(f"tls.secret={file}") == ("require", "0.0.0.0:5001", "10.0.0.7:5001")
+    assert start(f"tls.secret={file}", "tls.mode=prefer")[0] == "prefer"
+    assert start(f"tls.secret={file}", "node.listen=127.0.0.1:5001")[1:] == ("127.0.0.1:5001", "")
+    monkeypatch.setenv("GOSSIPD_SECRET_FILE", str(file))
+    assert start()[0] == "require"
+    assert start("tls.secret=[]")[0] == "require"  # as in a file that lists all defaults
+    monkeypatch.delenv("GOSSIPD_SECRET_FILE")
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path))  # systemd's LoadCredential=cluster.secret
+    assert load_settings(os.devnull).tls.secret == (str(file),)
+    file.unlink()
+    file.symlink_to(os.devnull)  # as compose.yaml has it without a secret
+    assert load_settings(os.devnull).tls.secret == ()
+
+
+def test_a_secret_in_the_place_of_its_path_is_refused_and_not_shown() -> None:
+    text = secrets_text([NEW]).splitlines()[1]
+    with pytest.raises(ConfigError, match="expected the path of a file") as caught:
+        load_settings(os.devnull, [f"tls.secret={text}"])
+    assert NEW.key.hex()[:8] not in str(caught.value)
+
+
+def test_a_secret_that_others_can_read_comes_with_what_mends_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.agent.check_config._may_enter", lambda path: True)
+    file = tmp_path / "cluster.secret"
+    file.write_text(secrets_text([OLD]))
+    file.chmod(0o644)
+    (found,) = exposed_keys(load_settings(os.devnull, [f"tls.secret={file}"]))
+    assert (found.setting, found.mend) == ("tls.secret", f"chmod o-rwx {file}")
+
+
+def test_a_link_in_a_private_folder_hides_no_secret_that_others_can_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    private, file = tmp_path / "private", tmp_path / "cluster.secret"
+    monkeypatch.setattr("gossip.agent.check_config._may_enter", lambda path: path != private)
+    private.mkdir()
+    (private / "link").symlink_to(file)
+    file.write_text(secrets_text([OLD]))
+    file.chmod(0o644)
+    (found,) = exposed_keys(load_settings(os.devnull, [f"tls.secret={private / 'link'}"]))
+    assert found.path == str(file)

@@ -1,0 +1,91 @@
+"""Colours: the kinds of lines, which style each has, and who gets none."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.commands import overview
+from gossip.commands.as_text import BAD, DATA, HEADER, OWN, SUSPECT, kind_of
+from gossip.commands.registry import run
+from gossip.commands.trace import traced
+from gossip.core import events as ev
+from gossip.core.views.models import MemberView
+from gossip.shell.output import has_colours, style
+from tests.support.fake_node import BAD as BLACKLISTED
+from tests.support.fake_node import OWN as ITSELF
+from tests.support.fake_node import PEER, FakeConsole
+
+
+@pytest.mark.parametrize(
+    ("line", "kinds"),
+    [
+        ("members", [HEADER, SUSPECT, SUSPECT, SUSPECT, OWN, ""]),
+        ("members --json", [DATA]),
+        ("blacklist", [HEADER, ""]),
+        ("set gossip.trust", ["", "", ""]),
+        ("set --changed", [""]),
+        (f"explain {ITSELF}", [OWN, ""]),
+        (f"explain {PEER}", ["", ""]),
+        (f"explain {BLACKLISTED}", [BAD, ""]),
+        (f"pull {PEER} --raw", ["", HEADER, "", BAD, "", "", ""]),
+        ("status", [""]),
+        ("!", [""] * 5),
+    ],
+)
+def test_the_kind_of_each_line(line: str, kinds: list[str]) -> None:
+    console = FakeConsole()
+    for more in ({"failures": 2}, {"strikes": 1}, {"distrusted_s": 9.0}):
+        fields = {"learned_from": "caller", "failures": 0, **more}
+        console.others.append(
+            MemberView(str(console.own.address), console.own.state, console.own.timestamp, 1.0, 1.0, **fields)
+        )  # type: ignore[arg-type]
+    console.tables[PEER] = f"{PEER},1630281124,1\nrubbish\n".encode()
+    assert [kind_of(shown) for shown in run(console, line).lines] == kinds
+
+
+def test_the_heads_of_listings_stand_out() -> None:
+    for line in ("set", "help", "help more"):
+        head, row, *_ = run(FakeConsole(), line).lines
+        assert (kind_of(head), kind_of(row)) == (HEADER, "")
+
+
+def test_a_liar_sees_that_it_lies() -> None:
+    console = FakeConsole()
+    run(console, "adversary on")
+    assert [kind_of(line) for line in run(console, "status").lines] == [BAD]
+
+
+@pytest.mark.parametrize(
+    ("event", "kind"),
+    [
+        (ev.MemberBlacklisted(PEER, "refused", 9.0), SUSPECT),
+        (ev.MemberBlacklisted(PEER, "left", 9.0), ""),  # a planned stop
+        (ev.HintDisproved(PEER, BLACKLISTED, 1, 4), SUSPECT),
+        (ev.StateChanged(PEER, 1, 2, 5, "first-hand"), ""),
+    ],
+)
+def test_news_and_traces_stand_out_as_the_log_would_warn(event: ev.Event, kind: str) -> None:
+    news, told = overview.news(FakeConsole(), event), traced(event, 0.0, PEER, ITSELF)
+    assert news is not None and told is not None
+    assert kind_of(news) == kind_of(told) == kind
+
+
+def test_every_kind_but_data_has_a_style() -> None:
+    for kind in (HEADER, OWN, BAD, SUSPECT):
+        assert style(kind) == f"class:{kind}"
+    assert style(DATA) == style("") == style("of a newer node") == ""
+
+
+@pytest.mark.parametrize(
+    ("environment", "wanted"),
+    [
+        ({"TERM": "xterm"}, True),
+        ({"TERM": "xterm", "NO_COLOR": ""}, True),
+        ({"TERM": "xterm", "NO_COLOR": "0"}, False),
+        ({"TERM": "dumb"}, False),
+        ({"TERM": "UNKNOWN"}, False),
+        ({}, False),
+    ],
+)
+def test_who_gets_colours(environment: dict[str, str], wanted: bool) -> None:
+    assert has_colours(environment) is wanted

@@ -1,0 +1,240 @@
+"""The race reads logs as they are written, and its table says what happened and what didn't."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from math import inf
+from pathlib import Path
+from random import Random
+from shutil import which
+
+import pytest
+
+from gossip.util import doc_tables, tables
+from tests.support.processes import ROOT
+from tools.race import runner
+from tools.race import table as race_table
+from tools.race.runner import measure_crowd, measure_lives, measure_shell_memory
+from tools.race.systems import (
+    DEAD,
+    SUSPECT,
+    Fact,
+    RaceError,
+    System,
+    alive_to_all_since,
+    gossipd,
+    kinship,
+    known_to_all_at,
+    read_facts,
+    read_serf,
+    serf,
+)
+from tools.race.table import Result, as_markdown, publish, summary_as_markdown
+
+A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
+OURS = b"""\
+{"ts":"2026-12-17T08:51:30.094712Z","level":"info","event":"listener_started","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/1","listen":"127.0.0.1:21002","trust":"verify"}
+{"ts":"2026-12-17T08:51:30.172083Z","level":"info","event":"pull_finished","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/3","peer":"127.0.0.1:21001","purpose":"join","duration_ms":4.05,"bytes":29,"lines":1,"taken":1,"rejected":{},"end":"empty_line","entries":1}
+{"ts":"2026-12-17T08:51:30.172292Z","level":"info","event":"member_added","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/4","member":"127.0.0.1:21001","state":3,"timestamp":1797497489,"source":"join"}
+{"ts":"2026-12-17T08:51:41.561895Z","level":"warning","event":"member_blacklisted","node":"127.0.0.1:21002","id":"127.0.0.1:21002/1a283330aada0b8/13","member":"127.0.0.1:21001","reason":"left","retry_in_s":9.495}
+"""
+KINSHIP = b"""\
+{"ts": "2026-12-17T08:54:01.250000+00:00", "event": "listener_started", "member": "127.0.0.1:21003", "state": 0}
+{"ts": "2026-12-17T08:54:02.500000+00:00", "event": "state_changed", "member": "127.0.0.1:21001", "state": 4}
+"""  # noqa: E501
+SERF = b"""\
+==> Serf agent running!
+    2026/12/23 04:04:53 [INFO] serf: EventMemberJoin: 127.0.0.1:21002 127.0.0.1
+    2026/12/23 04:04:54 [INFO] agent: Received event: member-join
+    2026/12/23 04:04:54 [INFO] serf: EventMemberJoin: 127.0.0.1:21001 127.0.0.1
+    2026/12/23 04:04:55 [INFO] serf: EventMemberUpdate: 127.0.0.1:21001
+    2026/12/23 04:05:04 [INFO] memberlist: Suspect 127.0.0.1:21001 has failed, no acks received
+    2026/12/23 04:05:08 [INFO] serf: EventMemberFailed: 127.0.0.1:21001 127.0.0.1
+"""
+LIVES = {
+    "joined": [0.25],
+    "changed": [0.01, 0.02, 0.5],
+    "killed": [2.5],
+    "cpu": [0.0012],
+    "wake_ups": [2.5],
+    "disk_mb": [3.3],
+    "mistakes": [0],
+}
+
+
+def system(name: str, target: int | None = None) -> System:
+    return System(name, lambda *_: (), target=target)
+
+
+def test_facts_are_read_from_the_logs_of_all() -> None:
+    began = 1797497490.094712
+    assert list(read_facts(B, OURS.splitlines())) == [
+        Fact(began, B, "listener_started", B, None),
+        Fact(pytest.approx(began + 0.07758), B, "member_added", A, 3),
+        Fact(pytest.approx(began + 11.467183), B, "member_blacklisted", A, None),
+    ]
+    assert list(read_facts(C, KINSHIP.splitlines())) == [
+        Fact(1797497641.25, C, "listener_started", C, 0),
+        Fact(1797497642.5, C, "state_changed", A, 4),
+    ]
+    assert list(read_serf(B, SERF.splitlines(), 7.0)) == [
+        Fact(7.0, B, "listener_started", B, None),
+        Fact(7.0, B, "member_added", A, None),
+        Fact(7.0, B, "state_changed", A, None),
+        Fact(7.0, B, "member_blacklisted", A, None),
+    ]
+
+
+def test_all_know_when_the_last_one_does() -> None:
+    facts = [
+        Fact(1.0, B, "state_changed", A, 7),
+        Fact(5.0, B, "state_changed", A, 8),
+        Fact(6.0, C, "state_changed", A, 7),
+        Fact(6.5, B, "member_blacklisted", A, None),
+        Fact(7.0, C, "member_suspected", A, None),
+    ]
+    assert known_to_all_at(facts, [B, C], ["state_changed"]) == 6.0
+    assert known_to_all_at(facts, [B, C], ["state_changed"], since=2.0, state=7) == inf
+    assert known_to_all_at(facts, [B], ["state_changed"], since=2.0, state=8) == 5.0
+    assert known_to_all_at(facts, [B, C], SUSPECT) == 7.0
+    assert known_to_all_at(facts, [B, C], DEAD) == inf
+
+
+def test_all_take_a_member_for_alive_since_the_last_of_them_does() -> None:
+    facts = [
+        Fact(1.0, B, "member_added", A, 0),
+        Fact(2.0, C, "member_added", A, 0),
+        Fact(3.0, B, "member_blacklisted", A, None),
+    ]
+    assert alive_to_all_since(facts, [C]) == 2.0
+    assert alive_to_all_since(facts, [B, C]) == inf
+    facts += [Fact(4.0, B, "member_forgiven", A, 0), Fact(5.0, B, "state_changed", A, 1)]
+    assert alive_to_all_since(facts, [B, C]) == 4.0
+
+
+def test_the_table_has_medians_and_the_worst_and_what_misses_its_target() -> None:
+    crowd = {"crowd_joined": [43.2], "crowd_cpu": [161], "recovered": [2.0]}
+    late = {"changed": [], "killed": [3.0, inf, inf], "mistakes": [3]}
+    late |= {"crowd_joined": [inf], "crowd_cpu": [12], "recovered": [inf]}
+    results = [
+        Result(system("gossipd", 0), 20, LIVES | crowd),
+        Result(system("gossipd with a secret", 1), 20, LIVES),
+        Result(system("kinship 0.4.0"), 20, LIVES | late),
+    ]
+    head, _, *rows = as_markdown(results, 200).split("\n")
+    assert (
+        head
+        == "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes | at most |"
+    )
+    for row in (
+        "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |  |",
+        "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | not in time (not in time) |  |",
+        "| idle CPU, share of a core | **0.12%** | 0.12% | 0.12% | 0.10%; with a secret 0.20% |",
+        "| idle wake-ups per second | 2.5 | 2.5 | 2.5 | 3.0 |",
+        "| disk, with all packages | 3.3 MB | 3.3 MB | 3.3 MB | 25.0 MB; with a secret more |",
+        "| mass start of 200 nodes: convergence | **43 s** | - | not in time | 30 s; with a secret 120 s |",
+        "| mass start: total CPU time | 161 s | - | 12 s |  |",
+        "| mass start: CPU relative to gossipd | 1.0 | - | 0.1 | with a secret 2.3 |",
+        "| mass start: recovery from 20 s of overload | 2 s | - | not in time | 30 s |",
+        "| live nodes wrongly declared dead | 0 | 0 | 3 | 0 |",
+    ):
+        assert row in rows
+
+
+@pytest.mark.parametrize("name", ["gossipd", "Serf"])
+def test_three_real_nodes_run_the_whole_race(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    if name == "Serf" and which("serf") is None:
+        pytest.skip("there is no Serf here")
+    monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
+    racer = serf() if name == "Serf" else gossipd()
+    assert racer is not None and racer.name.startswith(name) and racer.disk_bytes > 1_000_000
+    lives = measure_lives(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
+    times = [time for name in ("joined", "changed", "killed", "stopped") for time in lives[name]]
+    assert len(times) == 4 and min(times) > 0 and max(times) < inf
+    assert len(lives["suspected"]) == racer.tells_suspicions
+    assert lives["suspected"] <= lives["killed"]
+    assert min(*lives["rss_mib"], *lives["disk_mb"]) > 1
+    assert min(*lives["start_cpu"], *lives["wake_ups"]) > 0
+
+
+def test_a_crowd_starts_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("_CROWD_WITHIN_S", 1.0), ("_LATE_S", 1.0), ("_SETTLE_S", 0.0)):
+        monkeypatch.setattr(runner, name, value)
+    crowd = measure_crowd(gossipd(), 3)
+    assert 0 < crowd["crowd_joined"][0] < inf and crowd["crowd_cpu"][0] > 0.1 and crowd["recovered"][0] < inf
+
+
+def test_a_missing_rival_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(RaceError, match="`make race` installs it"):
+        kinship(tmp_path / "python")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert serf() is None
+
+
+def test_a_node_that_ends_stops_the_race_with_its_reason() -> None:
+    broken = System("broken", lambda *_: ("sh", "-c", "echo no luck >&2; exit 1"))
+    with pytest.raises(RaceError, match=r"broken at .* ended: no luck"):
+        measure_lives(broken, 2, changes=0, deaths=0, rest_s=0.0, rng=Random(1))
+
+
+def test_the_table_has_a_place_in_the_documents() -> None:
+    parser = ArgumentParser()
+    doc_tables.add_write(parser, "race")
+    page = ROOT / "docs" / "PERFORMANCE.md"
+    assert parser.parse_args(["--write", str(page)]).write == page
+
+
+def test_the_memory_of_a_node_with_a_shell_is_measured(monkeypatch):
+    monkeypatch.setattr(runner, "_SETTLE_S", 0.1)
+    assert measure_shell_memory(gossipd().shell_command) > 20 * 2**20
+
+
+def expected_summary(report):
+    """Return the summary that agrees with the full table in a report, cell by cell."""
+    table = [line[1:-1].split("|") for line in report.splitlines() if line.startswith("|")]
+    head, _, *rows = ([cell.strip() for cell in line] for line in table)
+    size = head[1].rpartition(", ")[2]
+    columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
+    omitted = {row.what for row in race_table.ROWS.values() if not row.is_in_summary}
+    titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
+    lines = [
+        (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
+        for row in rows
+        if row[0] not in omitted
+    ]
+    return "\n".join(tables.markdown(titles, lines))
+
+
+def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
+    page, readme, other = (tmp_path / name for name in ("PERFORMANCE.md", "README.md", "notes.md"))
+    empty = "<!-- race -->\n<!-- end of race -->\n"
+    for path in (page, readme, other):
+        path.write_text(empty)
+    monkeypatch.setattr(race_table, "PERFORMANCE_PAGE", page.resolve())
+    monkeypatch.setattr(race_table, "README", readme)
+    figures = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
+    ours, rival = system("gossipd", 0), system("Serf 0.8")
+    results = [Result(ours, 20, figures), Result(rival, 20, {"cpu": [0.0005]}), Result(ours, 100, figures)]
+    report, summary = as_markdown(results, 0), summary_as_markdown(results, 0)
+    assert summary == expected_summary(report)
+
+    publish(other, report, summary)
+    assert readme.read_text() == empty
+
+    publish(page, report, summary)
+    assert report in page.read_text()
+    assert readme.read_text().splitlines()[1:-1] == [
+        "| 20 nodes | gossipd | Serf 0.8 |",
+        "| --- | --- | --- |",
+        "| a change reaches all nodes | 0.02 s | - |",
+        "| idle CPU, share of a core | 0.12% | 0.05% |",
+    ]
+
+
+def test_the_readme_summarises_the_published_run_which_includes_serf():
+    def table_in(path):
+        return path.read_text().partition("<!-- race -->")[2].partition("<!-- end of race -->")[0].strip()
+
+    summary = table_in(race_table.README)
+    assert summary == expected_summary(table_in(race_table.PERFORMANCE_PAGE))
+    assert "| Serf " in summary.splitlines()[0]

@@ -1,0 +1,43 @@
+"""What sockets can do differs between systems; an option that only saves something may fail."""
+
+from __future__ import annotations
+
+import errno
+import socket
+
+import pytest
+
+from gossip.util import system
+from tests.support.processes import HOST
+
+
+class Emulated(socket.socket):
+    """A socket in a container of another architecture, where the emulator knows few options."""
+
+    def setsockopt(self, *_: object) -> None:
+        raise OSError(errno.ENOPROTOOPT, "Protocol not available")
+
+
+def test_a_call_works_where_options_are_refused() -> None:
+    with socket.create_server((HOST, 0)) as server, Emulated() as sock:
+        system.call_from(sock, HOST)
+        system.speak_at_once(sock)
+        sock.connect(server.getsockname())
+        caller, (ip, _) = server.accept()
+        with caller:
+            sock.sendall(b"#ask\n")
+            assert (ip, caller.recv(5)) == (HOST, b"#ask\n")
+
+
+@pytest.mark.portable
+def test_what_was_read_is_acknowledged() -> None:
+    with socket.create_server((HOST, 0)) as server, socket.create_connection(server.getsockname()) as sock:
+        caller, _ = server.accept()
+        with caller:
+            sock.setblocking(False)
+            sent = sock.send(bytes(4 * 1024 * 1024))
+            assert 0 < system.unacknowledged(sock) <= sent
+            while sent > 0:
+                sent -= len(caller.recv(65_536))
+            while system.unacknowledged(sock):
+                pass

@@ -1,0 +1,125 @@
+"""One door for text from people: the same text comes out however it was saved, or the cause is named."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import lzma
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from gossip.util.paths import place
+from gossip.util.text_file import Unreadable, lines, read_kept, read_lines, read_pem, read_text
+
+TEXT = "name = 東京\n\nund Köln\n"
+PLAIN = TEXT.encode()
+SAVED = {
+    "plain": PLAIN,
+    "mark": b"\xef\xbb\xbf" + PLAIN,
+    "crlf": PLAIN.replace(b"\n", b"\r\n"),
+    "cr": PLAIN.replace(b"\n", b"\r"),
+    "utf-16-le": b"\xff\xfe" + TEXT.encode("utf-16-le"),
+    "utf-16-be": b"\xfe\xff" + TEXT.encode("utf-16-be"),
+    "gz": gzip.compress(PLAIN),
+    "gz of two parts": gzip.compress(PLAIN[:9]) + gzip.compress(PLAIN[9:]),
+    "xz": lzma.compress(PLAIN),
+    "bz2": bz2.compress(PLAIN),
+    "gz of a Windows file": gzip.compress(b"\xff\xfe" + TEXT.replace("\n", "\r\n").encode("utf-16-le")),
+}
+UNREADABLE = {
+    "not UTF-8 at line 3 (byte F6, ö in Latin-1)": b"a\nb\nK\xf6ln",
+    "this is UTF-16 without a byte-order mark; save it as UTF-8": "name".encode("utf-16-le"),
+    "this is UTF-16 without a byte-order mark; save": "name".encode("utf-16-be"),
+    "this is UTF-32; save it as UTF-8": "name".encode("utf-32"),
+    "damaged: this begins as UTF-16, but goes on otherwise (truncated data)": b"\xff\xfen\0a",
+    "damaged: it has only zero bytes, as after a power cut": bytes(100),
+    "damaged (Compressed file ended before the end-of-stream marker was": gzip.compress(PLAIN)[:-9],
+    "damaged (Error -3 while decompressing data": gzip.compress(PLAIN)[:10] + b"\xff" * 20,
+    "damaged (Corrupt input data)": lzma.compress(PLAIN)[:40] + b"x" * 40,
+    "damaged (Invalid data stream)": bz2.compress(PLAIN)[:20] + b"x" * 40,
+    "this is a ZIP archive, or a document of Excel or Word": b"PK\x03\x04...",
+    "this is packed by zstd: unpack it first": b"\x28\xb5\x2f\xfd...",
+    "longer than 1000 bytes, the most that is read": b"x" * 1001,
+    "longer than 1000 bytes, the most": gzip.compress(bytes(10**7)),
+}
+
+
+@pytest.mark.parametrize("how", SAVED)
+def test_a_text_is_the_same_however_it_was_saved(how: str, tmp_path: Path) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(SAVED[how])
+    assert read_text(file, 1000) == TEXT
+    if how != "cr":
+        assert list(read_lines(str(file), 1000)) == PLAIN.splitlines()
+
+
+@pytest.mark.parametrize("reason", UNREADABLE)
+def test_what_cannot_be_read_is_named(reason: str, tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(UNREADABLE[reason])
+    with pytest.raises(Unreadable) as refused:
+        read_text(tmp_path / "file", 1000)
+    assert str(refused.value).startswith(reason)
+
+
+@pytest.mark.parametrize("path", ["/no/such", "a\0b", "/"])
+def test_a_path_that_cannot_be_opened(path: str) -> None:
+    with pytest.raises(Unreadable, match=r"^cannot be read \(.+\)$"):
+        read_text(path, 1000)
+
+
+def test_a_file_without_an_end_is_left_at_the_limit() -> None:
+    with pytest.raises(Unreadable, match="longer than 1 MiB"):
+        read_text("/dev/zero", 1 << 20)
+
+
+def test_home_is_found_however_it_is_written(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "file").write_text("x")
+    for path in ("~/file", "$HOME/file", "${HOME}/file"):
+        assert read_text(path, 10) == "x"
+    assert place("$HOMER/file") == "$HOMER/file" and place("a/$HOME") == "a/$HOME"
+
+
+def test_other_bytes_are_kept_where_a_file_is_written_back(tmp_path: Path) -> None:
+    data = b"\xef\xbb\xbf127.0.0.1 localhost\r\n# gr\xf6\xdfe\n"
+    (tmp_path / "hosts").write_bytes(data)
+    assert read_kept(tmp_path / "hosts", 1000).encode("utf-8", "surrogateescape") == data
+
+
+def test_a_pem_file_may_have_any_text_between_its_blocks(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_bytes(b"\xef\xbb\xbfS=K\xf6ln\n-----BEGIN")
+    assert read_pem(tmp_path / "ca.pem") == b"S=K\xf6ln\n-----BEGIN"
+
+
+def test_a_line_comes_before_the_stream_has_ended() -> None:
+    """Somebody types commands into a pipe, and each is answered at once."""
+    asked = []
+
+    def typed() -> Iterator[bytes]:
+        for chunk in (b"7\n", b"B", b"Z\n", b"\xef\xbb", b"\n!"):
+            asked.append(chunk)
+            yield chunk
+
+    got = lines(typed(), 100)
+    assert next(got) == b"7" and asked == [b"7\n"]
+    assert next(got) == b"BZ" and asked[-1] == b"Z\n"
+    assert list(got) == [b"\xef\xbb", b"!"]
+
+
+@pytest.mark.parametrize("pack", [gzip.compress, lzma.compress, bytes])
+def test_too_long_a_line_is_left_out(pack: Callable[[bytes], bytes], tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(pack(b"a\n" + b"x" * 3_000_000 + b"\nb\n" + b"y" * 3_000_000))
+    assert list(read_lines(str(tmp_path / "log"), 10_000_000, longest=1000)) == [b"a", None, b"b", None]
+
+
+def test_a_log_that_was_cut_while_its_program_wrote_on(tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(bytes(5_000_000) + b"a\nb")
+    assert list(read_lines(str(tmp_path / "log"), 10_000_000, longest=1000)) == [b"a", b"b"]
+
+
+def test_standard_input_may_be_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", None)
+    with pytest.raises(Unreadable, match="standard input is closed"):
+        list(read_lines("-", 10))

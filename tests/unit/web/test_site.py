@@ -1,0 +1,187 @@
+"""The live page without a browser: whom it answers, what it lets them do, and what it sends to slow ones."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from math import inf
+from typing import Any
+
+import gevent
+import pytest
+from msgspec.structs import replace
+
+from gossip.core.events import HintHeard, MemberBlacklisted, MemberSuspected, StateChanged
+from gossip.monitoring.http_pages import Page
+from gossip.web import cluster_feed, event_feed
+from gossip.web.site import Site
+from tests.support.fake_node import BAD, OWN, PEER, FakeConsole
+from tests.support.processes import ROOT
+
+NEWS = StateChanged(PEER, 1, 2, 1_630_281_200, "first-hand")
+
+
+def ask(site: Site, path: str = "/", method: str = "GET", query: str = "", **headers: str) -> Page:
+    environ = {
+        "PATH_INFO": path,
+        "REQUEST_METHOD": method,
+        "QUERY_STRING": query,
+        "HTTP_HOST": "127.0.0.1:81",
+    }
+    return site.answer(environ | {f"HTTP_{name.upper()}": value for name, value in headers.items()})
+
+
+def status(page: Page) -> int:
+    return int(page.status[:3])
+
+
+def test_every_file_comes_with_the_strict_policy() -> None:
+    site = Site([FakeConsole()])
+    for path in ("/", "/page/live.js", "/page/page.css", "/page/nope", "/page/../site.py", "/page/events"):
+        headers = dict(ask(site, path).headers)
+        assert headers["Content-Security-Policy"].startswith("default-src 'none'; script-src 'self';")
+    assert status(ask(site, "/page/../site.py")) == 404
+
+
+def test_no_text_becomes_html_or_code() -> None:
+    """The scripts have no way to do it, so a member's name can't."""
+    for script in (ROOT / "gossip" / "page" / "static").glob("*.js"):
+        found = re.search(
+            r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|eval|Function\(",
+            script.read_text(),
+        )
+        assert found is None, f"{script}: {found}"
+
+
+def test_a_real_node_can_only_be_looked_at() -> None:
+    site = Site([FakeConsole()])
+    assert status(ask(site, "/page/do/kill", "POST", authorization="Bearer ")) == 405
+    assert status(ask(site, "/page/do/kill")) == status(ask(site, "/page/stage")) == 404
+    assert status(ask(site, "/", "POST")) == 405
+    assert b"page/demo." not in ask(site).body
+
+
+def test_the_page_reads_no_tables_but_those_of_members() -> None:
+    site = Site([FakeConsole()])
+    assert status(ask(site, "/page/table", query=f"node={OWN}&of=10.0.0.1:22")) == 404
+    assert status(ask(site, "/page/table", query=f"node={PEER}&of={PEER}")) == 404
+    assert status(ask(site, "/page/table", query=f"node={OWN}&of={PEER}")) == 200
+    gone = ask(site, "/page/table", query=f"node={OWN}&of={BAD}")
+    assert json.loads(gone.body) == {"lines": [], "gone": "dead"}
+    assert b"is well" in ask(site, "/page/story", query=f"node={OWN}&of={PEER}").body
+
+
+def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
+    """Return the next lines that a browser gets."""
+    message = next(batches)
+    assert message.startswith(b"data: [") and message.endswith(b"]\n\n")
+    return json.loads(message[6:])  # type: ignore[no-any-return]
+
+
+def test_a_browser_gets_a_picture_and_then_the_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = FakeConsole()
+    batches = event_feed.Feed([node]).batches()
+    assert not node.watchers
+    assert next(batches).startswith(b"retry")
+    (picture,) = lines_of(batches)
+    assert picture["event"] == "picture"
+    assert [row[:2] for row in picture["rows"]] == [[str(OWN), 3], [str(PEER), 1]]
+    for watcher in node.watchers:
+        watcher(NEWS)
+    (line,) = lines_of(batches)
+    assert (line["event"], line["node"], line["member"], line["state"]) == (
+        "state_changed",
+        str(OWN),
+        str(PEER),
+        2,
+    )
+    batches.close()  # type: ignore[attr-defined]
+    assert not node.watchers  # with nobody looking the page costs nothing
+
+
+def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of_life(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(cluster_feed, "_LOOK_S", 0.001)
+    monkeypatch.setattr(cluster_feed, "_ALIVE_S", 0.0)
+    monkeypatch.setattr(cluster_feed, "_SHARE", inf)
+    node = FakeConsole()
+    batches = cluster_feed.Machines(node, "gossipd --join me").batches()
+
+    def news() -> Any:
+        return json.loads(next(batches)[6:])
+
+    assert next(batches).startswith(b"retry")
+    first = news()
+    assert first["is_all"] and first["invitation"] == "gossipd --join me"
+    assert [(row["address"], row["health"]) for row in first["machines"]] == [
+        (str(OWN), "well"),
+        (str(PEER), "well"),
+    ]
+    assert "machines" not in news()
+    node.others = [replace(node.others[0], failures=1)]
+    node.history.take(MemberSuspected(PEER, 1), 1.0)
+    changed = news()
+    assert [(row["address"], row["health"]) for row in changed["machines"]] == [(str(PEER), "in doubt")]
+    node.others = []
+    for member in (PEER, BAD):
+        node.history.take(MemberBlacklisted(member, "refused", 1.0), 2.0)
+    gone = news()
+    assert gone["gone"] == [str(PEER)] and not gone["machines"]
+    (line,) = gone["lines"]  # what happens to several at once
+    assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are dead: they refuse connections")
+
+
+def test_a_browser_hears_where_the_others_disagree() -> None:
+    node = FakeConsole()
+    node.tables[PEER] = f"{PEER},1630281124,1\n".encode()  # it doesn't list this node
+    node.history.note("joined", PEER, 1.0)
+    told = json.loads(ask(Site([node]), "/page/disagree").body)
+    assert told == {"lines": [f"{PEER} agrees with {OWN}."], "says": {str(PEER): 0}}
+
+
+def test_a_browser_hears_what_happened_before_it_came() -> None:
+    node = FakeConsole()
+    node.history.take(MemberBlacklisted(PEER, "refused", 1.0), 2.0)
+    batches = event_feed.Feed([node]).batches()
+    next(batches)
+    past, picture = lines_of(batches)
+    assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: it refuses connections"}]
+    assert picture["event"] == "picture"
+
+
+def test_a_slow_browser_loses_lines_and_gets_a_new_picture(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_feed, "_WAITING_MAX", 3)
+    node = FakeConsole()
+    one = event_feed.Feed([node])
+    batches = one.batches()
+    next(batches), lines_of(batches)
+    for _ in range(9):
+        node.watchers[0](NEWS)
+        gevent.sleep(0)
+        assert all(len(viewer.lines) <= 3 for viewer in one._viewers)
+    assert lines_of(batches)[0]["event"] == "picture"
+
+
+def test_a_liar_cannot_flood_the_page() -> None:
+    node = FakeConsole()
+    batches = event_feed.Feed([node]).batches()
+    next(batches), lines_of(batches)
+    for _ in range(1000):
+        node.watchers[0](HintHeard(PEER, str(BAD), 1_630_281_200, 2))
+    node.watchers[0](NEWS)
+    *hints, news = lines_of(batches)
+    assert news["event"] == "state_changed" and 0 < len(hints) < 200
+
+
+def test_a_node_imports_the_page_only_for_a_browser() -> None:
+    """The modules of a node with `http.listen` are those of `open_http`."""
+    code = (
+        "import sys, gossip.agent.process, gossip.monitoring.http_server, gossip.monitoring.http_pages;"
+        "print(*sys.modules)"
+    )
+    found = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert "gossip.agent.process" in found.stdout and "gossip.web" not in found.stdout

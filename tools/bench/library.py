@@ -1,0 +1,96 @@
+"""What the library costs a program, beside kinship: `python -m tools.bench.library` prints these rows.
+
+`make bench` installs kinship.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from statistics import median
+from time import perf_counter
+from types import SimpleNamespace
+from typing import Any, cast
+
+from gossip.client.cluster import Cluster
+from gossip.client.members import Member, Tags
+from gossip.client.session import Session
+from gossip.client.snapshot import Known
+from gossip.util import terminal
+from tools.bench.rows import Row, as_markdown, bounded, compared, ms, us
+from tools.bench.servers import BenchError
+from tools.race.systems import KINSHIP_PROGRAMS, KINSHIP_PYTHON
+
+_STARTS, _MEMBERS, _KEYS, _ROUNDS = 5, 1000, 100, 9
+_START_S, _MEMBERS_S, _OWNER_S = 0.2, 0.000_01, 0.000_1
+
+
+def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[Row]:
+    """Start nodes as programs do, and ask a copy of many members. `python` is one that has kinship."""
+    theirs = _kinship(python, starts)
+    name = f"kinship {theirs['version']}"
+    usable = [_start() for _ in range(starts)]
+    begun = median(_begin() for _ in range(starts))
+    cluster = _large()
+    cluster.members(role="cache")  # finds out who has the tag
+    listed = _mean(lambda _: cluster.members(role="cache"))
+    new, known = _mean(cluster.owner, name=""), _mean(cluster.owner)
+    among = f"`owner(key)` among {_MEMBERS:,} members"
+    return [
+        bounded("a `Cluster`, until it can be used", usable, _START_S, ms),
+        compared("`Cluster(wait=False)`", [begun], [median(theirs["start"])], ms, name),
+        bounded(f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_S, us),
+        bounded(f"{among}, asked before", [known], _OWNER_S, us),
+        compared(f"{among}, a new key", [new], [theirs["owner"]], us, name),
+    ]
+
+
+def _kinship(python: Path, starts: int) -> dict[str, Any]:
+    command = [*map(str, (python, "-P", KINSHIP_PROGRAMS, "library", starts, _MEMBERS, _KEYS))]
+    try:
+        told: dict[str, Any] = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise BenchError(f"{python} has no kinship; `make bench` installs it") from error
+    return told
+
+
+def _start() -> float:
+    """Return how long a program waits for its node, without the time in which that had to wait for a core."""
+    began = perf_counter()
+    with Cluster() as cluster:
+        took_s = perf_counter() - began
+        assert cluster._process is not None
+        waited_ns = int(Path(f"/proc/{cluster._process.pid}/schedstat").read_text("utf-8").split()[1])
+        return took_s - waited_ns / 1e9
+
+
+def _begin() -> float:
+    began = perf_counter()
+    with Cluster(wait=False):
+        return perf_counter() - began
+
+
+def _large() -> Cluster:
+    """Return a Cluster without a node that knows many members."""
+    addresses = [f"10.0.{number >> 8}.{number & 255}:5001" for number in range(_MEMBERS)]
+    known = Known({address: Member(address, tags=Tags(role="cache")) for address in addresses})
+    cluster = Cluster.__new__(Cluster)
+    cluster._stand_on(cast(Session, SimpleNamespace(known=known)))
+    return cluster
+
+
+def _mean(ask: Callable[[str], object], name: str = "user") -> float:
+    """Return the mean seconds of a call with each of some keys, as it is in most rounds."""
+    spent = []
+    for turn in range(_ROUNDS):
+        began = perf_counter()
+        for number in range(_KEYS):
+            ask(f"{name}:{number}" if name else f"{turn}:{number}")
+        spent.append((perf_counter() - began) / _KEYS)
+    return median(spent)
+
+
+if __name__ == "__main__":
+    terminal.put([as_markdown(measure())])

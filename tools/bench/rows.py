@@ -1,0 +1,91 @@
+"""The tables that `make bench` prints and writes.
+
+A row has a figure, its baseline from the same run, and their ratio.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from statistics import median
+from typing import Literal
+
+from gossip.util.tables import markdown
+
+_HEAD = ("what", "measured", "baseline of the same run", "ratio: median (range)", "target", "")
+Text = Callable[[float], str]
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One figure. `ratios` has one value per round, and their median counts. `sign` belongs to `target`."""
+
+    what: str
+    measured: str
+    baseline: str
+    ratios: tuple[float, ...]
+    target: float | None = None
+    sign: Literal["<=", ">="] = "<="
+
+    @property
+    def ratio(self) -> float:
+        return median(self.ratios)
+
+    @property
+    def is_met(self) -> bool | None:
+        """Whether the ratio meets the target; None without a target."""
+        if self.target is None:
+            return None
+        return self.ratio <= self.target if self.sign == "<=" else self.ratio >= self.target
+
+    @property
+    def cells(self) -> tuple[str, ...]:
+        spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
+        target = "" if self.target is None else f"{self.sign.replace('=', '')}= {self.target:g}"
+        verdict = {None: "", True: "met", False: "**not met**"}[self.is_met]
+        return (self.what, self.measured, self.baseline, f"{self.ratio:.3g}{spread}", target, verdict)
+
+
+def bounded(what: str, found: Sequence[float], most: float, text: Text) -> Row:
+    return Row(what, text(median(found)), text(most), tuple(each / most for each in found), 1.0)
+
+
+def compared(
+    what: str,
+    ours: Sequence[float],
+    theirs: Sequence[float],
+    text: Text,
+    name: str,
+    target: float | None = None,
+    sign: Literal["<=", ">="] = "<=",
+) -> Row:
+    """Return a row for a figure that was measured in turns with its baseline, which has this name."""
+    ratios = tuple(one / other for one, other in zip(ours, theirs, strict=True))
+    return Row(what, text(median(ours)), f"{text(median(theirs))} {name}", ratios, target, sign)
+
+
+def as_markdown(rows: Sequence[Row]) -> str:
+    return "\n".join(markdown(_HEAD, (row.cells for row in rows)))
+
+
+def for_page(rows: Sequence[Row]) -> str:
+    """Return the figures above half of what they may be, each with that; bold if it is more."""
+    table: list[tuple[str, str, str]] = []
+    for row in rows:
+        if row.target is not None and row.sign == "<=" and row.ratio > row.target / 2:
+            measured = row.measured if row.is_met else f"**{row.measured}**"
+            times = "" if row.target == 1 else f"{row.target:g} x "
+            table.append((row.what, measured, f"{times}{row.baseline}"))
+    return "\n".join(markdown(("what", "measured", "at most"), table))
+
+
+def ms(seconds: float) -> str:
+    return f"{1000 * seconds:.2f} ms"
+
+
+def us(seconds: float) -> str:
+    return f"{1_000_000 * seconds:.1f} µs"
+
+
+def of_a_core(share: float) -> str:
+    return f"{share:.2%} of a core"

@@ -1,0 +1,385 @@
+"""Let gossipd race other membership programs: `python -m tools.race.runner [--write FILE]`.
+
+They are kinship, a library in Python and Rust, and Serf, if it is installed. All run as real processes on
+loopback with default settings. Their logs say what each node notices, so that watching costs next to nothing.
+With `--write`, the table replaces the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
+If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import pty
+import signal
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from io import RawIOBase
+from itertools import count
+from math import inf
+from pathlib import Path
+from random import Random
+from select import select
+from statistics import fmean
+from time import monotonic, sleep, time
+
+from gossip.client.subprocesses import last_line
+from gossip.config.secret_file import new_secret, written
+from gossip.load.target import HOST, free_ports, process_group
+from gossip.load.usage import Usage, usage_of
+from gossip.util import doc_tables
+from gossip.util import terminal as screen
+from tools.race.systems import (
+    DEAD,
+    KINSHIP_PYTHON,
+    LISTENS,
+    SUSPECT,
+    Fact,
+    RaceError,
+    System,
+    alive_to_all_since,
+    gossipd,
+    kinship,
+    known_to_all_at,
+    serf,
+)
+from tools.race.table import Figures, Result, as_markdown, publish, summary_as_markdown
+
+_WAIT_S = 90.0
+_LOOK_EVERY_S = 0.05  # what is seen in the logs only then may be so much late
+_SETTLE_S = 10.0
+_CROWD_WITHIN_S, _LOOK_AT_CROWD_S = 50.0, 0.5
+_CROWD_WAIT_S = 150.0
+_LATE_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # each node may run in one of so many turns
+_BEHIND = ("nice", "-n", "5")  # so that this process can start the next one though all keep the machine busy
+
+
+def main(argv: Sequence[str]) -> int:
+    args = _arguments(argv)
+    began = monotonic()
+    try:
+        with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
+            results = list(_run(args, Path(folder, "secret")))
+    except (RaceError, OSError, subprocess.CalledProcessError) as error:
+        screen.note(f"race: {error}")
+        return 1
+    note = "Times are medians, with the slowest trial in parentheses. Bold figures miss their target."
+    text = f"{doc_tables.machine(monotonic() - began)}\n\n{as_markdown(results, args.start)}\n\n{note}"
+    screen.put([text])
+    if args.write is not None:
+        publish(args.write, text, summary_as_markdown(results, args.start))
+    return 0
+
+
+def _arguments(argv: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tools.race.runner", description=__doc__)
+    add = parser.add_argument
+    sizes = "the sizes of gossipd's clusters; all others have the first (default 20 100)"
+    add("--nodes", type=int, nargs="+", default=[20, 100], metavar="N", help=sizes)
+    add("--changes", type=int, default=10, metavar="N", help="changes of state (default 10)")
+    add("--deaths", type=int, default=3, metavar="N", help="deaths of each kind (default 3)")
+    add("--rest-s", type=float, default=20.0, metavar="S", help="time at rest (default 20)")
+    start = "how many nodes start within 50 s; they need 50 MiB each, and two minutes for each system"
+    add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
+    doc_tables.add_write(parser, "race")
+    args = parser.parse_args(argv)
+    if min(args.nodes) < 2 * args.deaths + 2:
+        parser.error(f"--nodes is at least {2 * args.deaths + 2}, because two must survive all --deaths")
+    if args.start and args.start < 2:
+        parser.error("--start is 0 or at least 2")
+    return args
+
+
+def _run(args: argparse.Namespace, secret: Path) -> Iterator[Result]:
+    """Measure one after the other; make a secret in this file."""
+    secret.write_text(written([new_secret()]), "utf-8")
+    secret.chmod(0o600)
+    first, *others = args.nodes
+    ours, rival = gossipd(), serf()
+    racers = [ours, gossipd(secret), kinship(KINSHIP_PYTHON), *([rival] if rival else [])]
+    if rival is None:
+        screen.note("race: there is no `serf` here, so it has no column")
+    clusters = [*((system, first) for system in racers), *((ours, size) for size in others)]
+    for nth, (system, size) in enumerate(clusters):
+        screen.note(f"race: {system.name}, {size} nodes ...")
+        figures = measure_lives(system, size, args.changes, args.deaths, args.rest_s, Random())
+        if system.shell_command is not None and nth < len(racers):
+            figures = {**figures, "shell_rss_mib": [measure_shell_memory(system.shell_command) / 2**20]}
+        if args.start and nth < len(racers):
+            screen.note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
+            crowd = measure_crowd(system, args.start)
+            mistakes = [sum((*figures["mistakes"], *crowd["mistakes"]))]
+            figures = {**figures, **crowd, "mistakes": mistakes}
+        yield Result(system, size, figures)
+
+
+# What is measured: a cluster that lives and loses members, and a crowd that starts.
+
+
+def measure_lives(
+    system: System, size: int, changes: int, deaths: int, rest_s: float, rng: Random
+) -> Figures:
+    with cluster_of(system, size) as (cluster, addresses):
+        start_cpu_s = _start(cluster, addresses)
+        joined_s = cluster.wait(cluster.all_know_all_since) - cluster.all_listen_at()
+        sleep(_SETTLE_S)
+        cpu, wake_ups, rss_bytes = _at_rest(cluster, rest_s)
+        changes_s = [_change(cluster, nth, rng) for nth in range(changes)]
+        killed = [_strike(cluster, signal.SIGKILL, rng) for _ in range(deaths)]
+        stopped = [_strike(cluster, signal.SIGSTOP, rng) for _ in range(deaths)]
+        return {
+            "joined": [joined_s],
+            "changed": changes_s,
+            "suspected": [suspected_s for suspected_s, _ in killed if system.tells_suspicions],
+            "killed": [dead_s for _, dead_s in killed],
+            "stopped": [dead_s for _, dead_s in stopped],
+            "cpu": [cpu],
+            "wake_ups": [wake_ups],
+            "rss_mib": [rss_bytes / 2**20],
+            "start_cpu": [start_cpu_s],
+            "disk_mb": [system.disk_bytes / 1e6],
+            "mistakes": [cluster.mistakes()],
+        }
+
+
+def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
+    """Return the RSS in bytes of a single idle node whose interactive shell is open on a pseudo-terminal."""
+    address = f"{HOST}:{free_ports(1)[0]}"
+    controller, terminal = pty.openpty()
+    with (
+        open(controller, "rb", buffering=0) as screen_output,
+        open(terminal, "r+b", buffering=0) as tty,
+        tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory,
+        subprocess.Popen(
+            command(address, Path(directory, "control.sock")),
+            stdin=tty,
+            stdout=tty,
+            stderr=tty,
+            env={**os.environ, "TERM": "xterm", "HOME": directory},
+            process_group=process_group().pid,
+        ) as node,
+    ):
+        try:
+            _wait_for_prompt(screen_output, f"{address}>".encode())
+            _discard_output(screen_output, _SETTLE_S)
+            usage = usage_of(node.pid)
+        finally:
+            node.kill()
+    if usage is None:
+        raise RaceError("the node with a shell ended before its memory was measured")
+    return usage.rss_bytes
+
+
+def _wait_for_prompt(terminal: RawIOBase, prompt: bytes) -> None:
+    printed, deadline = b"", monotonic() + _WAIT_S
+    while prompt not in printed:
+        if not select([terminal], [], [], max(0.0, deadline - monotonic()))[0]:
+            raise RaceError(f"the shell showed no prompt within {_WAIT_S:.0f} s: {last_line(printed)}")
+        printed += terminal.read(4096) or b""
+
+
+def _discard_output(terminal: RawIOBase, duration_s: float) -> None:
+    """Keep reading for a while, because a node blocks when its terminal is full."""
+    deadline = monotonic() + duration_s
+    while (left_s := deadline - monotonic()) > 0:
+        if select([terminal], [], [], left_s)[0]:
+            terminal.read(4096)
+
+
+def measure_crowd(system: System, size: int) -> Figures:
+    """Start many nodes in 50 seconds, more than the machine can easily start, and wait until all know all.
+
+    Then let all be late for a while.
+    """
+    with cluster_of(system, size) as (cluster, addresses):
+        began = monotonic()
+        for nth, address in enumerate(addresses):
+            sleep(max(0.0, began + nth * _CROWD_WITHIN_S / size - monotonic()))
+            cluster.start(address, addresses[0], by=_BEHIND)
+        started = time()
+        joined_s = cluster.wait(cluster.all_know_all_since, _CROWD_WAIT_S, _LOOK_AT_CROWD_S) - started
+        cpu_s, mistakes = sum(used.cpu_s for used in cluster.usages()), cluster.mistakes()
+        ended = _be_late(cluster)
+        sleep(_SETTLE_S)  # a node that was late may be called dead only now
+        recovered_s = cluster.wait(cluster.all_know_all_since, every_s=_LOOK_AT_CROWD_S) - ended
+        return {
+            "crowd_joined": [max(0.0, joined_s)],
+            "crowd_cpu": [cpu_s],
+            "recovered": [max(0.0, recovered_s)],
+            "mistakes": [mistakes],
+        }
+
+
+def _be_late(cluster: Cluster) -> float:
+    """Give each node a tenth of the time for a while, as on a busy machine; return when that ended."""
+    nodes, began = [*cluster.nodes.values()], monotonic()
+
+    def signal_all(some: Sequence[subprocess.Popen[bytes]], number: signal.Signals) -> None:
+        for node in some:
+            node.send_signal(number)
+
+    signal_all(nodes, signal.SIGSTOP)
+    for turn in count():
+        if monotonic() - began > _LATE_S:
+            break
+        part = nodes[turn % _PARTS :: _PARTS]
+        signal_all(part, signal.SIGCONT)
+        sleep(_TURN_S)
+        signal_all(part, signal.SIGSTOP)
+    signal_all(nodes, signal.SIGCONT)
+    return time()
+
+
+def _start(cluster: Cluster, addresses: Sequence[str]) -> float:
+    """Start a node, then all others at once, which join it; return the CPU time that the first one needed."""
+    seed, *others = addresses
+    cpu_s = 0.0
+    for started in ([seed], others):
+        for address in started:
+            cluster.start(address, seed)
+        if cluster.wait(cluster.all_listen_at) == inf:
+            raise RaceError(f"not all nodes listened within {_WAIT_S:.0f} s")
+        cpu_s = cpu_s or sum(used.cpu_s for used in cluster.usages())
+    return cpu_s
+
+
+def _at_rest(cluster: Cluster, rest_s: float) -> tuple[float, float, float]:
+    """Return what a node uses on average: its share of a core, its wake-ups a second, and bytes of memory."""
+
+    def usage() -> tuple[float, float, float]:
+        used = cluster.usages()
+        woken = fmean(_wake_ups(node.pid) for node in cluster.nodes.values())
+        return fmean(each.cpu_s for each in used), woken, fmean(each.rss_bytes for each in used)
+
+    began, (cpu_s, woken, _) = monotonic(), usage()
+    sleep(rest_s)
+    after_s, woken_after, rss_bytes = usage()
+    took_s = monotonic() - began
+    return (after_s - cpu_s) / took_s, (woken_after - woken) / took_s, rss_bytes
+
+
+def _wake_ups(pid: int) -> int:
+    """Return how often the threads of a process have waited for something."""
+    woken = 0
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):  # it has just ended
+            told = (thread / "status").read_text("utf-8")
+            woken += int(told.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+    return woken
+
+
+def _change(cluster: Cluster, nth: int, rng: Random) -> float:
+    """Give a node a state that it hasn't had, and return how long it takes until all others know it."""
+    sleep(rng.random())  # so that no system's rounds are in step with the changes
+    nodes = list(cluster.nodes)
+    address, state = nodes[nth % len(nodes)], 1 + nth // len(nodes) % 9
+    since = time()
+    cluster.set_state(address, state)
+    others, facts = cluster.nodes.keys() - {address}, cluster.facts[address]
+    return cluster.wait(lambda: known_to_all_at(facts, others, ["state_changed"], since, state)) - since
+
+
+def _strike(cluster: Cluster, how: signal.Signals, rng: Random) -> tuple[float, float]:
+    """Hit a random node; return after how long all others suspect it, and know it as dead."""
+    sleep(1 + rng.random())
+    address = rng.choice(list(cluster.nodes))
+    facts = cluster.facts[address]
+    victim = cluster.nodes.pop(address)
+    try:
+        since = time()
+        victim.send_signal(how)
+        dead_at = cluster.wait(lambda: known_to_all_at(facts, cluster.nodes, DEAD, since))
+    finally:
+        victim.kill()
+        victim.wait()
+    return known_to_all_at(facts, cluster.nodes, SUSPECT, since) - since, dead_at - since
+
+
+class Cluster:
+    """Running nodes of one system, and what they have noticed so far."""
+
+    def __init__(self, system: System, folder: Path) -> None:
+        self._system = system
+        self._folder = folder
+        self._read_to: dict[str, int] = defaultdict(int)
+        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        self.facts: dict[str, list[Fact]] = defaultdict(list)  # by the member that they are about
+
+    def start(self, address: str, seed: str, by: Sequence[str] = ()) -> None:
+        """Start a node that joins another one; `by` is a program that runs it."""
+        command = (*by, *self._system.command(address, seed, self._file(address, "sock")))
+        with self._file(address, "log").open("wb") as log, self._file(address, "err").open("wb") as err:
+            self.nodes[address] = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=err, process_group=process_group().pid
+            )
+
+    def wait(
+        self, find: Callable[[], float], within_s: float = _WAIT_S, every_s: float = _LOOK_EVERY_S
+    ) -> float:
+        """Return the time that `find` finds in the facts; infinity if it finds none in time."""
+        deadline = monotonic() + within_s
+        while True:
+            self._read_logs()
+            found = find()
+            if found < inf or monotonic() >= deadline:
+                return found
+            sleep(every_s)
+
+    def _read_logs(self) -> None:
+        for address, node in self.nodes.items():
+            if node.poll() is not None:
+                reason = last_line(self._file(address, "err").read_bytes())
+                raise RaceError(f"{self._system.name} at {address} ended: {reason}")
+            path = self._file(address, "log")
+            if path.stat().st_size > self._read_to[address]:
+                with path.open("rb") as log:
+                    log.seek(self._read_to[address])
+                    whole = log.read().rpartition(b"\n")[0]  # the last line may be unfinished
+                if whole:
+                    self._read_to[address] += len(whole) + 1
+                    for fact in self._system.read(address, whole.split(b"\n"), time()):
+                        self.facts[fact.member].append(fact)
+
+    def all_listen_at(self) -> float:
+        """Return when the last node began to listen; infinity if one doesn't yet."""
+        return max(known_to_all_at(self.facts[each], [each], [LISTENS]) for each in self.nodes)
+
+    def all_know_all_since(self) -> float:
+        """Return since when each node takes each other one for alive; infinity if one doesn't now."""
+        nodes = self.nodes.keys()
+        return max(alive_to_all_since(self.facts[each], nodes - {each}) for each in nodes)
+
+    def mistakes(self) -> int:
+        """Count how often a node called a live one dead."""
+        return sum(fact.event in DEAD for address in self.nodes for fact in self.facts[address])
+
+    def set_state(self, address: str, state: int) -> None:
+        self._system.set_state(address, self._file(address, "sock"), state)
+
+    def usages(self) -> list[Usage]:
+        return [usage for node in self.nodes.values() if (usage := usage_of(node.pid))]
+
+    def _file(self, address: str, kind: str) -> Path:
+        return self._folder / f"{address.replace(':', '_')}.{kind}"
+
+
+@contextmanager
+def cluster_of(system: System, size: int) -> Iterator[tuple[Cluster, list[str]]]:
+    """Yield a cluster and addresses for its nodes, of which none runs yet. Kill them at the end."""
+    with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
+        cluster = Cluster(system, Path(folder))
+        try:
+            yield cluster, [f"{HOST}:{port}" for port in free_ports(size)]
+        finally:
+            for node in cluster.nodes.values():
+                node.kill()
+            for node in cluster.nodes.values():
+                node.wait()
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,240 @@
+"""Searches for broken promises: `python -m tools.search`.
+
+A seed gives a cluster and a plan: nodes stop, start and change, links break, and liars and strangers say what
+they like. If that breaks one of the `promises`, the search leaves out steps for as long as the promise still
+breaks, and prints the shortest run with the command that repeats it.
+
+With `--clusters` each seed gives a random scenario, too, with faults, settings and liars of the known kinds.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Executor
+from itertools import count, islice
+from random import Random
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from gossip.config.arguments import Parser
+from gossip.core.adversary.attacks import STRATEGIES
+from gossip.core.settings import Settings
+from gossip.sim import workers
+from gossip.sim.invariants import Violation
+from gossip.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
+from gossip.sim.simulation import rare_collections, run
+from gossip.util.progress import ProgressLine
+from gossip.util.terminal import note, put
+from tools.search_cluster import KINDS, LIES, Play, Step
+
+_STEPS = 60
+_PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
+_BATCH = 64
+_TRIES = 60  # to make a run shorter
+
+
+class Found(NamedTuple):
+    """A broken promise, and the steps that are enough to break it."""
+
+    seed: int
+    promise: str
+    steps: tuple[Step, ...]
+
+    @property
+    def text(self) -> str:
+        """What happened, step by step, and how to repeat it."""
+        numbers = ",".join(str(step.number) for step in self.steps)
+        told = [f"  {step.at:6.2f} s  {step.kind}: {KINDS[step.kind].__doc__}" for step in self.steps]
+        command = f"python -m tools.search --seed {self.seed} --seeds 1 --steps {numbers or 0}"
+        return "\n".join((f"BROKEN with seed {self.seed}: {self.promise}", *told, f"to repeat it: {command}"))
+
+
+def plan(seed: int) -> tuple[Step, ...]:
+    """Return the steps of a seed. Each has a seed of its own, and stays the same without the others."""
+    rng, at, steps = Random(f"{seed} plan"), 5.0, list[Step]()
+    others = [kind for kind in KINDS if kind not in LIES]
+    for number in range(1, _STEPS + 1):
+        is_after_event = bool(steps) and steps[-1].kind not in LIES
+        kind = rng.choice(LIES if is_after_event or rng.random() < 0.5 else others)
+        at += rng.choice(_PAUSES_S) * rng.uniform(0.5, 1.5)
+        steps.append(Step(number, round(at, 2), kind, rng.getrandbits(32)))
+    return tuple(steps)
+
+
+def broken(seed: int, steps: Sequence[Step]) -> Found | None:
+    """Play these steps; return which promise was broken, and those that had been played by then."""
+    with rare_collections():
+        play = Play(seed, steps)
+        try:
+            play.run()
+        except Violation as violation:
+            now = play.world.now
+            played = tuple(step for step in steps if step.at <= now)
+            return Found(seed, f"{violation} (at {now:.2f} s)", played)
+    return None
+
+
+def shortest(found: Found) -> Found:
+    """Leave out what isn't needed to break a promise: first large parts, then single steps."""
+    left, size = _TRIES, (len(found.steps) + 1) // 2
+    while size and left > 0:
+        start = 0
+        while start < len(found.steps) and left > 0:
+            fewer = broken(found.seed, (*found.steps[:start], *found.steps[start + size :]))
+            left -= 1
+            if fewer is None:
+                start += size
+            else:
+                found = fewer
+        size //= 2
+    return found
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = Parser(prog="python -m tools.search", description="Search for lies that are believed.")
+    add, clusters = parser.add_argument, "play random clusters, and search with every second seed only"
+    add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
+    add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
+    add("--steps", metavar="N,N", help="only these steps of the first seed, as a run prints them")
+    add("--clusters", action="store_true", help=clusters)
+    workers.add_arguments(parser)
+    args = parser.parse_args(argv)
+    if args.steps is not None:
+        numbers = {int(number) for number in args.steps.split(",")}
+        found = broken(args.seed, [step for step in plan(args.seed) if step.number in numbers])
+        put([found.text if found is not None else "no promise was broken"])
+        return 0 if found is None else 1
+    seeds = islice(count(args.seed), args.seeds or None)
+    line, runs, broke = ProgressLine(), 0, 0
+    try:
+        with workers.executor(args.jobs, args.dask) as pool:
+            for problems in _each(pool, _both if args.clusters else _searched, seeds):
+                runs += 1
+                broke += bool(problems)
+                line.draw(f"{runs:,} runs, {broke} broke a promise")
+                for problem in problems:
+                    note(problem)
+    except KeyboardInterrupt:
+        pass
+    line.draw("")
+    put([f"{runs:,} runs: {broke} broke a promise"])
+    return 1 if broke else 0
+
+
+def _each(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]) -> Iterator[list[str]]:
+    """Yield the results of all seeds. There may be no end of them."""
+    while some := [*islice(seeds, _BATCH)]:
+        # Not `map`: after Ctrl-C it cancels runs that have ended already, and the pool complains.
+        for played in [pool.submit(play, seed) for seed in some]:
+            yield played.result()
+
+
+def _searched(seed: int) -> list[str]:
+    found = broken(seed, plan(seed))
+    return [] if found is None else [shortest(found).text]
+
+
+def _both(seed: int) -> list[str]:
+    broken = run(scenario_of(seed)).violation
+    command = f"python -m tools.search --clusters --seed {seed} --seeds 1"
+    told = [] if broken is None else [f"BROKEN with seed {seed}: {broken}\nto repeat it: {command}"]
+    return told + (_searched(seed) if seed % 2 == 0 else [])
+
+
+# Random clusters.
+
+_ROUNDS = 20.0
+_LINKS = {
+    "delay": ("uniform", "long_tail"),
+    "delay_low_s": (0.0005, 0.02),
+    "delay_high_s": (0.02, 0.2, 0.4),  # a round trip is shorter than any time-out
+    "loss": (0.0, 0.05, 0.3),
+    "truncated": (0.0, 0.0, 0.2),
+    "late_hello": (0.0, 0.3),
+    "one_way": (0.0, 0.0, 0.1),
+}
+# The extremes that people choose, with waits short enough for a run.
+_SETTINGS: Mapping[str, Mapping[str, Sequence[float]]] = {
+    "gossip": {"interval_s": (0.5, 1.0, 3.0, 10.0), "max_clock_skew_s": (30.0, 60.0, 600.0)},
+    "attention": {
+        "checks_per_round": range(1, 9),
+        "checks_per_round_joining": range(8, 33),
+        "joining_rounds": (0, 5, 40),
+        "cooldown_rounds": (0.0, 1.0, 3.0),
+        "jitter_rounds": (0.0, 0.25, 1.0),
+        "candidate_retry_s": (30.0, 120.0),
+        "max_open_pulls": (4, 64),
+        "queue_max": (64, 8192),
+        "queue_max_per_source": (16, 64),
+        "distrust_s": (60.0, 600.0),
+    },
+    "blacklist": {
+        "failures_to_blacklist": range(1, 7),
+        "strikes_to_blacklist": range(1, 5),
+        "blacklist_base_s": (1.0, 10.0),
+        "blacklist_max_s": (20.0, 120.0),
+    },
+    "pull": {"pull_timeout_s": (1.0, 5.0), "quiet_s": (0.1, 0.5), "max_lines": (100, 1000)},
+}
+
+
+_OF_FAULTS: Mapping[str, Mapping[str, Sequence[Any]]] = {
+    "stop": {"how": ("crash", "silent", "leave"), "every_rounds": (0.0, 1.0), "keep": (True, False)},
+    "partition": {"one_way": (True, False, False)},
+    "slow": {"delay_s": (0.1, 1.0, 4.0)},
+    "clog": {"bytes_per_s": (500, 5000, 50_000)},
+    "storm": {"loss": (0.1, 0.5, 0.9), "truncated": (0.0, 0.5)},
+    "freeze": {"for_s": (0.3, 3.0, 15.0)},
+    "clock_jump": {"jump_s": (-3600.0, -60.0, 30.0)},
+    "newcomers": {"every_rounds": (0.0, 1.0)},
+}
+
+
+def scenario_of(seed: int) -> Scenario:
+    """Return the scenario of a seed: a small cluster with random settings, links, liars and faults."""
+    rng = Random(f"{seed} swarm")
+    nodes = rng.randint(4, 24)
+    has_liars = rng.random() < 0.5
+    return Scenario(
+        story=f"random cluster {seed}",
+        nodes=nodes,
+        racks=rng.randint(1, 4),
+        rounds=_ROUNDS,
+        news=rng.randint(0, 8),
+        news_every_rounds=rng.choice([0.1, 0.5, 2.0]),
+        liars=rng.uniform(0.05, 0.5) if has_liars else 0.0,
+        attack=rng.choice(list(STRATEGIES)),
+        seed=seed,
+        links=Links(**_drawn(rng, _LINKS)),
+        clocks=Clocks(rng.choice([0.0, 1.0, 20.0]), rng.choice([0.0, 0.0001, 0.01])),
+        faults=tuple(_fault(rng, nodes) for _ in range(rng.randint(0, 4))),
+        settings=_settings(rng),
+    )
+
+
+def _drawn(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+    return {name: rng.choice(values) for name, values in choices.items()}
+
+
+def _settings(rng: Random) -> Settings:
+    usual = Settings()
+    drawn = {name: replace(getattr(usual, name), **_drawn(rng, some)) for name, some in _SETTINGS.items()}
+    return replace(usual, **drawn)
+
+
+def _fault(rng: Random, nodes: int) -> Fault:
+    name = rng.choice([*FAULTS])
+    fields: dict[str, Any] = {"at_round": rng.uniform(0, _ROUNDS), **_drawn(rng, _OF_FAULTS[name])}
+    if "for_rounds" in FAULTS[name].__struct_fields__:
+        fields["for_rounds"] = rng.uniform(0.1, _ROUNDS)
+    if name != "storm":
+        fields["count"] = rng.randint(1, max(1, nodes // 2))
+    if name == "stop" and rng.random() < 0.3:  # some stay down, but only one each, so that a cluster is left
+        fields |= {"count": 1, "for_rounds": 0.0}
+    return FAULTS[name](**fields)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
