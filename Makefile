@@ -43,7 +43,7 @@ lesson: $(VENV)/.installed
 # already, or each would do that.
 test: $(VENV)/.installed-dev
 	@echo "testing: some four minutes on two cores ..."
-	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tests
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder $(ARGS)
 
 # A module's tests are in tests/test_<module>.py. Both a module and its tests may have changed. Those of the core run
@@ -64,7 +64,7 @@ lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
 
 types: $(VENV)/.installed-dev
-	$(BIN)/mypy gossip gossipd.py
+	$(BIN)/mypy gossip gossipd.py tools
 
 check: lint types test
 

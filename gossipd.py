@@ -20,17 +20,17 @@ gc.set_threshold(100_000)  # next to nothing of what a start makes is garbage: 4
 
 _HERE = os.path.dirname(os.path.realpath(__file__))
 _VENV = os.path.join(_HERE, ".venv", "bin", "python")  # `make run` and `make install` have made it
-_AGAIN_S = 0.01
-_OURS = b'"""gossipd:'  # how gossip/__init__.py begins
+_INTERRUPT_RETRY_S = 0.01
+_PACKAGE_SIGNATURE = b'"""gossipd:'  # how gossip/__init__.py begins
 
 
-def _go_on_in_venv() -> None:
+def _reexec_in_venv() -> None:
     """Start again with the Python in .venv, if there is one and this isn't it."""
     if sys.executable != _VENV and os.access(_VENV, os.X_OK):
         os.execv(_VENV, [_VENV, *sys.argv])
 
 
-def _find_package() -> bool:
+def _import_own_package() -> bool:
     """Import the `gossip` beside this file; return False if another package has taken its first file.
 
     PyPI has another `gossip`. It may also come first on the path, and PYTHONSAFEPATH leaves this folder out.
@@ -43,7 +43,7 @@ def _find_package() -> bool:
     first = os.path.join(folder, "__init__.py")
     try:
         with open(first, "rb") as file:
-            is_ours = file.read(len(_OURS)) == _OURS
+            is_ours = file.read(len(_PACKAGE_SIGNATURE)) == _PACKAGE_SIGNATURE
     except FileNotFoundError:  # the other one was uninstalled, and took it along
         is_ours = False
     spec = spec_from_file_location("gossip", first, submodule_search_locations=[folder])
@@ -59,22 +59,22 @@ def _find_package() -> bool:
 
 
 if sys.hexversion < 0x030B0000:
-    _go_on_in_venv()
+    _reexec_in_venv()
     sys.exit(f"gossipd needs Python 3.11 or later; this is {sys.version.split()[0]}")
-_IS_WHOLE = _find_package()
+_IS_PACKAGE_INTACT = _import_own_package()
 
 from gossip.cli.main import main  # noqa: E402
-from gossip.util.program import to_mend  # noqa: E402
-from gossip.util.terminal import complain, finish_output  # noqa: E402
+from gossip.util.program import missing_module_hint  # noqa: E402
+from gossip.util.terminal import flush_output, print_error  # noqa: E402
 
 
 def patch() -> None:
     """Make blocking calls cooperative, including those of prompt_toolkit; nothing else patches."""
     is_load = sys.argv[1:2] == ["load"]  # its locust needs all; others import gevent's own `ssl`
     if not is_load:
-        from gossip.agent import import_late
+        from gossip.agent import install_lazy_imports
 
-        import_late()
+        install_lazy_imports()
     from gevent import config, events, monkey
 
     # Otherwise gevent searches all installed packages for plugins 25 times: 170 ms and 2 MiB.
@@ -103,7 +103,7 @@ def _interrupt(_: int, frame: FrameType | None) -> None:
     """
     while frame is not None:
         if frame.f_code is patch.__code__ or frame.f_globals.get("__name__") == "importlib._bootstrap":
-            signal.setitimer(signal.ITIMER_REAL, _AGAIN_S)
+            signal.setitimer(signal.ITIMER_REAL, _INTERRUPT_RETRY_S)
             return
         frame = frame.f_back
     raise KeyboardInterrupt
@@ -112,9 +112,9 @@ def _interrupt(_: int, frame: FrameType | None) -> None:
 def run() -> int:
     """Run the program `gossipd`, and return its exit status."""
     _open_standard_streams()
-    if not _IS_WHOLE:
+    if not _IS_PACKAGE_INTACT:
         taken = f"another package called gossip is in {_HERE}, so `from gossip import Cluster` fails"
-        complain(f"{taken}; give each an environment of its own")
+        print_error(f"{taken}; give each an environment of its own")
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         signal.signal(signal.SIGINT, _interrupt)
         signal.signal(signal.SIGALRM, _interrupt)
@@ -123,10 +123,10 @@ def run() -> int:
     except ModuleNotFoundError as missing:
         if missing.name is None or missing.name.partition(".")[0] == "gossip":
             raise
-        _go_on_in_venv()
-        complain(f"{missing}; {to_mend(missing.name)}")
+        _reexec_in_venv()
+        print_error(f"{missing}; {missing_module_hint(missing.name)}")
         status = 1
-    finish_output()  # the terminal may have been closed meanwhile
+    flush_output()  # the terminal may have been closed meanwhile
     return status
 
 

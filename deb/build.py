@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from gossip import __version__
-from gossip.deploy.layout import PACKAGE, Item
-from gossip.deploy.local_install import Place
-from gossip.deploy.program_files import pins, version
-from gossip.deploy.target import System
+from gossip.deploy.layout import PACKAGE_DIR, Resource
+from gossip.deploy.local_install import ProgramLocation
+from gossip.deploy.program_files import pinned_requirements, program_fingerprint
+from gossip.deploy.target import InstallTarget
 from gossip.util.program import ROOT, full_version
 
 HERE: Final = Path(__file__).parent
-HOME: Final = Path(PACKAGE)
+HOME: Final = Path(PACKAGE_DIR)
 MINOR: Final = sys.version_info[1]
 PACKAGES: Final = HOME / "lib" / f"python3.{MINOR}" / "site-packages"
 SCRIPTS: Final = ("postinst", "prerm", "postrm")
@@ -54,15 +54,15 @@ def main() -> None:
 def fill(root: Path) -> None:
     """Make all files that the package puts on a machine."""
     root.mkdir(0o755)
-    System(str(root)).make(Item("program", str(PACKAGES), version()))
-    place = Place(HOME / "bin" / "python", PACKAGES, PACKAGES / "gossip" / "manual", is_copy=False)
+    InstallTarget(str(root)).apply(Resource("program", str(PACKAGES), program_fingerprint()))
+    place = ProgramLocation(HOME / "bin" / "python", PACKAGES, PACKAGES / "gossip" / "manual", is_copy=False)
     python = Path(f"/usr/bin/python3.{MINOR}")
     environment = f"home = {python.parent}\ninclude-system-site-packages = false\n"
     write(root / "usr/lib/gossipd/pyvenv.cfg", environment)
     (root / "usr/lib/gossipd/bin").mkdir()
     (root / "usr/lib/gossipd/bin/python").symlink_to(python)
-    write(root / "usr/bin/gossipd", place.command(), 0o755)
-    write(root / "usr/lib/systemd/system/gossipd.service", place.unit())
+    write(root / "usr/bin/gossipd", place.launcher_text(), 0o755)
+    write(root / "usr/lib/systemd/system/gossipd.service", place.unit_text())
     write(root / "usr/share/doc/gossipd/copyright", licences())
     changes = gzip.compress((ROOT / "CHANGELOG.md").read_bytes(), mtime=0)
     (root / "usr/share/doc/gossipd/CHANGELOG.md.gz").write_bytes(changes)
@@ -74,7 +74,7 @@ def fill(root: Path) -> None:
 
 def licences() -> str:
     """Say what others have written that is in the package, and where its licences are."""
-    listed = "".join(f"  {pin.replace('==', ' ')}\n" for pin in pins())
+    listed = "".join(f"  {pin.replace('==', ' ')}\n" for pin in pinned_requirements())
     head = f"Besides gossipd {__version__}, this package has these ones. Their licences are in\n{PACKAGES}:\n"
     return f"{head}\n{listed}"
 

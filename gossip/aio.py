@@ -16,7 +16,7 @@ from typing import Any, Self, TypeVar, overload
 from gossip.client import cluster
 from gossip.client.events import Stream
 from gossip.client.members import Answer, Event, GossipError, Member, Move, NodeGone, Question
-from gossip.client.process import heed_signals
+from gossip.client.process import install_signal_handlers
 from gossip.client.session import Session
 
 __all__ = ["Cluster", "Events", "Moves"]
@@ -53,7 +53,7 @@ class Cluster(cluster.Members):
         wait: bool = True,
     ) -> None:
         self._opened: cluster.Cluster | None = None
-        self._functions: dict[str, Callable[[Question], object]] = {}
+        self._query_handlers: dict[str, Callable[[Question], object]] = {}
         self._open: Callable[[], cluster.Cluster] = partial(
             cluster.Cluster,
             join,
@@ -71,15 +71,15 @@ class Cluster(cluster.Members):
     @classmethod
     def attach(cls, where: str | None = None) -> Self:
         """Use a node that runs already, and leave it running: `async with Cluster.attach() as cluster`."""
-        return cls._opened_by(partial(cluster.Cluster.attach, where))
+        return cls._from_factory(partial(cluster.Cluster.attach, where))
 
     @classmethod
     def over(cls, opened: cluster.Cluster) -> Self:
         """Use a `gossip.Cluster` that is there already, such as one of `gossip.testing.World`."""
-        return cls._opened_by(lambda: opened)
+        return cls._from_factory(lambda: opened)
 
     @classmethod
-    def _opened_by(cls, open: Callable[[], cluster.Cluster]) -> Self:
+    def _from_factory(cls, open: Callable[[], cluster.Cluster]) -> Self:
         made = cls()
         made._open, made._join_s = open, 0.0
         return made
@@ -92,19 +92,19 @@ class Cluster(cluster.Members):
         ...     await cluster.close()
         >>> asyncio.run(main())
         """
-        opening = _apart(self._open)
+        opening = _submit_to_new_thread(self._open)
         try:
             self._opened = await asyncio.wrap_future(opening)
         except asyncio.CancelledError:
-            opening.add_done_callback(_close)
+            opening.add_done_callback(_close_abandoned)
             raise
         if self._opened._process is not None:
-            heed_signals()
+            install_signal_handlers()
         try:
-            for name in self._functions:
-                await _in_thread(self._answer, asyncio.get_running_loop(), name)
+            for name in self._query_handlers:
+                await _run_in_thread(self._register_handler, asyncio.get_running_loop(), name)
             if self._join_s:
-                await _in_thread(self._opened._session.meet, self._join_s)
+                await _run_in_thread(self._opened._session.wait_until_joined, self._join_s)
         except BaseException:
             await self.close()
             raise
@@ -121,11 +121,11 @@ class Cluster(cluster.Members):
     async def close(self) -> None:
         """End this, as `gossip.Cluster.close` does. If it has not started, there is nothing to end."""
         if self._opened is not None:
-            await _in_thread(self._opened.close)
+            await _run_in_thread(self._opened.close)
 
     async def leave(self) -> None:
         """Stop the node, also one that this is only attached to. It tells the others that it leaves."""
-        await _in_thread(self._cluster.leave)
+        await _run_in_thread(self._cluster.leave)
 
     @property
     def _cluster(self) -> cluster.Cluster:
@@ -150,7 +150,7 @@ class Cluster(cluster.Members):
                 while len(found := self.members(**tags)) < count:
                     await anext(events, None)
                 return found
-        raise cluster.too_few(self.members(**tags), count, timeout_s, tags)
+        raise cluster.too_few_error(self.members(**tags), count, timeout_s, tags)
 
     def events(self, size: int = 1000, **tags: str) -> Events:
         """Return what happens from now on, for `async for`. The latest `size` wait for the reader."""
@@ -164,15 +164,15 @@ class Cluster(cluster.Members):
 
     async def set_state(self, state: int) -> None:
         """Set this node's state, a digit."""
-        await _in_thread(self._cluster.set_state, state)
+        await _run_in_thread(self._cluster.set_state, state)
 
     async def set_tags(self, **tags: str | None) -> None:
         """Set some of this node's tags; None takes one away."""
-        await _in_thread(partial(self._cluster.set_tags, **tags))
+        await _run_in_thread(partial(self._cluster.set_tags, **tags))
 
     async def send_event(self, name: str, text: str = "", /, **tags: str) -> None:
         """Send an event to all members that have these tags."""
-        await _in_thread(partial(self._cluster.send_event, name, text, **tags))
+        await _run_in_thread(partial(self._cluster.send_event, name, text, **tags))
 
     def answers(self, name: str, /) -> Callable[[_Function], _Function]:
         """Let the decorated function answer the questions of this name that members `ask`.
@@ -181,15 +181,15 @@ class Cluster(cluster.Members):
         """
 
         def decorate(function: _Function) -> _Function:
-            self._functions[name] = function
+            self._query_handlers[name] = function
             if self._opened is not None:
-                _apart(partial(self._answer, asyncio.get_running_loop(), name))
+                _submit_to_new_thread(partial(self._register_handler, asyncio.get_running_loop(), name))
             return function
 
         return decorate
 
-    def _answer(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
-        function = self._functions[name]
+    def _register_handler(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
+        function = self._query_handlers[name]
 
         async def find(question: Question) -> object:
             found = function(question)
@@ -212,10 +212,10 @@ class Cluster(cluster.Members):
         self, name: str, text: str = "", /, *, timeout_s: float = 5.0, **tags: Any
     ) -> list[Answer] | Answer:
         """Ask all members that have these tags, or `to` one member, and return what they answer."""
-        return await _in_thread(partial(self._cluster.ask, name, text, timeout_s=timeout_s, **tags))
+        return await _run_in_thread(partial(self._cluster.ask, name, text, timeout_s=timeout_s, **tags))
 
 
-def _apart(function: Callable[[], _Result]) -> Future[_Result]:
+def _submit_to_new_thread(function: Callable[[], _Result]) -> Future[_Result]:
     """Call a function in a thread of its own: those of asyncio may be busy with the program's work."""
     executor = ThreadPoolExecutor(1, "gossip")
     try:
@@ -224,11 +224,11 @@ def _apart(function: Callable[[], _Result]) -> Future[_Result]:
         executor.shutdown(wait=False)
 
 
-async def _in_thread(function: Callable[..., _Result], *args: object) -> _Result:
-    return await asyncio.wrap_future(_apart(partial(function, *args)))
+async def _run_in_thread(function: Callable[..., _Result], *args: object) -> _Result:
+    return await asyncio.wrap_future(_submit_to_new_thread(partial(function, *args)))
 
 
-def _close(opening: Future[cluster.Cluster]) -> None:
+def _close_abandoned(opening: Future[cluster.Cluster]) -> None:
     """End a Cluster that nobody waits for any more, once it has begun."""
     with suppress(GossipError, CancelledError):
         opening.result().close()

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import Struct
 
 from gossip.core.events import Event, PullFailed, PullFinished
-from gossip.core.settings import Difference, Settings
-from gossip.core.views.inspection import Inspection
-from gossip.core.views.models import ConvergenceView, MemberView, Status, Story
+from gossip.core.settings import SettingDifference, Settings
+from gossip.core.views.inspection import TableInspection
+from gossip.core.views.models import ConvergenceView, MemberReport, MemberView, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 
@@ -18,38 +18,38 @@ if TYPE_CHECKING:
     from gevent.event import Event as Flag
 
     from gossip.core.views.history import History
-    from gossip.core.views.models import Figures
+    from gossip.core.views.models import NodeStats
 
 
-class Tuner(Protocol):
+class ConfigApi(Protocol):
     @property
-    def now(self) -> Settings: ...
-    def change(self, text: str) -> Tuned: ...  # `section.key=value`; the rules of the file apply
-    def reload(self) -> Tuned: ...  # reads them as at the start, and so undoes each `change`
+    def current(self) -> Settings: ...
+    def change(self, text: str) -> ConfigChange: ...  # `section.key=value`; the rules of the file apply
+    def reload(self) -> ConfigChange: ...  # reads them as at the start, and so undoes each `change`
 
 
-class Console(Protocol):
+class NodeApi(Protocol):
     """A running node, as commands see it."""
 
     @property
-    def tuning(self) -> Tuner: ...
+    def config(self) -> ConfigApi: ...
     @property
     def failing_sinks(self) -> Mapping[str, str]: ...  # collectors that take no events now, and why
     @property
-    def unsaved(self) -> str: ...  # why `node.data_dir` takes nothing now, or ""
+    def save_error(self) -> str: ...  # why `node.data_dir` takes nothing now, or ""
     @property
     def secrets(self) -> Sequence[str]: ...  # the names of those that it accepts, its own first
     @property
     def history(self) -> History: ...  # what happened to the members within a day
 
     # What it knows.
-    def status(self) -> Status: ...
+    def status(self) -> NodeStatus: ...
     def members(self) -> Sequence[MemberView]: ...  # the node itself first, then by address
     def blacklist(self) -> Sequence[MemberView]: ...  # those that are gone, and those blocked, by address
     def convergence(self) -> ConvergenceView | None: ...  # None before the first change of a state
-    def explain(self, address: Address) -> Story: ...
-    def in_plain_text(self) -> Sequence[Address] | None: ...  # who lives without TLS; None if it has none
-    def why_refused(self) -> str | None: ...  # why others refuse its certificate now
+    def explain(self, address: Address) -> MemberReport: ...
+    def plaintext_members(self) -> Sequence[Address] | None: ...  # who lives without TLS; None if it has none
+    def certificate_problem(self) -> str | None: ...  # why others refuse its certificate now
     def strategies(self) -> Mapping[str, str]: ...  # what each attack does, the configured one first
 
     # What it says about itself.
@@ -58,12 +58,16 @@ class Console(Protocol):
     def set_adversary(self, strategy: str | None) -> str | None: ...  # what must change before it may lie
     def drain(self, why: str | None) -> None: ...  # None ends that
     def save(self) -> str: ...  # what has changed; returns why it can't, or ""
-    def try_checks(self) -> Mapping[str, str | None]: ...  # makes them now; None for those that succeed
+    def run_health_checks(
+        self,
+    ) -> Mapping[str, str | None]: ...  # makes them now; None for those that succeed
 
     # What it does with others.
     def resolve(self, name: str) -> Address | None: ...  # of a `host:port`, if a name server knows it
     def join(self, address: Address) -> JoinReport: ...  # waits until the pull's time-out at most
-    def read(self, address: Address) -> Reading: ...  # reads any table, and believes nothing in it
+    def read_table(
+        self, address: Address
+    ) -> TableReadResult: ...  # reads any table, and believes nothing in it
     def block(self, address: Address) -> bool: ...  # False if it was blocked already
     def unblock(self, address: Address) -> bool: ...  # False if it wasn't on the blacklist
     def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]: ...  # call the result to end it
@@ -78,7 +82,7 @@ class Console(Protocol):
         text: str,
         tags: Mapping[str, str],
         timeout_s: float,
-        tell: Callable[[Answer], None],
+        tell: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
         """Ask all members with these tags, or `only` one of them.
@@ -88,7 +92,7 @@ class Console(Protocol):
         """
 
 
-class RunningNode(Console, Protocol):
+class RunningNode(NodeApi, Protocol):
     """What else those see that run in the node's own process: HTTP, DNS, the page, the service manager."""
 
     stopping: Flag
@@ -98,10 +102,10 @@ class RunningNode(Console, Protocol):
     def address(self) -> Address: ...
     @property
     def is_up(self) -> bool: ...  # whether it answers callers
-    def figures(self) -> Figures: ...  # those for monitoring that `status` doesn't have
+    def stats(self) -> NodeStats: ...  # those for monitoring that `status` doesn't have
     def dead(self) -> Sequence[MemberView]: ...  # whom it found dead last, a bounded number
     def tell(self, event: Event) -> None: ...  # logs it, and shows it to all watchers
-    def tell_notifiers(self, name: str, text: str) -> None: ...  # at all nodes with `notify.urls`
+    def send_to_notifiers(self, name: str, text: str) -> None: ...  # at all nodes with `notify.urls`
 
 
 # What a node returns to the commands of the shell that change or fetch something.
@@ -119,16 +123,16 @@ class JoinReport(Struct, frozen=True):
     detail: str | None = None
 
 
-class Tuned(Struct, frozen=True):
+class ConfigChange(Struct, frozen=True):
     """The result of changing settings."""
 
-    changed: tuple[Difference, ...] = ()
-    waiting: tuple[Difference, ...] = ()  # for a restart
+    changed: tuple[SettingDifference, ...] = ()
+    needs_restart: tuple[SettingDifference, ...] = ()  # for a restart
     problem: str = ""  # why nothing changed
     is_misuse: bool = False  # the request itself was wrong, and would be on any node
 
 
-class Reading(Struct, frozen=True):
+class TableReadResult(Struct, frozen=True):
     """The result of the command `pull`: a table that was read only to show it."""
 
     address: Address
@@ -136,10 +140,10 @@ class Reading(Struct, frozen=True):
     bytes: int
     failure: str | None = None  # if it is None, there is an `inspection`
     end: str = ""  # why reading stopped
-    inspection: Inspection | None = None
+    inspection: TableInspection | None = None
 
 
-class Answer(Struct, frozen=True):
+class QueryResponse(Struct, frozen=True):
     member: Address
     name: str  # or "" if it has none
     text: str
@@ -147,7 +151,9 @@ class Answer(Struct, frozen=True):
     took_s: float = 0.0
 
 
-def join_report(finished: PullFinished | PullFailed, state: int | None, is_blacklisted: bool) -> JoinReport:
+def build_join_report(
+    finished: PullFinished | PullFailed, state: int | None, is_blacklisted: bool
+) -> JoinReport:
     """Return the result of a finished pull; `state` is what this node believes about the peer now."""
     if isinstance(finished, PullFailed):
         failure = f"{finished.reason}: {finished.detail}" if finished.detail else finished.reason

@@ -18,20 +18,20 @@ from gevent import get_hub
 from xdist.scheduler import LoadFileScheduling
 
 from tests.support import isolation
-from tests.support.control_socket import Serve, serving
-from tests.support.daemons import Start, running
-from tests.support.hypothesis_profiles import same_each_time
+from tests.support.control_socket import ControlFactory, control_sockets
+from tests.support.daemons import StartDaemon, running_daemons
+from tests.support.hypothesis_profiles import load_profiles
 from tests.support.log import line_schema
-from tests.support.peers import no_descriptor_left
-from tests.support.processes import DEADLINE_S, Peer, Spawn, starting, wait_until
+from tests.support.peers import no_descriptor_leak
+from tests.support.processes import DEADLINE_S, ROOT, Peer, Spawn, starting, wait_until
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
-same_each_time()
+load_profiles()
 
 collect_ignore = ["outside"]  # unless it is named, as `make outside` does
-Tell = Callable[[str], None]
+ReportFigure = Callable[[str], None]
 _FIGURE = "figure"
 # The modules that take longest come first, or the last would hold up the end while other workers idle.
 _FIRST = """
@@ -74,9 +74,9 @@ def _import_own_share() -> None:
     """Begin with other modules than the other workers, so that each module is compiled by one of them."""
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    for path in sorted(Path(__file__).parent.glob("test_*.py"))[worker::workers]:
+    for path in sorted(Path(__file__).parent.rglob("test_*.py"))[worker::workers]:
         with suppress(Exception):  # which pytest tells of
-            import_module(path.stem)
+            import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -130,7 +130,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def tell_figure(record_property: Callable[[str, object], None]) -> Tell:
+def tell_figure(record_property: Callable[[str, object], None]) -> ReportFigure:
     """Print a line in the summary; tests run in several processes, and their reports come together there."""
     return lambda line: record_property(_FIGURE, line)
 
@@ -147,14 +147,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 @pytest.fixture
 def closes_its_sockets() -> Iterator[None]:
     """Fail when a test leaves a descriptor open."""
-    with no_descriptor_left():
+    with no_descriptor_leak():
         yield
 
 
 @pytest.fixture
-def start(closes_its_sockets: None) -> Iterator[Start]:
+def start(closes_its_sockets: None) -> Iterator[StartDaemon]:
     """Start daemons in this process that end with the test."""
-    with running() as start_one:
+    with running_daemons() as start_one:
         yield start_one
 
 
@@ -181,9 +181,9 @@ def socket_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def serve(socket_path: Path) -> Iterator[Serve]:
+def serve(socket_path: Path) -> Iterator[ControlFactory]:
     """Serve consoles at that path until the test ends."""
-    with serving(socket_path) as start_one:
+    with control_sockets(socket_path) as start_one:
         yield start_one
 
 

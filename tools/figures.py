@@ -10,27 +10,27 @@ import sys
 from collections.abc import Callable, Sequence
 from random import Random
 
-from gossip.config.arguments import Parser
+from gossip.config.arguments import CommandLineParser
 from gossip.core.events import Event, MemberAdded
 from gossip.core.settings import Settings
-from gossip.sim.node import Actor
-from gossip.sim.results import Result, Spread, spread_of
-from gossip.sim.roster import Cast
+from gossip.sim.node import SimNode
+from gossip.sim.results import Distribution, RunResult, summarize_values
+from gossip.sim.roster import Roster
 from gossip.sim.scenario import Freeze, Links, Scenario, Stop
-from gossip.sim.simulation import rare_collections, run
+from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.sim.world import World
-from gossip.util.terminal import put
+from gossip.util.terminal import print_lines
 
 _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S, _FROZEN_S = 60.0, 5.0
 _JOINED_WITHIN_S = 60.0
 
 
-def news(
+def measure_dissemination(
     nodes: int, changes: int, seed: int, *, mute: float = 0.0, every_s: float = 0.2
-) -> tuple[Spread, str]:
+) -> tuple[Distribution, str]:
     """Measure how fast news reaches all honest nodes while a share of all is `mute`; in seconds."""
-    found = _run(
+    found = _run_checked(
         nodes=nodes,
         news=changes,
         news_every_rounds=every_s / _INTERVAL_S,
@@ -39,7 +39,7 @@ def news(
         attack="mute",
         seed=seed,
     )
-    everybody, most = _seconds(found.news), _seconds(found.news_98)
+    everybody, most = _summarize_in_seconds(found.news), _summarize_in_seconds(found.news_98)
     told = f", {mute:.0%} of them pass nothing on" if mute else ""
     return (most if mute else everybody), (
         f"{nodes} nodes{told}, {changes} changes, one every {every_s:g} s: until 98 % of the honest know p99 "
@@ -48,28 +48,32 @@ def news(
     )
 
 
-def deaths(nodes: int, number: int, seed: int, *, silent: bool = False) -> tuple[Spread, str]:
+def measure_failure_detection(
+    nodes: int, number: int, seed: int, *, silent: bool = False
+) -> tuple[Distribution, str]:
     """Measure how long it takes until all live nodes have found a dead one; in seconds.
 
     A dead process refuses connections; a machine that is gone is `silent`.
     """
     stop = Stop(count=number, every_rounds=10.0, how="silent" if silent else "crash")
-    found = _run(nodes=nodes, news=0, rounds=(number + 1) * stop.every_rounds, seed=seed, faults=(stop,))
-    spread, how = _seconds(found.deaths_all), "machines" if silent else "processes"
+    found = _run_checked(
+        nodes=nodes, news=0, rounds=(number + 1) * stop.every_rounds, seed=seed, faults=(stop,)
+    )
+    spread, how = _summarize_in_seconds(found.deaths_all), "machines" if silent else "processes"
     return spread, (
         f"{nodes} nodes, {number} {how} die: until all know p50 {spread.p50:.1f} s, max {spread.max:.1f} s; "
         f"{found.missed} never found"
     )
 
 
-def wrong_verdicts(nodes: int, hours: float, seed: int) -> tuple[float, str]:
+def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float, str]:
     """Count live members that are called dead on bad links, while some nodes freeze each minute."""
     every, rounds = _FREEZE_EVERY_S / _INTERVAL_S, hours * 3600 / _INTERVAL_S
     frozen = tuple(
         Freeze(at_round=at * every, count=max(1, nodes // 10), for_s=_FROZEN_S)
         for at in range(int(rounds / every))
     )
-    found = _run(nodes=nodes, news=0, rounds=rounds, seed=seed, links=Links(loss=0.05), faults=frozen)
+    found = _run_checked(nodes=nodes, news=0, rounds=rounds, seed=seed, links=Links(loss=0.05), faults=frozen)
     rate = found.wrong / found.member_hours
     return rate, (
         f"{nodes} nodes, {hours:g} h, 5 % of connections fail, a tenth stands still for {_FROZEN_S:g} s each "
@@ -78,15 +82,15 @@ def wrong_verdicts(nodes: int, hours: float, seed: int) -> tuple[float, str]:
     )
 
 
-@rare_collections()
-def joins(nodes: int, seed: int) -> tuple[float, str]:
+@reduced_gc()
+def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     """Measure how long nodes that start together take to know each other; in seconds."""
     world = World(seed)
-    starting = Cast(world, Scenario(nodes=nodes, start="joining", seed=seed), Random(seed)).start()
+    starting = Roster(world, Scenario(nodes=nodes, start="joining", seed=seed), Random(seed)).start()
     known = dict.fromkeys([actor.address for actor in starting], 0)
     knowing, last_s = 0, float("inf")
 
-    def added(actor: Actor, _: Event, at: float) -> None:
+    def added(actor: SimNode, _: Event, at: float) -> None:
         nonlocal knowing, last_s
         known[actor.address] += 1
         knowing += known[actor.address] == nodes - 1
@@ -95,33 +99,33 @@ def joins(nodes: int, seed: int) -> tuple[float, str]:
     world.observe(added, MemberAdded)
     while knowing < nodes and world.now < _JOINED_WITHIN_S:
         world.run_until(world.now + 0.5)
-    calls, read = world.connections / nodes, world.bytes / nodes / 1000
+    calls, read = world.connections / nodes, world.bytes_read / nodes / 1000
     return last_s, (
         f"{nodes} nodes start together: all know all after {last_s:.1f} s, with {calls:.0f} calls and "
         f"{read:.0f} kB read by each"
     )
 
 
-def idle_bytes(nodes: int, seed: int) -> tuple[float, str]:
+def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
     """Measure what a node reads in a round while nothing changes."""
-    found = _run(nodes=nodes, news=0, rounds=10.0, seed=seed)
+    found = _run_checked(nodes=nodes, news=0, rounds=10.0, seed=seed)
     read = found.bytes / nodes / found.rounds
     return read, f"{nodes} nodes, nothing changes: {read:.0f} bytes read a node and round"
 
 
-def _run(**plan: object) -> Result:
-    found = run(Scenario(**plan))  # type: ignore[arg-type]
+def _run_checked(**plan: object) -> RunResult:
+    found = run_scenario(Scenario(**plan))  # type: ignore[arg-type]
     if found.violation is not None:
         raise SystemExit(f"gossipd: seed {found.seed}: {found.violation}")
     return found
 
 
-def _seconds(rounds: Sequence[float]) -> Spread:
-    return spread_of(each * _INTERVAL_S for each in rounds) or Spread(0, *[float("inf")] * 4)
+def _summarize_in_seconds(rounds: Sequence[float]) -> Distribution:
+    return summarize_values(each * _INTERVAL_S for each in rounds) or Distribution(0, *[float("inf")] * 4)
 
 
 def main(argv: Sequence[str]) -> int:
-    parser = Parser(prog="python -m tools.figures", description="Measure the protocol, simulated.")
+    parser = CommandLineParser(prog="python -m tools.figures", description="Measure the protocol, simulated.")
     add, share = parser.add_argument, "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)
     add("--only", default="", metavar="NAME", help="print only the lines that begin with this")
@@ -133,18 +137,18 @@ def main(argv: Sequence[str]) -> int:
         return max(10, round(float(args.scale) * number))
 
     measures: list[tuple[str, Callable[[], tuple[object, str]]]] = [
-        ("news", lambda: news(of(1000), 50, 1)),
-        ("news", lambda: news(of(1000), 50, 2, mute=0.3)),
-        ("deaths", lambda: deaths(of(100), 8, 3)),
-        ("deaths", lambda: deaths(of(100), 8, 4, silent=True)),
-        ("wrong verdicts", lambda: wrong_verdicts(of(100), 3.0 * args.scale, 5)),
-        ("joins", lambda: joins(of(1000), 6)),
-        ("load", lambda: news(of(200), 10 * of(200), 7, every_s=1 / of(200))),
-        ("rest", lambda: idle_bytes(of(1000), 8)),
+        ("news", lambda: measure_dissemination(of(1000), 50, 1)),
+        ("news", lambda: measure_dissemination(of(1000), 50, 2, mute=0.3)),
+        ("deaths", lambda: measure_failure_detection(of(100), 8, 3)),
+        ("deaths", lambda: measure_failure_detection(of(100), 8, 4, silent=True)),
+        ("wrong verdicts", lambda: measure_false_positives(of(100), 3.0 * args.scale, 5)),
+        ("joins", lambda: measure_join_time(of(1000), 6)),
+        ("load", lambda: measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200))),
+        ("rest", lambda: measure_idle_traffic(of(1000), 8)),
     ]
     for name, measure in measures:
         if name.startswith(args.only):
-            put([f"{name}: {measure()[1]}"])
+            print_lines([f"{name}: {measure()[1]}"])
     return 0
 
 

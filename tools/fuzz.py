@@ -12,23 +12,23 @@ import subprocess
 import sys
 from pathlib import Path
 
-FOLDER = Path(__file__).parents[1] / ".fuzz"
+CORPUS_DIR = Path(__file__).parents[1] / ".fuzz"
 MEMORY_MB, ONE_INPUT_S, INPUT_BYTES = 2048, 5, 4096
 
 
-def search(name: str, seconds: int) -> None:
+def fuzz_parser(name: str, seconds: int) -> None:
     """Try inputs on one parser; end the process when one breaks it, or when the time is up."""
     import atheris
 
     with atheris.instrument_imports(include=["gossip"], enable_loader_override=False):
         from tests.support.parsers import PARSERS
 
-    parser, corpus = PARSERS[name], FOLDER / name
+    parser, corpus = PARSERS[name], CORPUS_DIR / name
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(parser.seeds):
         (corpus / f"seed-{number}").write_bytes(seed)
     limits = (f"-max_total_time={seconds}", f"-timeout={ONE_INPUT_S}", f"-rss_limit_mb={MEMORY_MB}")
-    how = (f"-max_len={INPUT_BYTES}", f"-artifact_prefix={FOLDER}/{name}-", "-print_final_stats=1")
+    how = (f"-max_len={INPUT_BYTES}", f"-artifact_prefix={CORPUS_DIR}/{name}-", "-print_final_stats=1")
     atheris.Setup([sys.argv[0], *limits, *how, str(corpus)], parser.check)
     atheris.Fuzz()
 
@@ -43,7 +43,7 @@ def main() -> int:
     args = parser.parse_args()
     broken = []
     for name in args.names or PARSERS:
-        before = set(FOLDER.glob(f"{name}-*"))
+        before = set(CORPUS_DIR.glob(f"{name}-*"))
         command = [sys.executable, "-m", "tools.fuzz", "--one", name, str(args.seconds)]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         said = done.stdout.decode("utf-8", "replace").splitlines()
@@ -52,7 +52,7 @@ def main() -> int:
         if done.returncode:
             broken.append(name)
             print("\n".join(line for line in said if not line.startswith(("INFO", "#")))[-4000:])
-            for found in set(FOLDER.glob(f"{name}-*")) - before:
+            for found in set(CORPUS_DIR.glob(f"{name}-*")) - before:
                 print(f"    ({name!r}, {found.read_bytes()!r}),")
     return 1 if broken else 0
 
@@ -60,5 +60,5 @@ def main() -> int:
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--one"]:
         os.environ.setdefault("PYTHONHASHSEED", "0")
-        search(sys.argv[2], int(sys.argv[3]))
+        fuzz_parser(sys.argv[2], int(sys.argv[3]))
     sys.exit(main())

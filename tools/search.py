@@ -18,71 +18,73 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import Parser
+from gossip.config.arguments import CommandLineParser
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings
 from gossip.sim import workers
-from gossip.sim.invariants import Violation
+from gossip.sim.invariants import InvariantViolation
 from gossip.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
-from gossip.sim.simulation import rare_collections, run
+from gossip.sim.simulation import reduced_gc, run_scenario
 from gossip.util.progress import ProgressLine
-from gossip.util.terminal import note, put
-from tools.search_cluster import KINDS, LIES, Play, Step
+from gossip.util.terminal import print_lines, print_note
+from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
 
 _STEPS = 60
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
 _BATCH = 64
-_TRIES = 60  # to make a run shorter
+_MAX_SHRINK_RUNS = 60  # to make a run shorter
 
 
-class Found(NamedTuple):
+class Counterexample(NamedTuple):
     """A broken promise, and the steps that are enough to break it."""
 
     seed: int
-    promise: str
-    steps: tuple[Step, ...]
+    violation: str
+    steps: tuple[SearchStep, ...]
 
     @property
     def text(self) -> str:
         """What happened, step by step, and how to repeat it."""
         numbers = ",".join(str(step.number) for step in self.steps)
-        told = [f"  {step.at:6.2f} s  {step.kind}: {KINDS[step.kind].__doc__}" for step in self.steps]
+        told = [f"  {step.at:6.2f} s  {step.kind}: {STEP_HANDLERS[step.kind].__doc__}" for step in self.steps]
         command = f"python -m tools.search --seed {self.seed} --seeds 1 --steps {numbers or 0}"
-        return "\n".join((f"BROKEN with seed {self.seed}: {self.promise}", *told, f"to repeat it: {command}"))
+        return "\n".join(
+            (f"BROKEN with seed {self.seed}: {self.violation}", *told, f"to repeat it: {command}")
+        )
 
 
-def plan(seed: int) -> tuple[Step, ...]:
+def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     """Return the steps of a seed. Each has a seed of its own, and stays the same without the others."""
-    rng, at, steps = Random(f"{seed} plan"), 5.0, list[Step]()
-    others = [kind for kind in KINDS if kind not in LIES]
+    rng, at, steps = Random(f"{seed} plan"), 5.0, list[SearchStep]()
+    others = [kind for kind in STEP_HANDLERS if kind not in ATTACK_STEPS]
     for number in range(1, _STEPS + 1):
-        is_after_event = bool(steps) and steps[-1].kind not in LIES
-        kind = rng.choice(LIES if is_after_event or rng.random() < 0.5 else others)
+        is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
+        kind = rng.choice(ATTACK_STEPS if is_after_event or rng.random() < 0.5 else others)
         at += rng.choice(_PAUSES_S) * rng.uniform(0.5, 1.5)
-        steps.append(Step(number, round(at, 2), kind, rng.getrandbits(32)))
+        steps.append(SearchStep(number, round(at, 2), kind, rng.getrandbits(32)))
     return tuple(steps)
 
 
-def broken(seed: int, steps: Sequence[Step]) -> Found | None:
+def find_violation(seed: int, steps: Sequence[SearchStep]) -> Counterexample | None:
     """Play these steps; return which promise was broken, and those that had been played by then."""
-    with rare_collections():
-        play = Play(seed, steps)
+    with reduced_gc():
+        play = SearchCluster(seed, steps)
         try:
             play.run()
-        except Violation as violation:
+        except InvariantViolation as violation:
             now = play.world.now
             played = tuple(step for step in steps if step.at <= now)
-            return Found(seed, f"{violation} (at {now:.2f} s)", played)
+            return Counterexample(seed, f"{violation} (at {now:.2f} s)", played)
     return None
 
 
-def shortest(found: Found) -> Found:
+def shrink(found: Counterexample) -> Counterexample:
     """Leave out what isn't needed to break a promise: first large parts, then single steps."""
-    left, size = _TRIES, (len(found.steps) + 1) // 2
+    left, size = _MAX_SHRINK_RUNS, (len(found.steps) + 1) // 2
     while size and left > 0:
         start = 0
         while start < len(found.steps) and left > 0:
-            fewer = broken(found.seed, (*found.steps[:start], *found.steps[start + size :]))
+            fewer = find_violation(found.seed, (*found.steps[:start], *found.steps[start + size :]))
             left -= 1
             if fewer is None:
                 start += size
@@ -93,7 +95,9 @@ def shortest(found: Found) -> Found:
 
 
 def main(argv: Sequence[str]) -> int:
-    parser = Parser(prog="python -m tools.search", description="Search for lies that are believed.")
+    parser = CommandLineParser(
+        prog="python -m tools.search", description="Search for lies that are believed."
+    )
     add, clusters = parser.add_argument, "play random clusters, and search with every second seed only"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
@@ -103,27 +107,31 @@ def main(argv: Sequence[str]) -> int:
     args = parser.parse_args(argv)
     if args.steps is not None:
         numbers = {int(number) for number in args.steps.split(",")}
-        found = broken(args.seed, [step for step in plan(args.seed) if step.number in numbers])
-        put([found.text if found is not None else "no promise was broken"])
+        found = find_violation(
+            args.seed, [step for step in generate_steps(args.seed) if step.number in numbers]
+        )
+        print_lines([found.text if found is not None else "no promise was broken"])
         return 0 if found is None else 1
     seeds = islice(count(args.seed), args.seeds or None)
     line, runs, broke = ProgressLine(), 0, 0
     try:
-        with workers.executor(args.jobs, args.dask) as pool:
-            for problems in _each(pool, _both if args.clusters else _searched, seeds):
+        with workers.create_executor(args.jobs, args.dask) as pool:
+            for problems in _map_seeds(
+                pool, _check_cluster_and_search if args.clusters else _search_seed, seeds
+            ):
                 runs += 1
                 broke += bool(problems)
                 line.draw(f"{runs:,} runs, {broke} broke a promise")
                 for problem in problems:
-                    note(problem)
+                    print_note(problem)
     except KeyboardInterrupt:
         pass
     line.draw("")
-    put([f"{runs:,} runs: {broke} broke a promise"])
+    print_lines([f"{runs:,} runs: {broke} broke a promise"])
     return 1 if broke else 0
 
 
-def _each(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]) -> Iterator[list[str]]:
+def _map_seeds(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]) -> Iterator[list[str]]:
     """Yield the results of all seeds. There may be no end of them."""
     while some := [*islice(seeds, _BATCH)]:
         # Not `map`: after Ctrl-C it cancels runs that have ended already, and the pool complains.
@@ -131,16 +139,16 @@ def _each(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]
             yield played.result()
 
 
-def _searched(seed: int) -> list[str]:
-    found = broken(seed, plan(seed))
-    return [] if found is None else [shortest(found).text]
+def _search_seed(seed: int) -> list[str]:
+    found = find_violation(seed, generate_steps(seed))
+    return [] if found is None else [shrink(found).text]
 
 
-def _both(seed: int) -> list[str]:
-    broken = run(scenario_of(seed)).violation
+def _check_cluster_and_search(seed: int) -> list[str]:
+    broken = run_scenario(generate_scenario(seed)).violation
     command = f"python -m tools.search --clusters --seed {seed} --seeds 1"
     told = [] if broken is None else [f"BROKEN with seed {seed}: {broken}\nto repeat it: {command}"]
-    return told + (_searched(seed) if seed % 2 == 0 else [])
+    return told + (_search_seed(seed) if seed % 2 == 0 else [])
 
 
 # Random clusters.
@@ -180,7 +188,7 @@ _SETTINGS: Mapping[str, Mapping[str, Sequence[float]]] = {
 }
 
 
-_OF_FAULTS: Mapping[str, Mapping[str, Sequence[Any]]] = {
+_FAULT_FIELDS: Mapping[str, Mapping[str, Sequence[Any]]] = {
     "stop": {"how": ("crash", "silent", "leave"), "every_rounds": (0.0, 1.0), "keep": (True, False)},
     "partition": {"one_way": (True, False, False)},
     "slow": {"delay_s": (0.1, 1.0, 4.0)},
@@ -192,7 +200,7 @@ _OF_FAULTS: Mapping[str, Mapping[str, Sequence[Any]]] = {
 }
 
 
-def scenario_of(seed: int) -> Scenario:
+def generate_scenario(seed: int) -> Scenario:
     """Return the scenario of a seed: a small cluster with random settings, links, liars and faults."""
     rng = Random(f"{seed} swarm")
     nodes = rng.randint(4, 24)
@@ -207,26 +215,28 @@ def scenario_of(seed: int) -> Scenario:
         liars=rng.uniform(0.05, 0.5) if has_liars else 0.0,
         attack=rng.choice(list(STRATEGIES)),
         seed=seed,
-        links=Links(**_drawn(rng, _LINKS)),
+        links=Links(**_draw_fields(rng, _LINKS)),
         clocks=Clocks(rng.choice([0.0, 1.0, 20.0]), rng.choice([0.0, 0.0001, 0.01])),
-        faults=tuple(_fault(rng, nodes) for _ in range(rng.randint(0, 4))),
-        settings=_settings(rng),
+        faults=tuple(_draw_fault(rng, nodes) for _ in range(rng.randint(0, 4))),
+        settings=_draw_settings(rng),
     )
 
 
-def _drawn(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+def _draw_fields(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
     return {name: rng.choice(values) for name, values in choices.items()}
 
 
-def _settings(rng: Random) -> Settings:
+def _draw_settings(rng: Random) -> Settings:
     usual = Settings()
-    drawn = {name: replace(getattr(usual, name), **_drawn(rng, some)) for name, some in _SETTINGS.items()}
+    drawn = {
+        name: replace(getattr(usual, name), **_draw_fields(rng, some)) for name, some in _SETTINGS.items()
+    }
     return replace(usual, **drawn)
 
 
-def _fault(rng: Random, nodes: int) -> Fault:
+def _draw_fault(rng: Random, nodes: int) -> Fault:
     name = rng.choice([*FAULTS])
-    fields: dict[str, Any] = {"at_round": rng.uniform(0, _ROUNDS), **_drawn(rng, _OF_FAULTS[name])}
+    fields: dict[str, Any] = {"at_round": rng.uniform(0, _ROUNDS), **_draw_fields(rng, _FAULT_FIELDS[name])}
     if "for_rounds" in FAULTS[name].__struct_fields__:
         fields["for_rounds"] = rng.uniform(0.1, _ROUNDS)
     if name != "storm":

@@ -12,25 +12,25 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.core.effects import OpenStream, Output, Send
+from gossip.core.effects import OpenStream, Output, SendLines
 from gossip.core.settings import Settings
-from gossip.core.user_messages import PROGRAMS, QUESTION
+from gossip.core.user_messages import INTERNAL_NAME_PREFIX, QUERY_PREFIX
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import ASK, SUSPECT, hello
-from gossip.core.wire.signing import Signatures, encoded, signed
-from gossip.sim.clock import Clock
-from gossip.sim.network import between
-from gossip.sim.node import Actor
-from gossip.sim.roster import Cast
+from gossip.core.wire.messages import ASK, SUSPECT, encode_hello
+from gossip.core.wire.signing import SignatureScheme, encode_base64, sign_line
+from gossip.sim.clock import NodeClock
+from gossip.sim.network import block_between
+from gossip.sim.node import SimNode
+from gossip.sim.roster import Roster
 from gossip.sim.scenario import Clocks, Scenario, Stop
 from gossip.sim.world import World
-from tools.search_invariants import KNOWN_AFTER_S, Promises
+from tools.search_invariants import DETECTION_DEADLINE_S, SearchInvariants
 
-_KEPT = 1000  # lines of each kind about each subject
+_MAX_LINES_PER_SUBJECT = 1000  # lines of each kind about each subject
 _KEY_CHARACTERS = 43
 
 
-class Heard:
+class LineCorpus:
     """Every line that anybody ever said, by its kind and then by whom it is about.
 
     So rare ones are said again as often as words.
@@ -44,19 +44,19 @@ class Heard:
         for line in data.split(b"\n"):
             if line and line not in self._known:
                 self._known.add(line)
-                kind, subject = _begin(line)
+                kind, subject = _parse_kind_and_subject(line)
                 lines = self._lines.setdefault(kind, {}).setdefault(subject, [])
-                if len(lines) < _KEPT:
+                if len(lines) < _MAX_LINES_PER_SUBJECT:
                     lines.append(line)
 
-    def any(self, rng: Random) -> bytes:
+    def pick_line(self, rng: Random) -> bytes:
         """Return one of them, most often a late one; b"" if there are none."""
         if not self._lines:
             return b""
         lines = rng.choice([*rng.choice([*self._lines.values()]).values()])
         return lines[-1 - int(len(lines) * rng.random() ** 2)]
 
-    def about(self, subject: Address, rng: Random) -> Sequence[bytes]:
+    def pick_lines_about(self, subject: Address, rng: Random) -> Sequence[bytes]:
         """Return all lines of one kind about a node, in their order."""
         name = str(subject).encode("ascii")
         found = [kind[name] for kind in self._lines.values() if name in kind]
@@ -66,68 +66,70 @@ class Heard:
 class Liar(Struct, eq=False):
     """Makes lies. It has a key of its own, as everybody may have, and nobody else's."""
 
-    _heard: Heard
+    _corpus: LineCorpus
     _own: Address
     _secret: bytes
-    _signatures: Signatures
+    _signatures: SignatureScheme
 
     @property
-    def _ways(self) -> Sequence[Callable[[Random], Sequence[bytes]]]:
-        return self._again, self._mixed, self._signed, self._cut, self._asked
+    def _mutations(self) -> Sequence[Callable[[Random], Sequence[bytes]]]:
+        return self._replay, self._splice, self._splice_and_sign, self._truncate, self._suspect
 
-    def talk(self, about: Address, rng: Random) -> Iterator[bytes]:
+    def generate_lies(self, about: Address, rng: Random) -> Iterator[bytes]:
         """Yield lines without end, each with its newline. Many are about one node."""
         if rng.random() < 0.5:
-            lines, size = self._heard.about(about, rng), rng.choice([1, 1, 3, 10])
+            lines, size = self._corpus.pick_lines_about(about, rng), rng.choice([1, 1, 3, 10])
             for at in range(rng.randrange(len(lines) + 1), len(lines), size):
-                yield _as_text(lines[at : at + size])
-        way = rng.choice(self._ways)
+                yield _join_lines(lines[at : at + size])
+        way = rng.choice(self._mutations)
         same = way(rng) if rng.random() < 0.3 else None
         while True:
-            yield _as_text(same or way(rng))
+            yield _join_lines(same or way(rng))
 
-    def lie(self, rng: Random) -> bytes:
+    def make_lie(self, rng: Random) -> bytes:
         """Return some lines in one of the ways to lie."""
-        return _as_text(rng.choice(self._ways)(rng))
+        return _join_lines(rng.choice(self._mutations)(rng))
 
-    def _again(self, rng: Random) -> Sequence[bytes]:
-        return [self._heard.any(rng) for _ in range(rng.randint(1, 6))]
+    def _replay(self, rng: Random) -> Sequence[bytes]:
+        return [self._corpus.pick_line(rng) for _ in range(rng.randint(1, 6))]
 
-    def _mixed(self, rng: Random) -> Sequence[bytes]:
+    def _splice(self, rng: Random) -> Sequence[bytes]:
         """A line with fields of others."""
-        fields = self._heard.any(rng).split(b" ")
+        fields = self._corpus.pick_line(rng).split(b" ")
         for _ in range(rng.randint(1, 3)):
-            other = self._heard.any(rng).split(b" ")
+            other = self._corpus.pick_line(rng).split(b" ")
             at = rng.randrange(min(len(fields), len(other)))
             fields[at] = other[at]
         return [b" ".join(fields)]
 
-    def _signed(self, rng: Random) -> Sequence[bytes]:
+    def _splice_and_sign(self, rng: Random) -> Sequence[bytes]:
         """The same, signed with the liar's own key, and sometimes in its own name."""
-        fields = self._mixed(rng)[0].split(b" ")[:-1]
+        fields = self._splice(rng)[0].split(b" ")[:-1]
         if len(fields) < 2:
             return []
         if len(fields[-1]) == _KEY_CHARACTERS:
-            fields[-1] = encoded(self._signatures.key_of(self._secret)).encode("ascii")
+            fields[-1] = encode_base64(self._signatures.public_key(self._secret)).encode("ascii")
         if rng.random() < 0.5:
             fields[1] = str(self._own).encode("ascii")
-        return [signed(b" ".join(fields), "", self._secret, self._signatures)]
+        return [sign_line(b" ".join(fields), "", self._secret, self._signatures)]
 
-    def _cut(self, rng: Random) -> Sequence[bytes]:
-        line = self._heard.any(rng)
-        return [line[: rng.randrange(len(line) + 1)], self._heard.any(rng)]
+    def _truncate(self, rng: Random) -> Sequence[bytes]:
+        line = self._corpus.pick_line(rng)
+        return [line[: rng.randrange(len(line) + 1)], self._corpus.pick_line(rng)]
 
-    def _asked(self, rng: Random) -> Sequence[bytes]:
+    def _suspect(self, rng: Random) -> Sequence[bytes]:
         """Doubts about somebody, with a number that may be worth having answered."""
-        known = [field for field in self._heard.any(rng).split(b" ")[2:4] if field.isdigit()]
-        return [SUSPECT + _begin(self._heard.any(rng))[1] + b" " + (known or [b"7"])[0]]
+        known = [field for field in self._corpus.pick_line(rng).split(b" ")[2:4] if field.isdigit()]
+        return [
+            SUSPECT + _parse_kind_and_subject(self._corpus.pick_line(rng))[1] + b" " + (known or [b"7"])[0]
+        ]
 
 
-def _as_text(lines: Sequence[bytes]) -> bytes:
+def _join_lines(lines: Sequence[bytes]) -> bytes:
     return b"".join(line + b"\n" for line in lines if line)
 
 
-def _begin(line: bytes) -> tuple[bytes, bytes]:
+def _parse_kind_and_subject(line: bytes) -> tuple[bytes, bytes]:
     """Return the kind of a line, and whom it is about."""
     if not line.startswith(b"#"):
         return b"", line.split(b",", 1)[0]
@@ -135,12 +137,12 @@ def _begin(line: bytes) -> tuple[bytes, bytes]:
     return kind, rest.split(b" ", 1)[0]
 
 
-_LOOK_EVERY_S = 1.0
-_NODES_MAX, _FEWEST = 14, 3  # honest nodes that are always up
+_CHECK_EVERY_S = 1.0
+_NODES_MAX, _MIN_HONEST = 14, 3  # honest nodes that are always up
 _LEAVING_S = 1.0
 
 
-class Step(NamedTuple):
+class SearchStep(NamedTuple):
     """What happens at a time; its seed decides to whom."""
 
     number: int
@@ -149,7 +151,7 @@ class Step(NamedTuple):
     seed: int
 
 
-class _Deaf:
+class _InertNode:
     """A program that only dials streams and talks: nothing that it hears leads to anything."""
 
     own = None
@@ -158,70 +160,74 @@ class _Deaf:
         return lambda *_: Output()
 
 
-class Play:
+class SearchCluster:
     """Plays steps. Each step is a method, and its docstring says what happens."""
 
-    def __init__(self, seed: int, steps: Sequence[Step]) -> None:
+    def __init__(self, seed: int, steps: Sequence[SearchStep]) -> None:
         rng = Random(f"{seed} cast")
         self.world = world = World(seed)
         self._steps = steps
-        self._heard = Heard()
+        self._corpus = LineCorpus()
         clocks, usual = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0])), Settings()
         settings = replace(usual, notify=replace(usual.notify, urls=("http://10.66.0.9/",)))  # never called
         scenario = Scenario(
             nodes=rng.randint(5, 10), seed=seed, clocks=clocks, faults=(Stop(keep=True),), settings=settings
         )
-        self._cast = cast = Cast(world, scenario, Random(seed))
+        self._roster = cast = Roster(world, scenario, Random(seed))
         cast.liars = set(cast.addresses[: rng.randint(1, 2)])
-        self._promises = Promises(world, cast.liars)
+        self._invariants = SearchInvariants(world, cast.liars)
         self._lies_until: dict[Address, float] = {}  # in answers
-        self._answers = Random(f"{seed} answers")
-        self._latest = cast.addresses[-1]  # to whom something has happened
-        world.on_said.append(self._heard.add)
-        world.on_start.append(self._listen)
+        self._reply_rng = Random(f"{seed} answers")
+        self._last_affected = cast.addresses[-1]  # to whom something has happened
+        world.on_send.append(self._corpus.add)
+        world.on_start.append(self._intercept_replies)
         cast.start()
-        deaf: Any = _Deaf()
+        deaf: Any = _InertNode()
         strangers = [Address(f"10.66.0.{number}", 5001) for number in (1, 2)]
-        talkers = [world.actors[each] for each in sorted(cast.liars)]
-        talkers += [Actor(stranger, scenario.settings, Clock(), node=deaf) for stranger in strangers]
+        talkers = [world.nodes[each] for each in sorted(cast.liars)]
+        talkers += [SimNode(stranger, scenario.settings, NodeClock(), node=deaf) for stranger in strangers]
         self._liars = [
-            (each, Liar(self._heard, each.address, rng.randbytes(32), world.signatures)) for each in talkers
+            (each, Liar(self._corpus, each.address, rng.randbytes(32), world.signatures)) for each in talkers
         ]
 
     def run(self) -> None:
         """Play all steps, and wait until all should know what came of them; raise Violation."""
         for step in self._steps:
-            self._wait(step.at)
-            KINDS[step.kind](self, Random(step.seed))
-        self._wait(self.world.now + KNOWN_AFTER_S + _LOOK_EVERY_S)
-        self._promises.finish()
+            self._advance_to(step.at)
+            STEP_HANDLERS[step.kind](self, Random(step.seed))
+        self._advance_to(self.world.now + DETECTION_DEADLINE_S + _CHECK_EVERY_S)
+        self._invariants.check_final_state()
 
-    def _wait(self, until: float) -> None:
+    def _advance_to(self, until: float) -> None:
         while self.world.now < until:
-            self.world.run_until(min(until, self.world.now + _LOOK_EVERY_S))
-            self._promises.look()
-            peer = self._answers.choice(self._promises.honest)  # strangers collect what it says, for later
-            peer.answer("10.66.0.1", ASK, self.world.instant(peer))
+            self.world.run_until(min(until, self.world.now + _CHECK_EVERY_S))
+            self._invariants.check_periodically()
+            peer = self._reply_rng.choice(
+                self._invariants.honest
+            )  # strangers collect what it says, for later
+            peer.build_reply("10.66.0.1", ASK, self.world.read_clock(peer))
 
-    def _listen(self, actor: Actor) -> None:
-        is_liar = actor.address in self._cast.liars
+    def _intercept_replies(self, actor: SimNode) -> None:
+        is_liar = actor.address in self._roster.liars
 
         def retold(answer: bytes) -> bytes:
-            self._heard.add(answer)
+            self._corpus.add(answer)
             if not is_liar or self._lies_until.get(actor.address, 0.0) < self.world.now:
                 return answer
             liar = next(each for other, each in self._liars if other is actor)
-            cut = self._answers.choice([len(answer), len(answer), self._answers.randrange(len(answer) + 1)])
-            return answer[:cut] + liar.lie(self._answers)
+            cut = self._reply_rng.choice(
+                [len(answer), len(answer), self._reply_rng.randrange(len(answer) + 1)]
+            )
+            return answer[:cut] + liar.make_lie(self._reply_rng)
 
-        actor.retold = retold
+        actor.reply_filter = retold
 
     # What happens to honest nodes.
 
     def crash(self, rng: Random, *, silent: bool = False) -> None:
         """a node is killed"""
-        honest = self._promises.honest
-        if len(honest) > _FEWEST:
+        honest = self._invariants.honest
+        if len(honest) > _MIN_HONEST:
             self._kill(rng.choice(honest), silent=silent)
 
     def vanish(self, rng: Random) -> None:
@@ -230,75 +236,78 @@ class Play:
 
     def back(self, rng: Random) -> None:
         """a dead node starts again, with its data folder or with a new key"""
-        if self._promises.down:
-            self._latest = address = rng.choice(sorted(self._promises.down))
-            del self._promises.down[address]
-            self._promises.left.discard(address)
-            self.world.restart(address, keep=rng.random() < 0.5)
+        if self._invariants.down:
+            self._last_affected = address = rng.choice(sorted(self._invariants.down))
+            del self._invariants.down[address]
+            self._invariants.left.discard(address)
+            self.world.restart(address, keep_snapshot=rng.random() < 0.5)
 
     def leave(self, rng: Random) -> None:
         """a node leaves"""
-        honest = self._promises.honest
-        if len(honest) > _FEWEST:
+        honest = self._invariants.honest
+        if len(honest) > _MIN_HONEST:
             actor = rng.choice(honest)
-            self._promises.left.add(actor.address)
-            self.world.carry_out(actor, actor.node.handle_stop(self.world.instant(actor)))
+            self._invariants.left.add(actor.address)
+            self.world.apply_output(actor, actor.node.handle_stop(self.world.read_clock(actor)))
             self.world.run_until(self.world.now + _LEAVING_S)
             self._kill(actor)
 
-    def _kill(self, actor: Actor, *, silent: bool = False) -> None:
+    def _kill(self, actor: SimNode, *, silent: bool = False) -> None:
         self.world.kill(actor.address, silent=silent)
-        self._latest = actor.address
-        self._promises.down[actor.address] = self.world.now
+        self._last_affected = actor.address
+        self._invariants.down[actor.address] = self.world.now
 
     def join(self, _: Random) -> None:
         """a new node joins"""
-        if len(self.world.actors) < _NODES_MAX:
-            self._cast.newcomer()
+        if len(self.world.nodes) < _NODES_MAX:
+            self._roster.add_newcomer()
 
     def change(self, rng: Random) -> None:
         """a node sets its state or a tag"""
-        actor = rng.choice(self._promises.honest)
-        now, self._latest = self.world.instant(actor), actor.address
+        actor = rng.choice(self._invariants.honest)
+        now, self._last_affected = self.world.read_clock(actor), actor.address
         if rng.random() < 0.5:
             out = actor.node.set_state(rng.randint(0, 9), now)
         else:
             out = actor.node.set_tags({"role": rng.choice(["db", "web", ""])}, now)
-        self.world.carry_out(actor, out)
+        self.world.apply_output(actor, out)
 
     def cut(self, rng: Random) -> None:
         """the link between two nodes breaks for a while"""
-        cuts, honest = self.world.network.cuts, self._promises.honest
-        if not cuts and len(honest) > _FEWEST:
-            link = between(*({actor.address} for actor in rng.sample(honest, 2)))
+        cuts, honest = self.world.network.filters, self._invariants.honest
+        if not cuts and len(honest) > _MIN_HONEST:
+            link = block_between(*({actor.address} for actor in rng.sample(honest, 2)))
             cuts.append(link)
-            self.world.streams.look()
-            self.world.at(self.world.now + rng.choice([20.0, 60.0, 120.0]), lambda: cuts.remove(link))
+            self.world.streams.watch_for_silence()
+            self.world.call_at(self.world.now + rng.choice([20.0, 60.0, 120.0]), lambda: cuts.remove(link))
 
     def freeze(self, rng: Random) -> None:
         """a node stands still for a moment"""
-        self.world.freeze(rng.choice(self._promises.honest).address, rng.uniform(0.1, 2.0))
+        self.world.freeze(rng.choice(self._invariants.honest).address, rng.uniform(0.1, 2.0))
 
     def tell(self, rng: Random) -> None:
         """a user sends an event, or a node says that it told people of an outage"""
-        actor, name = rng.choice(self._promises.honest), f"e{rng.randrange(10**6)}"
-        now = self.world.instant(actor)
-        self._promises.sent |= {(actor.address, name, "x"), (actor.address, PROGRAMS + name, "x")}
+        actor, name = rng.choice(self._invariants.honest), f"e{rng.randrange(10**6)}"
+        now = self.world.read_clock(actor)
+        self._invariants.sent |= {
+            (actor.address, name, "x"),
+            (actor.address, INTERNAL_NAME_PREFIX + name, "x"),
+        }
         send = actor.node.send_event(name, "x", {}, now) if rng.random() < 0.5 else None
-        self.world.carry_out(actor, send or actor.node.tell_notifiers(name, "x", now))
+        self.world.apply_output(actor, send or actor.node.send_notifier_event(name, "x", now))
 
     def ask(self, rng: Random) -> None:
         """a user asks a node a question"""
-        one, other = rng.sample(self._promises.honest, 2)
+        one, other = rng.sample(self._invariants.honest, 2)
         name = f"q{rng.randrange(10**6)}"
-        self._promises.sent.add((one.address, name, "x"))
-        line = one.node.messages.question(other.address, name, "x", self.world.instant(one))
-        self._heard.add(line)
-        self._question(one, other, line)
+        self._invariants.sent.add((one.address, name, "x"))
+        line = one.node.messages.create_query(other.address, name, "x", self.world.read_clock(one))
+        self._corpus.add(line)
+        self._deliver_query(one, other, line)
 
-    def _question(self, caller: Actor, callee: Actor, line: bytes) -> None:
-        out = callee.node.handle_question(caller.address.host, line, self.world.instant(callee))
-        self.world.carry_out(callee, out)
+    def _deliver_query(self, caller: SimNode, callee: SimNode, line: bytes) -> None:
+        out = callee.node.handle_query(caller.address.host, line, self.world.read_clock(callee))
+        self.world.apply_output(callee, out)
 
     # What liars do.
 
@@ -306,43 +315,47 @@ class Play:
         """somebody says on its streams what it has heard, whole, cut, mixed or signed anew"""
         actor, liar = rng.choice(self._liars)
         until, every_s = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0]), rng.choice([0.3, 0.5, 2.0])
-        talk = liar.talk(self._latest if rng.random() < 0.6 else rng.choice(self._cast.addresses), rng)
+        talk = liar.generate_lies(
+            self._last_affected if rng.random() < 0.6 else rng.choice(self._roster.addresses), rng
+        )
 
         def go_on() -> None:
             said = next(talk)
-            streams = self.world.streams.of(actor) if said else ()
-            self.world.carry_out(actor, Output([Send(stream, said) for stream in streams]))
+            streams = self.world.streams.list_ids(actor) if said else ()
+            self.world.apply_output(actor, Output([SendLines(stream, said) for stream in streams]))
             if self.world.now < until:
-                self.world.at(self.world.now + every_s, go_on)
+                self.world.call_at(self.world.now + every_s, go_on)
 
         go_on()
 
     def answer(self, rng: Random) -> None:
         """a member lies in its answers for a while, and some stop halfway"""
-        self._lies_until[rng.choice(sorted(self._cast.liars))] = self.world.now + rng.choice([5.0, 60.0])
+        self._lies_until[rng.choice(sorted(self._roster.liars))] = self.world.now + rng.choice([5.0, 60.0])
 
     def dial(self, rng: Random) -> None:
         """a stranger or a member dials streams to some nodes, with a first line of its own or of others"""
         actor, _ = rng.choice(self._liars)
-        now = self.world.instant(actor)
-        for peer in rng.sample(self._promises.honest, rng.randint(1, 3)):
+        now = self.world.read_clock(actor)
+        for peer in rng.sample(self._invariants.honest, rng.randint(1, 3)):
             secret, time_ms = rng.randbytes(32), int(1000 * now.wall)
-            first = hello(actor.address, peer.address, time_ms, "", secret, self.world.signatures)
-            known = self._heard.about(self._latest, rng)
+            first = encode_hello(actor.address, peer.address, time_ms, "", secret, self.world.signatures)
+            known = self._corpus.pick_lines_about(self._last_affected, rng)
             said = rng.choice(known) if known and rng.random() < 0.3 else first
-            self.world.carry_out(actor, Output([OpenStream(peer.address, said)]))
+            self.world.apply_output(actor, Output([OpenStream(peer.address, said)]))
 
     def call(self, rng: Random) -> None:
         """somebody calls a node, to have something to say later, or repeats a question"""
         actor, _ = rng.choice(self._liars)
-        peer, line = rng.choice(self._promises.honest), self._heard.any(rng)
-        if line.startswith(QUESTION):
-            self._question(actor, peer, line)
+        peer, line = rng.choice(self._invariants.honest), self._corpus.pick_line(rng)
+        if line.startswith(QUERY_PREFIX):
+            self._deliver_query(actor, peer, line)
         elif not line.startswith(b"#stream "):
             request = rng.choice([b"", ASK, ASK + b" %d" % rng.randrange(100), line])
-            peer.answer(actor.address.host, request, self.world.instant(peer))
+            peer.build_reply(actor.address.host, request, self.world.read_clock(peer))
 
 
-LIES = ("say", "say", "say", "answer", "dial", "call")
+ATTACK_STEPS = ("say", "say", "say", "answer", "dial", "call")
 _KINDS = "crash vanish back leave join change cut freeze tell ask say answer dial call"
-KINDS: dict[str, Callable[[Play, Random], None]] = {kind: getattr(Play, kind) for kind in _KINDS.split()}
+STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
+    kind: getattr(SearchCluster, kind) for kind in _KINDS.split()
+}

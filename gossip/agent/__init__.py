@@ -13,14 +13,14 @@ from types import ModuleType
 from typing import Any
 
 
-def import_late() -> None:
+def install_lazy_imports() -> None:
     """Spare a node what is imported for other uses: 10 MiB, and 50 ms of CPU at its start."""
     # Together 1.4 MiB.
     for name in ("difflib", "json", "msgspec.inspect", "pickle", "pprint", "shutil", "tokenize"):
-        sys.modules.setdefault(name, _Module(name))
+        sys.modules.setdefault(name, _LazyModule(name))
     for name in ("nacl.bindings", "structlog"):  # a node needs one or two of their modules: 8 MiB, 45 ms
         if name not in sys.modules and (found := find_spec(name)):
-            sys.modules[name] = _Module(name, found.submodule_search_locations)
+            sys.modules[name] = _LazyModule(name, found.submodule_search_locations)
     not_there: Any = None
     if "typing_extensions" not in sys.modules:
         sys.modules["typing_extensions"] = not_there
@@ -28,7 +28,7 @@ def import_late() -> None:
         del sys.modules["typing_extensions"]
 
 
-class _Module(ModuleType):
+class _LazyModule(ModuleType):
     """Stands for a module that is imported when something in it is used.
 
     With the `path` of a package, its modules can be imported before.

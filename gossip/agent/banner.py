@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from gossip.agent.daemon import Daemon
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address, is_loopback
-from gossip.net.server import host_and_port
-from gossip.util.program import command
+from gossip.net.server import parse_listen_address
+from gossip.util.program import program_command
 
 if TYPE_CHECKING:
     pass
@@ -19,25 +19,25 @@ if TYPE_CHECKING:
 # What a new user sees first: where the node listens, and what to do next.
 
 
-def banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
+def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
     address = daemon.address
     known_as = f", known as {address}" if settings.node.advertise else ""
     lines = [f"gossipd listens on {settings.node.listen}{known_as}, state {daemon.status().own.state}"]
-    lines.append(open_to(settings))
+    lines.append(describe_exposure(settings))
     if settings.node.join:
         lines.append(f"joining {', '.join(settings.node.join)}")
     else:
-        lines += ["join a second node:", f"  {invitation(command(), address, settings)}"]
+        lines += ["join a second node:", f"  {join_command(program_command(), address, settings)}"]
     if settings.http.listen:
-        lines.append(f"see it:  {page_at(settings)}")
+        lines.append(f"see it:  {web_ui_url(settings)}")
     lines.append("help lists the commands; Ctrl-D stops the node")
     return lines
 
 
-def open_to(settings: Settings) -> str:
+def describe_exposure(settings: Settings) -> str:
     """Say what other machines can reach: `:5001` is open to them for gossip, and closed for all else."""
     served = {"gossip": settings.node.listen, "pages": settings.http.listen, "DNS": settings.dns.listen}
-    is_open = {what: not is_loopback(host_and_port(at)[0]) for what, at in served.items() if at}
+    is_open = {what: not is_loopback(parse_listen_address(at)[0]) for what, at in served.items() if at}
     can = " and ".join(what for what, others in is_open.items() if others)
     not_ = " or ".join(what for what, others in is_open.items() if not others)
     if not can:
@@ -45,7 +45,7 @@ def open_to(settings: Settings) -> str:
     return f"other machines can reach its {can}{not_ and f', but not its {not_}'}"
 
 
-def invitation(program: str, address: Address, settings: Settings) -> str:
+def join_command(program: str, address: Address, settings: Settings) -> str:
     """Return the command that joins another node to the one at this address."""
     host = f"[{address.host}]" if address.is_ipv6 else address.host
     second = f"{host}:{address.port % 65_535 + 1}" if address.is_loopback else "ITS_IP:5001"
@@ -54,7 +54,7 @@ def invitation(program: str, address: Address, settings: Settings) -> str:
     return f"{program} --listen {second} --join {address}{same}"
 
 
-def page_at(settings: Settings) -> str:
-    host, port = host_and_port(settings.http.listen)
+def web_ui_url(settings: Settings) -> str:
+    host, port = parse_listen_address(settings.http.listen)
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
     return f"http://{Address(host, port)}/"

@@ -15,39 +15,46 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from gossip.agent.tls_setup import read_tls
-from gossip.config.checks import read_check
-from gossip.config.hooks import read_hook
-from gossip.config.loader import DEFAULT_FILE, SETTINGS, ConfigError, advertised, load_settings, value_of
-from gossip.config.receivers import read_recipient
+from gossip.agent.tls_setup import load_tls
+from gossip.config.checks import parse_check
+from gossip.config.hooks import parse_hook
+from gossip.config.loader import (
+    DEFAULT_FILE,
+    SETTINGS,
+    ConfigError,
+    advertised_address,
+    get_setting_value,
+    load_settings,
+)
+from gossip.config.receivers import parse_receiver
 from gossip.config.sinks import needs_spool, parse_sink
-from gossip.core.redaction import setting_text, without_secrets
-from gossip.core.settings import Settings, differences
-from gossip.core.text import reason_of
-from gossip.log.catalogue import check_names
+from gossip.core.redaction import format_setting, redact_setting
+from gossip.core.settings import Settings, diff_settings
+from gossip.core.text import describe_error
+from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import KeyExposed
-from gossip.util.formatting import shown
-from gossip.util.paths import place
-from gossip.util.program import fitted
+from gossip.util.formatting import format_value
+from gossip.util.paths import expand_path
+from gossip.util.program import adapt_references
 
-_OF_CONTAINER = "/run/secrets"  # what Docker puts there only this container sees
+_CONTAINER_SECRETS_DIR = "/run/secrets"  # what Docker puts there only this container sees
 
 
-def exposed_keys(settings: Settings, file: str | None = None) -> Iterator[KeyExposed]:
+def find_exposed_keys(settings: Settings, file: str | None = None) -> Iterator[KeyExposed]:
     """Yield the keys in files that others may read. Those in `node.data_dir` are always private.
 
     The settings' own `file` counts, too, if a URL or a command in it has a key.
     """
-    for setting, name in (*_keys(settings), *_keys_in(file, settings)):
+    for setting, name in (*_key_files(settings), *_settings_file_with_secret(file, settings)):
         with suppress(OSError, ValueError):  # what can't be read is told where it is needed
-            path = Path(os.path.realpath(place(name)))  # a link's own folder guards nothing
+            path = Path(os.path.realpath(expand_path(name)))  # a link's own folder guards nothing
             # A certificate's key is copied to other places, with its mode: no private folder excuses that.
-            is_open = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(_OF_CONTAINER)
-            if is_open and (setting == "tls.key" or all(map(_may_enter, path.parents))):
+            is_open = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(_CONTAINER_SECRETS_DIR)
+            if is_open and (setting == "tls.key" or all(map(_is_world_searchable, path.parents))):
                 yield KeyExposed(setting, str(path), f"chmod o-rwx {shlex.quote(str(path))}")
 
 
-def _keys(settings: Settings) -> Iterator[tuple[str, str]]:
+def _key_files(settings: Settings) -> Iterator[tuple[str, str]]:
     for path in settings.tls.secret:
         yield "tls.secret", path
     if settings.tls.mode != "off" and settings.tls.key:
@@ -59,74 +66,76 @@ def _keys(settings: Settings) -> Iterator[tuple[str, str]]:
                 yield f"log.sinks, option {option}", file
 
 
-def _may_enter(folder: Path) -> bool:
+def _is_world_searchable(folder: Path) -> bool:
     return bool(folder.stat().st_mode & stat.S_IXOTH)
 
 
-def _keys_in(file: str | None, settings: Settings) -> Iterator[tuple[str, str]]:
+def _settings_file_with_secret(file: str | None, settings: Settings) -> Iterator[tuple[str, str]]:
     """Yield the first setting in the settings' file that isn't shown to people as it is."""
-    if _private(settings):  # or else the file needn't be read again
+    if _first_setting_with_secret(settings):  # or else the file needn't be read again
         with suppress(ConfigError):  # it has changed
-            if setting := _private(load_settings(file)):
+            if setting := _first_setting_with_secret(load_settings(file)):
                 yield setting, str(file or DEFAULT_FILE)
 
 
-def _private(settings: Settings) -> str:
-    changed = differences(Settings(), settings)
-    return next((each.setting for each in changed if without_secrets(each.value) != each.value), "")
+def _first_setting_with_secret(settings: Settings) -> str:
+    changed = diff_settings(Settings(), settings)
+    return next((each.setting for each in changed if redact_setting(each.value) != each.value), "")
 
 
-CLOSE_IT = (
+SECURE_CLUSTER_HINT = (
     "close it with a secret: `gossipd.py secret > cluster.secret`, and --secret cluster.secret at every node"
 )
-_FOLLOWED_BY = ("http.listen", "dns.listen", "hooks.run")
+_DISCOVERY_SETTINGS = ("http.listen", "dns.listen", "hooks.run")
 
 
-def check(settings: Settings, file: str | None = None) -> list[str]:
+def check_settings(settings: Settings, file: str | None = None) -> list[str]:
     """Return a report on the settings of a `file`; raise ConfigError if a start or a program would fail."""
-    check_names(settings.log.leave_out, ConfigError)
-    own = advertised(settings)
-    read_tls(settings.tls, own, lambda _: None)
-    for name, text, problem_of, what in _needed(settings):
+    check_event_names(settings.log.leave_out, ConfigError)
+    own = advertised_address(settings)
+    load_tls(settings.tls, own, lambda _: None)
+    for name, text, problem_of, what in _requirements(settings):
         try:
             why = problem_of(what)
         except (OSError, ValueError) as error:  # a folder that this user may not enter; a NUL
-            why = f"cannot be used ({reason_of(error)})"
+            why = f"cannot be used ({describe_error(error)})"
         except RuntimeError as error:  # ~user doesn't exist
             why = str(error)
         if why:
-            raise ConfigError(f"{name} = {shown(text)}: {why}")
-    changed = [f"{each.setting} = {setting_text(each.value)}" for each in differences(Settings(), settings)]
+            raise ConfigError(f"{name} = {format_value(text)}: {why}")
+    changed = [
+        f"{each.setting} = {format_setting(each.value)}" for each in diff_settings(Settings(), settings)
+    ]
     report = [f"OK: a node known as {own}", *changed]
-    if is_open(settings):
-        report.append(f"careful: {open_to_all(settings)}; {fitted(CLOSE_IT)}")
-    return [*report, *(f"careful: {exposed(key)}" for key in exposed_keys(settings, file))]
+    if is_open_to_all(settings):
+        report.append(f"careful: {describe_open_cluster(settings)}; {adapt_references(SECURE_CLUSTER_HINT)}")
+    return [*report, *(f"careful: {describe_exposed_key(key)}" for key in find_exposed_keys(settings, file))]
 
 
-def exposed(key: KeyExposed) -> str:
-    return f"{key.setting}: the mode of {key.path} lets every user read it; {key.mend}"
+def describe_exposed_key(key: KeyExposed) -> str:
+    return f"{key.setting}: the mode of {key.path} lets every user read it; {key.remedy}"
 
 
-def followed_by(settings: Settings) -> list[str]:
+def enabled_discovery_settings(settings: Settings) -> list[str]:
     """Return the settings by which other programs follow the members."""
-    return [key for key in _FOLLOWED_BY if key in SETTINGS and value_of(settings, key)]
+    return [key for key in _DISCOVERY_SETTINGS if key in SETTINGS and get_setting_value(settings, key)]
 
 
-def is_open(settings: Settings) -> bool:
+def is_open_to_all(settings: Settings) -> bool:
     """Return whether strangers elsewhere can join this node."""
     is_closed = settings.tls.mode == "require" or settings.gossip.allow
-    return not (is_closed or advertised(settings).is_loopback)
+    return not (is_closed or advertised_address(settings).is_loopback)
 
 
-def open_to_all(settings: Settings) -> str:
+def describe_open_cluster(settings: Settings) -> str:
     """Say what it means that the node is open."""
     found = "anybody who can reach this node can become a member"
-    if followed := followed_by(settings):
+    if followed := enabled_discovery_settings(settings):
         found += f", and other programs hear of it by {' and '.join(followed)}"
     return found
 
 
-def _needed(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str], str]]:
+def _requirements(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str], str]]:
     """Yield what a start or a program needs.
 
     That is a setting, its text, and a function that returns why what it gets can't be used, or nothing.
@@ -140,21 +149,21 @@ def _needed(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str]
             if file := sink.option(option):
                 yield f"log.sinks, option {option}", file, _key_problem, file
     if folder := settings.node.data_dir:
-        yield "node.data_dir", folder, _folder_problem, folder
+        yield "node.data_dir", folder, _directory_problem, folder
     if (folder := settings.log.spool_dir) and needs_spool(settings.log.sinks):
-        yield "log.spool_dir", folder, _folder_problem, folder
+        yield "log.spool_dir", folder, _directory_problem, folder
     for text in settings.hooks.run:
-        yield "hooks.run", text, _program_problem, read_hook(text).program[0]
-    for recipient in map(read_recipient, settings.notify.urls):
+        yield "hooks.run", text, _program_problem, parse_hook(text).program[0]
+    for recipient in map(parse_receiver, settings.notify.urls):
         yield "notify.urls", recipient.name, _program_problem, next(iter(recipient.program), "")
     for name, text in settings.checks.items():
-        program = read_check(text).program if text else ()
+        program = parse_check(text).program if text else ()
         yield f"checks.{name}", text, _program_problem, next(iter(program), "")
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
         yield "control.socket", socket, _socket_problem, socket
 
 
-def _mode(path: Path) -> int:
+def _file_mode(path: Path) -> int:
     """Return the kind and rights of a file, or 0 if there is none; raise OSError if this user may not look.
 
     From Python 3.14, `Path.exists()` calls that missing, too.
@@ -165,18 +174,18 @@ def _mode(path: Path) -> int:
         return 0
 
 
-def _why_not_in(folder: Path) -> str:
+def _why_unwritable(folder: Path) -> str:
     return "this user may not write in its folder" if folder.is_dir() else "its folder is missing"
 
 
 def _file_problem(text: str) -> str:
     path = Path(text).expanduser()
-    mode = _mode(path)
+    mode = _file_mode(path)
     if stat.S_ISDIR(mode):
         return "is a folder; expected a file"
     if os.access(path if mode else path.parent, os.W_OK):
         return ""
-    return f"cannot be opened ({'this user may not write it' if mode else _why_not_in(path.parent)})"
+    return f"cannot be opened ({'this user may not write it' if mode else _why_unwritable(path.parent)})"
 
 
 def _key_problem(text: str) -> str:
@@ -185,26 +194,26 @@ def _key_problem(text: str) -> str:
     return "" if is_usable else "expected a file that this user may read"
 
 
-def _folder_problem(text: str) -> str:
+def _directory_problem(text: str) -> str:
     """Return why a folder isn't there and can't be made, as a start would do, either."""
     path = Path(text).expanduser().absolute()
-    there = next(folder for folder in (path, *path.parents) if _mode(folder))
+    there = next(folder for folder in (path, *path.parents) if _file_mode(folder))
     if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
         return ""
-    which = "it" if there == path else setting_text(str(there))
+    which = "it" if there == path else format_setting(str(there))
     why = f"this user may not write in {which}" if there.is_dir() else f"{which} is not a folder"
     return f"cannot be used ({why})"
 
 
 def _program_problem(program: str) -> str:
     is_there = not program or shutil.which(program) is not None
-    return "" if is_there else f"found no program {shown(program)} that this user may run"
+    return "" if is_there else f"found no program {format_value(program)} that this user may run"
 
 
 def _socket_problem(text: str) -> str:
     path = Path(text).expanduser()
-    mode = _mode(path)
+    mode = _file_mode(path)
     if mode and not stat.S_ISSOCK(mode):
         return "is not a socket; choose another path"
     may_listen = os.access(path.parent, os.W_OK | os.X_OK)
-    return "" if may_listen else f"cannot listen there ({_why_not_in(path.parent)})"
+    return "" if may_listen else f"cannot listen there ({_why_unwritable(path.parent)})"

@@ -8,26 +8,26 @@ import gevent
 from gevent import Greenlet
 
 from gossip.core.events import Event
-from gossip.log.daemon_events import ShortageBegan, ShortageEnded
+from gossip.log.daemon_events import ResourceExhaustionBegan, ResourceExhaustionEnded
 
 # Tells once that this process lacks something, and again when it hasn't lacked it for a while.
 
-_OVER_S = 10.0  # parts try again more often than that
+_RECOVERY_S = 10.0  # parts try again more often than that
 
 
-def shortages(emit: Callable[[Event], None]) -> Callable[[str], None]:
+def exhaustion_reporter(emit: Callable[[Event], None]) -> Callable[[str], None]:
     """Return what takes the name of something that is missing, at once; `emit` logs an event."""
     ends: dict[str, Greenlet] = {}
 
     def end(lacking: str) -> None:
         del ends[lacking]
-        emit(ShortageEnded(lacking))
+        emit(ResourceExhaustionEnded(lacking))
 
     def meet(lacking: str) -> None:
         if lacking in ends:
             ends[lacking].kill(block=False)
         else:
-            emit(ShortageBegan(lacking))
-        ends[lacking] = gevent.spawn_later(_OVER_S, end, lacking)
+            emit(ResourceExhaustionBegan(lacking))
+        ends[lacking] = gevent.spawn_later(_RECOVERY_S, end, lacking)
 
     return meet

@@ -8,13 +8,19 @@ from typing import TYPE_CHECKING
 
 from gevent.lock import BoundedSemaphore
 
-from gossip.api import Tuned
+from gossip.api import ConfigChange
 from gossip.config import loader
-from gossip.config.loader import ConfigError, Reread, setting_of, value_of, with_values
-from gossip.core.adversary.controller import refusal
-from gossip.core.redaction import setting_text
-from gossip.core.settings import Difference, LiveSettings, Restart, Settings, differences
-from gossip.core.views.models import Status
+from gossip.config.loader import (
+    ConfigError,
+    SettingsLoader,
+    find_setting_type,
+    get_setting_value,
+    with_values,
+)
+from gossip.core.adversary.controller import find_unmet_requirement
+from gossip.core.redaction import format_setting
+from gossip.core.settings import LiveSettings, Restart, SettingDifference, Settings, diff_settings
+from gossip.core.views.models import NodeStatus
 from gossip.log.daemon_events import ReloadRefused, SettingsReloaded
 from gossip.log.logger import NodeLog
 
@@ -22,10 +28,10 @@ if TYPE_CHECKING:
     pass
 
 
-Use = Callable[[Settings], object]
+SettingsListener = Callable[[Settings], object]
 
 
-class Tuning:
+class ConfigReloader:
     """The settings of one node while it runs. A change applies completely or not at all.
 
     `use` and all followers get the new settings after a change; none may fail. `reread` reads the settings
@@ -33,90 +39,97 @@ class Tuning:
     """
 
     def __init__(
-        self, settings: Settings, reread: Reread | None, use: Use, status: Callable[[], Status], log: NodeLog
+        self,
+        settings: Settings,
+        reread: SettingsLoader | None,
+        on_change: SettingsListener,
+        status: Callable[[], NodeStatus],
+        log: NodeLog,
     ) -> None:
         self.live = LiveSettings(settings)  # for parts that only look at them
         self._reread = reread or (lambda: settings)
-        self._followers = [use]
+        self._subscribers = [on_change]
         self._status = status
         self._log = log
-        self._one_by_one = BoundedSemaphore()  # because a reload can block
+        self._lock = BoundedSemaphore()  # because a reload can block
         self.reloading: Callable[[], AbstractContextManager[None]] = nullcontext  # around each reload
         # Reads other files at each reload. It returns what has changed in them, None, or why the reload must
         # change nothing.
-        self.read_along: Callable[[Settings], str | Difference | None] = lambda _: None
+        self.read_along: Callable[[Settings], str | SettingDifference | None] = lambda _: None
 
     @property
-    def now(self) -> Settings:
-        return self.live.now
+    def current(self) -> Settings:
+        return self.live.current
 
-    def follow(self, use: Use) -> None:
+    def subscribe(self, use: SettingsListener) -> None:
         """Call `use` with the new settings after each change."""
-        self._followers.append(use)
+        self._subscribers.append(use)
 
-    def change(self, text: str) -> Tuned:
+    def change(self, text: str) -> ConfigChange:
         key = text.partition("=")[0].strip()
-        if restart := _restart_for(key):
+        if restart := _restart_rule(key):
             how = f" ({restart.instead} does it at once)" if restart.instead else ""
             needs = (
                 "needs a restart" if restart.instead else "needs a restart: write it to the settings first"
             )
-            return Tuned(problem=f"{key} {needs}; it is {setting_text(value_of(self.now, key))}{how}")
+            return ConfigChange(
+                problem=f"{key} {needs}; it is {format_setting(get_setting_value(self.current, key))}{how}"
+            )
         try:
-            key, value = loader.read_setting(text)
+            key, value = loader.parse_setting(text)
         except ConfigError as error:
-            return Tuned(problem=str(error), is_misuse=True)
-        with self._one_by_one:
-            wanted = with_values(self.now, [(key, value)])
+            return ConfigChange(problem=str(error), is_misuse=True)
+        with self._lock:
+            wanted = with_values(self.current, [(key, value)])
             try:
-                loader.check_relations(wanted, {key: f"set {key}={setting_text(value)}"})
+                loader.check_relations(wanted, {key: f"set {key}={format_setting(value)}"})
             except ConfigError as error:
-                return Tuned(problem=str(error))
-            return self._become(wanted)
+                return ConfigChange(problem=str(error))
+            return self._apply(wanted)
 
-    def reload(self) -> Tuned:
-        with self._one_by_one, self.reloading():
+    def reload(self) -> ConfigChange:
+        with self._lock, self.reloading():
             try:
-                tuned = self._become(self._reread(), is_reload=True)
+                tuned = self._apply(self._reread(), is_reload=True)
             except ConfigError as error:
-                tuned = Tuned(problem=str(error))
+                tuned = ConfigChange(problem=str(error))
         if tuned.problem:
             self._log.emit(ReloadRefused(tuned.problem))
         else:
             changed = tuple(each.setting for each in tuned.changed)
-            waiting = tuple(each.setting for each in tuned.waiting)
+            waiting = tuple(each.setting for each in tuned.needs_restart)
             self._log.emit(SettingsReloaded(changed, waiting))
         return tuned
 
-    def _become(self, wanted: Settings, *, is_reload: bool = False) -> Tuned:
+    def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
         """Use these settings, except for changes that need a restart."""
-        changes = [each for each in differences(self.now, wanted) if _restart_for(each.setting)]
-        waiting = tuple(each for each in changes if not self._is_other_secret(each))
+        changes = [each for each in diff_settings(self.current, wanted) if _restart_rule(each.setting)]
+        waiting = tuple(each for each in changes if not self._is_live_secret_change(each))
         settings = with_values(wanted, [(each.setting, each.previous) for each in waiting])
-        found = self._problem(settings) or (self.read_along(settings) if is_reload else None)
+        found = self._adversary_conflict(settings) or (self.read_along(settings) if is_reload else None)
         if isinstance(found, str):
-            return Tuned(problem=found)
-        changed = (*differences(self.now, settings), *([found] if found else []))
-        self.live.now = settings
+            return ConfigChange(problem=found)
+        changed = (*diff_settings(self.current, settings), *([found] if found else []))
+        self.live.current = settings
         if changed:
-            for use in self._followers:
+            for use in self._subscribers:
                 use(settings)
-        return Tuned(changed, waiting)
+        return ConfigChange(changed, waiting)
 
-    def _is_other_secret(self, change: Difference) -> bool:
+    def _is_live_secret_change(self, change: SettingDifference) -> bool:
         """Return whether a node that speaks TLS gets other secrets: it reads their files at each reload."""
         has_some = change.previous and change.value
-        return change.setting == "tls.secret" and bool(has_some or self.now.tls.cert)
+        return change.setting == "tls.secret" and bool(has_some or self.current.tls.cert)
 
-    def _problem(self, settings: Settings) -> str | None:
+    def _adversary_conflict(self, settings: Settings) -> str | None:
         """Return why this node can't use valid settings now, or None: its attack may not run with them."""
         attacks = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
         for strategy in filter(None, attacks):
-            if refused := refusal(settings, strategy):
+            if refused := find_unmet_requirement(settings, strategy):
                 return f"while this node lies ({strategy}): expected {refused}"
         return None
 
 
-def _restart_for(key: str) -> Restart | None:
-    setting = setting_of(key)
+def _restart_rule(key: str) -> Restart | None:
+    setting = find_setting_type(key)
     return setting.restart if setting is not None else None

@@ -8,22 +8,22 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.agent.snapshot_store import DamagedFile, Store, StoreError
-from gossip.config.data_dir import left_by_former
+from gossip.agent.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
+from gossip.config.data_dir import find_files_of_former_address
 from gossip.core.membership.local_node import Identity
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
-from gossip.core.wire.record import read_word
+from gossip.core.wire.record import parse_record
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.net.client import connect
 from gossip.net.signatures import Ed25519
-from gossip.net.source_ip import source_for
-from gossip.net.tls.errors import TlsProblem
+from gossip.net.source_ip import source_ip_for
+from gossip.net.tls.errors import TlsError
 
 if TYPE_CHECKING:
-    from gossip.net.tls.policy import Tls
+    from gossip.net.tls.policy import TlsPolicy
 
 
 # A start at another address than before: the same node has moved, or this is a copy of one that lives.
@@ -31,73 +31,75 @@ if TYPE_CHECKING:
 # The same node keeps its key, and with it may say that it has left its former address (PROTOCOL.md, section
 # 3). A copy must not, so it makes a key of its own.
 
-_ANSWER_S = 3.0  # time for a second try if the first packet is lost
-_ANSWER_BYTES = 65_536
+_PROBE_TIMEOUT_S = 3.0  # time for a second try if the first packet is lost
+_REPLY_BYTES_MAX = 65_536
 
 
-def resume(store: Store, log: NodeLog, ip: str, tls: Tls | None) -> Snapshot | None:
+def restore_snapshot(store: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None) -> Snapshot | None:
     """Return what this node kept, also at another address; `ip` is the one to call from.
 
     Raise StoreError, and release the lock, if its file can't be read.
     """
     if store.path.exists():
         try:
-            return _settle(store, store, log, ip, tls)
-        except StoreError:
+            return _load_and_claim(store, store, log, ip, tls)
+        except SnapshotStoreError:
             store.close()
             raise
-    former = left_by_former(store.folder, store.address, store.path.suffix)
+    former = find_files_of_former_address(store.directory, store.address, store.path.suffix)
     # What people decided belongs to the folder. With another port, too, it can only be this node's.
-    alone = [*store.folder.glob(f"*{store.path.suffix}")]
-    address = Address.of_file((former or alone)[0].stem) if former or len(alone) == 1 else None
+    alone = [*store.directory.glob(f"*{store.path.suffix}")]
+    address = Address.from_file_name((former or alone)[0].stem) if former or len(alone) == 1 else None
     if address is None:
         return None
     try:
-        with closing(Store(str(store.folder), address)) as other:
-            return _settle(store, other, log, ip, tls)
-    except StoreError as error:
-        log.emit(daemon_events.OwnKeyMade(address, str(error)))
+        with closing(SnapshotStore(str(store.directory), address)) as other:
+            return _load_and_claim(store, other, log, ip, tls)
+    except SnapshotStoreError as error:
+        log.emit(daemon_events.OwnKeyGenerated(address, str(error)))
         return None
 
 
-def _settle(store: Store, found_in: Store, log: NodeLog, ip: str, tls: Tls | None) -> Snapshot | None:
+def _load_and_claim(
+    store: SnapshotStore, found_in: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None
+) -> Snapshot | None:
     """Return what the node goes on with, after a call to the address that it had; raise StoreError."""
     try:
         kept = found_in.load()
-    except DamagedFile as damaged:
-        log.emit(daemon_events.SnapshotDamaged(str(found_in.path), str(damaged.aside), str(damaged)))
+    except DamagedSnapshotError as damaged:
+        log.emit(daemon_events.SnapshotDamaged(str(found_in.path), str(damaged.moved_to), str(damaged)))
         return None
     if kept is None:
         return None
     former, here, signatures = kept.address, replace(kept, address=store.address), Ed25519()
     has_moved = former != store.address
-    key = _key_at(former, source_for(former, ip), tls) if has_moved else None
-    if key is not None and key in (b"", signatures.key_of(kept.identity.secret)):
-        log.emit(daemon_events.OwnKeyMade(former, "that node answers"))
-        return replace(here, identity=Identity(signatures.new_secret(), 0, kept.identity.by_hand))
+    key = _probe_public_key(former, source_ip_for(former, ip), tls) if has_moved else None
+    if key is not None and key in (b"", signatures.public_key(kept.identity.secret)):
+        log.emit(daemon_events.OwnKeyGenerated(former, "that node answers"))
+        return replace(here, identity=Identity(signatures.new_secret(), 0, kept.identity.overrides))
     if found_in is not store:
-        store.take(found_in)
+        store.adopt(found_in)
     if has_moved:
         log.emit(daemon_events.AddressChanged(former))
     # With the former address, the node takes its leave from there; not if another one has got that.
     return kept if key is None else here
 
 
-def _key_at(address: Address, source: str | None, tls: Tls | None) -> bytes | None:
+def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | None) -> bytes | None:
     """Return the key of the node that answers at an address: b"" if it shows none, None if nobody answers."""
-    deadline, answer = monotonic() + _ANSWER_S, b""
+    deadline, answer = monotonic() + _PROBE_TIMEOUT_S, b""
     try:
         connection = connect(address, ASK, deadline, source, tls)
-    except (TlsProblem, ConnectionResetError):
+    except (TlsError, ConnectionResetError):
         return b""
     except OSError:
         return None
     with closing(connection), suppress(OSError):
-        while len(answer) < _ANSWER_BYTES and (left_s := deadline - monotonic()) > 0:
+        while len(answer) < _REPLY_BYTES_MAX and (left_s := deadline - monotonic()) > 0:
             connection.settimeout(left_s)
-            chunk = connection.recv(_ANSWER_BYTES)
+            chunk = connection.recv(_REPLY_BYTES_MAX)
             if not chunk:
                 break
             answer += chunk
-    words = map(read_word, answer.split(b"\n"))
+    words = map(parse_record, answer.split(b"\n"))
     return next((word.key for word in words if word is not None and word.address == address), b"")

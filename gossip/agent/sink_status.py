@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from gossip.config.sinks import is_local
+from gossip.config.sinks import is_local_sink
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import printable
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 # Tells people on this machine when a sink takes no events: what the log says of that doesn't arrive.
 
 
-class Collectors:
+class SinkStatus:
     """The sinks that take no events now, and why. `tell` shows a line to the user of this process."""
 
     def __init__(self, log: NodeLog, tell: Callable[[str], None]) -> None:
         self._log = log
-        self.tell = tell
+        self.print_line = tell
         self.failing: dict[str, str] = {}
 
     def emit(self, event: Event) -> None:
@@ -32,15 +32,17 @@ class Collectors:
         match event:
             case daemon_events.ShippingFailed(sink, reason):
                 self.failing[sink] = printable(reason)
-                fate = "are lost" if is_local(sink) else "wait in the spool"
-                self.tell(f"{sink} takes no events: {printable(reason)}; they {fate}")
+                fate = "are lost" if is_local_sink(sink) else "wait in the spool"
+                self.print_line(f"{sink} takes no events: {printable(reason)}; they {fate}")
             case daemon_events.ShippingResumed(sink):
                 self.failing.pop(sink, None)
-                self.tell(f"{sink} takes events again")
+                self.print_line(f"{sink} takes events again")
             case daemon_events.EventRefused(sink, reason, _, name, path):
-                self.tell(f"{sink} refuses an event {name}, which is in {path} now: {printable(reason)}")
+                self.print_line(
+                    f"{sink} refuses an event {name}, which is in {path} now: {printable(reason)}"
+                )
 
 
-def is_log_output(log: LogSettings) -> bool:
+def logs_to_stdio(log: LogSettings) -> bool:
     """Return whether the log itself is this process's output, so that everything is told there already."""
     return log.file == "-" or not {"stdout", "stderr"}.isdisjoint(log.sinks)

@@ -19,13 +19,13 @@ import msgspec
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.config.data_dir import Lock, set_aside, usable
+from gossip.config.data_dir import FileLock, quarantine_file, translate_directory_errors
 from gossip.core.snapshot import Snapshot
-from gossip.core.text import reason_of
+from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
-from gossip.util.exhaustion import in_thread
+from gossip.util.exhaustion import run_in_thread
 
 if TYPE_CHECKING:
     pass
@@ -33,20 +33,20 @@ if TYPE_CHECKING:
 
 _FORMAT = "gossipd snapshot"
 _VERSION = 2
-_AFTER_S = 1.0
-_RETRY_S = _PATIENCE_S = 5.0
+_SAVE_DELAY_S = 1.0
+_RETRY_S = _SAVE_WAIT_S = 5.0
 
 
-class StoreError(Exception):
+class SnapshotStoreError(Exception):
     """The data folder can't be used; the text is one line for the user."""
 
 
-class DamagedFile(Exception):
+class DamagedSnapshotError(Exception):
     """The file wasn't a usable snapshot, and was renamed to `aside`."""
 
     def __init__(self, reason: str, aside: Path) -> None:
         super().__init__(reason)
-        self.aside = aside
+        self.moved_to = aside
 
 
 class _Header(msgspec.Struct, forbid_unknown_fields=True):
@@ -55,17 +55,17 @@ class _Header(msgspec.Struct, forbid_unknown_fields=True):
     sha256: str
 
 
-class Store:
+class SnapshotStore:
     """The snapshot file of one node; it is locked until `close`."""
 
-    def __init__(self, folder: str, address: Address) -> None:
+    def __init__(self, directory: str, address: Address) -> None:
         """Create the folder if it is missing, and lock the file; raise StoreError if that fails."""
         self.address = address
         in_use = f"another process runs {address} on it; stop that one, or choose another folder or address"
-        with usable("node.data_dir", folder, in_use, StoreError):
-            self.folder = Path(folder).expanduser()
-            self.path = self.folder / f"{address.file_name}.json"
-            self._lock = Lock(self.path.with_suffix(".lock"))
+        with translate_directory_errors("node.data_dir", directory, in_use, SnapshotStoreError):
+            self.directory = Path(directory).expanduser()
+            self.path = self.directory / f"{address.file_name}.json"
+            self._lock = FileLock(self.path.with_suffix(".lock"))
             with suppress(OSError):  # another user's file, or none
                 self.path.chmod(0o600)  # a backup may have come back without modes
 
@@ -79,23 +79,25 @@ class Store:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise StoreError(f"{self.path}: cannot be read ({error.strerror})") from None
+            raise SnapshotStoreError(f"{self.path}: cannot be read ({error.strerror})") from None
         try:
             return self._parse(data)
         except (ValueError, msgspec.MsgspecError) as error:
             reason = str(error)
         try:
-            aside = set_aside(self.path)
+            aside = quarantine_file(self.path)
         except OSError as error:
-            raise StoreError(f"{self.path}: damaged, cannot be set aside ({error.strerror})") from None
-        raise DamagedFile(reason, aside)
+            raise SnapshotStoreError(
+                f"{self.path}: damaged, cannot be set aside ({error.strerror})"
+            ) from None
+        raise DamagedSnapshotError(reason, aside)
 
-    def take(self, other: Store) -> None:
+    def adopt(self, other: SnapshotStore) -> None:
         """Take over another one's file, in one step; raise StoreError."""
         try:
             os.replace(other.path, self.path)
         except OSError as error:
-            raise StoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
+            raise SnapshotStoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
         with suppress(OSError):  # a power cut may undo the renaming, and the next start do it again
             other.path.with_suffix(".lock").unlink()
 
@@ -111,7 +113,7 @@ class Store:
             file.flush()
             os.fsync(file.fileno())
         os.replace(temporary, self.path)
-        folder = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        folder = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(folder)
         finally:
@@ -131,13 +133,13 @@ class Store:
             raise ValueError("its digest does not match")
         snapshot = msgspec.json.decode(body, type=Snapshot)
         addresses = [member.entry.address for member in snapshot.members]
-        addresses += [record.address for record in snapshot.blacklist]
+        addresses += [record.address for record in snapshot.tombstones]
         for address in [*addresses, *(happening.member for happening in snapshot.history)]:
             Address.parse(str(address))
         return snapshot
 
 
-class Keeper:
+class SnapshotWriter:
     """Saves the snapshots that `take` returns, a second after something changed, and when the node stops.
 
     A thread writes them, so a slow disk delays nothing else. After a failure the keeper tries again, and logs
@@ -145,19 +147,23 @@ class Keeper:
     """
 
     def __init__(
-        self, store: Store, take: Callable[[], Snapshot], log: NodeLog, on_crash: Callable[[Greenlet], None]
+        self,
+        store: SnapshotStore,
+        take_snapshot: Callable[[], Snapshot],
+        log: NodeLog,
+        on_crash: Callable[[Greenlet], None],
     ) -> None:
         self._store = store
-        self._take = take
+        self._take_snapshot = take_snapshot
         self._log = log
         self._on_crash = on_crash
         self._is_due = self._is_closing = False
         self._hurry = Flag()  # ends the wait before a save
         self._waiting: list[Flag] = []  # for the next one
         self._saver: Greenlet | None = None
-        self.problem = ""
+        self.last_error = ""
 
-    def ask(self) -> None:
+    def schedule_save(self) -> None:
         """Save soon; after `close` not at all. Never blocks."""
         if self._is_closing:
             return
@@ -170,17 +176,17 @@ class Keeper:
     def save(self) -> str:
         """Save now, and return why that failed, or nothing. Don't wait long for a slow disk."""
         if not self._is_closing:
-            self.ask()
+            self.schedule_save()
             self._waiting.append(saved := Flag())
             self._hurry.set()
-            saved.wait(_PATIENCE_S)
-        return self.problem
+            saved.wait(_SAVE_WAIT_S)
+        return self.last_error
 
     def close(self, within_s: float) -> None:
         """Save for the last time, within `within_s`, and release the lock."""
         if self._is_closing:
             return
-        self.ask()  # this save follows one that is still running
+        self.schedule_save()  # this save follows one that is still running
         self._is_closing = True
         self._hurry.set()
         assert self._saver is not None
@@ -189,7 +195,7 @@ class Keeper:
             self._store.close()
         else:  # Keep the lock until the process ends, because the write may still happen.
             self._saver.kill(block=False)
-            self._note(OSError(f"not within {within_s:.1f} s"))
+            self._record_result(OSError(f"not within {within_s:.1f} s"))
 
     def abandon(self) -> None:
         self._is_closing = True
@@ -197,26 +203,26 @@ class Keeper:
 
     def _save_while_due(self) -> None:
         while self._is_due:
-            self._hurry.wait(_RETRY_S if self.problem else _AFTER_S)
+            self._hurry.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
             self._hurry.clear()
             is_last, waiting = self._is_closing, self._waiting
             self._is_due, self._waiting = False, []  # a change from here on needs another save
             problem = None
             try:
-                in_thread(gevent.get_hub().threadpool, self._store.save, self._take())
+                run_in_thread(gevent.get_hub().threadpool, self._store.save, self._take_snapshot())
             except OSError as error:
                 problem = error
-            self._note(problem)
+            self._record_result(problem)
             for saved in waiting:
                 saved.set()
             if is_last:
                 return
-            self._is_due = self._is_due or bool(self.problem)
+            self._is_due = self._is_due or bool(self.last_error)
 
-    def _note(self, error: OSError | None) -> None:
-        path, before = str(self._store.path), self.problem
-        self.problem = "" if error is None else f"{path}: {reason_of(error)}"
+    def _record_result(self, error: OSError | None) -> None:
+        path, before = str(self._store.path), self.last_error
+        self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
         if error is not None and not before:
-            self._log.emit(daemon_events.SnapshotFailed(path, reason_of(error)))
+            self._log.emit(daemon_events.SnapshotFailed(path, describe_error(error)))
         elif error is None and before:
             self._log.emit(daemon_events.SnapshotRecovered(path))

@@ -6,7 +6,7 @@ import errno
 from typing import TYPE_CHECKING, Final
 
 from gossip.control import sockets
-from gossip.util.program import command, option
+from gossip.util.program import option_for_setting, program_command
 
 if TYPE_CHECKING:
     pass
@@ -15,26 +15,28 @@ if TYPE_CHECKING:
 class StartError(Exception):
     """The process can't start. The text for the user says what was `found` and, perhaps, what to `do`."""
 
-    def __init__(self, found: str, do: str = "") -> None:
-        super().__init__(f"{found}; {do}" if do else found)
-        self.found, self.do = found, do
+    def __init__(self, problem: str, remedy: str = "") -> None:
+        super().__init__(f"{problem}; {remedy}" if remedy else problem)
+        self.problem, self.remedy = problem, remedy
 
 
-_NOT_LISTENING: Final = {
+_LISTEN_ERRORS: Final = {
     errno.EADDRINUSE: ("the port is in use", "stop {}, or choose another with"),
     errno.EADDRNOTAVAIL: ("this machine has no such address", "choose one of its own with"),
     errno.EACCES: ("not allowed to listen there", "choose a port from 1024 on with"),
 }
 
 
-def not_listening(key: str, where: str, error: OSError) -> StartError:
+def listen_error(key: str, where: str, error: OSError) -> StartError:
     """Return why a node can't listen where a setting says, and how to give it another value."""
     listen = where if key == "node.listen" else f"{key} = {where}"
-    if error.errno not in _NOT_LISTENING:
+    if error.errno not in _LISTEN_ERRORS:
         return StartError(f"{listen}: cannot listen there ({error.strerror or error})")
-    found, do = _NOT_LISTENING[error.errno]
-    name = sockets.running_at(where) if error.errno == errno.EADDRINUSE else ""
+    found, do = _LISTEN_ERRORS[error.errno]
+    name = sockets.local_target_at(where) if error.errno == errno.EADDRINUSE else ""
     there = (
-        f"your node {name}, open its shell with `{command()} attach {name}`" if name else "what listens there"
+        f"your node {name}, open its shell with `{program_command()} attach {name}`"
+        if name
+        else "what listens there"
     )
-    return StartError(f"{listen}: {found}", f"{do.format(there)} {option(key)}")
+    return StartError(f"{listen}: {found}", f"{do.format(there)} {option_for_setting(key)}")

@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING
 
 from gossip.config.loader import ConfigError
 from gossip.core.events import Event
-from gossip.core.settings import Difference, Settings, TlsSettings
+from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
 
 if TYPE_CHECKING:
-    from gossip.net.tls.policy import Tls
+    from gossip.net.tls.policy import TlsPolicy
 
 
 # The secret, or the certificate, key and CA. The libraries for TLS are imported only if it is on.
 
 
-def read_tls(
-    settings: TlsSettings, own: Address, emit: Callable[[Event], None], *, may_wait: bool = False
-) -> Tls | None:
+def load_tls(
+    settings: TlsSettings, own: Address, emit: Callable[[Event], None], *, allow_invalid_dates: bool = False
+) -> TlsPolicy | None:
     """Read the files for TLS, or return None if it is off; raise ConfigError if one can't be used.
 
     `emit` gets events about the certificate, which needn't be valid yet if it `may_wait`: the clock may be
@@ -28,16 +28,20 @@ def read_tls(
     if settings.mode == "off":
         return None
     from gossip.net.tls.files import TlsFileError
-    from gossip.net.tls.policy import Tls
+    from gossip.net.tls.policy import TlsPolicy
 
     try:
-        return Tls(settings, own, emit, may_wait=may_wait)
+        return TlsPolicy(settings, own, emit, allow_invalid_dates=allow_invalid_dates)
     except TlsFileError as error:
         raise ConfigError(str(error)) from None
 
 
-def read_tls_again(tls: Tls, settings: Settings) -> str | Difference | None:
+def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
     """Read the files at a reload, and return what `Tuning.read_along` should."""
-    before, problem = tls.contents, tls.reload(settings.tls)
-    changes = (Difference(key, before[key], now) for key, now in tls.contents.items() if now != before[key])
+    before, problem = tls.file_summaries, tls.reload(settings.tls)
+    changes = (
+        SettingDifference(key, before[key], now)
+        for key, now in tls.file_summaries.items()
+        if now != before[key]
+    )
     return problem or next(changes, None)

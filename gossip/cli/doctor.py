@@ -20,79 +20,88 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 import gevent
 from gevent import socket
 
-from gossip.agent.check_config import CLOSE_IT, check, exposed_keys, followed_by, is_open, open_to_all
-from gossip.agent.start_error import not_listening
-from gossip.agent.tls_setup import read_tls
-from gossip.commands.as_text import clock_text, duration
-from gossip.config.arguments import Parser
-from gossip.config.loader import ConfigError, advertised, load_settings, with_values
-from gossip.config.sinks import is_local, needs_spool
-from gossip.control.client import LIVE, Link
-from gossip.control.progress import telling
-from gossip.control.sockets import Ambiguous, SocketError, reach
+from gossip.agent.check_config import (
+    SECURE_CLUSTER_HINT,
+    check_settings,
+    describe_open_cluster,
+    enabled_discovery_settings,
+    find_exposed_keys,
+    is_open_to_all,
+)
+from gossip.agent.start_error import listen_error
+from gossip.agent.tls_setup import load_tls
+from gossip.commands.as_text import format_clock_skew, format_duration
+from gossip.config.arguments import CommandLineParser
+from gossip.config.loader import ConfigError, advertised_address, load_settings, with_values
+from gossip.config.sinks import is_local_sink, needs_spool
+from gossip.control.client import LIVE_STATUSES, ControlClient
+from gossip.control.progress import progress_note
+from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.events import Event
-from gossip.core.settings import Settings, differences
-from gossip.core.text import count, printable
-from gossip.core.views.inspection import About, inspect
+from gossip.core.settings import Settings, diff_settings
+from gossip.core.text import format_count, printable
+from gossip.core.views.inspection import LineSubject, inspect_table
 from gossip.core.wire.address import Address
-from gossip.core.wire.legacy_table import Rules
-from gossip.core.wire.messages import ASK, cluster_of, read_alive
-from gossip.core.wire.record import WORD
-from gossip.core.wire.reply import Failure
-from gossip.log.router import spool_folder
-from gossip.net.client import call
+from gossip.core.wire.legacy_table import EntryRules
+from gossip.core.wire.messages import ASK, parse_ack, parse_cluster_name
+from gossip.core.wire.record import RECORD_PREFIX
+from gossip.core.wire.reply import RequestFailure
+from gossip.log.router import spool_directory
+from gossip.net.client import send_request
 from gossip.net.resolver import resolve_all
-from gossip.net.server import host_and_port, listening_socket
-from gossip.net.source_ip import calling_ip, source_for
-from gossip.net.tls.certificates import secret_of
+from gossip.net.server import open_listening_socket, parse_listen_address
+from gossip.net.source_ip import choose_source_ip, source_ip_for
+from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.errors import TlsReason
 from gossip.net.tls.events import TlsCertificate, TlsCertificateExpiring
-from gossip.util.program import fitted, page
-from gossip.util.terminal import put
+from gossip.util.program import adapt_references, manual_page_reference
+from gossip.util.terminal import print_lines
 
 if TYPE_CHECKING:
-    from gossip.net.tls.policy import Tls
+    from gossip.net.tls.policy import TlsPolicy
 
-_ANSWER_S, _MEMBERS_ASKED, _MEMBERS_NAMED = 3.0, 3, 5
-_CLOCK_S = 5  # a timestamp may be some seconds ahead after several changes in one second
+_REPLY_TIMEOUT_S, _MEMBERS_CONTACTED, _MEMBERS_NAMED = 3.0, 3, 5
+_CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
 _SET_CLOCK = "by NTP: `chronyc tracking`, or `timedatectl`"
-_INSTALLED_S = 86_400  # a program's files may be as far in the future, by another time zone
+_MTIME_TOLERANCE_S = 86_400  # a program's files may be as far in the future, by another time zone
 _DATA_BYTES = 64 * 1024 * 1024  # some times what 10,000 members take
-_URLS = {"log.sinks", "notify.urls"}
-_FILES_FEW, _FILES_OTHER = 1024, 128
+_REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
+_DESCRIPTORS_MIN, _DESCRIPTORS_RESERVED = 1024, 128
 
 
-Verdict = Literal["ok", "note", "mend"]
+Severity = Literal["ok", "note", "mend"]
 
 
 class Finding(NamedTuple):
-    verdict: Verdict
-    about: str
-    found: str
-    do: str = ""
+    severity: Severity
+    topic: str
+    message: str
+    remedy: str = ""
 
     def to_json(self) -> dict[str, str]:
         """Return the finding with the keys that `doctor --json` prints."""
-        return {"verdict": self.verdict, "about": self.about, "found": self.found, "do": self.do}
+        return {"verdict": self.severity, "about": self.topic, "found": self.message, "do": self.remedy}
 
 
-class Running(NamedTuple):
+class RunningNode(NamedTuple):
     pid: int
     members: Sequence[Address]  # the others that it holds to be alive
     lost: int = 0  # how many it can't reach
     failing_sinks: Mapping[str, str] = {}  # the collectors that take no events from it, and why
-    is_called: bool = True  # by other members
+    is_contacted: bool = True  # by other members
     clock_ahead_s: float | None = None  # how far its clock is ahead if others refuse it for that
-    shared: Mapping[str, Sequence[str]] = {}  # names that several living members have, with their addresses
-    unsaved: str = ""  # why its folder takes nothing
-    is_foreign: bool = False  # it belongs to another user, whose files may be closed to this one
+    name_conflicts: Mapping[
+        str, Sequence[str]
+    ] = {}  # names that several living members have, with their addresses
+    save_error: str = ""  # why its folder takes nothing
+    is_other_user: bool = False  # it belongs to another user, whose files may be closed to this one
     others_notify: bool = False  # another living member can tell people of an outage
     secrets: Sequence[str] | None = None  # the names of those that it accepts; None if it is too old to say
     in_plain_text: Sequence[str] = ()  # members not known to speak TLS, unless it speaks only one way itself
-    refused: str | None = None  # why others refuse its certificate
+    certificate_rejection: str | None = None  # why others refuse its certificate
 
 
-class Asked(NamedTuple):
+class PeerReport(NamedTuple):
     """What a node said when it was called, or the `problem` if it didn't answer."""
 
     name: str  # as in `node.join`, or a member's address
@@ -100,14 +109,14 @@ class Asked(NamedTuple):
     cluster: str = ""
     lists_us: bool = False  # it knows the examined node
     ahead_s: float = 0.0  # of this machine's clock; one of Pygossip's never says it is behind
-    is_near: bool = False  # on this machine, at a loopback address
-    is_crossed: bool = False  # the examined node can't call it from the IP that others know
+    is_loopback: bool = False  # on this machine, at a loopback address
+    lacks_source_ip: bool = False  # the examined node can't call it from the IP that others know
     reason: str = ""  # the problem's code, as in `pull_failed`
 
 
-def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> int:
+def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings]) -> int:
     """Report on a running node, or the one that `planned` reads; return 1 if there is something to mend."""
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py doctor",
         usage="gossipd.py doctor [NODE | options of a start] [--json]",
         description="Say what is wrong with a running node, or with the one that these options would start.",
@@ -122,52 +131,54 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
         parser.error("give either --socket or the options of a start")
     if len(options) == 1 and not options[0].startswith("-"):
         args.socket, options = options[0], []
-    with telling(lambda: "calling members and the nodes in node.join"):
-        settings, running = _found(parser, args.socket, planned(options), is_planned=bool(options))
-        findings, own = list(examine(settings, running)), str(advertised(settings))
+    with progress_note(lambda: "calling members and the nodes in node.join"):
+        settings, running = _find_node(parser, args.socket, load_planned(options), is_planned=bool(options))
+        findings, own = list(examine(settings, running)), str(advertised_address(settings))
     if args.json:
         listed = [finding.to_json() for finding in findings]
-        put([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
+        print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
-        put(_report(own, running, findings))
-    return int(any(finding.verdict == "mend" for finding in findings))
+        print_lines(_format_report(own, running, findings))
+    return int(any(finding.severity == "mend" for finding in findings))
 
 
-def _found(
-    parser: Parser, where: str | None, settings: Settings, *, is_planned: bool
-) -> tuple[Settings, Running | None]:
+def _find_node(
+    parser: CommandLineParser, where: str | None, settings: Settings, *, is_planned: bool
+) -> tuple[Settings, RunningNode | None]:
     chosen = settings.control.socket
-    planned = str(advertised(settings)) if chosen in ("", "auto") else chosen
+    planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
     try:
-        with closing(Link(reach(planned if is_planned else where))) as node:
-            found = _look_up(node)
+        with closing(ControlClient(connect_to_node(planned if is_planned else where))) as node:
+            found = _read_running_node(node)
             with suppress(OSError):  # so that relative paths mean what they mean to the node
-                os.chdir(node.folder or ".")
+                os.chdir(node.directory or ".")
             return found
     except SocketError as error:
         is_closed = not is_planned and isinstance(error.__cause__, PermissionError)
-        if where or is_closed or isinstance(error, Ambiguous):
+        if where or is_closed or isinstance(error, AmbiguousNodeError):
             parser.exit(2, f"gossipd: {error}\n")
     return settings, None
 
 
-def _look_up(node: Link) -> tuple[Settings, Running]:
+def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
     def ask(line: str) -> Any:
-        return json.loads(node.ask(do="run", line=line)["lines"][0])
+        return json.loads(node.request(do="run", line=line)["lines"][0])
 
     values = {row["setting"]: row["value"] for row in ask("set --changed --json")}
-    for key in _URLS & values.keys():  # without their secrets they are no URLs, or all the same
+    for key in (
+        _REDACTED_URL_SETTINGS & values.keys()
+    ):  # without their secrets they are no URLs, or all the same
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
     status, rows = ask("status --json"), ask("members --json")
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
     options = {key: ("the running node", value) for key, value in values.items()}
-    live = [row for row in rows if row["status"] in LIVE]
+    live = [row for row in rows if row["status"] in LIVE_STATUSES]
     others = [row for row in live if not row["is_own"]]
     named: dict[str, list[str]] = {}
     for row in live:
         named.setdefault(row["name"], []).append(row["address"])
-    running = Running(
+    running = RunningNode(
         node.pid,
         [Address.parse(row["address"]) for row in others],
         sum(row["status"] in ("dead", "unreachable") for row in rows),
@@ -176,7 +187,7 @@ def _look_up(node: Link) -> tuple[Settings, Running]:
         status.get("clock_ahead_s"),
         {name: addresses for name, addresses in named.items() if name and len(addresses) > 1},
         status.get("unsaved") or "",
-        _is_foreign(node.pid),
+        _belongs_to_other_user(node.pid),
         any(row.get("notifies") for row in others),
         status.get("secrets"),
         status.get("in_plain_text") or (),
@@ -187,7 +198,7 @@ def _look_up(node: Link) -> tuple[Settings, Running]:
     return with_values(load_settings(os.devnull, (), options), tls), running
 
 
-def _is_foreign(pid: int) -> bool:
+def _belongs_to_other_user(pid: int) -> bool:
     try:
         os.kill(pid, 0)  # sends nothing
     except OSError as error:  # it may also be in a container
@@ -195,89 +206,99 @@ def _is_foreign(pid: int) -> bool:
     return False
 
 
-def examine(settings: Settings, running: Running | None) -> Iterator[Finding]:
+def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
     """Yield all findings, but only the first for a planned node whose settings have a mistake."""
-    own, certificates = advertised(settings), list[Event]()
+    own, certificates = advertised_address(settings), list[Event]()
     try:
-        check(settings)
+        check_settings(settings)
     except ConfigError as error:
-        if running is not None and running.is_foreign:
+        if running is not None and running.is_other_user:
             yield Finding("note", "settings", str(error), "ask as root, who can read all files")
         else:
             yield Finding("mend", "settings", str(error), "correct that, then ask again")
         if running is None:
             return
     else:
-        changed = sum(1 for _ in differences(Settings(), settings))
-        yield Finding("ok", "settings", f"valid; {count(changed, 'differs', 'differ')} from the defaults")
-    asked, can_ask = list[Asked](), False
+        changed = sum(1 for _ in diff_settings(Settings(), settings))
+        yield Finding(
+            "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
+        )
+    asked, can_ask = list[PeerReport](), False
     with suppress(ConfigError):  # it was told above
-        asked = _ask(settings, own, read_tls(settings.tls, own, certificates.append), running)
+        asked = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
         can_ask = True
-    yield from _listening(settings, own) if running is None else _reached(own, asked, running)
+    yield from (
+        _check_listen_address(settings, own) if running is None else _check_reachability(own, asked, running)
+    )
     if can_ask:
-        yield from _seeds(settings, own, asked, running)
-    yield from _cluster(settings, own, asked)
-    yield from _clock(asked, running)
-    yield from _secrets(certificates, running)
-    yield from _strangers(settings, own, certificates, running)
+        yield from _check_seeds(settings, own, asked, running)
+    yield from _check_cluster_name(settings, own, asked)
+    yield from _check_clock(asked, running)
+    yield from _check_secrets(certificates, running)
+    yield from _check_security(settings, own, certificates, running)
     if running is not None:
-        yield from _others(settings, running)
-    if running is not None and running.unsaved:
+        yield from _check_names_alerts_and_sinks(settings, running)
+    if running is not None and running.save_error:
         do = "make room there, or let the node write: it then saves all by itself"
-        yield Finding("mend", "disk", f"a restart undoes changes: {running.unsaved}", do)
-    yield from _disk(settings)
-    yield from _limits(settings, running)
+        yield Finding("mend", "disk", f"a restart undoes changes: {running.save_error}", do)
+    yield from _check_disk(settings)
+    yield from _check_descriptor_limit(settings, running)
     if settings.adversary.on:
         lie = f"this node lies; its attack is {settings.adversary.strategy}"
         yield Finding("mend", "adversary", lie, "unless you test others: adversary.on = false")
 
 
-def _ask(settings: Settings, own: Address, tls: Tls | None, running: Running | None) -> list[Asked]:
+def _contact_peers(
+    settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNode | None
+) -> list[PeerReport]:
     """Call all nodes of `node.join` and some members at the same time."""
-    members = running.members[:_MEMBERS_ASKED] if running else ()
+    members = running.members[:_MEMBERS_CONTACTED] if running else ()
     names = {member: str(member) for member in members}
     unresolved = []
     for name, meant in resolve_all(settings.node.join).items():
         if isinstance(meant, str):
-            unresolved.append(Asked(name, meant))
+            unresolved.append(PeerReport(name, meant))
         else:
             names |= dict.fromkeys(meant, name)
     names.pop(own, None)
-    ip = calling_ip(host_and_port(settings.node.listen)[0], own)
-    calls = [gevent.spawn(_call, settings, own, ip, tls, peer, name) for peer, name in names.items()]
+    ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
+    calls = [gevent.spawn(_contact_peer, settings, own, ip, tls, peer, name) for peer, name in names.items()]
     gevent.joinall(calls, raise_error=True)
     return unresolved + [each.value for each in calls]
 
 
-def _call(settings: Settings, own: Address, ip: str, tls: Tls | None, peer: Address, name: str) -> Asked:
+def _contact_peer(
+    settings: Settings, own: Address, ip: str, tls: TlsPolicy | None, peer: Address, name: str
+) -> PeerReport:
     limits = settings.pull
-    how = limits, min(_ANSWER_S, limits.pull_timeout_s), source_for(peer, ip), tls
-    answer = call(peer, b"", b"", *how)
-    if isinstance(answer, Failure):
+    how = limits, min(_REPLY_TIMEOUT_S, limits.pull_timeout_s), source_ip_for(peer, ip), tls
+    answer = send_request(peer, b"", b"", *how)
+    if isinstance(answer, RequestFailure):
         problem = f"{answer.reason}: {answer.detail}" if answer.detail else answer.reason
-        return Asked(name, problem, reason=answer.reason)
-    any_time = Rules(limits.max_line_bytes, inf, True)
-    table = inspect(answer, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
-    lists_us = any(verdict.about is About.THIS_NODE for verdict in table.verdicts)
+        return PeerReport(name, problem, reason=answer.reason)
+    any_time = EntryRules(limits.max_line_bytes, inf, True)
+    table = inspect_table(answer, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
+    lists_us = any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts)
     ahead_s = 0.0 if table.entry is None else max(0.0, table.entry.timestamp - time())
-    if WORD + f"{peer} ".encode() in answer.data:  # it is one of ours, which tell the time
-        again = call(peer, ASK, b"", *how)
-        signs = map(read_alive, () if isinstance(again, Failure) else again.data.splitlines())
+    if RECORD_PREFIX + f"{peer} ".encode() in answer.data:  # it is one of ours, which tell the time
+        again = send_request(peer, ASK, b"", *how)
+        signs = map(parse_ack, () if isinstance(again, RequestFailure) else again.data.splitlines())
         ahead_s = next((sign.time_ms / 1000 - time() for sign in signs if sign is not None), ahead_s)
-    is_crossed = source_for(peer, own.host) is None
-    return Asked(name, "", cluster_of(answer.data), lists_us, ahead_s, peer.is_loopback, is_crossed)
+    is_crossed = source_ip_for(peer, own.host) is None
+    return PeerReport(
+        name, "", parse_cluster_name(answer.data), lists_us, ahead_s, peer.is_loopback, is_crossed
+    )
 
 
-def _listening(settings: Settings, own: Address) -> Iterator[Finding]:
+def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]:
     """Try to listen as the planned node would, and whether the address that it advertises leads there."""
     listen = settings.node.listen
     try:
-        sock = listening_socket(*host_and_port(listen), 1)
+        sock = open_listening_socket(*parse_listen_address(listen), 1)
     except OSError as error:
-        why = not_listening("node.listen", listen, error)
+        why = listen_error("node.listen", listen, error)
         here = "if that is the node, ask as its user, or with --socket"
-        yield Finding("mend", "address", why.found, f"{why.do}; {here}" if why.do else here)
+        yield Finding("mend", "address", why.problem, f"{why.remedy}; {here}" if why.remedy else here)
         return
     with closing(sock):
         if own.is_loopback:
@@ -297,55 +318,55 @@ def _leads_to(own: Address, sock: socket.socket) -> bool:
     return False
 
 
-def _remedy(silent: Sequence[Asked]) -> str:
+def _tls_remedy(silent: Sequence[PeerReport]) -> str:
     """Return what to do if nodes don't answer because of a secret or a certificate, or else nothing."""
     reasons = {each.reason for each in silent}
     if reasons & {TlsReason.OTHER_SECRET, TlsReason.REQUIRED}:
-        return f"copy the cluster's secret here, and `reload` or start with it: {page('SECRET.md')}"
-    return "" if reasons.isdisjoint(TlsReason) else f"see {page('SECRET.md')}"
+        return f"copy the cluster's secret here, and `reload` or start with it: {manual_page_reference('SECRET.md')}"
+    return "" if reasons.isdisjoint(TlsReason) else f"see {manual_page_reference('SECRET.md')}"
 
 
-def _reached(own: Address, asked: Sequence[Asked], running: Running) -> Iterator[Finding]:
+def _check_reachability(own: Address, asked: Sequence[PeerReport], running: RunningNode) -> Iterator[Finding]:
     """Judge by the members whether a running node can be reached: they list only whom they have called."""
     answered = [each for each in asked if not each.problem]
     missing = [each.name for each in answered if not each.lists_us]
     if missing:
         found = f"{own} is no member at {len(missing)} of {len(answered)} nodes asked: {', '.join(missing)}"
         do = "check node.advertise, firewalls and the clock, and gossip.allow at those nodes"
-        if any(each.is_crossed and not each.lists_us for each in answered):
+        if any(each.lacks_source_ip and not each.lists_us for each in answered):
             do = f"it can't call them from {own.host}, so they need gossip.trust_advertised, or it another IP"
         yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", found, do)
-    elif answered and not running.is_called:
+    elif answered and not running.is_contacted:
         found = f"others know {own}, but nobody calls this node there: another one may have that address"
         yield Finding("mend", "address", found, "give it one of its own: --listen, or node.advertise")
     elif answered:
         yield Finding("ok", "address", f"{own} is a member at {len(answered)} of {len(answered)} nodes asked")
-    elif (running.members or running.refused) and not asked:
-        do = "ask as root, who can read the secret" if running.is_foreign else "correct the settings first"
+    elif (running.members or running.certificate_rejection) and not asked:
+        do = "ask as root, who can read the secret" if running.is_other_user else "correct the settings first"
         yield Finding("note", "address", f"nobody could be asked whether {own} can be reached", do)
     elif running.members or running.lost:
         found = f"no other member answers{(running.lost and f'; {running.lost} did before') or ''}"
-        do = _remedy(asked) or f"look at this machine's network: does it have {own.host}?"
+        do = _tls_remedy(asked) or f"look at this machine's network: does it have {own.host}?"
         yield Finding("mend", "address", found, do)
     else:
         do = f"start another node with --join {own}, then ask again"
         yield Finding("note", "address", f"no other node says whether {own} can be reached", do)
 
 
-def _seeds(
-    settings: Settings, own: Address, asked: Sequence[Asked], running: Running | None
+def _check_seeds(
+    settings: Settings, own: Address, asked: Sequence[PeerReport], running: RunningNode | None
 ) -> Iterator[Finding]:
     """Judge the nodes in `node.join`. Whether one of them matters depends on whether anybody answers."""
     seeds = [each for each in asked if each.name in settings.node.join]
     answered = {each.name for each in seeds if not each.problem}
     silent = {each.name: each for each in seeds if each.name not in answered}
-    far = [each.name for each in seeds if not (each.problem or each.is_near)]
+    far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
         found = f"{', '.join(far)} can't call this node back at {own}"
         yield Finding("mend", "seeds", found, "--listen with an IP of this machine that they can reach")
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
-        do = _remedy([*silent.values()]) or "start it, open its port, or take it out of node.join"
+        do = _tls_remedy([*silent.values()]) or "start it, open its port, or take it out of node.join"
         is_alone = all(each.problem for each in asked)
         yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", do)
     elif answered:
@@ -355,7 +376,7 @@ def _seeds(
         yield Finding("note", "seeds", "node.join names no other node: this one waits for others", do)
 
 
-def _cluster(settings: Settings, own: Address, asked: Sequence[Asked]) -> Iterator[Finding]:
+def _check_cluster_name(settings: Settings, own: Address, asked: Sequence[PeerReport]) -> Iterator[Finding]:
     ours = settings.node.cluster
     for each in asked:
         if not each.problem and each.cluster != ours:
@@ -369,26 +390,28 @@ def _cluster(settings: Settings, own: Address, asked: Sequence[Asked]) -> Iterat
         yield Finding("note", "cluster", "without a name, this cluster merges with any other without one", do)
 
 
-def _clock(asked: Sequence[Asked], running: Running | None) -> Iterator[Finding]:
+def _check_clock(asked: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
     """Compare this machine's clock with those of others, and with the day on which gossipd was installed."""
     answered = [each for each in asked if not each.problem]
-    wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_S]
+    wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
     early_s = Path(__file__).stat().st_mtime - time()
     if running is not None and running.clock_ahead_s is not None:
-        yield Finding("mend", "clock", clock_text(running.clock_ahead_s), f"set it {_SET_CLOCK}")
+        yield Finding("mend", "clock", format_clock_skew(running.clock_ahead_s), f"set it {_SET_CLOCK}")
     elif wrong:
         one = max(wrong, key=lambda each: abs(each.ahead_s))
         where = "ahead of" if one.ahead_s > 0 else "behind"
-        found = f"that of {one.name} is {duration(abs(one.ahead_s))} {where} this machine's"
+        found = f"that of {one.name} is {format_duration(abs(one.ahead_s))} {where} this machine's"
         most = 2 * len(wrong) > len(answered)
-        is_sure = len(answered) > 1 or early_s > _INSTALLED_S
+        is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
         whose = "that clock" if not most else "this clock" if is_sure else "both clocks"
         yield Finding("mend" if most else "note", "clock", found, f"set {whose} {_SET_CLOCK}")
-    elif early_s > _INSTALLED_S:
-        found = f"this machine's clock is at least {duration(early_s)} behind: gossipd was installed later"
+    elif early_s > _MTIME_TOLERANCE_S:
+        found = (
+            f"this machine's clock is at least {format_duration(early_s)} behind: gossipd was installed later"
+        )
         yield Finding("mend", "clock", found, f"set it {_SET_CLOCK}")
     elif answered:
-        found = f"it shows the same time as {count(len(answered), 'node', 'nodes')} asked"
+        found = f"it shows the same time as {format_count(len(answered), 'node', 'nodes')} asked"
         yield Finding("ok", "clock", found)
     else:
         now = strftime("%Y-%m-%d %H:%M", gmtime())
@@ -396,37 +419,37 @@ def _clock(asked: Sequence[Asked], running: Running | None) -> Iterator[Finding]
         yield Finding("note", "clock", found, f"set it {_SET_CLOCK}")
 
 
-def _number(secret: str) -> int:
+def _secret_number(secret: str) -> int:
     return int(secret.partition(" ")[0])
 
 
-def _secrets(certificates: Sequence[Event], running: Running | None) -> Iterator[Finding]:
+def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -> Iterator[Finding]:
     """Tell of a secret whose replacement hasn't ended, and of one that the node hasn't read yet."""
     in_files: list[str] = []
     for event in certificates:
         if isinstance(event, TlsCertificate):
-            in_files = [known.text for known in map(secret_of, event.ca) if known is not None]
+            in_files = [known.text for known in map(parse_secret_name, event.ca) if known is not None]
     used = in_files if running is None or running.secrets is None else running.secrets
-    if len({*map(_number, used)}) > 1:  # others belong side by side
+    if len({*map(_secret_number, used)}) > 1:  # others belong side by side
         found = f"half replaced: this node accepts {' and '.join(used)}"
         do = "go on with `gossipd.py secret --replace`, as it began: docs/SECRET.md"
-        yield Finding("mend", "secret", found, fitted(do))
-    elif in_files and not {max(in_files, key=_number)} <= {*used} <= {*in_files}:
+        yield Finding("mend", "secret", found, adapt_references(do))
+    elif in_files and not {max(in_files, key=_secret_number)} <= {*used} <= {*in_files}:
         found = f"this node has {' and '.join(used) or 'none'}, and its file {' and '.join(in_files)}"
         yield Finding("mend", "secret", found, "`reload`, or restart the node if nothing changes then")
 
 
-def _strangers(
-    settings: Settings, own: Address, certificates: Sequence[Event], running: Running | None
+def _check_security(
+    settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNode | None
 ) -> Iterator[Finding]:
     """Say who can listen in, and who can become a member."""
-    if running is not None and running.refused:
-        do = f"`reload` it if its files are new: {page('TLS.md')}"
-        yield Finding("mend", "tls", running.refused, do)
+    if running is not None and running.certificate_rejection:
+        do = f"`reload` it if its files are new: {manual_page_reference('TLS.md')}"
+        yield Finding("mend", "tls", running.certificate_rejection, do)
     for event in certificates:
         match event:
             case TlsCertificateExpiring(days_left=days):
-                do = f"replace it, and `reload`: {page('TLS.md')}"
+                do = f"replace it, and `reload`: {manual_page_reference('TLS.md')}"
                 yield Finding("mend", "tls", f"the certificate is good for {days:g} more days", do)
             case TlsCertificate(issuer=issuer) if settings.tls.secret and not settings.tls.cert:
                 by = "closed by" if settings.tls.mode == "require" else "has"
@@ -434,42 +457,47 @@ def _strangers(
             case TlsCertificate(subject=subject, issuer=issuer, not_after=until):
                 found = f"the certificate of {subject}, issued by {issuer}, is good until {until}"
                 yield Finding("ok", "tls", found)
-    for key in exposed_keys(settings):
+    for key in find_exposed_keys(settings):
         found = f"{key.setting}: every user of this machine can read {key.path}"
-        yield Finding("mend", "keys", found, key.mend)
+        yield Finding("mend", "keys", found, key.remedy)
     if own.is_loopback:
         return
     if settings.gossip.allow:
         yield Finding("ok", "allow", f"members come from {', '.join(settings.gossip.allow)}")
-    if is_open(settings):
-        verdict: Verdict = "mend" if followed_by(settings) else "note"
-        do = fitted(CLOSE_IT)
+    if is_open_to_all(settings):
+        verdict: Severity = "mend" if enabled_discovery_settings(settings) else "note"
+        do = adapt_references(SECURE_CLUSTER_HINT)
         if settings.tls.secret:
             lacking = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
             do = f"bring the secret to {lacking}, too" if lacking else 'end tls.mode = "prefer" at each node'
-        yield Finding(verdict, "allow", open_to_all(settings), do)
+        yield Finding(verdict, "allow", describe_open_cluster(settings), do)
     elif settings.tls.mode != "require":
-        yield Finding("note", "tls", "anybody who can reach this node can read its table", fitted(CLOSE_IT))
+        yield Finding(
+            "note",
+            "tls",
+            "anybody who can reach this node can read its table",
+            adapt_references(SECURE_CLUSTER_HINT),
+        )
 
 
-def _others(settings: Settings, running: Running) -> Iterator[Finding]:
+def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> Iterator[Finding]:
     """Look at the other members' names, at who tells people of outages, and at the collectors."""
-    for name, addresses in running.shared.items():
-        found = f"{count(len(addresses), 'member is', 'members are')} called {name}: {', '.join(addresses)}"
+    for name, addresses in running.name_conflicts.items():
+        found = f"{format_count(len(addresses), 'member is', 'members are')} called {name}: {', '.join(addresses)}"
         yield Finding("mend", "names", printable(found), "give each a node.name of its own")
     if settings.notify.urls and running.members and not running.others_notify:
         found = "no other member has notify.urls: nobody tells people if this machine dies"
         yield Finding("note", "notify", found, "set it at some others, too")
     for sink, why in running.failing_sinks.items():
-        do = f"mend the collector or log.sinks; until then events wait in the spool: {page('LOGGING.md')}"
-        if is_local(sink):
+        do = f"mend the collector or log.sinks; until then events wait in the spool: {manual_page_reference('LOGGING.md')}"
+        if is_local_sink(sink):
             do = "make room there, or log elsewhere; until then events are lost"
         yield Finding("mend", "log", f"{sink} takes no events: {why}", do)
     if needs_spool(settings.log.sinks) and not running.failing_sinks:
         yield Finding("ok", "log", "all collectors take events")
 
 
-def _disk(settings: Settings) -> Iterator[Finding]:
+def _check_disk(settings: Settings) -> Iterator[Finding]:
     needed = {}
     if settings.node.data_dir:
         needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
@@ -477,7 +505,7 @@ def _disk(settings: Settings) -> Iterator[Finding]:
         do = "set node.data_dir to a folder"
         yield Finding("note", "disk", "a restart forgets members, blocked nodes and this node's key", do)
     if needs_spool(settings.log.sinks):
-        needed["the spool"] = spool_folder(settings), settings.log.spool_max_bytes
+        needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
     for what, (folder, needs) in needed.items():
         folder = folder.expanduser().absolute()
         for path in folder.glob("*.damaged-*"):
@@ -494,30 +522,30 @@ def _disk(settings: Settings) -> Iterator[Finding]:
             yield Finding("ok", "disk", found)
 
 
-def _limits(settings: Settings, running: Running | None) -> Iterator[Finding]:
+def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
     """Compare the descriptors that the node may have with what it may need."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if running is not None:
         with suppress(AttributeError, OSError):  # only Linux tells, and not about a process elsewhere
             most = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
     callers = settings.listener.max_callers
-    if most == resource.RLIM_INFINITY or most >= callers + _FILES_OTHER:
+    if most == resource.RLIM_INFINITY or most >= callers + _DESCRIPTORS_RESERVED:
         yield Finding("ok", "limits", "enough descriptors for listener.max_callers")
     else:
         found = f"{most} descriptors are too few for listener.max_callers = {callers}"
         do = "raise LimitNOFILE of the service, or `ulimit -Hn`"
-        yield Finding("mend" if most < _FILES_FEW else "note", "limits", found, do)
+        yield Finding("mend" if most < _DESCRIPTORS_MIN else "note", "limits", found, do)
 
 
-def _report(own: str, running: Running | None, findings: Sequence[Finding]) -> Iterator[str]:
+def _format_report(own: str, running: RunningNode | None, findings: Sequence[Finding]) -> Iterator[str]:
     yield f"{own} runs" if running else f"{own} doesn't run yet, or not as this user"
     for verdict, about, found, do in findings:
         yield f"  {verdict:4}  {about:9}  {found}"
         if do:
             yield f"{'':19}do: {do}"
-    bad = sum(finding.verdict == "mend" for finding in findings)
-    notes = dict.fromkeys(finding.about for finding in findings if finding.verdict == "note")
+    bad = sum(finding.severity == "mend" for finding in findings)
+    notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
     if bad or not notes:
-        yield f"{count(bad, 'thing', 'things')} to mend" if bad else "all is well"
+        yield f"{format_count(bad, 'thing', 'things')} to mend" if bad else "all is well"
     else:
         yield f"nothing is broken, but see the notes on {', '.join(notes)}"

@@ -7,51 +7,53 @@ import textwrap
 from collections.abc import Iterator
 from difflib import get_close_matches
 
-from gossip.log.catalogue import CATALOGUE, Kind
-from gossip.log.event_docs import MODULES, fields_of, meaning_of, type_text
-from gossip.util.formatting import cut
-from gossip.util.program import command
+from gossip.log.catalogue import CATALOGUE, EventSpec
+from gossip.log.event_docs import MODULE_DOCS, describe_field, describe_type, fields_of
+from gossip.util.formatting import abbreviate
+from gossip.util.program import program_command
 
 _WIDTH = 100
 
 
-def listed() -> Iterator[str]:
+def list_events() -> Iterator[str]:
     """Yield all events, by module, each with what happened."""
     width = max(map(len, CATALOGUE))
-    for module, about in MODULES.items():
+    for module, about in MODULE_DOCS.items():
         yield f"{module}: {about}"
         for kind in CATALOGUE.values():
             if kind.module == module:
-                yield from _wrapped(f"  {kind.name:{width}}  ", _told(kind).partition(". ")[0].rstrip("."))
+                yield from _wrap(
+                    f"  {kind.name:{width}}  ", _description(kind).partition(". ")[0].rstrip(".")
+                )
         yield ""
-    yield f"`{command()} events NAME` has the fields of an event, or of all in a module."
+    yield f"`{program_command()} events NAME` has the fields of an event, or of all in a module."
 
 
-def explained(name: str) -> list[str]:
+def explain_events(name: str) -> list[str]:
     """Return all about an event, or those of a module; raise ValueError if there is none of this name."""
     kinds = [kind for kind in CATALOGUE.values() if name in (kind.name, kind.module)]
     if not kinds:
-        close = get_close_matches(name[:100], [*CATALOGUE, *MODULES], 1)
-        hint = f"did you mean {close[0]}?" if close else f"`{command()} events` lists them"
-        raise ValueError(f"no such event or module: {cut(name)}; {hint}")
+        close = get_close_matches(name[:100], [*CATALOGUE, *MODULE_DOCS], 1)
+        hint = f"did you mean {close[0]}?" if close else f"`{program_command()} events` lists them"
+        raise ValueError(f"no such event or module: {abbreviate(name)}; {hint}")
     lines: list[str] = []
     for kind in kinds:
-        lines += ["", kind.name, *_wrapped("  ", _told(kind))]
+        lines += ["", kind.name, *_wrap("  ", _description(kind))]
         level = kind.level + "".join(
             f", or {one} if `reason` is `{why}`" for why, one in kind.event.lower.items()
         )
         same = " and ".join(f"`{name}`" for name in kind.repeats)
         repeats = f"repeats have the same {same}" if same else "every one is written"
-        lines += _wrapped("  ", f"Module {kind.module}, level {level}; {repeats}.")
+        lines += _wrap("  ", f"Module {kind.module}, level {level}; {repeats}.")
         for field, hint, is_optional in fields_of(kind.event):
-            meaning = meaning_of(kind.name, field) + ("; can be missing" if is_optional else "")
-            lines += _wrapped(f"  {field:12}  ", f"{meaning} ({type_text(field, hint)})")
+            meaning = describe_field(kind.name, field) + ("; can be missing" if is_optional else "")
+            lines += _wrap(f"  {field:12}  ", f"{meaning} ({describe_type(field, hint)})")
     return lines[1:]
 
 
-def _told(kind: Kind) -> str:
+def _description(kind: EventSpec) -> str:
     return " ".join(inspect.cleandoc(kind.event.__doc__ or "").split())
 
 
-def _wrapped(start: str, text: str) -> list[str]:
+def _wrap(start: str, text: str) -> list[str]:
     return textwrap.wrap(text, _WIDTH, initial_indent=start, subsequent_indent=" " * len(start))

@@ -24,23 +24,32 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.config.arguments import Parser
-from gossip.core.text import clean, key_and_value, printable
+from gossip.config.arguments import CommandLineParser
+from gossip.core.text import normalize_text, printable, split_key_value
 from gossip.util import program
-from gossip.util.command_names import LOOKS, SHOWS
-from gossip.util.terminal import complain, put
+from gossip.util.command_names import READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
+from gossip.util.terminal import print_error, print_lines
 
 if TYPE_CHECKING:
-    from gossip.config.loader import Reread
+    from gossip.config.loader import SettingsLoader
     from gossip.core.settings import Settings
 
 # All other imports are late: `call` and --help must start fast, and what blocks must come after the patch.
-_QUICK = ("call", "follow", "settings", "events", "files")  # need neither gevent nor settings
+_LIGHTWEIGHT_COMMANDS = ("call", "follow", "settings", "events", "files")  # need neither gevent nor settings
 _WITHOUT_GEVENT = ("sim", "secret", "install", "uninstall", "roll", "inventory")  # need real threads
-_CLIENTS = ("attach", "watch", "call", "follow", "load", "sim", "replay", "lesson")
-_STARTS = ("start", "run", "serve", "server", "up", "agent", "node", "daemon")  # as other programs have it
-_TEXTS = {"event", "ask", "drain"}  # commands with a text, which may have any word
-_OPTIONS = {
+_CLIENT_COMMANDS = ("attach", "watch", "call", "follow", "load", "sim", "replay", "lesson")
+_START_SYNONYMS = (
+    "start",
+    "run",
+    "serve",
+    "server",
+    "up",
+    "agent",
+    "node",
+    "daemon",
+)  # as other programs have it
+_FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # commands with a text, which may have any word
+_OPTION_BY_SETTING = {
     "node.listen": "--listen",
     "node.advertise": "--advertise",
     "node.name": "--name",
@@ -50,7 +59,7 @@ _OPTIONS = {
     "adversary.strategy": "--attack",
     "log.file": "--log-file",
 }
-_PORT = "5001"
+_DEFAULT_PORT = "5001"
 _NETWORK_S = 60.0  # so long a service waits for its machine's network
 
 _USAGE = """\
@@ -83,94 +92,107 @@ _EPILOG = "`settings` explains what --set takes."
 def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
     """Run a command and return the exit status; call `patch` first if the command needs gevent."""
     try:
-        argv = _as_meant(argv)
+        argv = _normalize_argv(argv)
         name = argv[0] if argv else ""
-        if name in _CLIENTS:
+        if name in _CLIENT_COMMANDS:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # `gossipd.py` blocks it, for nodes
-        if name in _QUICK:
+        if name in _LIGHTWEIGHT_COMMANDS:
             return _COMMANDS[name](argv[1:])
-        args = None if name in _COMMANDS else _arguments(argv)
+        args = None if name in _COMMANDS else _parse_node_arguments(argv)
         if name not in _WITHOUT_GEVENT:
             patch()
         from gossip.config.loader import ConfigError
 
         try:
-            return _COMMANDS[name](argv[1:]) if args is None else _node(args)
+            return _COMMANDS[name](argv[1:]) if args is None else _run_node(args)
         except ConfigError as error:
-            complain(error)
+            print_error(error)
             return 2
     except KeyboardInterrupt:  # during the start, or by a user who doesn't wait for the stop
-        complain("interrupted")
+        print_error("interrupted")
         return 130
 
 
-def _as_meant(argv: Sequence[str]) -> Sequence[str]:
+def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
     """Return the arguments without a comment, and with `call` before a command that only shows something."""
-    if "#" in argv and not _TEXTS.intersection(argv):  # zsh takes a pasted comment for arguments
+    if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh takes a pasted comment for arguments
         argv = argv[: argv.index("#")]
     if argv == ["version"]:
         return ["--version"]
     if argv[:1] == ["help"] and argv[1:]:
-        return [argv[1], "--help"] if argv[1] in _COMMANDS and argv[1] not in LOOKS else ["call", *argv]
-    if argv[:2] == ["call", "watch"] or (argv[:1] == ["watch"] and not _is_seed(argv)):
+        return (
+            [argv[1], "--help"]
+            if argv[1] in _COMMANDS and argv[1] not in READ_ONLY_COMMANDS
+            else ["call", *argv]
+        )
+    if argv[:2] == ["call", "watch"] or (argv[:1] == ["watch"] and not _is_legacy_invocation(argv)):
         shown = argv[argv.index("watch") :]
         return shown if all(file and file.isatty() for file in (sys.stdin, sys.stdout)) else ["call", *shown]
-    return ["call", *argv] if _only_looks(argv) else argv
+    return ["call", *argv] if _is_read_only_command(argv) else argv
 
 
-def _only_looks(argv: Sequence[str]) -> bool:
+def _is_read_only_command(argv: Sequence[str]) -> bool:
     """Tell whether these words are a command for a running node that changes nothing there."""
-    if not argv or _is_seed(argv):
+    if not argv or _is_legacy_invocation(argv):
         return False
     words = re.sub(r"--json|--socket[ =]\S+", "", " ".join(argv[1:])).split()
-    return argv[0] in LOOKS or (len(words) <= SHOWS.get(argv[0], -1) and "=" not in "".join(words))
+    return argv[0] in READ_ONLY_COMMANDS or (
+        len(words) <= READ_ONLY_MAX_ARGS.get(argv[0], -1) and "=" not in "".join(words)
+    )
 
 
-def _is_seed(argv: Sequence[str]) -> bool:
+def _is_legacy_invocation(argv: Sequence[str]) -> bool:
     """Tell whether a node is started as Pygossip is; the first word may be a host name."""
     return len(argv) > 2 and argv[1].isdigit() and argv[2].isdigit()
 
 
-def _print_named(command: str, what: str, names: str, argv: Sequence[str]) -> int:
+def _run_print_command(command: str, what: str, names: str, argv: Sequence[str]) -> int:
     """Run a command that prints something by its name, or else all that there is."""
-    parser = Parser(prog=f"gossipd.py {command}", description=what)
+    parser = CommandLineParser(prog=f"gossipd.py {command}", description=what)
     parser.add_argument("name", nargs="?", metavar="NAME", help=names)
     name = parser.parse_args(argv).name
     try:
-        put(_named(command, name))
+        print_lines(_reference_lines(command, name))
     except ValueError as error:
         parser.exit(2, f"gossipd: {printable(str(error))}\n")
     return 0
 
 
-def _named(command: str, name: str | None) -> Iterable[str]:
+def _reference_lines(command: str, name: str | None) -> Iterable[str]:
     if command == "files":
-        return program.files() if name is None else [program.read(name).rstrip("\n")]
+        return (
+            program.list_bundled_files() if name is None else [program.read_bundled_file(name).rstrip("\n")]
+        )
     if command == "events":
         from gossip.cli import events
 
-        return events.listed() if name is None else events.explained(name)
+        return events.list_events() if name is None else events.explain_events(name)
     from gossip.config import reference
 
-    return [program.fitted(reference.whole() if name is None else reference.part(name)).rstrip("\n")]
+    return [
+        program.adapt_references(
+            reference.read_reference() if name is None else reference.find_excerpt(name)
+        ).rstrip("\n")
+    ]
 
 
-def _call(argv: Sequence[str]) -> int:
+def _run_call(argv: Sequence[str]) -> int:
     from gossip.control import call
 
-    return call.call(argv)
+    return call.run_call(argv)
 
 
-def _attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
+def _run_attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
     from gossip.config.loader import load_settings
+    from gossip.shell import attach
 
     own = load_settings().shell
-    return attach.watch(argv, own.keys) if is_watch else attach.attach(argv, own.history, own.keys)
+    return attach.run_watch(argv, own.keys) if is_watch else attach.run_attach(argv, own.history, own.keys)
 
 
-def _arguments(argv: Sequence[str]) -> argparse.Namespace:
+def _parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     """Parse the arguments of a node; end the process after --help or a mistake."""
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py",
         usage=_USAGE,
         description="Know which of your machines are alive, and what each of them does.",
@@ -190,72 +212,74 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--join", metavar="ADDR", action="append", help="a member to join; repeatable")
     add("--no-shell", action="store_true", help="read no commands; log to standard output")
     add("--until-eof", action="store_true", help="as --no-shell, and die when standard input ends")
-    add(program.PYTHON, help=argparse.SUPPRESS)
+    add(program.FROM_PYTHON_OPTION, help=argparse.SUPPRESS)
     add("--log-file", metavar="PATH", help="the log, JSON lines; - is standard output")
     add("--check-config", action="store_true", help="check settings and files without starting the node")
     version = f"gossipd {program.full_version()}" if any(word.startswith("--v") for word in argv) else ""
     add("--version", action="version", version=version, help="print the version")
-    _add_common(parser)
-    if argv and argv[0][:1].isalpha() and not _is_seed(argv):
-        _explain_word(parser, argv)
+    _add_common_options(parser)
+    if argv and argv[0][:1].isalpha() and not _is_legacy_invocation(argv):
+        _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
     if len(args.seed) not in (0, 3):
         parser.error(f"expected IP PORT STATE or none of them, found {' '.join(args.seed)!r}")
     for tag in args.tag or ():
-        if key_and_value(tag) is None:
+        if split_key_value(tag) is None:
             parser.error(f"expected --tag KEY=VALUE, such as --tag role=db; found {tag!r}")
     if args.seed and (args.listen or args.state):
         parser.error("give either IP PORT STATE or --listen and --state")
     return args
 
 
-def _planned(argv: Sequence[str]) -> Settings:
-    return _settings(_arguments(argv))[0]
+def _settings_from_argv(argv: Sequence[str]) -> Settings:
+    return _load_node_settings(_parse_node_arguments(argv))[0]
 
 
-def _node(args: argparse.Namespace) -> int:
-    from gossip.config.lint import doubts
+def _run_node(args: argparse.Namespace) -> int:
+    from gossip.config.lint import find_setting_warnings
 
-    settings, reread = _settings(args)
-    careful = [f"careful: {doubt}" for doubt in doubts(settings)]
+    settings, reread = _load_node_settings(args)
+    careful = [f"careful: {doubt}" for doubt in find_setting_warnings(settings)]
     if args.check_config:
-        from gossip.agent.check_config import check
+        from gossip.agent.check_config import check_settings
 
-        put([*check(settings, args.config), *careful])
+        print_lines([*check_settings(settings, args.config), *careful])
         return 0
     for line in careful:
-        complain(line)
+        print_error(line)
     from gossip.agent import process
 
     shell = not (args.no_shell or args.until_eof)
     return process.run_node(settings, reread, args.config, shell=shell, until_eof=args.until_eof)
 
 
-def _explain_word(parser: Parser, argv: Sequence[str]) -> None:
+def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:
     """End the process with a hint if the first word isn't an address but a command, or nearly one."""
-    from gossip.commands.registry import REGISTRY, meant
+    from gossip.commands.registry import REGISTRY, suggest_command
 
     word = argv[0]
     if argv == ["help"]:
         parser.print_help()
         parser.exit()
     if word in REGISTRY:
-        line = printable(f"{program.command()} call {shlex.join(argv)}")
+        line = printable(f"{program.program_command()} call {shlex.join(argv)}")
         parser.exit(2, f"gossipd: {word} is a command for a running node: {line}\n")
-    if word in _STARTS:
-        parser.error(f"a node starts without {word}: {program.command()} --listen ADDRESS")
+    if word in _START_SYNONYMS:
+        parser.error(f"a node starts without {word}: {program.program_command()} --listen ADDRESS")
     if argv[1:] and argv[1].isdigit():  # a host and its port, but no state
         return
-    close = meant(word, _COMMANDS)
+    close = suggest_command(word, _COMMANDS)
     if close or len(argv) != 3 or argv[1].startswith("-"):
         parser.error(f"no such command: {word}{close and f'; did you mean {close}?'}")
 
 
-def _demo(argv: Sequence[str]) -> int:
-    from gossip.config.loader import load_rereadable
+def _run_demo(argv: Sequence[str]) -> int:
+    from gossip.config.loader import load_reloadable_settings
     from gossip.demo import command as demo
 
-    parser = Parser(prog="gossipd.py demo", description="Run a whole cluster, with a shell on node 1.")
+    parser = CommandLineParser(
+        prog="gossipd.py demo", description="Run a whole cluster, with a shell on node 1."
+    )
     add = parser.add_argument
     add("--nodes", type=int, default=5, metavar="N", help="number of nodes (default 5)")
     add("--liars", type=int, default=0, metavar="N", help="number of nodes that lie")
@@ -264,22 +288,22 @@ def _demo(argv: Sequence[str]) -> int:
     every = "change the state of a random node every S seconds; 0 is never (default 10)"
     add("--change-every-s", type=float, default=10.0, metavar="S", help=every)
     add("--log-file", metavar="PATH", help="the log, JSON lines; - is standard output")
-    _add_common(parser)
+    _add_common_options(parser)
     args = parser.parse_args(argv)
-    if not 1 <= args.nodes <= demo.NODES_MAX:
-        parser.error(f"--nodes is from 1 to {demo.NODES_MAX}, found {args.nodes}")
+    if not 1 <= args.nodes <= demo.MAX_DEMO_NODES:
+        parser.error(f"--nodes is from 1 to {demo.MAX_DEMO_NODES}, found {args.nodes}")
     if not 0 <= args.liars < args.nodes:
         parser.error(f"--liars is from 0 to {args.nodes - 1}, because node 1 is honest; found {args.liars}")
     if not 0 <= args.change_every_s < float("inf"):
         parser.error(f"--change-every-s is a number of seconds, 0 or more; found {args.change_every_s}")
-    options = _given(args)
+    options = _settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
         options["adversary.strategy"] = ("--liars", "forge")  # nobody believes garbage, the default
-    settings, reread = load_rereadable(args.config, args.set, options)
-    return demo.run(settings, reread, args.nodes, args.liars, args.change_every_s)
+    settings, reread = load_reloadable_settings(args.config, args.set, options)
+    return demo.run_demo(settings, reread, args.nodes, args.liars, args.change_every_s)
 
 
-def _add_common(parser: argparse.ArgumentParser) -> None:
+def _add_common_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     secret = "the cluster's secret, or a pass: only nodes with the same secret can join or read"
     add("--secret", metavar="FILE", action="append", help=secret)
@@ -287,50 +311,53 @@ def _add_common(parser: argparse.ArgumentParser) -> None:
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="a setting; repeatable")
 
 
-def _settings(args: argparse.Namespace) -> tuple[Settings, Reread]:
+def _load_node_settings(args: argparse.Namespace) -> tuple[Settings, SettingsLoader]:
     """Return the settings of a node with these arguments, and what reads them again."""
-    from gossip.config.loader import checked, flat, load_rereadable
-    from gossip.config.own_address import port_alone
+    from gossip.config.loader import flatten_tables, load_reloadable_settings, validate_setting
+    from gossip.config.own_address import wildcard_port
 
     options: dict[str, tuple[str, object]] = {}
     if args.from_python is not None:
         import json  # see `import_late`
 
-        options |= flat(json.loads(args.from_python), program.PYTHON)
+        options |= flatten_tables(json.loads(args.from_python), program.FROM_PYTHON_OPTION)
     if args.seed:
         host, port, state = args.seed
         options["node.listen"] = ("IP PORT", f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
         options["node.state"] = ("STATE", state)
-    elif (port := port_alone(args.listen)) and args.advertise is None:
-        args.listen, args.advertise = _everywhere(port, checked("node.join", args.join or []))
-    options |= _given(args)
+    elif (port := wildcard_port(args.listen)) and args.advertise is None:
+        args.listen, args.advertise = _choose_addresses(port, validate_setting("node.join", args.join or []))
+    options |= _settings_from_options(args)
     for tag in args.tag or ():
         key, _, value = tag.partition("=")
-        options[f"tags.{clean(key)}"] = ("--tag", value)
-    return load_rereadable(args.config, args.set, options, partial(_everywhere, _PORT))
+        options[f"tags.{normalize_text(key)}"] = ("--tag", value)
+    return load_reloadable_settings(args.config, args.set, options, partial(_choose_addresses, _DEFAULT_PORT))
 
 
-def _given(args: argparse.Namespace) -> dict[str, tuple[str, object]]:
+def _settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, object]]:
     """Return the settings that have an option of their own, each with that option for error messages."""
-    found = {key: (name, getattr(args, name[2:].replace("-", "_"), None)) for key, name in _OPTIONS.items()}
+    found = {
+        key: (name, getattr(args, name[2:].replace("-", "_"), None))
+        for key, name in _OPTION_BY_SETTING.items()
+    }
     return {key: option for key, option in found.items() if option[1] is not None}
 
 
-def _everywhere(port: str, join: Sequence[str]) -> tuple[str, str]:
+def _choose_addresses(port: str, join: Sequence[str]) -> tuple[str, str]:
     """Return where to listen on every interface, and the address at which others reach this machine."""
-    from gossip.config.own_address import everywhere, is_offline
+    from gossip.config.own_address import is_offline, wildcard_addresses
 
     # A service may start before its machine has an address.
     if "NOTIFY_SOCKET" in os.environ and is_offline():
-        complain("waiting for this machine's network")
+        print_error("waiting for this machine's network")
         until = time.monotonic() + _NETWORK_S
         while is_offline():
             if time.monotonic() >= until:
                 sys.exit(1)  # it is started again; at loopback, it would stay alone
             time.sleep(1)
-    listen, advertise = everywhere(port, join)
+    listen, advertise = wildcard_addresses(port, join)
     if is_offline():
-        complain(f"this machine has no network, so {listen} is for its own programs; start again later")
+        print_error(f"this machine has no network, so {listen} is for its own programs; start again later")
     return listen, advertise
 
 
@@ -343,7 +370,7 @@ def _run_follow(argv: Sequence[str]) -> int:
 def _run_doctor(argv: Sequence[str]) -> int:
     from gossip.cli import doctor
 
-    return doctor.main(argv, _planned)
+    return doctor.main(argv, _settings_from_argv)
 
 
 def _run_load(argv: Sequence[str]) -> int:
@@ -379,13 +406,13 @@ def _run_secret(argv: Sequence[str]) -> int:
 def _run_pass(argv: Sequence[str]) -> int:
     from gossip.deploy import secret_commands
 
-    return secret_commands.issue(argv)
+    return secret_commands.issue_pass(argv)
 
 
 def _run_notify(argv: Sequence[str]) -> int:
     from gossip.alerts import notify_command
 
-    return notify_command.main(argv, _planned)
+    return notify_command.main(argv, _settings_from_argv)
 
 
 def _run_install(argv: Sequence[str]) -> int:
@@ -413,29 +440,29 @@ def _run_inventory(argv: Sequence[str]) -> int:
 
 
 _COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
-    "call": _call,
+    "call": _run_call,
     "follow": _run_follow,
     "settings": partial(
-        _print_named,
+        _run_print_command,
         "settings",
         "Print the settings, explained and with their defaults, as a settings file.",
         "a section or a setting, such as log or log.file",
     ),
     "events": partial(
-        _print_named,
+        _run_print_command,
         "events",
         "Explain the events that a node logs.",
         "an event or a module, such as membership",
     ),
     "files": partial(
-        _print_named,
+        _run_print_command,
         "files",
         "Print a file that comes with gossipd, to be copied or read. Without a name, list them.",
         "such as nginx.j2, gossipd.service or TLS.md",
     ),
-    "demo": _demo,
-    "attach": _attach,
-    "watch": partial(_attach, is_watch=True),
+    "demo": _run_demo,
+    "attach": _run_attach,
+    "watch": partial(_run_attach, is_watch=True),
     "doctor": _run_doctor,
     "load": _run_load,
     "sim": _run_sim,

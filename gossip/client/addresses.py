@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from gossip.client.members import NodeFailed
-from gossip.config.own_address import as_meant, everywhere, own_ip
+from gossip.config.own_address import detect_own_ip, normalize_node_address, wildcard_addresses
 
 # Signals.
 
@@ -23,36 +23,41 @@ _PORT_TRIES = 5
 
 # Where a node listens.
 
-_RANGE = re.compile(r"(.*:)([0-9]{1,5})-([0-9]{1,5})")
+_PORT_RANGE = re.compile(r"(.*:)([0-9]{1,5})-([0-9]{1,5})")
 _PORT_MAX = 65_535
 
 
-def _places(node: Mapping[str, Any], has_secret: bool, names_s: float) -> Generator[tuple[str, str]]:
+def bind_candidates(
+    node: Mapping[str, Any], has_secret: bool, resolve_timeout_s: float
+) -> Generator[tuple[str, str]]:
     """Yield where to listen and what to advertise, one place after the other; `close` frees the last one."""
-    listen, advertise = as_meant(str(node.get("listen", ""))), as_meant(str(node.get("advertise", "")))
+    listen, advertise = (
+        normalize_node_address(str(node.get("listen", ""))),
+        normalize_node_address(str(node.get("advertise", ""))),
+    )
     join = node["join"] if isinstance(node.get("join"), list) else []
     if not listen:
-        ip = ip_towards(join, names_s) if join or has_secret else "127.0.0.1"
-        yield from ((free_address(ip), advertise) for _ in range(_PORT_TRIES))
+        ip = source_ip_for(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
+        yield from ((pick_free_address(ip), advertise) for _ in range(_PORT_TRIES))
         return
-    places = [(text, advertise) for text in spread(listen)]
+    places = [(text, advertise) for text in expand_port_range(listen)]
     if listen.startswith(":") and not advertise:
-        ip = ip_towards(join, names_s)
-        places = [everywhere(text[1:], ip=ip) for text, _ in places]
+        ip = source_ip_for(join, resolve_timeout_s)
+        places = [wildcard_addresses(text[1:], ip=ip) for text, _ in places]
     if len(places) == 1:
         yield places[0]
         return
     for place in places:
-        reserved = reserve(place[0]) if is_free(place[0]) else None
+        reserved = reserve_address(place[0]) if can_bind(place[0]) else None
         if reserved is not None:
             with reserved:
                 yield place
-    yield from (place for place in places if is_free(place[0]))  # the start that had them may have failed
+    yield from (place for place in places if can_bind(place[0]))  # the start that had them may have failed
 
 
-def spread(text: str) -> list[str]:
+def expand_port_range(text: str) -> list[str]:
     """Return the addresses that a text such as `10.0.0.5:5001-5008` stands for; any other text is one."""
-    found = _RANGE.fullmatch(text)
+    found = _PORT_RANGE.fullmatch(text)
     if found is None:
         return [text]
     host, first, last = found[1], int(found[2]), int(found[3])
@@ -61,26 +66,28 @@ def spread(text: str) -> list[str]:
     return [f"{host}{port}" for port in range(first, last + 1)]
 
 
-def ip_towards(peers: Sequence[str], patience_s: float) -> str:
+def source_ip_for(peers: Sequence[str], timeout_s: float) -> str:
     """Return the IP from which this machine calls these peers.
 
     If names are among them, a name server that doesn't answer holds nobody up for longer than this.
     """
     found: list[str] = []
-    looking = threading.Thread(target=lambda: found.append(own_ip(peers)), name="gossip names", daemon=True)
+    looking = threading.Thread(
+        target=lambda: found.append(detect_own_ip(peers)), name="gossip names", daemon=True
+    )
     looking.start()
-    looking.join(patience_s)
-    return found[0] if found else own_ip()
+    looking.join(timeout_s)
+    return found[0] if found else detect_own_ip()
 
 
-def free_address(ip: str) -> str:
+def pick_free_address(ip: str) -> str:
     with _socket_for(ip) as sock:
         sock.bind((ip, 0))
         port = sock.getsockname()[1]
     return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
-def is_free(address: str) -> bool:
+def can_bind(address: str) -> bool:
     host, _, port = address.rpartition(":")
     ip = host.strip("[]")
     with suppress(OSError, ValueError, OverflowError), _socket_for(ip) as sock:
@@ -91,7 +98,7 @@ def is_free(address: str) -> bool:
     return False
 
 
-def reserve(address: str) -> socket.socket | None:
+def reserve_address(address: str) -> socket.socket | None:
     """Keep others off a port while a node starts there; return None if another program does so.
 
     Several programs that start together so find a port each, at the first try. The reservation ends with the

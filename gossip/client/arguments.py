@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     pass
 
 
-Settings = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
+SettingsBySection = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
 
 
-def merged(
-    settings: Settings | None,
+def merge_settings(
+    settings: SettingsBySection | None,
     tags: Mapping[str, str] | None,
     secret: str | PathLike[str] = "",
     *,
@@ -29,13 +29,13 @@ def merged(
     node["join"] = [join] if isinstance(join, str) else list(join or ())
     given: dict[str, Any] = dict(settings or {})
     given["node"] = {**given.get("node", {}), **{key: value for key, value in node.items() if value}}
-    given["tags"] = {**given.get("tags", {}), **texts(tags or {})}
+    given["tags"] = {**given.get("tags", {}), **normalize_tags(tags or {})}
     if secret:
         given["tls"] = {**given.get("tls", {}), "secret": [fspath(secret)]}
     return given
 
 
-def texts(tags: Mapping[str, object]) -> dict[str, str]:
+def normalize_tags(tags: Mapping[str, object]) -> dict[str, str]:
     """Return tags as nodes have them: all are text, and an empty one is none."""
     for name in tags:
         if "=" in name:

@@ -12,10 +12,10 @@ LOG = logging.getLogger("gossip")
 _Result = TypeVar("_Result")
 
 
-def call(function: Callable[[], _Result], what: str) -> tuple[_Result | None, str]:
+def run_callback(function: Callable[[], _Result], description: str) -> tuple[_Result | None, str]:
     """Call a function, and return what it returns; if it fails, log `what` it was, and return how."""
     try:
         return function(), ""
     except BaseException as error:  # also a sys.exit() in it
-        LOG.exception("%s failed", what)
+        LOG.exception("%s failed", description)
         return None, type(error).__name__

@@ -9,22 +9,22 @@ from os import PathLike
 from types import TracebackType
 from typing import Any, NoReturn, Self, TypeVar, overload
 
-from gossip.client.arguments import merged, texts
-from gossip.client.connection import dial
+from gossip.client.arguments import merge_settings, normalize_tags
+from gossip.client.connection import connect_to_node
 from gossip.client.events import Events
 from gossip.client.members import Answer, GossipError, Member, NoMember, Tags, TooFew
 from gossip.client.moves import Moves
 from gossip.client.process import NodeProcess
-from gossip.client.queries import Answers, Function
+from gossip.client.queries import QueryHandler, QueryHandlers
 from gossip.client.session import NodeSession, Session
-from gossip.client.snapshot import Known
+from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
-from gossip.control.client import Link
+from gossip.control.client import ControlClient
 
-_SHOWN_S = 1.0
-_NAMES_S = 0.1  # how long the names of members may hold up a program that doesn't wait
-_ASK_MAX_S = 600.0  # as long as nodes wait for an answer
-_Function = TypeVar("_Function", bound=Function)
+_CHANGE_VISIBLE_TIMEOUT_S = 1.0
+_NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # how long the names of members may hold up a program that doesn't wait
+_QUERY_TIMEOUT_MAX_S = 600.0  # as long as nodes wait for an answer
+_Function = TypeVar("_Function", bound=QueryHandler)
 
 
 class Members:
@@ -44,8 +44,8 @@ class Members:
         >>> cluster.me.name
         'web-1'
         """
-        known = self._session.known
-        return known.members[known.own or self.address]
+        known = self._session.snapshot
+        return known.members[known.own_address or self.address]
 
     def members(self, **tags: str) -> list[Member]:
         """Return the live members that have these tags, this node included. It doesn't wait for the node.
@@ -55,7 +55,7 @@ class Members:
         >>> len(cluster.members(role="cache")), len(cluster.members(role="db"))
         (1, 0)
         """
-        return [*self._session.known.chosen(tags).members]
+        return [*self._session.snapshot.select(tags).members]
 
     def owner(self, key: object, /, **tags: str) -> Member:
         """Return the live member with these tags that is responsible for a key, or raise NoMember.
@@ -67,7 +67,7 @@ class Members:
         >>> cluster.owner("user:42", role="cache") == cluster.me
         True
         """
-        return _found(self._session.known.chosen(tags).owner(key), tags)
+        return _require_member(self._session.snapshot.select(tags).owner(key), tags)
 
     def owners(self, key: object, /, **tags: str) -> list[Member]:
         """Return all live members with these tags, in the order in which they are responsible for a key.
@@ -77,7 +77,7 @@ class Members:
         >>> cluster.owners("user:42", role="cache")[:2] == [cluster.me]
         True
         """
-        return self._session.known.chosen(tags).owners(key)
+        return self._session.snapshot.select(tags).owners(key)
 
     def oldest(self, **tags: str) -> Member:
         """Return the live member with these tags whose process runs longest, or raise NoMember.
@@ -88,7 +88,7 @@ class Members:
         >>> cluster.oldest(role="cache") == cluster.me
         True
         """
-        return _found(self._session.known.chosen(tags).oldest(), tags)
+        return _require_member(self._session.snapshot.select(tags).oldest(), tags)
 
 
 class Cluster(Members):
@@ -130,17 +130,19 @@ class Cluster(Members):
 
         Raise NodeFailed if the node doesn't start; without `wait`, the next call raises it.
         """
-        given = merged(settings, tags, secret, join=join, listen=listen, name=name, state=state)
-        process = NodeProcess(given) if wait else NodeProcess(given, names_s=_NAMES_S)
+        given = merge_settings(settings, tags, secret, join=join, listen=listen, name=name, state=state)
+        process = (
+            NodeProcess(given) if wait else NodeProcess(given, resolve_timeout_s=_NO_WAIT_RESOLVE_TIMEOUT_S)
+        )
         if wait:
             link = process.start()
-            self._begin(NodeSession(process.where, process.address, process), link, join_s)
+            self._connect_session(NodeSession(process.where, process.address, process), link, join_s)
             return
         session = NodeSession(process.where, process.address, process)
         said = Tags({tag: text for tag, text in given["tags"].items() if text})
         me = Member(process.address, name, state, said, "suspect")
-        self._stand_on(session)
-        session.begin(process.start, Known({me.address: me}))
+        self._bind_session(session)
+        session.start(process.start, MemberSnapshot({me.address: me}))
 
     @classmethod
     def attach(cls, where: str | None = None) -> Self:
@@ -153,26 +155,26 @@ class Cluster(Members):
         ...     same.members() == cluster.members()
         True
         """
-        cluster, link = cls.__new__(cls), dial(where)
-        cluster._begin(NodeSession(link.where, link.address), link, 0.0)
+        cluster, link = cls.__new__(cls), connect_to_node(where)
+        cluster._connect_session(NodeSession(link.target, link.address), link, 0.0)
         return cluster
 
-    def _begin(self, session: NodeSession, link: Link, join_s: float) -> None:
-        self._stand_on(session)
+    def _connect_session(self, session: NodeSession, link: ControlClient, join_s: float) -> None:
+        self._bind_session(session)
         try:
-            session.begin(lambda: link)
-            session.wait()
+            session.start(lambda: link)
+            session.wait_for_first_sync()
             if join_s:
-                session.meet(join_s)
+                session.wait_until_joined(join_s)
         except BaseException:  # such as Ctrl-C
             self.close()
             raise
 
-    def _stand_on(self, session: Session) -> None:
+    def _bind_session(self, session: Session) -> None:
         self._session = session
-        self._answers = Answers()
+        self._query_handlers = QueryHandlers()
         if isinstance(session, NodeSession):
-            weakref.finalize(self, session.drop).atexit = False
+            weakref.finalize(self, session.abandon).atexit = False
 
     def __reduce__(self) -> NoReturn:
         there = f"Cluster.attach({self._session.where!r})"
@@ -180,7 +182,7 @@ class Cluster(Members):
 
     def __repr__(self) -> str:
         try:
-            count = len(self._session.known.members)
+            count = len(self._session.snapshot.members)
         except GossipError as error:
             return f"<Cluster {self.address}: {error}>"
         return f"<Cluster {self.address}, {count} member{'s' if count != 1 else ''}>"
@@ -224,9 +226,9 @@ class Cluster(Members):
         """
         events, deadline = self.events(), Deadline(timeout_s)
         while len(found := self.members(**tags)) < count:
-            if not deadline.left_s:
-                raise too_few(found, count, timeout_s, tags)
-            events.take(deadline.left_s)
+            if not deadline.remaining_s:
+                raise too_few_error(found, count, timeout_s, tags)
+            events.take(deadline.remaining_s)
         return found
 
     def moves(self, keys: Iterable[Any], /, **tags: str) -> Moves:
@@ -243,7 +245,7 @@ class Cluster(Members):
     def _moves(
         self, keys: Iterable[Any], tags: Mapping[str, str], wake: Callable[[], None] = lambda: None
     ) -> Moves:
-        return Moves(self._session, keys, texts(tags), wake, holds=self)
+        return Moves(self._session, keys, normalize_tags(tags), wake, holds=self)
 
     def events(self, size: int = 1000, wake: Callable[[], None] = lambda: None, **tags: str) -> Events:
         """Return what happens from now on, to iterate over, or to `take` from with a time limit.
@@ -257,8 +259,8 @@ class Cluster(Members):
         >>> next(events).text
         'v42'
         """
-        events = Events(size, wake, texts(tags), holds=self)
-        self._session.add(events)
+        events = Events(size, wake, normalize_tags(tags), holds=self)
+        self._session.subscribe(events)
         return events
 
     # What this node says.
@@ -268,23 +270,25 @@ class Cluster(Members):
 
         >>> cluster.set_state(7)
         """
-        self._say(lambda me: str(me.state) == str(state), "state", str(state))
+        self._update_own_member(lambda me: str(me.state) == str(state), "state", str(state))
 
     def set_tags(self, **tags: str | None) -> None:
         """Set some of this node's tags; None takes one away.
 
         >>> cluster.set_tags(zone="eu", rack=None)
         """
-        wanted = texts(tags)
+        wanted = normalize_tags(tags)
         words = (f"{name}={value}" for name, value in wanted.items())
-        self._say(lambda me: wanted == {name: me.tags.get(name, "") for name in wanted}, "tags", "--", *words)
+        self._update_own_member(
+            lambda me: wanted == {name: me.tags.get(name, "") for name in wanted}, "tags", "--", *words
+        )
 
     def send_event(self, name: str, text: str = "", /, **tags: str) -> None:
         """Send an event to all members that have these tags: a UserEvent there, and their hooks run.
 
         >>> cluster.send_event("deploy", "v42", role="cache")
         """
-        self._session.run("event", *_options(tags), "--", name, text)
+        self._session.run_command("event", *_tag_options(tags), "--", name, text)
 
     def answers(self, name: str, /) -> Callable[[_Function], _Function]:
         """Let the decorated function answer the questions of this name that members `ask`.
@@ -300,8 +304,8 @@ class Cluster(Members):
         """
 
         def decorate(function: _Function) -> _Function:
-            self._answers.add(name, function)
-            self._session.answer(self._answers)
+            self._query_handlers.add(name, function)
+            self._session.register_handlers(self._query_handlers)
             return function
 
         return decorate
@@ -326,40 +330,42 @@ class Cluster(Members):
         """
         one = tags.pop("to") if isinstance(tags.get("to"), Member) else None
         options = [] if one is None else [f"--to={one.address}"]
-        options += [f"--timeout={min(timeout_s, _ASK_MAX_S):g}", *_options(tags)]
-        lines = self._session.run("ask", "--json", *options, "--", name, text, is_slow=True)
+        options += [f"--timeout={min(timeout_s, _QUERY_TIMEOUT_MAX_S):g}", *_tag_options(tags)]
+        lines = self._session.run_command("ask", "--json", *options, "--", name, text, is_slow=True)
         found = [
             Answer(row["address"], row["name"] or "", row["text"] or "", row["problem"] or "", row["took_s"])
             for row in map(json.loads, lines)
         ]
         return found if one is None else found[0]
 
-    def _say(self, is_said: Callable[[Member], bool], *words: str) -> None:
+    def _update_own_member(self, is_said: Callable[[Member], bool], *words: str) -> None:
         """Run a command that changes this node, and wait for a moment until `me` shows it.
 
         It may never do so, if another thread changes the same.
         """
         events = self.events()
-        self._session.run(*words)
-        deadline = Deadline(_SHOWN_S)
-        while not is_said(self.me) and deadline.left_s:
-            events.take(deadline.left_s)
+        self._session.run_command(*words)
+        deadline = Deadline(_CHANGE_VISIBLE_TIMEOUT_S)
+        while not is_said(self.me) and deadline.remaining_s:
+            events.take(deadline.remaining_s)
 
 
-def _found(member: Member | None, tags: Mapping[str, object]) -> Member:
+def _require_member(member: Member | None, tags: Mapping[str, object]) -> Member:
     if member is None:
-        raise NoMember(f"no live member has {_listed(tags)}; set_tags gives this node a tag")
+        raise NoMember(f"no live member has {_format_tags(tags)}; set_tags gives this node a tag")
     return member
 
 
-def too_few(found: Sequence[Member], count: int, timeout_s: float, tags: Mapping[str, object]) -> TooFew:
-    wanted = f" with {_listed(tags)}" if tags else ""
+def too_few_error(
+    found: Sequence[Member], count: int, timeout_s: float, tags: Mapping[str, object]
+) -> TooFew:
+    wanted = f" with {_format_tags(tags)}" if tags else ""
     return TooFew(f"{len(found)} of {count} members{wanted} are there after {timeout_s:g} s")
 
 
-def _listed(tags: Mapping[str, object]) -> str:
+def _format_tags(tags: Mapping[str, object]) -> str:
     return " and ".join(f"{name}={value}" for name, value in tags.items())
 
 
-def _options(tags: Mapping[str, object]) -> list[str]:
-    return [f"--tag={name}={value}" for name, value in texts(tags).items()]
+def _tag_options(tags: Mapping[str, object]) -> list[str]:
+    return [f"--tag={name}={value}" for name, value in normalize_tags(tags).items()]

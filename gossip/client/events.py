@@ -9,11 +9,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from gossip.client.callbacks import call
+from gossip.client.callbacks import run_callback
 from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone
-from gossip.client.timeouts import patience
+from gossip.client.timeouts import to_lock_timeout
 
-_WAKE = "the `wake` of events()"
+_WAKE_DESCRIPTION = "the `wake` of events()"
 _Item = TypeVar("_Item")
 
 
@@ -55,12 +55,12 @@ class Events(Stream[Event]):
         self._size = max(1, size)
         self._wake = wake
         self._tags = tags
-        self._holds = holds
+        self._keep_alive = holds
         self._events: deque[Event] = deque()
         self._lost = 0
         self._changed = threading.Condition()
-        self._process = os.getpid()  # in one that is forked, another thread may have held the lock
-        self._problem: GossipError | None = None
+        self._pid = os.getpid()  # in one that is forked, another thread may have held the lock
+        self._error: GossipError | None = None
 
     def put(self, event: Event, about: Sequence[Member] | None = None) -> None:
         """Add an event about these members, or all; the oldest one makes room for it."""
@@ -72,25 +72,25 @@ class Events(Stream[Event]):
                 self._lost += 1
             self._events.append(event)
             self._changed.notify()
-        call(self._wake, _WAKE)
+        run_callback(self._wake, _WAKE_DESCRIPTION)
 
     def end(self, problem: GossipError | None) -> None:
         """Let readers know that no more will come, and why."""
         with self._changed:
-            self.is_over, self._problem = True, problem
+            self.is_over, self._error = True, problem
             self._changed.notify_all()
-        call(self._wake, _WAKE)
+        run_callback(self._wake, _WAKE_DESCRIPTION)
 
     def take(self, timeout_s: float | None = None) -> Event | None:
-        if self._process != os.getpid():
+        if self._pid != os.getpid():
             raise NodeGone("these events ended with the fork; call events() again")
         with self._changed:
-            self._changed.wait_for(lambda: self._events or self.is_over, patience(timeout_s))
+            self._changed.wait_for(lambda: self._events or self.is_over, to_lock_timeout(timeout_s))
             if self._lost:
                 lost, self._lost = self._lost, 0
                 return EventsLost(lost)
             if self._events:
                 return self._events.popleft()
-            if self._problem is not None:
-                raise type(self._problem)(*self._problem.args)
+            if self._error is not None:
+                raise type(self._error)(*self._error.args)
             return None

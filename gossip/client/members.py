@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-OWN_TAGS = "gossipd."  # the node's program says these itself; they are no tags of its user
-_SINCE = "gossipd.since"  # released nodes pass it on as an ordinary tag
+RESERVED_TAG_PREFIX = "gossipd."  # the node's program says these itself; they are no tags of its user
+_STARTED_TAG = "gossipd.since"  # released nodes pass it on as an ordinary tag
 
 
 class Tags(dict[str, str]):
@@ -175,13 +175,13 @@ class Answer:
     took_s: float
 
 
-def member_of(row: Mapping[str, Any]) -> Member:
+def member_from_row(row: Mapping[str, Any]) -> Member:
     """Return the member that a row of the control socket describes."""
     tags, started = row["tags"], row.get("started")
-    if any(name.startswith(OWN_TAGS) for name in tags):
-        since = tags.get(_SINCE, "")
+    if any(name.startswith(RESERVED_TAG_PREFIX) for name in tags):
+        since = tags.get(_STARTED_TAG, "")
         started = started or (int(since) if since.isascii() and since.isdigit() else 0)
-        tags = {name: value for name, value in tags.items() if not name.startswith(OWN_TAGS)}
+        tags = {name: value for name, value in tags.items() if not name.startswith(RESERVED_TAG_PREFIX)}
     return Member(
         row["address"],
         row["name"] or "",
@@ -190,13 +190,13 @@ def member_of(row: Mapping[str, Any]) -> Member:
         "suspect" if row["status"] == "suspect" else "ok",
         row["timestamp"] or 0,
         started or 0,
-        _since(row.get("unreachable_s")),
-        _since(row.get("unsteady_s")),
+        _age_to_timestamp(row.get("unreachable_s")),
+        _age_to_timestamp(row.get("unsteady_s")),
         row.get("ill") or "",
     )
 
 
-def _since(age_s: float | None) -> float | None:
+def _age_to_timestamp(age_s: float | None) -> float | None:
     return None if age_s is None else time() - age_s
 
 
@@ -206,8 +206,8 @@ def _age_s(since: float | None) -> float | None:
 
 # What can go wrong for a program that uses a Cluster. The text of each says what to do.
 
-CLOSED = "this Cluster is closed; make a new one"
-ENDED = "the node at {} has ended; make a new Cluster"
+CLOSED_MESSAGE = "this Cluster is closed; make a new one"
+ENDED_MESSAGE = "the node at {} has ended; make a new Cluster"
 
 
 class GossipError(Exception):

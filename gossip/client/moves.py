@@ -8,7 +8,7 @@ from typing import Any
 
 from gossip.client.events import Events, Stream
 from gossip.client.members import Move
-from gossip.client.rendezvous import Claims
+from gossip.client.rendezvous import OwnerCache
 from gossip.client.session import Session
 from gossip.client.timeouts import Deadline
 
@@ -29,11 +29,11 @@ class Moves(Stream[Move]):
         """Watch these keys among the members with these tags; the rest is as in Events."""
         self._session, self._tags = session, tags
         self._keys = keys if isinstance(keys, Collection) else tuple(keys)
-        self._claims = Claims(max(10_000, 2 * len(self._keys)))
+        self._owner_cache = OwnerCache(max(10_000, 2 * len(self._keys)))
         self._moves: deque[Move] = deque()
         self._changed = Events(1, wake, tags, holds)  # only that something happens counts
-        session.add(self._changed)
-        self._last = session.known.chosen(tags).remembering(self._claims)
+        session.subscribe(self._changed)
+        self._last = session.snapshot.select(tags).with_owner_cache(self._owner_cache)
 
     @property
     def is_over(self) -> bool:  # type: ignore[override]
@@ -42,13 +42,16 @@ class Moves(Stream[Move]):
     def take(self, timeout_s: float | None = None) -> Move | None:
         deadline = Deadline(timeout_s)
         while not self._moves:
-            if self._changed.take(deadline.left_s) is None:
+            if self._changed.take(deadline.remaining_s) is None:
                 return None
-            self._look()
+            self._collect_moves()
         return self._moves.popleft()
 
-    def _look(self) -> None:
-        before, now = self._last, self._session.known.chosen(self._tags).remembering(self._claims)
+    def _collect_moves(self) -> None:
+        before, now = (
+            self._last,
+            self._session.snapshot.select(self._tags).with_owner_cache(self._owner_cache),
+        )
         self._last = now
         if before.members == now.members:
             return

@@ -23,15 +23,15 @@ from functools import partial
 from types import FrameType
 from typing import IO, TYPE_CHECKING, Any
 
-from gossip.client.addresses import _places, is_free, spread
-from gossip.client.arguments import Settings
+from gossip.client.addresses import bind_candidates, can_bind, expand_port_range
+from gossip.client.arguments import SettingsBySection
 from gossip.client.callbacks import LOG
-from gossip.client.connection import dial, for_any_thread
+from gossip.client.connection import connect_to_node, to_native_socket
 from gossip.client.members import NodeFailed, NodeGone
-from gossip.client.node_log import pass_on
-from gossip.client.subprocesses import command_of, last_line, wait_or_kill
-from gossip.control.client import Link
-from gossip.util.program import PYTHON
+from gossip.client.node_log import start_log_forwarding
+from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
+from gossip.control.client import ControlClient
+from gossip.util.program import FROM_PYTHON_OPTION
 
 # Signals.
 
@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     from asyncio import Task
 
 
-_START_S = 60.0  # a busy machine needs long to start a program
+_START_TIMEOUT_S = 60.0  # a busy machine needs long to start a program
 _POLL_S = 0.005
-_STOP_S = 65.0  # longer than node.shutdown_s may be
+_STOP_TIMEOUT_S = 65.0  # longer than node.shutdown_s may be
 _CLIENTS_MAX = 1000  # each process that is forked is one, too
 _running: set[NodeProcess] = set()  # those whose pipe is open here
 
@@ -52,7 +52,7 @@ class NodeProcess:
     address: str
     where: str
 
-    def __init__(self, settings: Settings, names_s: float = 2.0) -> None:
+    def __init__(self, settings: SettingsBySection, resolve_timeout_s: float = 2.0) -> None:
         """Choose a place for a node with these settings; without `node.listen` it is any free port.
 
         The names of members to join may take `names_s`. Raise NodeFailed if there is no place.
@@ -62,18 +62,20 @@ class NodeProcess:
         control = {"max_clients": _CLIENTS_MAX, **settings.get("control", {})}
         self._node = dict(settings["node"])
         if isinstance(join := self._node.get("join"), list | tuple):
-            self._node["join"] = [address for text in join for address in spread(str(text))]
+            self._node["join"] = [address for text in join for address in expand_port_range(str(text))]
         self._settings = {**settings, "log": log, "control": control, "node": self._node}
         self._socket = control.get("socket", "auto")
         if not self._socket:
             raise NodeFailed('control.socket = "": a Cluster needs that socket; leave this setting out')
         self._popen: subprocess.Popen[bytes] | None = None
-        self._lifeline, self._starter = -1, os.getpid()
+        self._lifeline, self._parent_pid = -1, os.getpid()
         self._is_stopping = False
-        self._places = _places(self._node, bool(settings.get("tls", {}).get("secret")), names_s)
-        if not self._choose():
+        self._bind_addresses = bind_candidates(
+            self._node, bool(settings.get("tls", {}).get("secret")), resolve_timeout_s
+        )
+        if not self._choose_next_address():
             raise NodeFailed(f"listen={self._node['listen']!r}: all of these ports are in use")
-        heed_signals()
+        install_signal_handlers()
         if getattr(sys.modules.get("uwsgi"), "masterpid", int)() == os.getpid():
             told = (
                 "uWSGI's first process ends without a word to Python, and %s will be taken for dead: set %s"
@@ -88,20 +90,20 @@ class NodeProcess:
     @property
     def is_own(self) -> bool:
         """Whether this process has started it, and not one that this was forked from."""
-        return self._starter == os.getpid()
+        return self._parent_pid == os.getpid()
 
-    def start(self) -> Link:
+    def start(self) -> ControlClient:
         """Start the node, and return a connection once it answers; raise NodeFailed with what it says."""
-        with closing(self._places):
+        with closing(self._bind_addresses):
             while True:
                 try:
                     return self._start()
                 except NodeFailed:
-                    if self._is_stopping or is_free(self._node["listen"]) or not self._choose():
+                    if self._is_stopping or can_bind(self._node["listen"]) or not self._choose_next_address():
                         raise
 
-    def _choose(self) -> bool:
-        place = next(self._places, None)
+    def _choose_next_address(self) -> bool:
+        place = next(self._bind_addresses, None)
         if place is not None:
             self._node["listen"], self._node["advertise"] = place
             self.address = place[1] or place[0]
@@ -110,39 +112,39 @@ class NodeProcess:
 
     # Its life.
 
-    def _start(self) -> Link:
+    def _start(self) -> ControlClient:
         reading, self._lifeline = os.pipe()
         _running.add(self)
         log, theirs = socket.socketpair()
         try:
-            with _file_of_no_folder() as output:
+            with _anonymous_file() as output:
                 # In a session of its own, a Ctrl-C at the terminal is not for the node.
                 self._popen = subprocess.Popen(
-                    command_of("--until-eof", f"{PYTHON}={json.dumps(self._settings)}"),
+                    gossipd_command("--until-eof", f"{FROM_PYTHON_OPTION}={json.dumps(self._settings)}"),
                     stdin=reading,
                     stdout=theirs.fileno(),
                     stderr=output,
                     start_new_session=True,
                 )
                 link = self._connect(self._popen, output.fileno())
-            pass_on(for_any_thread(log))
+            start_log_forwarding(to_native_socket(log))
             return link
         except BaseException:
             log.close()
-            self._let_go()
+            self._close_lifeline()
             raise
         finally:
             theirs.close()
             os.close(reading)
 
-    def _connect(self, popen: subprocess.Popen[bytes], output: int) -> Link:
+    def _connect(self, popen: subprocess.Popen[bytes], output: int) -> ControlClient:
         """Wait until the node answers; raise NodeFailed if it ends first."""
-        deadline = time.monotonic() + _START_S
+        deadline = time.monotonic() + _START_TIMEOUT_S
         while popen.poll() is None and time.monotonic() < deadline:
             if self._is_stopping:
                 popen.terminate()
             with suppress(NodeGone):
-                link = dial(self.where)
+                link = connect_to_node(self.where)
                 if link.pid == popen.pid:
                     return link
                 link.close()  # another node is at this address, as ours will say
@@ -150,7 +152,9 @@ class NodeProcess:
         if popen.poll() is None:
             popen.kill()
             popen.wait()
-            raise NodeFailed(f"the node at {self.address} opened no control socket within {_START_S:g} s")
+            raise NodeFailed(
+                f"the node at {self.address} opened no control socket within {_START_TIMEOUT_S:g} s"
+            )
         said = last_line(os.pread(output, 65_536, 0))
         why = said.removeprefix("gossipd: ") or f"exit status {popen.returncode}"
         raise NodeFailed(f"the node at {self.address} didn't start: {why}")
@@ -161,12 +165,12 @@ class NodeProcess:
         if self._popen is not None:
             self._popen.terminate()
 
-    def wait_end(self) -> None:
+    def wait_for_exit(self) -> None:
         """Wait until the node has ended. It takes no lock: a signal may have interrupted who holds it."""
         if self._popen is None:
             return
         if not hasattr(os, "waitid"):  # macOS with Python 3.12 or earlier
-            wait_or_kill(self._popen, _STOP_S)
+            wait_or_kill(self._popen, _STOP_TIMEOUT_S)
             return
         with suppress(ChildProcessError):  # it was waited for already
             os.waitid(os.P_PID, self._popen.pid, os.WEXITED | os.WNOWAIT)
@@ -175,17 +179,17 @@ class NodeProcess:
         self.begin_stop()
         if self._popen is None:
             return
-        wait_or_kill(self._popen, _STOP_S)
-        self._let_go()
+        wait_or_kill(self._popen, _STOP_TIMEOUT_S)
+        self._close_lifeline()
 
-    def _let_go(self) -> None:
+    def _close_lifeline(self) -> None:
         with suppress(KeyError):  # another thread has done it
             _running.remove(self)
             os.close(self._lifeline)
 
-    def leave_to_parent(self) -> None:
+    def release_after_fork(self) -> None:
         """Hold the node no longer: it has to die with the process that started it."""
-        self._let_go()
+        self._close_lifeline()
         if self._popen is not None:
             self._popen.returncode = 0  # it is no child of this process
 
@@ -193,40 +197,40 @@ class NodeProcess:
 # What it says, and its end.
 
 
-def _file_of_no_folder() -> IO[bytes]:
+def _anonymous_file() -> IO[bytes]:
     """Return a file in memory, as a container may have no folder to write to; only Linux has such files."""
     if hasattr(os, "memfd_create"):
         return os.fdopen(os.memfd_create("gossipd"), "w+b")
     return tempfile.TemporaryFile()
 
 
-def _leave() -> None:
+def stop_own_nodes() -> None:
     own = [each for each in list(_running) if each.is_own]
     for process in own:
         process.begin_stop()
     for process in own:
-        process.wait_end()
+        process.wait_for_exit()
 
 
-def leave_to_parent() -> None:
+def release_inherited_nodes() -> None:
     """Leave all nodes to the processes that have started them. After a fork in C, nobody else does it."""
     for process in [each for each in list(_running) if not each.is_own]:
-        process.leave_to_parent()
+        process.release_after_fork()
 
 
-_last: set[Task[None]] = set()  # a loop alone doesn't keep its tasks
+_shutdown_tasks: set[Task[None]] = set()  # a loop alone doesn't keep its tasks
 
 
-def heed_signals() -> None:
+def install_signal_handlers() -> None:
     """Let the nodes of this program leave before a signal ends it, unless it handles the signal itself."""
     if threading.current_thread() is not threading.main_thread():
         return  # Python lets no other one set a handler
     for number in (signal.SIGTERM, signal.SIGHUP):
         before: Any = signal.getsignal(number)
         if before == signal.SIG_DFL and not _is_handled_in_c(number):
-            signal.signal(number, _end)
+            signal.signal(number, _stop_nodes_and_exit)
         elif getattr(before, "__module__", "") == "uvicorn.server":
-            signal.signal(number, partial(_end_after_uvicorn, before))
+            signal.signal(number, partial(_exit_after_uvicorn, before))
 
 
 def _is_handled_in_c(number: int) -> bool:
@@ -238,15 +242,15 @@ def _is_handled_in_c(number: int) -> bool:
     return python.PyOS_getsig(number) is not None
 
 
-def _end(number: int, frame: FrameType | None = None) -> None:
+def _stop_nodes_and_exit(number: int, frame: FrameType | None = None) -> None:
     signal.signal(number, signal.SIG_DFL)  # a second one ends the program at once
-    _leave()
+    stop_own_nodes()
     signal.raise_signal(number)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
     os._exit(128 + number)  # process 1 of a container survives its own signals
 
 
-def _end_after_uvicorn(
+def _exit_after_uvicorn(
     handler: Callable[[int, FrameType | None], None], number: int, frame: FrameType | None
 ) -> None:
     """Let uvicorn answer its last requests.
@@ -260,19 +264,19 @@ def _end_after_uvicorn(
         try:
             await asyncio.Future()
         finally:
-            _end(number)
+            _stop_nodes_and_exit(number)
 
     handler(number, frame)
-    if not _last:
+    if not _shutdown_tasks:
         signal.pthread_sigmask(signal.SIG_BLOCK, {number})
-        _last.add(asyncio.get_running_loop().create_task(end_with_the_loop()))
+        _shutdown_tasks.add(asyncio.get_running_loop().create_task(end_with_the_loop()))
 
 
 def _after_fork() -> None:
     """Leave the nodes to the parent, and let signals end this at once, even if it computes in C."""
-    leave_to_parent()
+    release_inherited_nodes()
     for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is _end:
+        if signal.getsignal(number) is _stop_nodes_and_exit:
             signal.signal(number, signal.SIG_DFL)
 
 

@@ -6,37 +6,37 @@ import re
 import threading
 from collections.abc import Callable
 
-from gossip.client.callbacks import call
+from gossip.client.callbacks import run_callback
 from gossip.client.members import Question
 
-Function = Callable[[Question], object]
-_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)  # as nodes take it
+QueryHandler = Callable[[Question], object]
+_QUERY_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)  # as nodes take it
 
 
-class Answers:
+class QueryHandlers:
     """Functions by the name of what they answer. Each answers one question after the other."""
 
     def __init__(self) -> None:
-        self._functions: dict[str, tuple[Function, threading.Lock]] = {}
+        self._handlers: dict[str, tuple[QueryHandler, threading.Lock]] = {}
 
     @property
     def names(self) -> list[str]:
-        return list(self._functions)
+        return list(self._handlers)
 
-    def add(self, name: str, function: Function) -> None:
+    def add(self, name: str, function: QueryHandler) -> None:
         """Let a function answer questions of this name, instead of an earlier one."""
-        if not _NAME.fullmatch(name):
+        if not _QUERY_NAME.fullmatch(name):
             raise ValueError(f"{name!r}: the name of a question has 1 to 64 letters, digits, or . _ : -")
-        self._functions[name] = function, threading.Lock()
+        self._handlers[name] = function, threading.Lock()
 
-    def find(self, question: Question) -> tuple[str, str]:
+    def handle_query(self, question: Question) -> tuple[str, str]:
         """Return the answer to a question, or "" and why there is none."""
-        function, turn = self._functions[question.name]
+        function, turn = self._handlers[question.name]
 
         def answer() -> str:
             with turn:
                 found = function(question)
             return "" if found is None else str(found)
 
-        text, problem = call(answer, f"the function that answers {question.name}")
+        text, problem = run_callback(answer, f"the function that answers {question.name}")
         return text or "", problem and f"its function failed: {problem}"

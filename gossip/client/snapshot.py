@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 from gossip.client.members import (
     Member,
 )
-from gossip.client.rendezvous import Chosen, Claims
+from gossip.client.rendezvous import MemberSelection, OwnerCache
 
 if TYPE_CHECKING:
     pass
 
 
-_CHOICES_MAX = 100  # of tags whose members are remembered
-_Wanted = tuple[tuple[str, str], ...]
+_CACHED_FILTERS_MAX = 100  # of tags whose members are remembered
+_TagFilter = tuple[tuple[str, str], ...]
 
 
-class Known:
+class MemberSnapshot:
     """All live members at one moment. It never changes: the next moment has another one.
 
     So any thread can read it without a lock, and what was found out once stays true.
@@ -27,25 +27,25 @@ class Known:
     def __init__(
         self,
         members: Mapping[str, Member] | None = None,
-        moved: Mapping[str, int] | None = None,
+        added_at: Mapping[str, int] | None = None,
         version: int = 0,
-        claims: dict[_Wanted, Claims] | None = None,
-        own: str = "",
+        owner_caches: dict[_TagFilter, OwnerCache] | None = None,
+        own_address: str = "",
     ) -> None:
         """Hold members by address, and the version at which each came, or got other tags.
 
         `own` is the address of the node that knows them, once it has told.
         """
-        self.own = own
+        self.own_address = own_address
         self.members: Mapping[str, Member] = members or {}
-        self._moved = dict.fromkeys(self.members, version) if moved is None else moved
+        self._added_at = dict.fromkeys(self.members, version) if added_at is None else added_at
         self._version = version
-        self._claims = {} if claims is None else claims  # of all versions
-        self._chosen: dict[_Wanted, Chosen] = {}
+        self._owner_caches = {} if owner_caches is None else owner_caches  # of all versions
+        self._selections: dict[_TagFilter, MemberSelection] = {}
 
-    def changed(self, changes: Mapping[str, Member | None], own: str = "") -> Known:
+    def with_changes(self, changes: Mapping[str, Member | None], own_address: str = "") -> MemberSnapshot:
         """Return the next moment. An address in `changes` has another member, or None if it is gone."""
-        members, moved, version = dict(self.members), dict(self._moved), self._version + 1
+        members, moved, version = dict(self.members), dict(self._added_at), self._version + 1
         for address, member in changes.items():
             before = members.get(address)
             if member is None:
@@ -55,19 +55,19 @@ class Known:
                 members[address] = member
                 if before is None or before.tags != member.tags:
                     moved[address] = version
-        return Known(members, moved, version, self._claims, own or self.own)
+        return MemberSnapshot(members, moved, version, self._owner_caches, own_address or self.own_address)
 
-    def chosen(self, tags: Mapping[str, object]) -> Chosen:
+    def select(self, tags: Mapping[str, object]) -> MemberSelection:
         """Return the members with these tags; an empty value is for those without the tag."""
         wanted = tuple([(name, "" if value is None else str(value)) for name, value in tags.items()])
-        found = self._chosen.get(wanted)
+        found = self._selections.get(wanted)
         if found is None:
-            if len(self._chosen) >= _CHOICES_MAX:
-                self._chosen = {}
-            if len(self._claims) >= _CHOICES_MAX:
-                self._claims.clear()
+            if len(self._selections) >= _CACHED_FILTERS_MAX:
+                self._selections = {}
+            if len(self._owner_caches) >= _CACHED_FILTERS_MAX:
+                self._owner_caches.clear()
             asked = dict(wanted)
             members = [member for member in self.members.values() if member.has(asked)]
-            claims = self._claims.setdefault(wanted, Claims())
-            found = self._chosen[wanted] = Chosen(members, self._moved, self._version, claims)
+            claims = self._owner_caches.setdefault(wanted, OwnerCache())
+            found = self._selections[wanted] = MemberSelection(members, self._added_at, self._version, claims)
         return found

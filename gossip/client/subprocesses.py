@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 # A node as a process of its own: what starts it, what it said last, and its end.
 
-GOSSIPD: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
+GOSSIPD_SCRIPT: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
 
 
-def command_of(*arguments: str, program: Path = GOSSIPD) -> list[str]:
+def gossipd_command(*arguments: str, program: Path = GOSSIPD_SCRIPT) -> list[str]:
     """Return what runs gossipd with these arguments, in the Python that runs now."""
-    return [_python(), str(program), *arguments]
+    return [_python_executable(), str(program), *arguments]
 
 
-def _python() -> str:
+def _python_executable() -> str:
     """Return this Python; in a server that embeds it, such as uWSGI, `sys.executable` is that server."""
     if "python" in os.path.basename(sys.executable or "") or "pypy" in os.path.basename(sys.executable or ""):
         return sys.executable

@@ -7,7 +7,7 @@ import threading
 import time
 
 
-def patience(timeout_s: float | None) -> float | None:
+def to_lock_timeout(timeout_s: float | None) -> float | None:
     """Return a time to wait as locks take it: None is for ever, and so is infinity."""
     if timeout_s is None or timeout_s == math.inf:
         return None
@@ -21,6 +21,6 @@ class Deadline:
         self._at = math.inf if timeout_s is None else time.monotonic() + timeout_s
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """How long it still is; 0 if it is over."""
         return max(0.0, self._at - time.monotonic())

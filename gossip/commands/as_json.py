@@ -12,25 +12,27 @@ from typing import Any
 
 import msgspec
 
-from gossip.commands.as_text import DATA, Line
-from gossip.core.views.models import MemberView, Status, seconds
+from gossip.commands.as_text import DATA, StyledLine
+from gossip.core.views.models import MemberView, NodeStatus, round_seconds
 from gossip.core.wire.entry import Entry
 from gossip.util.slices import in_slices
 
-Fields = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
-def line(value: Fields | Sequence[Fields]) -> Line:
-    return Line(json.dumps(value, separators=(",", ":"), ensure_ascii=True).replace("\x7f", "\\u007f"), DATA)
+def encode_line(value: JsonObject | Sequence[JsonObject]) -> StyledLine:
+    return StyledLine(
+        json.dumps(value, separators=(",", ":"), ensure_ascii=True).replace("\x7f", "\\u007f"), DATA
+    )
 
 
-def entry(own: Entry) -> Fields:
+def entry_fields(own: Entry) -> JsonObject:
     return {"address": str(own.address), "state": own.state, "timestamp": own.timestamp}
 
 
-def status(now: Status) -> Fields:
+def status_fields(now: NodeStatus) -> JsonObject:
     """Return what `status` and a picture have of a node itself."""
-    return entry(now.own) | {
+    return entry_fields(now.own) | {
         "members": now.members,
         "blacklisted": now.blacklisted,
         "strategy": now.strategy,
@@ -39,33 +41,33 @@ def status(now: Status) -> Fields:
     }
 
 
-def member(view: MemberView) -> Fields:
-    fields: Fields = msgspec.to_builtins(view)
+def member_fields(view: MemberView) -> JsonObject:
+    fields: JsonObject = msgspec.to_builtins(view)
     del fields["retry_in_s"], fields["retries"]  # only nodes on the blacklist have any
     return fields
 
 
-def members(views: Iterable[MemberView]) -> Line:
-    return Line(f"[{','.join(map(_written, in_slices(views)))}]", DATA)
+def encode_members(views: Iterable[MemberView]) -> StyledLine:
+    return StyledLine(f"[{','.join(map(_encode_member, in_slices(views)))}]", DATA)
 
 
-def _written(view: MemberView) -> str:
+def _encode_member(view: MemberView) -> str:
     """Write the same as `line` would of `member`, in a tenth of the time."""
     try:
         text = msgspec.json.encode(view).replace(b',"retry_in_s":null,"retries":0', b"").decode("ascii")
         return text.replace("\x7f", "\\u007f")
     except UnicodeError:
-        return line(member(view))
+        return encode_line(member_fields(view))
 
 
-def blacklisted(row: MemberView) -> Fields:
+def tombstone_fields(row: MemberView) -> JsonObject:
     """Return a row of `blacklist`; `retry_in_s` is null for an address blocked by hand."""
     return {
         "address": row.address,
         "status": row.status,
         "reason": row.blacklisted,
-        "since_s": seconds(row.gone_s),
-        "retry_in_s": seconds(row.retry_in_s),
+        "since_s": round_seconds(row.gone_s),
+        "retry_in_s": round_seconds(row.retry_in_s),
         "retries": row.retries,
         "state": row.state,
         "name": row.name,

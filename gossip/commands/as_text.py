@@ -11,23 +11,23 @@ from time import localtime, strftime, time
 from msgspec.structs import astuple
 
 from gossip.api import JoinReport
-from gossip.config.loader import Shown
+from gossip.config.loader import SettingRow
 from gossip.core import events
-from gossip.core.membership.tombstones import FATES, Fate
-from gossip.core.redaction import setting_text
-from gossip.core.settings import Difference
-from gossip.core.text import count, distinct, printable
+from gossip.core.membership.tombstones import TOMBSTONE_STATUSES, TombstoneStatus
+from gossip.core.redaction import format_setting
+from gossip.core.settings import SettingDifference
+from gossip.core.text import escape_invisible, format_count, printable
 from gossip.core.views import member_text
-from gossip.core.views.models import MemberView, Status
+from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.entry import Entry
-from gossip.util.slices import in_slices, pause
-from gossip.util.tables import each_aligned
+from gossip.util.slices import in_slices, yield_if_due
+from gossip.util.tables import iter_aligned_rows
 
 HEADER, OWN, BAD, SUSPECT, DATA = "header", "own", "bad", "suspect", "data"  # the kinds of a Line
 _TEXT_MAX = 200  # characters of a reason or a source; nobody reads more
 _DAY_S = 86_400
-_TYPED_MAX = 40  # characters of the user's input that an error repeats
-_AGAINST = {  # why a node that answered isn't a member
+_INPUT_MAX = 40  # characters of the user's input that an error repeats
+REJECTION_REASONS = {  # why a node that answered isn't a member
     "cluster_mismatch": "it belongs to another cluster",
     "no_own_entry": "it doesn't list itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
@@ -37,37 +37,37 @@ _AGAINST = {  # why a node that answered isn't a member
 }
 
 
-class Line(str):
+class StyledLine(str):
     """A line of text with its kind, which tells a terminal how to show it.
 
     News also says what it is `about`: addresses, names and settings, as users type them.
     """
 
-    __slots__ = ("about", "kind")
+    __slots__ = ("kind", "subjects")
     kind: str
-    about: Sequence[str]
+    subjects: Sequence[str]
 
-    def __new__(cls, text: str, kind: str, about: Sequence[str] = ()) -> Line:
+    def __new__(cls, text: str, kind: str, subjects: Sequence[str] = ()) -> StyledLine:
         line = super().__new__(cls, text)
-        line.kind, line.about = kind, about
+        line.kind, line.subjects = kind, subjects
         return line
 
 
-def kind_of(line: str) -> str:
-    return line.kind if isinstance(line, Line) else ""
+def line_kind(line: str) -> str:
+    return line.kind if isinstance(line, StyledLine) else ""
 
 
-def shown(text: str) -> str:
+def escape_text(text: str) -> str:
     """Escape and shorten a name, a reason or a source."""
-    return printable(distinct(text), _TEXT_MAX)
+    return printable(escape_invisible(text), _TEXT_MAX)
 
 
-def typed(text: str) -> str:
+def escape_input(text: str) -> str:
     """Escape and shorten what a user typed, to repeat it in an error or a table."""
-    return printable(text, _TYPED_MAX)
+    return printable(text, _INPUT_MAX)
 
 
-def duration(seconds: float | None) -> str:
+def format_duration(seconds: float | None) -> str:
     """Render seconds in two units at most: `3s`, `2m05s`, `1h02m`, `4d03h`; `never` for None."""
     if seconds is None or not math.isfinite(seconds):
         return "never"
@@ -79,7 +79,7 @@ def duration(seconds: float | None) -> str:
     return f"{sign}{whole}s"
 
 
-def round_trip(seconds: float | None) -> str:
+def format_round_trip(seconds: float | None) -> str:
     """Render how long a pull took: `12ms`, `1.2s`; `-` for None."""
     if seconds is None:
         return "-"
@@ -88,137 +88,141 @@ def round_trip(seconds: float | None) -> str:
     return f"{seconds:.1f}s"
 
 
-def state_line(entry: Entry) -> str:
+def format_state(entry: Entry) -> str:
     """Render an address and its state as Pygossip does: `ip:port --> digit`."""
     return f"{entry.address} --> {entry.state}"
 
 
-def table(header: Sequence[str], rows: Iterable[Sequence[str]], kinds: Iterable[str] = ()) -> list[Line]:
-    lines = zip_longest(each_aligned([header, *rows]), [HEADER, *kinds], fillvalue="")
-    return [Line(text, kind) for text, kind in in_slices(lines)]
+def format_table(
+    header: Sequence[str], rows: Iterable[Sequence[str]], kinds: Iterable[str] = ()
+) -> list[StyledLine]:
+    lines = zip_longest(iter_aligned_rows([header, *rows]), [HEADER, *kinds], fillvalue="")
+    return [StyledLine(text, kind) for text, kind in in_slices(lines)]
 
 
-def member_table(members: Sequence[MemberView], *, has_times: bool = False) -> list[Line]:
+def format_member_table(members: Sequence[MemberView], *, has_times: bool = False) -> list[StyledLine]:
     """Render `members`: a header, and one aligned line per member.
 
     There are columns for names and tags only if a member has any. `has_times` shows times instead of tags.
     A member without a name has a `-` there, or scripts would find its address in another column.
     """
     cells: dict[str, Callable[[MemberView], str]] = {
-        "name": lambda member: shown(member.name or "-"),
+        "name": lambda member: escape_text(member.name or "-"),
         "address": lambda member: member.address,
         "state": lambda member: str(member.state),
-        "health": health,
+        "health": format_health,
     }
     if has_times:
         cells |= {
-            "age": lambda member: duration(member.age_s),
-            "contact": contact,
-            "round-trip": lambda member: round_trip(member.round_trip_s),
+            "age": lambda member: format_duration(member.age_s),
+            "contact": format_last_contact,
+            "round-trip": lambda member: format_round_trip(member.round_trip_s),
         }
     else:
-        cells["tags"] = lambda member: tags_text(member.tags)
+        cells["tags"] = lambda member: format_tags(member.tags)
     columns = {name: [*map(cell, in_slices(members))] for name, cell in cells.items()}
     columns = {name: column for name, column in columns.items() if {*column} - {"", "-"}}
-    pause()
-    return table(tuple(columns), zip(*columns.values(), strict=True), map(member_kind, members))
+    yield_if_due()
+    return format_table(tuple(columns), zip(*columns.values(), strict=True), map(member_line_kind, members))
 
 
-def shared_names(members: Iterable[MemberView]) -> list[Line]:
+def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
     """Name the live members that have the same name, a line for each name."""
     by_name: dict[str, list[str]] = {}
     for member in in_slices(members):
-        if member.name and member.fate is None:
+        if member.name and member.tombstone_status is None:
             by_name.setdefault(member.name, []).append(str(member.entry.address))
     return [
-        Line(f"{len(same)} members are called {shown(name)}: {shown(', '.join(same))}", SUSPECT)
+        StyledLine(
+            f"{len(same)} members are called {escape_text(name)}: {escape_text(', '.join(same))}", SUSPECT
+        )
         for name, same in by_name.items()
         if len(same) > 1
     ]
 
 
-def tags_text(tags: Mapping[str, str]) -> str:
+def format_tags(tags: Mapping[str, str]) -> str:
     """Render tags by name, as a user types them: `rack='a 1' role=db`."""
     typable = {name: quote(value) if " " in value else value for name, value in tags.items()}
-    return shown(" ".join(f"{name}={typable[name]}" for name in sorted(tags)))
+    return escape_text(" ".join(f"{name}={typable[name]}" for name in sorted(tags)))
 
 
-def described(name: str, tags: Mapping[str, str]) -> str:
+def format_name_and_tags(name: str, tags: Mapping[str, str]) -> str:
     """Render a name and tags: `web-1, role=db`; nothing if there are neither."""
-    return ", ".join(filter(None, (shown(name), tags_text(tags))))
+    return ", ".join(filter(None, (escape_text(name), format_tags(tags))))
 
 
-def status_text(status: str, reason: str) -> str:
+def format_status_reason(status: str, reason: str) -> str:
     """Render what became of a blacklisted node, and why: `dead: refused`, `left`."""
-    return status if reason in ("", status) else f"{status}: {shown(reason)}"
+    return status if reason in ("", status) else f"{status}: {escape_text(reason)}"
 
 
-def fate_text(fate: str, since_s: float | None) -> str:
+def format_status_age(fate: str, since_s: float | None) -> str:
     """Say what became of a node, and when: `left 5s ago`, `dead for 3m05s`."""
     if since_s is None:
         return fate
-    since = duration(since_s)
+    since = format_duration(since_s)
     return f"{fate} {since} ago" if fate in ("left", "blocked") else f"{fate} for {since}"
 
 
-def gone_text(gone: Mapping[Fate, int]) -> str:
+def format_tombstone_counts(counts: Mapping[TombstoneStatus, int]) -> str:
     """Count the nodes that are no members any more, by what became of them: `2 dead, 1 left`."""
-    return ", ".join(f"{gone[fate]} {fate}" for fate in FATES if gone.get(fate))
+    return ", ".join(f"{counts[fate]} {fate}" for fate in TOMBSTONE_STATUSES if counts.get(fate))
 
 
-def source_text(source: str) -> str:
+def format_source(source: str) -> str:
     """Render the source of an event: `first-hand`, `signed, through ADDRESS`, `from ADDRESS`."""
-    return shown(source if is_own_word(source) else f"from {source}")
+    return escape_text(source if is_authentic_source(source) else f"from {source}")
 
 
-def is_own_word(source: str) -> bool:
-    return source == events.FIRST_HAND or source.startswith(events.SIGNED)
+def is_authentic_source(source: str) -> bool:
+    return source == events.FIRST_HAND or source.startswith(events.SIGNED_PREFIX)
 
 
-def member_kind(member: MemberView) -> str:
-    if member.fate == "left":
+def member_line_kind(member: MemberView) -> str:
+    if member.tombstone_status == "left":
         return ""
-    if member.fate is not None:
+    if member.tombstone_status is not None:
         return BAD
-    if member.failures or health(member) != "ok":
+    if member.failures or format_health(member) != "ok":
         return SUSPECT
     return OWN if member.is_own else ""
 
 
-def contact(member: MemberView) -> str:
+def format_last_contact(member: MemberView) -> str:
     """Say how long ago a member answered last; `-` where nobody calls."""
-    return "-" if member.is_own or member.fate else duration(member.contact_s)
+    return "-" if member.is_own or member.tombstone_status else format_duration(member.contact_s)
 
 
-def health(member: MemberView) -> str:
+def format_health(member: MemberView) -> str:
     """Say in a few words how a member is, or what became of it."""
-    if member.fate == "left" and member.blacklisted not in (None, "", "left"):
-        return shown(member.blacklisted)  # by whom it was replaced
-    if member.fate is not None:
-        return fate_text(member.fate, member.gone_s)
+    if member.tombstone_status == "left" and member.blacklisted not in (None, "", "left"):
+        return escape_text(member.blacklisted)  # by whom it was replaced
+    if member.tombstone_status is not None:
+        return format_status_age(member.tombstone_status, member.gone_s)
     if member.failures:
         return f"suspect ({member.failures})"
-    return standing(member)
+    return format_live_health(member)
 
 
-def standing(member: MemberView) -> str:
+def format_live_health(member: MemberView) -> str:
     """Say in a few words what there is to know of a member that lives; `ok` if nothing speaks against it."""
     if member.distrusted_s is not None:
         return "distrusted"
     if member.strikes:
-        return count(member.strikes, "strike", "strikes")
+        return format_count(member.strikes, "strike", "strikes")
     if member.unreachable_s is not None:
-        return f"unreachable for {duration(member.unreachable_s)}"
+        return f"unreachable for {format_duration(member.unreachable_s)}"
     if member.unsteady_s is not None:
-        return f"unsteady for {duration(member.unsteady_s)}"
+        return f"unsteady for {format_duration(member.unsteady_s)}"
     if member.ill is not None:
         at = member.ill_since or 0
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
-        return f"{distinct(member_text.out_of_use(member))}, since {strftime(clock, localtime(at))}"
+        return f"{escape_invisible(member_text.format_unhealthy_reason(member))}, since {strftime(clock, localtime(at))}"
     return "lies about this node" if member.contradicts else "ok"
 
 
-def urgency(member: MemberView) -> tuple[int, float]:
+def urgency_key(member: MemberView) -> tuple[int, float]:
     """Return what to sort by, so that people see first what needs them.
 
     Who died or misbehaved comes first, the last one on top; then who is in doubt, who is well, and who left.
@@ -227,67 +231,67 @@ def urgency(member: MemberView) -> tuple[int, float]:
         return 0, member.gone_s or 0.0
     if member.status in ("left", "blocked"):
         return 3, member.gone_s or 0.0
-    return (1 if member.failures or standing(member) != "ok" else 2), 0.0
+    return (1 if member.failures or format_live_health(member) != "ok" else 2), 0.0
 
 
-def blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:
+def format_blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:
     """Render `blacklist`: a header and one aligned line per address, or one line if it is empty."""
     if not rows:
         return ["the blacklist is empty"]
     cells = [
         (
             row.address,
-            status_text(row.status, row.blacklisted or ""),
-            duration(row.gone_s),
-            "never (blocked)" if row.retry_in_s is None else duration(max(0.0, row.retry_in_s)),
+            format_status_reason(row.status, row.blacklisted or ""),
+            format_duration(row.gone_s),
+            "never (blocked)" if row.retry_in_s is None else format_duration(max(0.0, row.retry_in_s)),
             str(row.retries),
         )
         for row in rows
     ]
-    return table(("address", "status", "since", "next retry", "retries"), cells)
+    return format_table(("address", "status", "since", "next retry", "retries"), cells)
 
 
-def join_report(report: JoinReport) -> str:
+def format_join_report(report: JoinReport) -> str:
     if report.failure is not None:
         blacklisted = "; it is blacklisted" if report.is_blacklisted else ""
-        return f"{report.address} failed: {shown(report.failure)}{blacklisted}"
+        return f"{report.address} failed: {escape_text(report.failure)}{blacklisted}"
     if report.state is None:
-        why = f": {_why(report.against, report.detail)}" if report.against else ""
-        entries = count(report.entries, "entry", "entries")
+        why = f": {format_rejection(report.against, report.detail)}" if report.against else ""
+        entries = format_count(report.entries, "entry", "entries")
         return f"{report.address} answered with {entries} but isn't a member{why}"
-    but = f", but {_why(report.against, report.detail)}" if report.against else ""
+    but = f", but {format_rejection(report.against, report.detail)}" if report.against else ""
     return f"{report.address} --> {report.state}: a member{but}"
 
 
-def _why(reason: str, detail: str | None) -> str:
-    if reason in _AGAINST:
-        return shown(detail or _AGAINST[reason])
-    return shown(f"{reason}: {detail}" if detail else reason)
+def format_rejection(reason: str, detail: str | None) -> str:
+    if reason in REJECTION_REASONS:
+        return escape_text(detail or REJECTION_REASONS[reason])
+    return escape_text(f"{reason}: {detail}" if detail else reason)
 
 
-def difference(each: Difference) -> str:
-    return f"{each.setting}: {setting_text(each.previous)} -> {setting_text(each.value)}"
+def format_setting_change(each: SettingDifference) -> str:
+    return f"{each.setting}: {format_setting(each.previous)} -> {format_setting(each.value)}"
 
 
-def setting_table(views: Iterable[Shown]) -> list[Line]:
+def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
     """Render `set`: a line per setting, with the default if it differs; all others fit 80 columns."""
     rows = [
         (
             setting.key,
-            typed(setting_text(value)),
-            typed(setting_text(default)) if value != default else "",
+            escape_input(format_setting(value)),
+            escape_input(format_setting(default)) if value != default else "",
             "" if setting.restart is None else "restart",
         )
         for setting, value, default in views
     ]
     columns = zip(("setting", "value", "default", "needs"), *rows, strict=True)
     header, *rows = zip(*(column for column in columns if any(column[1:])), strict=True)
-    return table(header, rows)
+    return format_table(header, rows)
 
 
-def setting(view: Shown) -> list[str]:
+def format_setting_details(view: SettingRow) -> list[str]:
     """Render one setting: its value, the allowed values, and what a change needs."""
-    own, value, default = view.type, setting_text(view.value), setting_text(view.default)
+    own, value, default = view.type, format_setting(view.value), format_setting(view.default)
     as_default = "the default" if view.value == view.default else f"by default {default}"
     choices = f": {', '.join(own.choices)}" if own.choices and own.choices[0] not in own.allowed else ""
     instead = f"; {own.restart.instead} takes effect at once" if own.restart and own.restart.instead else ""
@@ -295,32 +299,36 @@ def setting(view: Shown) -> list[str]:
     return [f"{own.key} is {value}, {as_default}", f"allowed: {own.allowed}{choices}", f"a change {change}"]
 
 
-def toolbar(status: Status, *, has_round: bool = False) -> str:
+def format_toolbar(status: NodeStatus, *, has_round: bool = False) -> str:
     """Render the node and what is unusual, the least important part last: narrow terminals cut it.
 
     `has_round` adds what changes all the time.
     """
     parts = (
-        state_line(status.own),
-        count(status.members, "member", "members"),
-        gone_text(status.gone),
-        shown(status.ill or ""),
-        "" if status.is_called else "no member calls it",
-        "cut off" if status.is_cut_off else "",
+        format_state(status.own),
+        format_count(status.members, "member", "members"),
+        format_tombstone_counts(status.tombstones),
+        escape_text(status.unhealthy_reason or ""),
+        "" if status.is_reachable else "no member calls it",
+        "cut off" if status.is_partitioned else "",
         "" if status.clock_ahead_s is None else "its clock is wrong",
-        *laboratory(status.strategy, status.trust),
+        *format_lab_modes(status.strategy, status.trust),
         f"round {status.round}" if has_round else "",
     )
-    is_well = status.is_called and not (status.is_cut_off or status.ill) and status.clock_ahead_s is None
+    is_well = (
+        status.is_reachable
+        and not (status.is_partitioned or status.unhealthy_reason)
+        and status.clock_ahead_s is None
+    )
     kind = BAD if status.strategy is not None else "" if is_well else SUSPECT
-    return Line(" | ".join(filter(None, parts)), kind)
+    return StyledLine(" | ".join(filter(None, parts)), kind)
 
 
-def laboratory(strategy: str | None, trust: str) -> tuple[str, str]:
+def format_lab_modes(strategy: str | None, trust: str) -> tuple[str, str]:
     """Say whether a node lies, and whether it believes others about a third; mostly it does neither."""
     return (
-        "" if strategy is None else f"ADVERSARIAL: {shown(strategy)}",
-        "" if trust == "verify" else f"trust {shown(trust)}",
+        "" if strategy is None else f"ADVERSARIAL: {escape_text(strategy)}",
+        "" if trust == "verify" else f"trust {escape_text(trust)}",
     )
 
 
@@ -329,15 +337,17 @@ def event_fields(event: events.Event) -> dict[str, object]:
     return dict(zip(event.__struct_encode_fields__, astuple(event), strict=True))
 
 
-def event_line(event: events.Event, text: str) -> Line:
+def style_event_line(event: events.Event, text: str) -> StyledLine:
     """Return the line of an event, which stands out if the log would warn."""
     fields = event_fields(event)
     about = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
-    kind = SUSPECT if events.level_of(event) == "warning" else ""
-    return Line(text, kind, tuple(str(each) for each in about if each))
+    kind = SUSPECT if events.get_log_level(event) == "warning" else ""
+    return StyledLine(text, kind, tuple(str(each) for each in about if each))
 
 
-def clock_text(ahead_s: float) -> str:
+def format_clock_skew(ahead_s: float) -> str:
     """Say how far this node's clock is ahead of the others', or behind."""
     where = "ahead of" if ahead_s > 0 else "behind"
-    return f"this machine's clock is {duration(abs(ahead_s))} {where} the others': they refuse this node"
+    return (
+        f"this machine's clock is {format_duration(abs(ahead_s))} {where} the others': they refuse this node"
+    )

@@ -6,14 +6,14 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from gossip.config.urls import read_program, read_url
+from gossip.config.urls import parse_command_line, parse_url
 
 # The checks in [checks].
 
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
 
 
-class Check(Struct, frozen=True):
+class CheckSpec(Struct, frozen=True):
     """A service of this machine. `target` is a URL, HOST:PORT, or nothing for a program."""
 
     kind: Literal["http", "https", "tcp", "exec"]
@@ -21,15 +21,15 @@ class Check(Struct, frozen=True):
     program: tuple[str, ...] = ()
 
 
-def read_check(text: str) -> Check:
+def parse_check(text: str) -> CheckSpec:
     kind, colon, rest = text.partition(":")
     match kind.lower() if colon else "":
         case "exec":
-            return Check("exec", "", read_program(rest, _CHECK_EXPECTED))
+            return CheckSpec("exec", "", parse_command_line(rest, _CHECK_EXPECTED))
         case "http" | "https" | "tcp" as known:
-            url = read_url(text, (known,), _CHECK_EXPECTED)._replace(fragment="")
+            url = parse_url(text, (known,), _CHECK_EXPECTED)._replace(fragment="")
             if known != "tcp":
-                return Check(known, url.geturl())
+                return CheckSpec(known, url.geturl())
             if url.port and not url.path.strip("/"):
-                return Check("tcp", url.netloc.rpartition("@")[2])
+                return CheckSpec("tcp", url.netloc.rpartition("@")[2])
     raise ValueError(_CHECK_EXPECTED)

@@ -7,16 +7,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from gossip.config.urls import read_program
-from gossip.core.redaction import unsecret
-from gossip.util.formatting import shown
+from gossip.config.urls import parse_command_line
+from gossip.core.redaction import redact_secrets
+from gossip.util.formatting import format_value
 
 # The lines of `hooks.run`, in Serf's syntax.
 
 MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
-_NAMED: Final = ("user", "query")
+_NAMED_EVENTS: Final = ("user", "query")
 # Before the first `=`, unless that belongs to the program: /opt/notify --to=me
-_EVENTS: Final = re.compile(r"\s*([^\s/=]+)\s*=")
+_EVENT_FILTER: Final = re.compile(r"\s*([^\s/=]+)\s*=")
 
 
 class Hook(Struct, frozen=True):
@@ -29,22 +29,22 @@ class Hook(Struct, frozen=True):
     events: tuple[str, ...]
     program: tuple[str, ...]
 
-    def wants(self, event: str, name: str = "") -> bool:
+    def matches(self, event: str, name: str = "") -> bool:
         """Tell whether the program runs on an event; a user event or a question has a name, too."""
         return not self.events or event in self.events or f"{event}:{name}" in self.events
 
 
-def read_hook(text: str) -> Hook:
+def parse_hook(text: str) -> Hook:
     """Read a line of `hooks.run`; raise ValueError."""
-    found = _EVENTS.match(text)
+    found = _EVENT_FILTER.match(text)
     events = tuple(found[1].split(",")) if found else ()
     for event in events:
         kind, _, name = event.partition(":")
-        if event not in (*MEMBER_EVENTS, *_NAMED, "*") and not (kind in _NAMED and name):
+        if event not in (*MEMBER_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):
             expected = f"{', '.join(MEMBER_EVENTS)}, user[:NAME] or query[:NAME]"
-            raise ValueError(f"{shown(event)}: expected {expected}")
+            raise ValueError(f"{format_value(event)}: expected {expected}")
     command = text[found.end() :] if found else text
-    program = read_program(command, "expected a program, as in member-failed=/etc/gossipd/notify")
-    if program[0] in (*MEMBER_EVENTS, *_NAMED):  # --set cuts a text at its commas
+    program = parse_command_line(command, "expected a program, as in member-failed=/etc/gossipd/notify")
+    if program[0] in (*MEMBER_EVENTS, *_NAMED_EVENTS):  # --set cuts a text at its commas
         raise ValueError(f'expected {program[0]}=PROGRAM; with --set, a list is written as ["…"]')
-    return Hook(unsecret(text), () if "*" in events else events, program)
+    return Hook(redact_secrets(text), () if "*" in events else events, program)

@@ -5,35 +5,39 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossip.config.loader import SETTINGS, ConfigError, checked, value_of
+from gossip.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
 from gossip.core.settings import Settings
-from gossip.util.formatting import cut, shown
-from gossip.util.typos import slip_in_tag, slip_in_text
+from gossip.util.formatting import abbreviate, format_value
+from gossip.util.typos import find_quote_typo, find_tag_typo
 
 # What is hardly meant.
 
 
-def doubts(settings: Settings) -> Iterator[str]:
+def find_setting_warnings(settings: Settings) -> Iterator[str]:
     """Yield a line for each setting that is valid, but hardly meant, with what may be."""
     for name, value in settings.tags.items():
-        if meant := _setting_called(name, value, settings):
-            yield f"{cut(name)} = {shown(value)} stands below [tags]; did you mean {meant}?"
-        if slip := slip_in_tag(f"{name}={value}"):
-            yield f"tags.{cut(name)} = {shown(value)}: {slip}"
+        if meant := _setting_mistaken_for_tag(name, value, settings):
+            yield f"{abbreviate(name)} = {format_value(value)} stands below [tags]; did you mean {meant}?"
+        if slip := find_tag_typo(f"{name}={value}"):
+            yield f"tags.{abbreviate(name)} = {format_value(value)}: {slip}"
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
         for text in texts:
-            if slip := slip_in_text(text):
-                yield f"{key} = {shown(text)}: {slip}"
+            if slip := find_quote_typo(text):
+                yield f"{key} = {format_value(text)}: {slip}"
 
 
-def _setting_called(name: str, value: str, settings: Settings) -> str:
+def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
     """Return the setting that a tag has the name and a possible value of, if it isn't set."""
     for key in SETTINGS:
         section, _, own = key.partition(".")
         # `domain` and `level` are ordinary tags.
         is_telling = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
-        if own == name and is_telling and value_of(settings, key) == value_of(Settings(), key):
+        if (
+            own == name
+            and is_telling
+            and get_setting_value(settings, key) == get_setting_value(Settings(), key)
+        ):
             with suppress(ConfigError):
-                checked(key, value)
+                validate_setting(key, value)
                 return key
     return ""

@@ -20,20 +20,27 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
-from gossip.config.setting_types import TAGS, WILDCARD, Number, SettingType, type_of_own, types_of
-from gossip.config.sinks import file_identity, identity, needs_spool
-from gossip.core.adversary.controller import refusal
+from gossip.config.setting_types import (
+    TAGS_PREFIX,
+    WILDCARD,
+    SettingType,
+    VerbatimFloat,
+    open_table_setting_type,
+    setting_types_of,
+)
+from gossip.config.sinks import file_identity, needs_spool, sink_identity
+from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings
-from gossip.core.text import clean, printable
-from gossip.core.wire.address import Address, Networks, parse_cached
-from gossip.core.wire.record import tags_problem, with_tags
-from gossip.util.formatting import cut, shown
-from gossip.util.paths import place
-from gossip.util.program import PYTHON, SHIPPED, in_python
-from gossip.util.text_file import Unreadable
+from gossip.core.text import normalize_text, printable
+from gossip.core.wire.address import Address, Networks, try_parse_address
+from gossip.core.wire.record import check_tags_size, merge_tags
+from gossip.util.formatting import abbreviate, format_value
+from gossip.util.paths import expand_path
+from gossip.util.program import FROM_PYTHON_OPTION, SHIPPED_DIR, format_python_argument
+from gossip.util.text_file import UnreadableError
 from gossip.util.toml_file import read_toml
 
-DEFAULT_FILE: Final[Path] = SHIPPED / "gossipd.toml"
+DEFAULT_FILE: Final[Path] = SHIPPED_DIR / "gossipd.toml"
 
 _NO_OPTIONS: Final[Mapping[str, tuple[str, object]]] = MappingProxyType({})
 _SECTIONS: dict[str, Any] = get_type_hints(Settings)
@@ -41,13 +48,13 @@ SETTINGS = {
     key: setting
     for name, kind in _SECTIONS.items()
     if name not in OPEN_TABLES
-    for key, setting in types_of(kind, f"{name}.").items()
+    for key, setting in setting_types_of(kind, f"{name}.").items()
 }
-_OF_USERS = {"tags": "tags.role", "checks": "checks.web"}
-_PRIVATE = "notify."
+_OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
+_PRIVATE_PREFIX = "notify."
 _SECRET, _SECRET_FILE, _CREDENTIAL = "tls.secret", "GOSSIPD_SECRET_FILE", "cluster.secret"
 # What earlier versions had, and what to do about it.
-_GONE: Final[Mapping[str, str]] = {
+_REMOVED_SETTINGS: Final[Mapping[str, str]] = {
     "reply": "gone; take it out",
     "gossip.pokes": "gone; take it out",
     "attention.suspicion_rounds": "gone; take it out: [suspicion] says when a silent member is dead",
@@ -56,7 +63,7 @@ _GONE: Final[Mapping[str, str]] = {
     "streams.read_max_bytes_s": "called streams.read_bytes_a_second now",
 }
 # The first can't be larger than the second.
-_AT_MOST: Final = (
+_ORDERED_PAIRS: Final = (
     ("pull.quiet_s", "pull.pull_timeout_s"),
     ("tls.hello_wait_s", "tls.handshake_timeout_s"),
     ("blacklist.blacklist_base_s", "blacklist.blacklist_max_s"),
@@ -65,16 +72,16 @@ _AT_MOST: Final = (
     ("attention.queue_max_per_source", "attention.queue_max"),
 )
 
-Reread = Callable[[], Settings]
+SettingsLoader = Callable[[], Settings]
 # From `node.join` to where to listen, and what to advertise.
-Anywhere = Callable[[Sequence[str]], tuple[str, str]]
+AddressChooser = Callable[[Sequence[str]], tuple[str, str]]
 
 
 class ConfigError(Exception):
     """A setting is wrong; the text is one line for the user."""
 
 
-class _Given(NamedTuple):
+class _RawValue(NamedTuple):
     """An unchecked value for a setting; `where` is how an error message begins: the source, key and value."""
 
     setting: SettingType
@@ -88,7 +95,7 @@ def load_settings(
     options: Mapping[str, tuple[str, object]] = _NO_OPTIONS,
     *,
     may_be_empty: bool = True,
-    anywhere: Anywhere | None = None,
+    choose_addresses: AddressChooser | None = None,
 ) -> Settings:
     """Read all settings. Later sources override earlier ones. Raise ConfigError at the first mistake.
 
@@ -98,16 +105,16 @@ def load_settings(
     values: dict[str, Any] = {}
     where: dict[str, str] = {}
     in_file = _from_file(file, may_be_empty)
-    for given in chain(in_file, (_assigned(text, "--set") for text in sets), _from_options(options)):
+    for given in chain(in_file, (_parse_assignment(text, "--set") for text in sets), _from_options(options)):
         key = given.setting.key
-        values[key] = _checked(given)
+        values[key] = _validate(given)
         where.pop(key, None)  # keeps `where` in the order in which the settings were last given
         where[key] = given.where
     for given in [] if values.get(_SECRET) else _from_environment():
-        values[_SECRET], where[_SECRET] = _checked(given), given.where
+        values[_SECRET], where[_SECRET] = _validate(given), given.where
     settings = with_values(Settings(), values.items())
-    if settings.tls.secret and "node.listen" not in values and anywhere is not None:
-        listen, advertise = anywhere(settings.node.join)
+    if settings.tls.secret and "node.listen" not in values and choose_addresses is not None:
+        listen, advertise = choose_addresses(settings.node.join)
         settings = with_values(
             settings, [("node.listen", listen), ("node.advertise", settings.node.advertise or advertise)]
         )
@@ -117,58 +124,58 @@ def load_settings(
     return settings
 
 
-def load_rereadable(
+def load_reloadable_settings(
     file: str | None,
     sets: Sequence[str],
     options: Mapping[str, tuple[str, object]],
-    anywhere: Anywhere | None = None,
-) -> tuple[Settings, Reread]:
+    choose_addresses: AddressChooser | None = None,
+) -> tuple[Settings, SettingsLoader]:
     """Read all settings; return them with a function that reads the same sources again. Raise ConfigError.
 
     The function finds the file by its path, even if a link changed or the working directory is another one.
     """
-    settings = load_settings(file, sets, options, anywhere=anywhere)
+    settings = load_settings(file, sets, options, choose_addresses=choose_addresses)
     chosen = settings.node.listen, settings.node.advertise
-    path = None if file is None else os.path.abspath(place(file))
+    path = None if file is None else os.path.abspath(expand_path(file))
 
     def reread() -> Settings:
         if path is not None and os.path.exists(path) and not os.path.isfile(path):
             # A pipe is empty by now, and waiting for it would block the node.
             raise ConfigError(f"{printable(path)}: cannot be read again; expected a regular file")
-        return load_settings(path, sets, options, may_be_empty=False, anywhere=lambda _: chosen)
+        return load_settings(path, sets, options, may_be_empty=False, choose_addresses=lambda _: chosen)
 
     return settings, reread
 
 
-def read_setting(text: str) -> tuple[str, object]:
+def parse_setting(text: str) -> tuple[str, object]:
     """Read `section.key=value`, and check the value by itself; raise ConfigError."""
-    given = _assigned(text, "set")
-    return given.setting.key, _checked(given)
+    given = _parse_assignment(text, "set")
+    return given.setting.key, _validate(given)
 
 
-def checked(key: str, value: object) -> Any:
+def validate_setting(key: str, value: object) -> Any:
     """Return a setting's value as it would be read; raise ConfigError if it can't have this one."""
-    return _checked(_Given(_lookup(key, key), value, shown_setting(key, value)))
+    return _validate(_RawValue(_require_setting_type(key, key), value, format_setting(key, value)))
 
 
-def shown_setting(key: str, value: object) -> str:
+def format_setting(key: str, value: object) -> str:
     """Return a setting as an error names it: with its value, unless that may be a key."""
-    return key if key.startswith(_PRIVATE) else f"{key} = {shown(value)}"
+    return key if key.startswith(_PRIVATE_PREFIX) else f"{key} = {format_value(value)}"
 
 
-def setting_of(key: str) -> SettingType | None:
+def find_setting_type(key: str) -> SettingType | None:
     """Return how to read a setting, or None if there is none. The user names tags and checks."""
     table, _, name = key.partition(".")
-    return type_of_own(key) if table in OPEN_TABLES and name else SETTINGS.get(key)
+    return open_table_setting_type(key) if table in OPEN_TABLES and name else SETTINGS.get(key)
 
 
-def value_of(settings: Settings, key: str) -> Any:
+def get_setting_value(settings: Settings, key: str) -> Any:
     """Return the value of a setting; a tag or check that isn't there is an empty text."""
     table, _, name = key.partition(".")
     return getattr(settings, table).get(name, "") if table in OPEN_TABLES else attrgetter(key)(settings)
 
 
-class Shown(NamedTuple):
+class SettingRow(NamedTuple):
     """A setting as people see it."""
 
     type: SettingType
@@ -176,11 +183,17 @@ class Shown(NamedTuple):
     default: object
 
 
-def listed(settings: Settings, name: str = "") -> list[Shown]:
+def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
     """Return all settings, in the order of the file, and then the tags; or that one, or a section."""
-    types, usual = [*SETTINGS.values(), *(type_of_own(TAGS + tag) for tag in settings.tags)], Settings()
+    types, usual = (
+        [*SETTINGS.values(), *(open_table_setting_type(TAGS_PREFIX + tag) for tag in settings.tags)],
+        Settings(),
+    )
     wanted = [each for each in types if name in ("", each.key, each.key.partition(".")[0])]
-    return [Shown(each, value_of(settings, each.key), value_of(usual, each.key)) for each in wanted]
+    return [
+        SettingRow(each, get_setting_value(settings, each.key), get_setting_value(usual, each.key))
+        for each in wanted
+    ]
 
 
 def with_values(settings: Settings, values: Iterable[tuple[str, Any]]) -> Settings:
@@ -192,11 +205,11 @@ def with_values(settings: Settings, values: Iterable[tuple[str, Any]]) -> Settin
     changed: dict[str, Any] = {}
     for section, part in sections.items():
         before = getattr(settings, section)
-        changed[section] = with_tags(before, part) if section in OPEN_TABLES else replace(before, **part)
+        changed[section] = merge_tags(before, part) if section in OPEN_TABLES else replace(before, **part)
     return replace(settings, **changed)
 
 
-def advertised(settings: Settings) -> Address:
+def advertised_address(settings: Settings) -> Address:
     return Address.parse(settings.node.advertise or settings.node.listen)
 
 
@@ -216,74 +229,74 @@ def check_relations(settings: Settings, where: Mapping[str, str]) -> None:
 def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     """Yield each conflict: the settings that can end it, with what is wrong if that one is to blame."""
     node, log, allow = settings.node, settings.log, settings.gossip.allow
-    for low, high in _AT_MOST:
+    for low, high in _ORDERED_PAIRS:
         least, most = attrgetter(low, high)(settings)
         if least > most:
             yield {low: f"expected at most {high} = {most}", high: f"expected at least {low} = {least}"}
-    if problem := tags_problem(settings.tags, node.name):
-        yield dict.fromkeys([*(TAGS + name for name in settings.tags), "node.name"], problem)
+    if problem := check_tags_size(settings.tags, node.name):
+        yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
     if WILDCARD.match(node.listen) and not node.advertise:
         yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
     networks = Networks(allow)
     for item in node.join if allow else ():  # what a name stands for may change
-        address = parse_cached(item)
+        address = try_parse_address(item)
         if address and item != (node.advertise or node.listen) and address.host not in networks:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
             yield {"node.join": problem, "gossip.allow": problem}
     if needs_spool(log.sinks) and not (log.spool_dir or node.data_dir):
         folder = "for a folder that keeps events until shipped"
         yield {"log.sinks": f"expected log.spool_dir or node.data_dir too, {folder}"}
-    if settings.adversary.on and (refused := refusal(settings, settings.adversary.strategy)):
+    if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
     # The sink moves its file away when it is full: what the log writes after that would be lost.
     for sink in log.sinks if log.file not in ("", "-") else ():
-        if identity(sink) == file_identity(log.file):
-            both = f"log.file = {shown(log.file)} is that of the sink {shown(sink)}"
+        if sink_identity(sink) == file_identity(log.file):
+            both = f"log.file = {format_value(log.file)} is that of the sink {format_value(sink)}"
             yield dict.fromkeys(["log.file", "log.sinks"], f"expected two files, but {both}")
 
 
 # Where settings come from, and what is wrong with each by itself.
 
 
-def _from_file(file: str | Path | None, may_be_empty: bool) -> Iterator[_Given]:
+def _from_file(file: str | Path | None, may_be_empty: bool) -> Iterator[_RawValue]:
     path = name = DEFAULT_FILE if file is None else file
     if file is None:
         with suppress(ValueError, OSError):  # another folder, or the working directory is gone
             name = DEFAULT_FILE.relative_to(Path.cwd())
     origin = printable(str(name)) or '""'
     try:
-        tables = read_toml(path, Number, may_be_empty=may_be_empty)
-    except Unreadable as error:
+        tables = read_toml(path, VerbatimFloat, may_be_empty=may_be_empty)
+    except UnreadableError as error:
         raise ConfigError(f"{origin}: {error}") from None
-    return _from_options(flat(tables, origin))
+    return _from_options(flatten_tables(tables, origin))
 
 
-def flat(tables: Mapping[str, object], origin: str) -> dict[str, tuple[str, object]]:
+def flatten_tables(tables: Mapping[str, object], origin: str) -> dict[str, tuple[str, object]]:
     found: dict[str, tuple[str, object]] = {}
     for section, table in tables.items():
         if section in _SECTIONS and isinstance(table, dict):
-            found |= {f"{section}.{clean(name)}": (origin, value) for name, value in table.items()}
+            found |= {f"{section}.{normalize_text(name)}": (origin, value) for name, value in table.items()}
         else:  # whatever it is, it is wrong
             found[section] = origin, table
     return found
 
 
-def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_Given]:
+def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawValue]:
     for key, (origin, given) in options.items():
         value = "null" if given is None else given  # as Python has it, and nobody else
-        is_python = origin == PYTHON
-        where = f"{origin}: {shown_setting(key, value)}"
+        is_python = origin == FROM_PYTHON_OPTION
+        where = f"{origin}: {format_setting(key, value)}"
         if is_python:
-            text = str(value) if isinstance(value, bool) else shown(value)
-            where = in_python(key, "" if key.startswith(_PRIVATE) else text)
+            text = str(value) if isinstance(value, bool) else format_value(value)
+            where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
         if key in _SECTIONS:
             raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")
-        name = cut(key) if "." in key or not isinstance(value, dict) else f"[{cut(key)}]"
-        yield _Given(_lookup(key, where if is_python else f"{origin}: {name}"), value, where)
+        name = abbreviate(key) if "." in key or not isinstance(value, dict) else f"[{abbreviate(key)}]"
+        yield _RawValue(_require_setting_type(key, where if is_python else f"{origin}: {name}"), value, where)
 
 
-def _from_environment() -> Iterator[_Given]:
+def _from_environment() -> Iterator[_RawValue]:
     """Yield the secret that the environment names, if it does: in our variable, or by systemd."""
     path, credentials = os.environ.get(_SECRET_FILE, ""), os.environ.get("CREDENTIALS_DIRECTORY", "")
     if not path and credentials and os.path.isfile(os.path.join(credentials, _CREDENTIAL)):
@@ -292,19 +305,19 @@ def _from_environment() -> Iterator[_Given]:
         yield from _from_options({_SECRET: (_SECRET_FILE, path)})
 
 
-def _assigned(text: str, command: str) -> _Given:
+def _parse_assignment(text: str, command: str) -> _RawValue:
     key, equals, raw = text.partition("=")
-    section, dot, name = map(clean, key.partition("."))
+    section, dot, name = map(normalize_text, key.partition("."))
     key, raw = f"{section}{dot}{name}", raw.strip()
-    where = f"{command} {cut(key if key.startswith(_PRIVATE) else text)}"
+    where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else text)}"
     if not equals or not dot:
-        same = f"; {_suggestion(section)}" if equals and likely(section) else ""
+        same = f"; {_suggestion(section)}" if equals and find_keys_named(section) else ""
         raise ConfigError(f"{where}: expected section.key=value, such as gossip.interval_s=1.5{same}")
-    setting = _lookup(key, where)
-    return _Given(setting, _set_value(setting, raw), where)
+    setting = _require_setting_type(key, where)
+    return _RawValue(setting, _parse_assigned_value(setting, raw), where)
 
 
-def _set_value(setting: SettingType, raw: str) -> object:
+def _parse_assigned_value(setting: SettingType, raw: str) -> object:
     """Read a `--set` value as TOML, or as plain text if it isn't valid TOML."""
     try:
         parsed = tomllib.loads(f"value = {raw}")
@@ -318,30 +331,30 @@ def _set_value(setting: SettingType, raw: str) -> object:
     return raw
 
 
-def _checked(given: _Given) -> object:
+def _validate(given: _RawValue) -> object:
     setting, value, where = given
     try:
-        return setting.read(value)
+        return setting.parse(value)
     except (TypeError, ValueError) as error:
-        name = setting.key.removeprefix(TAGS)
-        is_below_tags = isinstance(error, TypeError) and name != setting.key and likely(name)
+        name = setting.key.removeprefix(TAGS_PREFIX)
+        is_below_tags = isinstance(error, TypeError) and name != setting.key and find_keys_named(name)
         hint = f"; {_suggestion(name)}" if is_below_tags else ""
         raise ConfigError(f"{where}: {error}{hint}") from None
 
 
-def _lookup(key: str, where: str) -> SettingType:
+def _require_setting_type(key: str, where: str) -> SettingType:
     """Return a setting; if there is none, raise a ConfigError that suggests one."""
-    setting = setting_of(key)
+    setting = find_setting_type(key)
     if setting is not None:
         return setting
     section = key.partition(".")[0]
-    if gone := _GONE.get(key) or _GONE.get(section):
+    if gone := _REMOVED_SETTINGS.get(key) or _REMOVED_SETTINGS.get(section):
         raise ConfigError(f"{where}: {gone}")
     unknown = "unknown setting" if section in _SECTIONS else "unknown section"
     raise ConfigError(f"{where}: {unknown}; {_suggestion(key)}")
 
 
-def likely(name: str) -> list[str]:
+def find_keys_named(name: str) -> list[str]:
     """Return the settings with this name, in whatever section; one of [node] goes before others."""
     keys = [key for key in SETTINGS if key.partition(".")[2] == name]
     return [key for key in keys if key.startswith("node.")] or keys
@@ -351,11 +364,11 @@ def _suggestion(key: str) -> str:
     """Suggest the most similar name, or list all choices. A key without a dot is a section, or lacks it."""
     section, _, name = key.partition(".") if "." in key else ("", "", key)
     if section in OPEN_TABLES:
-        return f"expected the name of a {section[:-1]}, such as {_OF_USERS[section]}"
-    close = likely(name)
+        return f"expected the name of a {section[:-1]}, such as {_OPEN_TABLE_EXAMPLES[section]}"
+    close = find_keys_named(name)
     own = difflib.get_close_matches(name[:100], _SECTIONS, 1, cutoff=0.85 if section else 0.6)
     if own and not close:
-        such = f", with names such as {_OF_USERS[own[0]]}" if own[0] in OPEN_TABLES else ""
+        such = f", with names such as {_OPEN_TABLE_EXAMPLES[own[0]]}" if own[0] in OPEN_TABLES else ""
         return f"expected a section of its own, [{own[0]}]{such}" if section else f"did you mean [{own[0]}]?"
     close = close or difflib.get_close_matches(key[:100], SETTINGS, n=1, cutoff=0.75)
     if close:

@@ -11,19 +11,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gossip.util.formatting import cut
+from gossip.util.formatting import abbreviate
 
-FILE: Final = Path(__file__).with_name("reference.toml")
+REFERENCE_FILE: Final = Path(__file__).with_name("reference.toml")
 PAGE_FILE: Final = Path(__file__).resolve().parents[2] / "docs" / "SETTINGS.md"
 
-_BETWEEN = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")  # two sections
+_SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")  # two sections
 _SECTION = re.compile(r"((?:#.*\n)*)\[(\w+)\]\n[\s\S]*")
-_OF_USERS: Final = ("tags", "checks")  # sections whose names users choose
+_OPEN_TABLES: Final = ("tags", "checks")  # sections whose names users choose
 _LIST = re.compile(r"(?:^- .*\n)+", re.MULTILINE)  # in docs/SETTINGS.md
 _SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
 
 
-class Section(NamedTuple):
+class ReferenceSection(NamedTuple):
     """A section of the file; `text` is all of it, with the comment above its name."""
 
     name: str
@@ -35,20 +35,20 @@ class Section(NamedTuple):
         return ((found[2], found[1], found[0]) for found in _SETTING.finditer(self.text))
 
 
-def whole() -> str:
-    return FILE.read_text("utf-8")
+def read_reference() -> str:
+    return REFERENCE_FILE.read_text("utf-8")
 
 
-def sections() -> list[Section]:
+def parse_sections() -> list[ReferenceSection]:
     """Return all sections of the file, without the comment at its top."""
-    found = (_SECTION.fullmatch(f"{text.strip()}\n") for text in _BETWEEN.split(whole()))
-    return [Section(each[2], each[1], each[0]) for each in found if each is not None]
+    found = (_SECTION.fullmatch(f"{text.strip()}\n") for text in _SECTION_BOUNDARY.split(read_reference()))
+    return [ReferenceSection(each[2], each[1], each[0]) for each in found if each is not None]
 
 
-def part(wanted: str) -> str:
+def find_excerpt(wanted: str) -> str:
     """Return a section or the settings of this name, as TOML; raise ValueError if there is none."""
-    parts = {section.name: section.text for section in sections()}
-    for section in sections():
+    parts = {section.name: section.text for section in parse_sections()}
+    for section in parse_sections():
         for name, _, text in section.settings():
             one = f"[{section.name}]\n\n{text}"
             parts[f"{section.name}.{name}"] = one
@@ -56,15 +56,15 @@ def part(wanted: str) -> str:
     if wanted in parts:
         return parts[wanted]
     close = difflib.get_close_matches(wanted[:100], parts, 1)
-    names = ", ".join(section.name for section in sections())
+    names = ", ".join(section.name for section in parse_sections())
     hint = f"did you mean {close[0]}?" if close else f"expected one of {names}"
-    raise ValueError(f"no such section or setting: {cut(wanted)}; {hint}")
+    raise ValueError(f"no such section or setting: {abbreviate(wanted)}; {hint}")
 
 
-def page() -> str:
+def render_page() -> str:
     """Return docs/SETTINGS.md with new lists: what people set, and the names of all others."""
     chosen, tuned = [], []
-    for section in sections():
+    for section in parse_sections():
         numbers = []
         for _, comment, text in section.settings():
             default = text.removeprefix(comment).strip().replace(" = ", "=", 1)
@@ -75,7 +75,7 @@ def page() -> str:
                 chosen.append(f"- `{section.name}.{shown}`: {_summary(comment)}")
         if numbers:
             tuned.append(f"- **{section.name}:** {', '.join(numbers)}")
-        if section.name in _OF_USERS:
+        if section.name in _OPEN_TABLES:
             chosen.append(f"- `[{section.name}]`: {_summary(section.comment)}")
     lists = iter((chosen, tuned))
     return _LIST.sub(lambda _: "\n".join([*next(lists), ""]), PAGE_FILE.read_text("utf-8"))
@@ -89,4 +89,4 @@ def _summary(comment: str) -> str:
 
 
 if __name__ == "__main__":
-    PAGE_FILE.write_text(page(), "utf-8")
+    PAGE_FILE.write_text(render_page(), "utf-8")

@@ -10,12 +10,14 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-PASS_BEGINS: Final = "-----BEGIN "  # a pass is in PEM
-_HEAD: Final = "# Anybody who has this secret can join the cluster, and let others in."
-UNFINISHED: Final = "# It isn't everywhere yet: `gossipd secret --replace` goes on with that.\n"
+PASS_PREFIX: Final = "-----BEGIN "  # a pass is in PEM
+_HEADER_COMMENT: Final = "# Anybody who has this secret can join the cluster, and let others in."
+ROTATION_UNFINISHED_COMMENT: Final = (
+    "# It isn't everywhere yet: `gossipd secret --replace` goes on with that.\n"
+)
 _KEY_BYTES: Final = 32
-SECRET_BEGINS: Final = "gossipd-secret-"
-_LINE: Final = re.compile(SECRET_BEGINS + r"([1-9][0-9]{0,5})-([0-9a-f]{64})", re.ASCII)
+SECRET_PREFIX: Final = "gossipd-secret-"
+_LINE: Final = re.compile(SECRET_PREFIX + r"([1-9][0-9]{0,5})-([0-9a-f]{64})", re.ASCII)
 
 
 class Secret(NamedTuple):
@@ -23,38 +25,40 @@ class Secret(NamedTuple):
     key: bytes
 
 
-def new_secret(number: int = 1) -> Secret:
+def generate_secret(number: int = 1) -> Secret:
     return Secret(number, os.urandom(_KEY_BYTES))
 
 
-def successors(secrets: Sequence[Secret]) -> Sequence[Secret]:
+def next_rotation_step(secrets: Sequence[Secret]) -> Sequence[Secret]:
     """Return the next step of a change: from the old secret to both, to both with the new first, to the new.
 
     At each step, a node understands those that are a step behind or ahead.
     """
     first, *others = secrets
     if not others:
-        return [first, new_secret(first.number + 1)]
+        return [first, generate_secret(first.number + 1)]
     newest = max(secrets)
     return [newest] if newest == first else [newest, *(each for each in secrets if each != newest)]
 
 
-def step_of(secrets: Sequence[Secret]) -> int:
+def rotation_step_number(secrets: Sequence[Secret]) -> int:
     return 3 if len(secrets) == 1 else 1 if secrets[0] < secrets[1] else 2
 
 
-def written(secrets: Iterable[Secret]) -> str:
-    return "\n".join([_HEAD, *(f"{SECRET_BEGINS}{number}-{key.hex()}" for number, key in secrets), ""])
+def format_secrets(secrets: Iterable[Secret]) -> str:
+    return "\n".join(
+        [_HEADER_COMMENT, *(f"{SECRET_PREFIX}{number}-{key.hex()}" for number, key in secrets), ""]
+    )
 
 
-def read_secrets(text: str) -> Sequence[Secret]:
+def parse_secrets(text: str) -> Sequence[Secret]:
     """Return the secrets in a file; raise ValueError, which says what is wrong without the text itself."""
     secrets = []
     for count, line in enumerate(map(str.strip, text.splitlines()), 1):
         if line and not line.startswith("#"):
             found = _LINE.fullmatch(line)
             if found is None:
-                cut = "is cut off or damaged" if line.startswith(SECRET_BEGINS) else "is no secret"
+                cut = "is cut off or damaged" if line.startswith(SECRET_PREFIX) else "is no secret"
                 raise ValueError(f"line {count} {cut}")
             secrets.append(Secret(int(found[1]), bytes.fromhex(found[2])))
     if not secrets:

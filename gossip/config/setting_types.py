@@ -18,39 +18,46 @@ from typing import Annotated, Any, Final, Literal, get_args, get_origin, get_typ
 
 from msgspec import Struct
 
-from gossip.config.checks import read_check
-from gossip.config.hooks import read_hook
-from gossip.config.own_address import ascii_name
-from gossip.config.receivers import read_recipient, without_key
-from gossip.config.secret_file import SECRET_BEGINS
-from gossip.config.sinks import identity, parse_sink
+from gossip.config.checks import parse_check
+from gossip.config.hooks import parse_hook
+from gossip.config.own_address import to_ascii_hostname
+from gossip.config.receivers import parse_receiver, redact_receiver
+from gossip.config.secret_file import SECRET_PREFIX
+from gossip.config.sinks import parse_sink, sink_identity
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.redaction import Private
-from gossip.core.settings import Range, Restart, read_level
-from gossip.core.text import clean, is_encodable
-from gossip.core.wire.address import Address, AddressError, NotIpPort, split_host_port, tidy, tidy_ip
+from gossip.core.redaction import SecretUrls
+from gossip.core.settings import Range, Restart, parse_module_level
+from gossip.core.text import is_encodable, normalize_text
+from gossip.core.wire.address import (
+    Address,
+    AddressError,
+    MalformedAddressError,
+    normalize_host_port,
+    normalize_ip_port,
+    split_host_port,
+)
 from gossip.core.wire.messages import is_cluster_name
-from gossip.core.wire.record import NAME_MAX
-from gossip.util.formatting import any_of, shown
-from gossip.util.paths import with_tilde
-from gossip.util.program import to_install
+from gossip.core.wire.record import MAX_NAME_CHARS
+from gossip.util.formatting import format_choices, format_value
+from gossip.util.paths import replace_home_variable
+from gossip.util.program import install_extra_command
 
-TAGS, CHECKS = "tags.", "checks."  # tables whose names the user makes up
+TAGS_PREFIX, CHECKS_PREFIX = "tags.", "checks."  # tables whose names the user makes up
 WILDCARD: Final = re.compile(r"^(?:0\.0\.0\.0|\[::\]):")
 _OFF: Final = ("off", "none", "no", "false", "disabled", "null")
 _ON: Final = ("on", "yes", "true", "enabled")
 _SWITCH: Final = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
 _ALIASES: Final = {"warn": "warning", "err": "error"}
 _TEXT_MAX: Final = 16_384  # characters: the longest one is a script in a hook
-_MANY: Final = 20_000  # some clouds have 10,000 networks
+_ADDRESS_LIST_MAX: Final = 20_000  # some clouds have 10,000 networks
 
 
-class Number(float):
+class VerbatimFloat(float):
     """A number with a fraction, as it stands in a file: a tag says `1.10`, which is no `1.1`."""
 
     text: str
 
-    def __new__(cls, text: str) -> Number:
+    def __new__(cls, text: str) -> VerbatimFloat:
         number = super().__new__(cls, text)
         number.text = text
         return number
@@ -59,7 +66,7 @@ class Number(float):
         return self.text
 
 
-class Kind(Struct, frozen=True):
+class TextRule(Struct, frozen=True):
     """What no type of Python says about a text, or about each text in a list.
 
     allowed: what it may be, as a help text.
@@ -75,13 +82,13 @@ class Kind(Struct, frozen=True):
 
     allowed: str = ""
     check: Callable[[str], object] = lambda text: None
-    tidy: Callable[[str], str] = clean
-    also: tuple[type, ...] = ()
-    is_needed: bool = False
+    normalize: Callable[[str], str] = normalize_text
+    coerced_types: tuple[type, ...] = ()
+    is_required: bool = False
     split: Callable[[str], Iterable[str]] = lambda text: [text]
     items_max: int = 100
     off_is_empty: bool = True
-    once: tuple[str, Callable[[str], object]] | None = None
+    unique_by: tuple[str, Callable[[str], object]] | None = None
 
 
 class SettingType(Struct, frozen=True):
@@ -91,7 +98,7 @@ class SettingType(Struct, frozen=True):
     base: Any
     bounds: Range | None = None
     restart: Restart | None = None
-    kind: Kind = Kind()
+    rule: TextRule = TextRule()
 
     @property
     def is_private(self) -> bool:
@@ -105,8 +112,8 @@ class SettingType(Struct, frozen=True):
             number = "a whole number" if self.base is int else "a number"
             return f"{number} from {self.bounds.low:.12g} to {self.bounds.high:.12g}"
         if get_origin(self.base) is Literal:
-            return any_of(self.choices)
-        return self.kind.allowed or {bool: "true or false", str: "a text"}.get(self.base, "a list of texts")
+            return format_choices(self.choices)
+        return self.rule.allowed or {bool: "true or false", str: "a text"}.get(self.base, "a list of texts")
 
     @property
     def choices(self) -> tuple[str, ...]:
@@ -116,25 +123,25 @@ class SettingType(Struct, frozen=True):
             return get_args(self.base)
         return ("true", "false") if self.base is bool else ()
 
-    def read(self, value: object) -> object:
+    def parse(self, value: object) -> object:
         """Return a value as the node uses it. Raise TypeError or ValueError, which say what is right."""
         if self.base is str:
-            return self._text(value)
+            return self._parse_text(value)
         if get_origin(self.base) is tuple:
-            return tuple(map(Private if self.is_private else str, self._items(value)))
-        word = clean(value).lower() if isinstance(value, str) else value
-        found = self._choice(word) if self.bounds is None else self._number(word, self.bounds)
+            return tuple(map(SecretUrls if self.is_private else str, self._parse_list(value)))
+        word = normalize_text(value).lower() if isinstance(value, str) else value
+        found = self._parse_choice(word) if self.bounds is None else self._parse_number(word, self.bounds)
         if found is None:
             raise TypeError(f"expected {self.allowed}")
         return found
 
-    def _number(self, word: object, bounds: Range) -> float | None:
-        number = _number(self.key, word) if isinstance(word, str) else word
+    def _parse_number(self, word: object, bounds: Range) -> float | None:
+        number = _parse_quantity(self.key, word) if isinstance(word, str) else word
         if isinstance(number, bool) or not isinstance(number, int if self.base is int else int | float):
             return None
         return self.base(number) if bounds.low <= number <= bounds.high else None
 
-    def _choice(self, word: object) -> str | bool | None:
+    def _parse_choice(self, word: object) -> str | bool | None:
         if not isinstance(word, str | bool):
             return None
         if self.base is bool:
@@ -142,45 +149,47 @@ class SettingType(Struct, frozen=True):
         word = "off" if word is False else _ALIASES.get(str(word), word)
         return word if word in self.choices else None
 
-    def _text(self, value: object) -> str:
-        if type(value) in self.kind.also:
+    def _parse_text(self, value: object) -> str:
+        if type(value) in self.rule.coerced_types:
             value = str(value).lower() if isinstance(value, bool) else str(value)
         if not isinstance(value, str):
             raise TypeError("expected a text in quotes")
-        if self.key.startswith((TAGS, "node.")) and not is_encodable(value):
+        if self.key.startswith((TAGS_PREFIX, "node.")) and not is_encodable(value):
             raise ValueError("isn't valid UTF-8")  # only an argument can be so
-        text = self.kind.tidy(value)
+        text = self.rule.normalize(value)
         _check_length(text)
         if self.choices and text not in self.choices:
-            raise ValueError(f"expected {any_of(self.choices)}")
-        if text or self.kind.is_needed:
-            self.kind.check(text)
+            raise ValueError(f"expected {format_choices(self.choices)}")
+        if text or self.rule.is_required:
+            self.rule.check(text)
         return text
 
-    def _items(self, value: object) -> Sequence[str]:
+    def _parse_list(self, value: object) -> Sequence[str]:
         """Return a list: also for a single text, which may have several items where none can have a comma."""
         if isinstance(value, list | tuple) and len(value) == 1:  # as `--set` makes one of `off`
             value = value[0]
         if isinstance(value, str):
-            value = [] if clean(value).lower() in _OFF and self.kind.off_is_empty else [value]
+            value = [] if normalize_text(value).lower() in _OFF and self.rule.off_is_empty else [value]
         if not isinstance(value, list | tuple) or not all(isinstance(item, str) for item in value):
             raise TypeError("expected a list of texts")
-        items = [*filter(None, (self.kind.tidy(item) for text in value for item in self.kind.split(text)))]
+        items = [
+            *filter(None, (self.rule.normalize(item) for text in value for item in self.rule.split(text)))
+        ]
         items = items or list(value)
-        if len(items) > self.kind.items_max:
-            raise ValueError(f"expected a list of at most {self.kind.items_max:,}, not {len(items):,}")
+        if len(items) > self.rule.items_max:
+            raise ValueError(f"expected a list of at most {self.rule.items_max:,}, not {len(items):,}")
         _check_length(max(items, key=len, default=""))
-        what, identity = self.kind.once or ("", lambda item: object())
+        what, identity = self.rule.unique_by or ("", lambda item: object())
         known: dict[object, str] = {}
-        seen = without_key if self.is_private else str
+        seen = redact_receiver if self.is_private else str
         for item in items:
             try:
-                self.kind.check(item)
+                self.rule.check(item)
                 if same := known.get(identity(item)):
-                    raise ValueError(f"expected each {what} once; {shown(seen(same))} is the same")
+                    raise ValueError(f"expected each {what} once; {format_value(seen(same))} is the same")
                 known[identity(item)] = item
             except ValueError as error:
-                raise ValueError(f"{shown(seen(item))}: {error}") from None
+                raise ValueError(f"{format_value(seen(item))}: {error}") from None
         return items
 
 
@@ -189,51 +198,55 @@ def _check_length(text: str) -> None:
         raise ValueError(f"expected at most {_TEXT_MAX:,} characters, not {len(text):,}")
 
 
-def types_of(section: Any, prefix: str = "", but: Container[str] = ()) -> dict[str, SettingType]:
+def setting_types_of(section: Any, prefix: str = "", exclude: Container[str] = ()) -> dict[str, SettingType]:
     hints = get_type_hints(section, include_extras=True)
-    return {prefix + name: _type_of(prefix + name, hint) for name, hint in hints.items() if name not in but}
+    return {
+        prefix + name: _type_of(prefix + name, hint) for name, hint in hints.items() if name not in exclude
+    }
 
 
-def type_of_own(key: str) -> SettingType:
+def open_table_setting_type(key: str) -> SettingType:
     """Return the type of a tag or a check, which the user has named."""
-    return SettingType(key, str, kind=_TAG if key.startswith(TAGS) else _CHECK)
+    return SettingType(key, str, rule=_TAG if key.startswith(TAGS_PREFIX) else _CHECK)
 
 
 def _type_of(key: str, hint: Any) -> SettingType:
     base, *extras = get_args(hint) if get_origin(hint) is Annotated else (hint,)
     bounds = next((extra for extra in extras if isinstance(extra, Range)), None)
     restart = next((extra for extra in extras if isinstance(extra, Restart)), None)
-    return SettingType(key, base, bounds, restart, KINDS.get(key, Kind()))
+    return SettingType(key, base, bounds, restart, TEXT_RULES.get(key, TextRule()))
 
 
 # Numbers.
 
-_UNITS: Final = {
+_TIME_UNITS: Final = {
     **dict.fromkeys(("ms", "msec", "millisecond", "milliseconds"), 0.001),
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
     **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
     **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
     **dict.fromkeys(("d", "day", "days"), 86_400),
 }
-_SIZES: Final = {"b": 1, "byte": 1, "bytes": 1, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
-_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)\s*", re.ASCII)
+_SIZE_UNITS: Final = {"b": 1, "byte": 1, "bytes": 1, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
+_QUANTITY: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)\s*", re.ASCII)
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?", re.ASCII)
 
 
-def read_seconds(text: str) -> float:
+def parse_seconds(text: str) -> float:
     """Read a time such as `3`, `3s` or `5 min`, or any other number; raise ValueError if it is none."""
-    found = _number("_s", clean(text).lower())
+    found = _parse_quantity("_s", normalize_text(text).lower())
     return float(text) if found is None else found
 
 
-def _number(key: str, word: str) -> float | None:
+def _parse_quantity(key: str, word: str) -> float | None:
     """Return a number, as an int if it is whole."""
-    units: Mapping[str, float] = _UNITS if key.endswith("_s") else _SIZES if key.endswith("bytes") else {}
+    units: Mapping[str, float] = (
+        _TIME_UNITS if key.endswith("_s") else _SIZE_UNITS if key.endswith("bytes") else {}
+    )
     if _NUMBER.fullmatch(word):
         number = float(word)
     else:
-        parts = _PART.findall(word)
-        if not parts or _PART.sub("", word) or any(unit not in units for _, unit in parts):
+        parts = _QUANTITY.findall(word)
+        if not parts or _QUANTITY.sub("", word) or any(unit not in units for _, unit in parts):
             return None
         number = sum(float(number) * units[unit] for number, unit in parts)
     return int(number) if number.is_integer() else number
@@ -241,8 +254,8 @@ def _number(key: str, word: str) -> float | None:
 
 # Addresses and networks.
 
-_BETWEEN: Final = re.compile(r"[,;\s]+")
-_ANYWHERE: Final = re.compile(r"^\*(?=:)")
+_SEPARATOR: Final = re.compile(r"[,;\s]+")
+_STAR_HOST: Final = re.compile(r"^\*(?=:)")
 _HOST: Final = re.compile(r"[A-Za-z0-9._-]{1,253}", re.ASCII)
 _HOST_IS_IPV4: Final = re.compile(r"[0-9.]+", re.ASCII)
 _MEMBER_EXPECTED: Final = "expected host:port, such as node7.example.org:5001, 10.0.0.7:5001 or [::1]:5001"
@@ -252,15 +265,15 @@ _SERVER_ALLOWED: Final = '"", :port for loopback, or ip:port'
 def _check_address(text: str, allowed: str = "ip:port") -> None:
     try:
         Address.parse(text)
-    except NotIpPort as error:
-        raise ValueError(f"expected {allowed}{error.how}") from None
+    except MalformedAddressError as error:
+        raise ValueError(f"expected {allowed}{error.advice}") from None
     except AddressError as error:
         raise ValueError(f"expected {allowed}; {error}") from None
 
 
-def _tidy_server(text: str) -> str:
+def _normalize_server(text: str) -> str:
     """Read a server's address, which may be a port alone; it has no usual one."""
-    text = tidy_ip(_ANYWHERE.sub("0.0.0.0", clean(text)), None)
+    text = normalize_ip_port(_STAR_HOST.sub("0.0.0.0", normalize_text(text)), None)
     return "" if text.lower() in _OFF else f":{text}" if text.isdigit() else text
 
 
@@ -271,7 +284,7 @@ def _check_server(text: str) -> None:
 
 def _check_dns(text: str) -> None:
     if find_spec("dns") is None:
-        raise ValueError(f"needs dnspython; {to_install('dns')}")
+        raise ValueError(f"needs dnspython; {install_extra_command('dns')}")
     _check_server(text)
 
 
@@ -281,10 +294,10 @@ def _check_member(text: str) -> None:
         if host.startswith("[") or _HOST_IS_IPV4.fullmatch(host):
             Address.parse(text)
     except AddressError as error:
-        why = "" if isinstance(error, NotIpPort) else f" ({error})"
+        why = "" if isinstance(error, MalformedAddressError) else f" ({error})"
         raise ValueError(f"{_MEMBER_EXPECTED}{why}") from None
     if not host.startswith("["):
-        ascii_name(host)
+        to_ascii_hostname(host)
 
 
 def _check_network(text: str) -> None:
@@ -301,23 +314,33 @@ def _check_network(text: str) -> None:
 
 _SOCKET_BYTES_MAX: Final = 100  # systems allow 104 to 108, with a final zero
 _SOCKET_ALLOWED: Final = f'"auto", "" or a path of at most {_SOCKET_BYTES_MAX} bytes'
-_NO_PATHS: Final = (*_SWITCH, "auto", "default", "stdout", "stderr", "stdin", "syslog", "journal", "journald")
+_RESERVED_WORDS: Final = (
+    *_SWITCH,
+    "auto",
+    "default",
+    "stdout",
+    "stderr",
+    "stdin",
+    "syslog",
+    "journal",
+    "journald",
+)
 
 
-def _tidy_path(text: str) -> str:
-    text = with_tilde(text.strip())
+def _normalize_path(text: str) -> str:
+    text = replace_home_variable(text.strip())
     return "" if text.lower() in _OFF else text
 
 
 def _check_path(text: str) -> None:
     """Refuse a word that says something else than a path. (A NUL is found where the path is used.)"""
-    if text.strip().lower() in _NO_PATHS:
+    if text.strip().lower() in _RESERVED_WORDS:
         raise ValueError(f"expected a path; a file of that name is written ./{text}")
 
 
-def _tidy_log_file(text: str) -> str:
+def _normalize_log_file(text: str) -> str:
     word = text.strip().lower()
-    return "-" if word == "stdout" else "/dev/null" if word in _OFF else _tidy_path(text)
+    return "-" if word == "stdout" else "/dev/null" if word in _OFF else _normalize_path(text)
 
 
 def _check_log_file(text: str) -> None:
@@ -328,12 +351,12 @@ def _check_log_file(text: str) -> None:
     _check_path(text)
 
 
-def _tidy_socket(text: str) -> str:
-    return "auto" if text.strip().lower() in (*_ON, "auto") else _tidy_path(text)
+def _normalize_socket(text: str) -> str:
+    return "auto" if text.strip().lower() in (*_ON, "auto") else _normalize_path(text)
 
 
 def _check_secret(text: str) -> None:
-    if SECRET_BEGINS in text:
+    if SECRET_PREFIX in text:
         raise ValueError(
             "expected the path of a file; a secret in an argument can be seen by all users, with `ps`"
         )
@@ -343,7 +366,7 @@ def _check_secret(text: str) -> None:
 # Others.
 
 _BEFORE_SINK: Final = re.compile(r"[,;\s]+(?=std(?:out|err)\b|file:|[a-z+]+://)")
-_BEFORE_RECIPIENT: Final = re.compile(r"[,;\s]+(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
+_BEFORE_RECEIVER: Final = re.compile(r"[,;\s]+(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
 # Long enough for any domain, and short enough to leave room for the names in it.
 _DOMAIN: Final = re.compile(
     r"(?=.{1,100}\Z)[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*", re.ASCII | re.IGNORECASE
@@ -351,22 +374,22 @@ _DOMAIN: Final = re.compile(
 
 
 def _check_name(text: str) -> None:
-    if len(text) > NAME_MAX:
-        raise ValueError(f"expected at most {NAME_MAX} characters, not {len(text)}")
+    if len(text) > MAX_NAME_CHARS:
+        raise ValueError(f"expected at most {MAX_NAME_CHARS} characters, not {len(text)}")
 
 
-def _tidy_level(text: str) -> str:
-    module, equals, level = clean(text).lower().partition("=")
+def _normalize_level(text: str) -> str:
+    module, equals, level = normalize_text(text).lower().partition("=")
     return f"{module}{equals}{_ALIASES.get(level, level)}"
 
 
-def _tidy_sink(text: str) -> str:
-    path = with_tilde(re.sub(r"^file:(?://(?=/))?", "", text.strip()))
+def _normalize_sink(text: str) -> str:
+    path = replace_home_variable(re.sub(r"^file:(?://(?=/))?", "", text.strip()))
     is_path = text.startswith("file:") or path.startswith(("/", "~/", "./"))
     return "stdout" if text == "-" else f"file:{path}" if is_path else text
 
 
-def _only(is_right: Callable[[str], object], problem: str) -> Callable[[str], None]:
+def _require(is_right: Callable[[str], object], problem: str) -> Callable[[str], None]:
     """Return a check that raises ValueError with this problem for all other texts."""
 
     def check(text: str) -> None:
@@ -376,89 +399,106 @@ def _only(is_right: Callable[[str], object], problem: str) -> Callable[[str], No
     return check
 
 
-_ANY: Final = (Number, bool, int, float)
-_TAG: Final = Kind(also=_ANY)
-_CHECK: Final = Kind(check=read_check)
-_PATH: Final = Kind(check=_check_path, tidy=_tidy_path, also=(bool,))
-_TLS_PATH: Final = Kind(tidy=_tidy_path, also=(bool,))
-_NETWORKS: Final = Kind(
+_SCALAR_TYPES: Final = (VerbatimFloat, bool, int, float)
+_TAG: Final = TextRule(coerced_types=_SCALAR_TYPES)
+_CHECK: Final = TextRule(check=parse_check)
+_PATH: Final = TextRule(check=_check_path, normalize=_normalize_path, coerced_types=(bool,))
+_TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
+_NETWORKS: Final = TextRule(
     "networks and IPs, several with commas between",
     _check_network,
-    split=_BETWEEN.split,
-    items_max=_MANY,
+    split=_SEPARATOR.split,
+    items_max=_ADDRESS_LIST_MAX,
     off_is_empty=False,
 )
-KINDS: Final[Mapping[str, Kind]] = {
-    "node.listen": Kind(
+TEXT_RULES: Final[Mapping[str, TextRule]] = {
+    "node.listen": TextRule(
         "ip:port",
         lambda text: _check_address(WILDCARD.sub("127.0.0.1:", text)),
-        lambda text: tidy_ip(_ANYWHERE.sub("0.0.0.0", clean(text))),
-        is_needed=True,
+        lambda text: normalize_ip_port(_STAR_HOST.sub("0.0.0.0", normalize_text(text))),
+        is_required=True,
     ),
-    "node.advertise": Kind('ip:port, or ""', _check_address, tidy_ip),
-    "node.name": Kind(f"a text of at most {NAME_MAX} characters", _check_name, also=_ANY),
-    "node.join": Kind(
-        "host:port, several with commas between", _check_member, tidy, split=_BETWEEN.split, items_max=_MANY
+    "node.advertise": TextRule('ip:port, or ""', _check_address, normalize_ip_port),
+    "node.name": TextRule(
+        f"a text of at most {MAX_NAME_CHARS} characters", _check_name, coerced_types=_SCALAR_TYPES
     ),
-    "node.cluster": Kind(
+    "node.join": TextRule(
+        "host:port, several with commas between",
+        _check_member,
+        normalize_host_port,
+        split=_SEPARATOR.split,
+        items_max=_ADDRESS_LIST_MAX,
+    ),
+    "node.cluster": TextRule(
         'letters, digits, ".", "_" and "-", at most 64',
-        _only(is_cluster_name, "expected at most 64 letters, digits, '.', '_' and '-', or nothing"),
-        also=_ANY,
+        _require(is_cluster_name, "expected at most 64 letters, digits, '.', '_' and '-', or nothing"),
+        coerced_types=_SCALAR_TYPES,
     ),
     "node.data_dir": _PATH,
     "gossip.allow": _NETWORKS,
-    "tls.secret": Kind("paths of secrets or passes, several with commas between", _check_secret, _tidy_path),
+    "tls.secret": TextRule(
+        "paths of secrets or passes, several with commas between", _check_secret, _normalize_path
+    ),
     "tls.cert": _TLS_PATH,
     "tls.key": _TLS_PATH,
     "tls.ca": _TLS_PATH,
-    "adversary.victim": Kind("ip:port", _check_address, tidy_ip, is_needed=True),
-    "adversary.strategy": Kind("the name of an attack", tidy=lambda text: clean(text).lower()),
+    "adversary.victim": TextRule("ip:port", _check_address, normalize_ip_port, is_required=True),
+    "adversary.strategy": TextRule(
+        "the name of an attack", normalize=lambda text: normalize_text(text).lower()
+    ),
     "shell.history": _PATH,
-    "control.socket": Kind(
+    "control.socket": TextRule(
         _SOCKET_ALLOWED,
-        _only(
+        _require(
             lambda text: "\0" not in text and len(os.fsencode(text)) <= _SOCKET_BYTES_MAX,
             f"expected {_SOCKET_ALLOWED}",
         ),
-        _tidy_socket,
+        _normalize_socket,
         (bool,),
     ),
-    "http.listen": Kind(_SERVER_ALLOWED, _check_server, _tidy_server, (bool, int)),
-    "http.names": Kind(
+    "http.listen": TextRule(_SERVER_ALLOWED, _check_server, _normalize_server, (bool, int)),
+    "http.names": TextRule(
         "names of hosts, several with commas between",
-        _only(_HOST.fullmatch, "expected a name without scheme and port, such as members.example.org"),
-        lambda text: tidy(text, None),
-        split=_BETWEEN.split,
+        _require(_HOST.fullmatch, "expected a name without scheme and port, such as members.example.org"),
+        lambda text: normalize_host_port(text, None),
+        split=_SEPARATOR.split,
     ),
-    "dns.listen": Kind(_SERVER_ALLOWED, _check_dns, _tidy_server, (bool, int)),
-    "dns.domain": Kind(
+    "dns.listen": TextRule(_SERVER_ALLOWED, _check_dns, _normalize_server, (bool, int)),
+    "dns.domain": TextRule(
         "a domain, such as gossip or prod.example.org",
-        _only(
+        _require(
             _DOMAIN.fullmatch,
             "expected a domain of at most 100 characters, such as gossip or prod.example.org",
         ),
-        lambda text: clean(text).strip("."),
-        is_needed=True,
+        lambda text: normalize_text(text).strip("."),
+        is_required=True,
     ),
-    "hooks.run": Kind(
-        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; several as a list in TOML", read_hook, str
+    "hooks.run": TextRule(
+        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; several as a list in TOML", parse_hook, str
     ),
     "hooks.accept_from": _NETWORKS,
-    "notify.urls": Kind(
+    "notify.urls": TextRule(
         "URLs and exec:PROGRAM, several as a list in TOML",
-        read_recipient,
-        split=lambda text: [text] if clean(text).startswith("exec:") else _BEFORE_RECIPIENT.split(text),
-        once=("recipient", str),
+        parse_receiver,
+        split=lambda text: (
+            [text] if normalize_text(text).startswith("exec:") else _BEFORE_RECEIVER.split(text)
+        ),
+        unique_by=("recipient", str),
     ),
-    "log.file": Kind(check=_check_log_file, tidy=_tidy_log_file, also=(bool,)),
-    "log.levels": Kind(
+    "log.file": TextRule(check=_check_log_file, normalize=_normalize_log_file, coerced_types=(bool,)),
+    "log.levels": TextRule(
         "MODULE=LEVEL, several with commas between",
-        read_level,
-        _tidy_level,
-        split=lambda text: _BETWEEN.split(re.sub(r"\s*=\s*", "=", text)),
-        once=("module", lambda text: text.partition("=")[0]),
+        parse_module_level,
+        _normalize_level,
+        split=lambda text: _SEPARATOR.split(re.sub(r"\s*=\s*", "=", text)),
+        unique_by=("module", lambda text: text.partition("=")[0]),
     ),
-    "log.leave_out": Kind(tidy=lambda text: clean(text).lower(), split=_BETWEEN.split),
-    "log.sinks": Kind(check=parse_sink, tidy=_tidy_sink, split=_BEFORE_SINK.split, once=("sink", identity)),
+    "log.leave_out": TextRule(normalize=lambda text: normalize_text(text).lower(), split=_SEPARATOR.split),
+    "log.sinks": TextRule(
+        check=parse_sink,
+        normalize=_normalize_sink,
+        split=_BEFORE_SINK.split,
+        unique_by=("sink", sink_identity),
+    ),
     "log.spool_dir": _PATH,
 }

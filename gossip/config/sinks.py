@@ -17,16 +17,16 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
-from gossip.config.urls import read_url
-from gossip.core.redaction import unsecret
-from gossip.util.formatting import any_of, cut, shown
+from gossip.config.urls import parse_url
+from gossip.core.redaction import redact_secrets
+from gossip.util.formatting import abbreviate, format_choices, format_value
 
 FACILITIES: Final = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
     *("ntp", "audit", "alert", "clock"),
     *(f"local{number}" for number in range(8)),
 )
-LOCAL: Final = ("stdout", "stderr", "file")
+LOCAL_KINDS: Final = ("stdout", "stderr", "file")
 _SYSLOG = frozenset({"facility", "app"})
 _TLS = frozenset({"ca", "cert", "key"})
 _HTTP = frozenset({"type", "gzip", "authorization", "header"})
@@ -46,7 +46,7 @@ _CHOICES: Final[Mapping[str, Sequence[str]]] = {
     "confirm": ("close", "sent"),
     "gzip": ("yes", "no"),
 }
-_TEXTS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
+_OPTION_PATTERNS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
     "app": (re.compile(r"[!-~]{1,48}", re.ASCII), "1 to 48 printable ASCII characters"),
     "type": (re.compile(r"[\w.+-]+/[\w.+-]+", re.ASCII), "a content type, such as application/json"),
     "label": (
@@ -61,7 +61,7 @@ _TEXTS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
         "NAME:VALUE, such as X-Scope-OrgID:team-a, of a header that has no option of its own",
     ),
 }
-_PORTS: Final = {"http": 80, "loki+http": 80, "https": 443, "loki+https": 443}
+_HTTP_PORTS: Final = {"http": 80, "loki+http": 80, "https": 443, "loki+https": 443}
 _EXAMPLES: Final = (
     "stdout, stderr, file:/var/log/gossipd/events.jsonl, tcp://host:port, syslog+udp://host:514, "
     "syslog+tcp://host:601, syslog+tls://host:6514?ca=/path, http://host:port/path or "
@@ -81,7 +81,7 @@ class Sink(Struct, frozen=True):
     @property
     def is_local(self) -> bool:
         """Whether this process writes the lines itself, instead of shipping them."""
-        return self.kind in LOCAL
+        return self.kind in LOCAL_KINDS
 
     @property
     def is_tls(self) -> bool:
@@ -98,7 +98,7 @@ class Sink(Struct, frozen=True):
     @property
     def key(self) -> str:
         """A file name for this sink, different from that of every other sink."""
-        readable = re.sub(r"[^A-Za-z0-9.]+", "-", unsecret(self.name))[:60].strip("-")
+        readable = re.sub(r"[^A-Za-z0-9.]+", "-", redact_secrets(self.name))[:60].strip("-")
         return f"{readable}-{self.digest}"
 
     @property
@@ -108,7 +108,7 @@ class Sink(Struct, frozen=True):
     def option(self, name: str, default: str = "") -> str:
         return dict(self.options).get(name, default)
 
-    def all_of(self, name: str) -> Sequence[str]:
+    def option_values(self, name: str) -> Sequence[str]:
         return [value for given, value in self.options if given == name]
 
 
@@ -121,25 +121,25 @@ def parse_sink(text: str) -> Sink:
         if not path or path.startswith("//") or "\0" in path:
             raise ValueError("expected file:PATH, such as file:/var/log/gossipd/events.jsonl")
         return Sink("file", target=path)
-    return _network_sink(text)
+    return _parse_network_sink(text)
 
 
-def _network_sink(text: str) -> Sink:
+def _parse_network_sink(text: str) -> Sink:
     has_own_query = text.lower().startswith(("http:", "https:"))
     place, _, given = text.partition("#" if has_own_query else "?")
-    url = read_url(place, _OPTIONS, f"expected {_EXAMPLES}")
-    port = url.port or _PORTS.get(url.scheme)
+    url = parse_url(place, _OPTIONS, f"expected {_EXAMPLES}")
+    port = url.port or _HTTP_PORTS.get(url.scheme)
     if port is None:
         raise ValueError(f"expected {url.scheme}://host:port")
     if url.username is not None:
         raise ValueError("expected no user or password; option authorization=FILE of http and loki takes one")
     if url.fragment:
-        raise ValueError(f"expected options after ?, found #{cut(url.fragment)}")
+        raise ValueError(f"expected options after ?, found #{abbreviate(url.fragment)}")
     target = ""
-    if url.scheme in _PORTS:
+    if url.scheme in _HTTP_PORTS:
         target = (url.path or "/") + (url.query and f"?{url.query}")
     elif url.path not in ("", "/"):
-        raise ValueError(f"expected {url.scheme}://host:port with no path, found {shown(url.path)}")
+        raise ValueError(f"expected {url.scheme}://host:port with no path, found {format_value(url.path)}")
     options = tuple(parse_qsl(given, keep_blank_values=True))
     for name, value in options:
         _check_option(url.scheme, name, value)
@@ -151,26 +151,30 @@ def _network_sink(text: str) -> Sink:
 
 def _check_option(kind: str, name: str, value: str) -> None:
     if name not in _OPTIONS[kind]:
-        raise ValueError(f"{kind} has no option {shown(name)}; expected {any_of(sorted(_OPTIONS[kind]))}")
+        raise ValueError(
+            f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(_OPTIONS[kind]))}"
+        )
     if name in _CHOICES and value not in _CHOICES[name]:
-        raise ValueError(f"option {name}: expected {any_of(_CHOICES[name])}, found {shown(value)}")
-    if name in _TEXTS and not _TEXTS[name][0].fullmatch(value):
-        raise ValueError(f"option {name}: expected {_TEXTS[name][1]}, found {shown(value)}")
+        raise ValueError(
+            f"option {name}: expected {format_choices(_CHOICES[name])}, found {format_value(value)}"
+        )
+    if name in _OPTION_PATTERNS and not _OPTION_PATTERNS[name][0].fullmatch(value):
+        raise ValueError(f"option {name}: expected {_OPTION_PATTERNS[name][1]}, found {format_value(value)}")
     if name in (*_TLS, "authorization") and (not value or "\0" in value):
         raise ValueError(f"option {name}: expected the path of a file")
 
 
-def names_of(sinks: Iterable[Sink]) -> list[str]:
+def sink_display_names(sinks: Iterable[Sink]) -> list[str]:
     """Return what people see of each sink: its URL without secrets, and a number if that isn't the first."""
     seen = Counter[str]()
     names = []
-    for name in (unsecret(sink.name) for sink in sinks):
+    for name in (redact_secrets(sink.name) for sink in sinks):
         seen[name] += 1
         names.append(name if seen[name] == 1 else f"{name} ({seen[name]})")
     return names
 
 
-def identity(text: str) -> object:
+def sink_identity(text: str) -> object:
     """Return what a sink has in common with no other, however the two are spelt."""
     sink = parse_sink(text)
     return file_identity(sink.target) if sink.kind == "file" else sink.name
@@ -186,9 +190,9 @@ def file_identity(path: str) -> object:
     return found.st_dev, found.st_ino
 
 
-def is_local(name: str) -> bool:
+def is_local_sink(name: str) -> bool:
     """Tell whether a sink of this name is a file or a stream of this node, which needs no spool."""
-    return name.partition(":")[0] in LOCAL
+    return name.partition(":")[0] in LOCAL_KINDS
 
 
 def needs_spool(items: Sequence[str]) -> bool:

@@ -13,24 +13,24 @@ from collections.abc import Collection
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
-from gossip.config.own_address import ascii_name
-from gossip.util.paths import native, place
+from gossip.config.own_address import to_ascii_hostname
+from gossip.util.paths import expand_path, to_filesystem_text
 
 _IPV6: Final = re.compile(r"\[([^%]*)(%.*)?\](?::.*)?")
 _IPV6_EXPECTED: Final = "expected an IPv6 address in brackets, such as http://[::1]:8080/"
 _PASSWORD_EXPECTED: Final = (
     "expected a password with %2F for /, %3F for ?, %23 for #, %5B for [ and %5D for ]"
 )
-_COPIED: Final = re.compile(r"""^[<"'`]|[‘’‚‛“”„‟‹›«»]""")
-_AS_IT_IS: Final = "".join(map(chr, range(ord("!"), ord("~") + 1)))
+_PASTED_DELIMITER: Final = re.compile(r"""^[<"'`]|[‘’‚‛“”„‟‹›«»]""")
+_PRINTABLE_ASCII: Final = "".join(map(chr, range(ord("!"), ord("~") + 1)))
 
 
-def read_url(text: str, schemes: Collection[str], expected: str) -> SplitResult:
+def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult:
     """Return the parts of a URL in ASCII; raise ValueError, with `expected` if it has none of the schemes.
 
     No error repeats a part of the URL, as each may be secret.
     """
-    if found := _COPIED.search(text):
+    if found := _PASTED_DELIMITER.search(text):
         raise ValueError(f"expected a URL without the {found[0]} that was copied with it")
     if not text.isprintable() or any(map(str.isspace, text)):
         raise ValueError("expected a URL without spaces, line ends and the like")
@@ -43,16 +43,20 @@ def read_url(text: str, schemes: Collection[str], expected: str) -> SplitResult:
         raise ValueError(expected)
     if parts.hostname in ("http", "https") and parts.path.startswith("//"):
         raise ValueError("expected a URL that begins with http:// or https:// once, not twice")
-    host = _ipv6(place) if place.startswith("[") or place.count(":") > 1 else ascii_name(parts.hostname or "")
-    port = _port(parts)
+    host = (
+        _parse_ipv6_host(place)
+        if place.startswith("[") or place.count(":") > 1
+        else to_ascii_hostname(parts.hostname or "")
+    )
+    port = _parse_port(parts)
     return parts._replace(
-        netloc=f"{quote(user, _AS_IT_IS)}{at}{host}" + (f":{port}" if port else ""),
-        path=quote(parts.path, _AS_IT_IS),
-        query=quote(parts.query, _AS_IT_IS),
+        netloc=f"{quote(user, _PRINTABLE_ASCII)}{at}{host}" + (f":{port}" if port else ""),
+        path=quote(parts.path, _PRINTABLE_ASCII),
+        query=quote(parts.query, _PRINTABLE_ASCII),
     )
 
 
-def _ipv6(place: str) -> str:
+def _parse_ipv6_host(place: str) -> str:
     ip, zone = found.groups("") if (found := _IPV6.fullmatch(place)) else ("", "")
     try:
         ipaddress.IPv6Address(ip)
@@ -61,7 +65,7 @@ def _ipv6(place: str) -> str:
     return f"[{ip}{zone.replace('%25', '%', 1)}]"  # a URL may have %25 for %
 
 
-def _port(parts: SplitResult) -> int | None:
+def _parse_port(parts: SplitResult) -> int | None:
     try:
         port = parts.port
     except ValueError:
@@ -73,7 +77,7 @@ def _port(parts: SplitResult) -> int | None:
     return port
 
 
-def read_program(text: str, expected: str) -> tuple[str, ...]:
+def parse_command_line(text: str, expected: str) -> tuple[str, ...]:
     """Read a program with its arguments, as a shell does; raise ValueError, `expected` if there is none."""
     try:
         words = shlex.split(text)
@@ -81,4 +85,4 @@ def read_program(text: str, expected: str) -> tuple[str, ...]:
         raise ValueError(f"{error} in the program's arguments".lower()) from None
     if not words or not words[0] or "\0" in text:
         raise ValueError(expected)
-    return place(words[0]), *map(native, words[1:])
+    return expand_path(words[0]), *map(to_filesystem_text, words[1:])

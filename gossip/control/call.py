@@ -18,18 +18,18 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any
 
-from gossip.config.arguments import Parser
-from gossip.control.client import Link, Unfit, one_line
-from gossip.control.progress import telling
-from gossip.control.sockets import Ambiguous, SocketError, reach
+from gossip.config.arguments import CommandLineParser
+from gossip.control.client import ControlClient, InvalidRequestError, join_if_plain
+from gossip.control.progress import progress_note
+from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
-from gossip.util.command_names import LOOKS, OTHERS
-from gossip.util.terminal import complain, discard, put_on, write
+from gossip.util.command_names import OTHER_COMMANDS, READ_ONLY_COMMANDS
+from gossip.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 
-DONE, REFUSED, USAGE, NO_NODE = 0, 1, 2, 3
+EXIT_OK, EXIT_REFUSED, EXIT_USAGE, EXIT_NO_NODE = 0, 1, 2, 3
 _STOP_S = 90.0  # longer than node.shutdown_s may be
-_TRACED_MAX = 500  # lines of a trace that wait for a slow output
-_LIVE = ("ask",)  # commands that have lines before they end
+_TRACE_QUEUE_MAX = 500  # lines of a trace that wait for a slow output
+_STREAMING_COMMANDS = ("ask",)  # commands that have lines before they end
 _CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [--socket NODE]"
 _CALL_EPILOG = """\
 NODE is a node's name, port, ip:port or control socket.
@@ -37,113 +37,118 @@ NODE is a node's name, port, ip:port or control socket.
 Without a command, it runs the lines of its standard input; # begins a comment.
 Exit status: 0 done, 1 refused, 2 wrong usage, 3 no node found."""
 _HELP = {"-h": "\0-h", "--help": "\0--help"}  # hidden from argparse
-_WHERE = "the node's name, port, ip:port or control socket; not needed if you run only one node"
+NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; not needed if you run only one node"
 
 
-def call(argv: Sequence[str]) -> int:
+def run_call(argv: Sequence[str]) -> int:
     """Run one command at a running node, print the answer, and return the exit status."""
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py call",
         usage=_CALL_USAGE,
         description="Run one command at a running node.",
         epilog=_CALL_EPILOG,
         allow_abbrev=False,
     )
-    parser.add_argument("--socket", metavar="NODE", help=_WHERE)
+    parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     # The rest belongs to the command, and the node checks it: also the -h of `call ask df -h`.
     args, words = parser.parse_known_args([*argv[:1], *(_HELP.get(word, word) for word in argv[1:])])
     words = [word.removeprefix("\0") for word in words]
     if words in (["-h"], ["--help"]):
         parser.print_help()
-        return DONE
+        return EXIT_OK
     if words[:1] == ["--json"]:
         words = [*words[1:], "--json"]
     if args.socket is None and words and _begins_with_node(words):
         args.socket, *words = words
-    if not words and (statuses := [_numbered(*each, args.socket) for each in _piped()]):
-        return next(filter(None, statuses), DONE)
+    if not words and (statuses := [_run_script_line(*each, args.socket) for each in _read_stdin_commands()]):
+        return next(filter(None, statuses), EXIT_OK)
     if not any(words) or not words[0].strip() or words[0].startswith("--"):
         parser.error(f"expected a command, such as members; got {' '.join(words) or 'nothing'}")
-    return _run(one_line(words) if len(words) > 1 else words[0], args.socket)
+    return _run_remote_command(join_if_plain(words) if len(words) > 1 else words[0], args.socket)
 
 
 def _begins_with_node(words: Sequence[str]) -> bool:
     """Tell whether a node comes before the command, as `attach` has it."""
-    are_commands = [word.startswith("+") or word in LOOKS or word in OTHERS for word in words[:2]]
+    are_commands = [
+        word.startswith("+") or word in READ_ONLY_COMMANDS or word in OTHER_COMMANDS for word in words[:2]
+    ]
     if words[0].startswith("-") or len(words) == 1 or are_commands[0]:
         return False
     if are_commands[1] and not words[1].isdigit():
         return True
     with suppress(SocketError):  # one of the two is a slip, or a command that only this node has
-        reach(words[0]).close()
+        connect_to_node(words[0]).close()
         return True
     return False
 
 
-def _piped() -> Iterator[tuple[int, str | None]]:
+def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
     """Yield the commands from standard input as they come, with their line numbers; None is no command."""
-    from gossip.commands.registry import LINE_MAX, without_comment
-    from gossip.util.text_file import Unreadable, lines
+    from gossip.commands.registry import LINE_MAX, strip_comment
+    from gossip.util.text_file import UnreadableError, split_lines
 
     if sys.stdin is None or sys.stdin.isatty():
         return
     try:
         source = sys.stdin.fileno()
-        for number, line in enumerate(lines(iter(lambda: os.read(source, LINE_MAX), b""), LINE_MAX), 1):
+        for number, line in enumerate(split_lines(iter(lambda: os.read(source, LINE_MAX), b""), LINE_MAX), 1):
             try:
-                text = None if line is None else without_comment(line.decode())
+                text = None if line is None else strip_comment(line.decode())
             except UnicodeDecodeError:
                 text = None
             if text is None or text:
                 yield number, text
-    except (OSError, Unreadable) as error:
-        complain(f"standard input: {error}")
+    except (OSError, UnreadableError) as error:
+        print_error(f"standard input: {error}")
 
 
-def _numbered(number: int, line: str | None, where: str | None) -> int:
+def _run_script_line(number: int, line: str | None, where: str | None) -> int:
     """Run a line of a file, and return the exit status; say which line it was that failed."""
-    status = USAGE if line is None else _run(line, where)
-    if status != DONE:
-        complain(f"line {number} failed" + (": it is too long, or no UTF-8" if line is None else ""))
+    status = EXIT_USAGE if line is None else _run_remote_command(line, where)
+    if status != EXIT_OK:
+        print_error(f"line {number} failed" + (": it is too long, or no UTF-8" if line is None else ""))
     return status
 
 
-def _run(line: str | Sequence[str], where: str | None) -> int:
+def _run_remote_command(line: str | Sequence[str], where: str | None) -> int:
     name, *more = line.split() if isinstance(line, str) else line
     try:
-        with telling(lambda: _registry().under_way(line)) as answered, closing(Link(reach(where))) as node:
-            early = (lambda message: _show([message["line"]])) if name in _LIVE else None
-            outcome = node.ask(early, do="run", line=line)
+        with (
+            progress_note(lambda: _registry().progress_message(line)) as answered,
+            closing(ControlClient(connect_to_node(where))) as node,
+        ):
+            early = (lambda message: _print_lines([message["line"]])) if name in _STREAMING_COMMANDS else None
+            outcome = node.request(early, do="run", line=line)
             opens = outcome["opens"]
             if opens.split()[:1] == ["trace"]:
                 answered()
-                return _follow(node, outcome["lines"], opens.split()[1:])
+                return _stream_trace(node, outcome["lines"], opens.split()[1:])
             if outcome["stop"]:
                 with suppress(TimeoutError):
                     while node.read(_STOP_S):  # the node ends the connection once it is down
                         pass
     except SocketError as error:
         if name != "help" and more not in (["-h"], ["--help"]):
-            return _fail(error)
-        outcome, opens = _helped(line), ""
+            return report_socket_error(error)
+        outcome, opens = _run_help_locally(line), ""
     except BrokenPipeError:  # nobody reads the lines that come early
-        discard(sys.stdout)
-        return DONE
+        redirect_to_null(sys.stdout)
+        return EXIT_OK
     if opens:
         outcome |= {"lines": [_registry().needs_terminal(opens)], "ok": False}
-    _print(outcome)
+    _print_result(outcome)
     if outcome["ok"]:
-        return DONE
-    return USAGE if outcome["is_misuse"] else REFUSED
+        return EXIT_OK
+    return EXIT_USAGE if outcome["is_misuse"] else EXIT_REFUSED
 
 
-def _helped(line: str | Sequence[str]) -> dict[str, Any]:
+def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:
     """Return the outcome of a line that asks for help, which needs no node."""
-    from gossip.core.adversary.controller import summaries
+    from gossip.core.adversary.controller import list_strategies
     from gossip.core.settings import AdversarySettings
 
-    result = _registry().run(SimpleNamespace(strategies=lambda: summaries(AdversarySettings())), line)
-    return {"lines": result.lines, "ok": result.ok, "is_misuse": result.is_misuse, "kinds": {}}
+    result = _registry().run(SimpleNamespace(strategies=lambda: list_strategies(AdversarySettings())), line)
+    return {"lines": result.lines, "ok": result.ok, "is_misuse": result.is_usage_error, "kinds": {}}
 
 
 def _registry() -> Any:
@@ -152,23 +157,23 @@ def _registry() -> Any:
     return registry
 
 
-def _follow(node: Link, first: Sequence[str], words: Sequence[str]) -> int:
-    traced: Queue[Sequence[str]] = Queue(_TRACED_MAX)
+def _stream_trace(node: ControlClient, first: Sequence[str], words: Sequence[str]) -> int:
+    traced: Queue[Sequence[str]] = Queue(_TRACE_QUEUE_MAX)
     try:
-        _show(first)
-        node.ask(do="trace", address=words[0], json="--json" in words)
-        Thread(target=_queue_lines, args=(node, traced), daemon=True).start()
+        _print_lines(first)
+        node.request(do="trace", address=words[0], json="--json" in words)
+        Thread(target=_queue_trace_lines, args=(node, traced), daemon=True).start()
         while lines := traced.get():
-            _show(lines)
+            _print_lines(lines)
     except BrokenPipeError:
-        discard(sys.stdout)
-        return DONE
+        redirect_to_null(sys.stdout)
+        return EXIT_OK
     except KeyboardInterrupt:
-        return DONE
-    raise node.gone
+        return EXIT_OK
+    raise node.disconnected_error
 
 
-def _queue_lines(node: Link, traced: Queue[Sequence[str]]) -> None:
+def _queue_trace_lines(node: ControlClient, traced: Queue[Sequence[str]]) -> None:
     """Queue the lines of a trace: if a stuck output stopped the reading, the node would disconnect."""
     lost = 0
     while answer := node.read():
@@ -185,16 +190,16 @@ def _queue_lines(node: Link, traced: Queue[Sequence[str]]) -> None:
     traced.put([])
 
 
-def _print(outcome: dict[str, Any]) -> None:
+def _print_result(outcome: dict[str, Any]) -> None:
     """Print data and results to standard output, a refusal to standard error."""
     is_result = outcome["ok"] or "data" in outcome["kinds"].values()
-    put_on(sys.stdout if is_result else sys.stderr, map(printable, outcome["lines"]))
+    print_lines_to(sys.stdout if is_result else sys.stderr, map(printable, outcome["lines"]))
 
 
-def _show(lines: Iterable[str]) -> None:
-    write(sys.stdout, map(printable, lines))
+def _print_lines(lines: Iterable[str]) -> None:
+    write_lines(sys.stdout, map(printable, lines))
 
 
-def _fail(error: SocketError) -> int:
-    complain(error)
-    return USAGE if isinstance(error, Ambiguous | Unfit) else NO_NODE
+def report_socket_error(error: SocketError) -> int:
+    print_error(error)
+    return EXIT_USAGE if isinstance(error, AmbiguousNodeError | InvalidRequestError) else EXIT_NO_NODE

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
-from gossip.commands.overview import Picture
-from gossip.core.text import encodable
+from gossip.commands.overview import NodeOverview
+from gossip.core.text import replace_surrogates
 from gossip.core.views.models import MemberView
 
 
@@ -22,55 +22,55 @@ class _Request(
     id: int
 
 
-class Run(_Request, frozen=True, tag="run"):
+class RunRequest(_Request, frozen=True, tag="run"):
     line: str | tuple[str, ...]
     live: bool = False
 
 
-class Complete(_Request, frozen=True, tag="complete"):
+class CompleteRequest(_Request, frozen=True, tag="complete"):
     text: str
 
 
-class Follow(_Request, frozen=True, tag="follow"):
+class FollowRequest(_Request, frozen=True, tag="follow"):
     json: bool = False
 
 
-class Look(_Request, frozen=True, tag="look"):
+class OverviewRequest(_Request, frozen=True, tag="look"):
     pass
 
 
-class Trace(_Request, frozen=True, tag="trace"):
+class TraceRequest(_Request, frozen=True, tag="trace"):
     address: str
     json: bool = False
 
 
-class Untrace(_Request, frozen=True, tag="untrace"):
+class UntraceRequest(_Request, frozen=True, tag="untrace"):
     pass
 
 
-class AnswerTo(_Request, frozen=True, tag="answer"):
+class RegisterQueryRequest(_Request, frozen=True, tag="answer"):
     name: str
 
 
-class Reply(_Request, frozen=True, tag="reply"):
+class QueryReply(_Request, frozen=True, tag="reply"):
     text: str = ""
     problem: str = ""
 
 
-class _Answer(msgspec.Struct, frozen=True, tag_field="is"):
+class _ServerMessage(msgspec.Struct, frozen=True, tag_field="is"):
     pass
 
 
-class Hello(_Answer, frozen=True, tag="hello"):
+class Hello(_ServerMessage, frozen=True, tag="hello"):
     node: str
     version: int = 1
     pid: int = 0
-    folder: str = msgspec.field(default="", name="folder")
+    directory: str = msgspec.field(default="", name="folder")
     name: str = ""
     keeps_history: bool = True
 
 
-class Outcome(_Answer, frozen=True, tag="outcome"):
+class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
     id: int
     ok: bool
     lines: tuple[str, ...] = ()
@@ -82,79 +82,99 @@ class Outcome(_Answer, frozen=True, tag="outcome"):
     unsaved: str | msgspec.UnsetType = msgspec.UNSET
 
 
-class Early(_Answer, frozen=True, tag="early"):
+class PartialOutput(_ServerMessage, frozen=True, tag="early"):
     id: int
     line: str
     kind: str = ""
 
 
-class Offer(msgspec.Struct, frozen=True):
+class CompletionItem(msgspec.Struct, frozen=True):
     text: str
     meaning: str
     replaces: int
 
 
-class Offers(_Answer, frozen=True, tag="offers"):
+class CompletionsMessage(_ServerMessage, frozen=True, tag="offers"):
     id: int
-    offers: tuple[Offer, ...]
+    offers: tuple[CompletionItem, ...]
 
 
-class Looked(_Answer, frozen=True, tag="picture"):
+class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     id: int
-    picture: Picture = msgspec.field(name="picture")
+    overview: NodeOverview = msgspec.field(name="picture")
     incomplete: str | None = None
 
 
-class Traced(_Answer, frozen=True, tag="trace"):
+class TraceMessage(_ServerMessage, frozen=True, tag="trace"):
     line: str = ""
     lost: int = 0
     kind: str = ""
 
 
-class News(Traced, frozen=True, tag="news"):
+class NoticeMessage(TraceMessage, frozen=True, tag="news"):
     at: float = 0.0
     about: tuple[str, ...] = ()
 
 
-class Happened(_Answer, frozen=True, tag="event"):
+class EventMessage(_ServerMessage, frozen=True, tag="event"):
     event: msgspec.Raw = msgspec.Raw(b"null")
     member: MemberView | None = None
     lost: int = 0
 
 
-class Question(_Answer, frozen=True, tag="question"):
+class QueryMessage(_ServerMessage, frozen=True, tag="question"):
     id: int
     name: str
     text: str
     sender: str
 
 
-class Problem(_Answer, frozen=True, tag="problem"):
+class ErrorMessage(_ServerMessage, frozen=True, tag="problem"):
     problem: str
 
 
-Request = Run | Complete | Follow | Look | Trace | Untrace | AnswerTo | Reply
-Answer = Hello | Outcome | Early | Offers | Looked | News | Traced | Happened | Question | Problem
+ClientMessage = (
+    RunRequest
+    | CompleteRequest
+    | FollowRequest
+    | OverviewRequest
+    | TraceRequest
+    | UntraceRequest
+    | RegisterQueryRequest
+    | QueryReply
+)
+ServerMessage = (
+    Hello
+    | ResultMessage
+    | PartialOutput
+    | CompletionsMessage
+    | OverviewMessage
+    | NoticeMessage
+    | TraceMessage
+    | EventMessage
+    | QueryMessage
+    | ErrorMessage
+)
 
-_requests = msgspec.json.Decoder(Request)
+_request_decoder = msgspec.json.Decoder(ClientMessage)
 _encode = msgspec.json.Encoder().encode
 
 
-def encode(message: Request | Answer) -> bytes:
+def encode_message(message: ClientMessage | ServerMessage) -> bytes:
     """Write a message as one line; characters that UTF-8 can't encode become question marks."""
     try:
         return _encode(message) + b"\n"
     except UnicodeEncodeError:
-        return _encode(encodable(msgspec.to_builtins(message), "?")) + b"\n"
+        return _encode(replace_surrogates(msgspec.to_builtins(message), "?")) + b"\n"
 
 
-def read_request(line: bytes) -> Request:
+def parse_request(line: bytes) -> ClientMessage:
     """Read a client's request; raise ValueError, with a text for the client, if it isn't one."""
     try:
-        request: Request = _requests.decode(line)
+        request: ClientMessage = _request_decoder.decode(line)
         return request
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise ValueError(f"expected a request, such as {_EXAMPLE}: {error}") from None
 
 
-_EXAMPLE = encode(Run(1, "members --json")).decode().strip()
+_EXAMPLE = encode_message(RunRequest(1, "members --json")).decode().strip()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from typing import Any, cast
 
-from gossip.api import Console, Reading
+from gossip.api import NodeApi, TableReadResult
 from gossip.commands.registry import CommandError
-from gossip.control.credentials import user
+from gossip.control.credentials import user_name
 from gossip.core.wire.address import Address
 
 # What those may do who can only read: users of the service's group who aren't the node's own user.
@@ -18,13 +18,13 @@ _READABLE = (
 )
 
 
-def _refusal() -> str:
+def read_only_message() -> str:
     """Say that a reader has asked for more, and who may do it."""
-    owners = " and ".join(dict.fromkeys([user(os.geteuid()), "root"]))
+    owners = " and ".join(dict.fromkeys([user_name(os.geteuid()), "root"]))
     return f"only {owners} may do that; its group may read, as with members, status and explain"
 
 
-class _Part:
+class _AllowlistProxy:
     """Some attributes of an object, and others in their place; all that it gets one day is refused, too."""
 
     def __init__(self, whole: object, names: tuple[str, ...], **others: object) -> None:
@@ -33,18 +33,18 @@ class _Part:
 
     def __getattr__(self, name: str) -> Any:
         if name not in self._names:
-            raise CommandError(_refusal())
+            raise CommandError(read_only_message())
         return getattr(self._whole, name)
 
 
-def _for_reader(console: Console) -> Console:
+def read_only_node(console: NodeApi) -> NodeApi:
     """Return a node that can't be changed, and calls nobody but its members."""
 
-    def read(address: Address) -> Reading:
+    def read(address: Address) -> TableReadResult:
         row = console.explain(address).row
-        if row is None or row.fate is not None:
-            raise CommandError(f"{address} is no member; {_refusal()}")
-        return console.read(address)
+        if row is None or row.tombstone_status is not None:
+            raise CommandError(f"{address} is no member; {read_only_message()}")
+        return console.read_table(address)
 
-    tuning = _Part(console.tuning, ("now",))
-    return cast(Console, _Part(console, _READABLE, tuning=tuning, read=read))
+    tuning = _AllowlistProxy(console.config, ("now",))
+    return cast(NodeApi, _AllowlistProxy(console, _READABLE, tuning=tuning, read=read))

@@ -9,10 +9,10 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from gossip.core.events import Event, PullFailed, PullFinished
-from gossip.core.events import Purpose as Purpose
+from gossip.core.events import RequestPurpose as RequestPurpose
 from gossip.core.wire.address import Address
 
-Step = bytes | float  # a part of a long answer: bytes to send, or seconds to wait
+ReplyStep = bytes | float  # a part of a long answer: bytes to send, or seconds to wait
 
 
 class BufferedReply(Iterator[bytes]):
@@ -40,22 +40,24 @@ class Timer(StrEnum):
     WAKE = "wake"  # something in between is due
 
 
-class Call(Struct, frozen=True):
+class SendRequest(Struct, frozen=True):
     """Call `peer`, say `request` first (b"": nothing), and read its answer within `timeout_s`.
 
     Then call `handle_answer` or `handle_failure`, exactly once. One connection at a time to any one peer.
     """
 
     peer: Address
-    purpose: Purpose
-    request: bytes
+    purpose: RequestPurpose
+    payload: bytes
     timeout_s: float
-    takes_sealed: bool = False  # its word says that with the cluster's secret it answers without a handshake
+    accepts_sealed: bool = (
+        False  # its word says that with the cluster's secret it answers without a handshake
+    )
 
     @property
-    def enough(self) -> bytes:
+    def stop_prefix(self) -> bytes:
         """How the line begins that makes the rest of the answer superfluous; b"" if all of it is wanted."""
-        is_only_asked = not self.request and self.purpose in (Purpose.CHECK, Purpose.RETRY)
+        is_only_asked = not self.payload and self.purpose in (RequestPurpose.PROBE, RequestPurpose.RETRY)
         return f"#word {self.peer} ".encode("ascii") if is_only_asked else b""
 
 
@@ -69,17 +71,17 @@ class OpenStream(Struct, frozen=True):
     hello: bytes
 
 
-class Send(Struct, frozen=True):
+class SendLines(Struct, frozen=True):
     """Send lines on an open stream. It is closed if the other end reads too slowly."""
 
-    stream: int
+    stream_id: int
     data: bytes
 
 
 class CloseStream(Struct, frozen=True):
     """Close a stream; `handle_stream_end` is not called for it."""
 
-    stream: int
+    stream_id: int
 
 
 class Schedule(Struct, frozen=True):
@@ -89,7 +91,7 @@ class Schedule(Struct, frozen=True):
     at: float
 
 
-class Join(Struct, frozen=True):
+class ResolveJoinNames(Struct, frozen=True):
     """Resolve the names of `node.join` and call `handle_join` with what they stand for now."""
 
 
@@ -97,13 +99,22 @@ class SaveSnapshot(Struct, frozen=True):
     """Ask `Node.snapshot` and keep it soon."""
 
 
-class AnswerAt(Struct, frozen=True):
+class ListenOnAliases(Struct, frozen=True):
     """Answer callers at these further addresses from now on, and at no others: an adversary's aliases."""
 
     addresses: tuple[Address, ...]
 
 
-Effect = Call | OpenStream | Send | CloseStream | Schedule | Join | SaveSnapshot | AnswerAt
+Effect = (
+    SendRequest
+    | OpenStream
+    | SendLines
+    | CloseStream
+    | Schedule
+    | ResolveJoinNames
+    | SaveSnapshot
+    | ListenOnAliases
+)
 
 
 class Output(Struct):

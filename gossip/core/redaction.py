@@ -27,34 +27,34 @@ _VARIABLE = re.compile(
 _CLUSTER_SECRET = re.compile(r"(gossipd-secret-)[\w-]+", re.ASCII)
 
 
-class Private(str):
+class SecretUrls(str):
     """A setting's text whose URLs are keys: people see only their hosts."""
 
     __slots__ = ()
 
 
-def without_secrets(value: object) -> object:
+def redact_setting(value: object) -> object:
     """Return a setting's value to be shown, with `…` for what may be secret in its URLs and commands."""
     if isinstance(value, tuple):
-        return tuple(map(without_secrets, value))
-    if isinstance(value, Private):
-        return only_hosts(value)
-    return unsecret(value) if isinstance(value, str) else value
+        return tuple(map(redact_setting, value))
+    if isinstance(value, SecretUrls):
+        return redact_to_hosts(value)
+    return redact_secrets(value) if isinstance(value, str) else value
 
 
-def only_hosts(text: str) -> str:
+def redact_to_hosts(text: str) -> str:
     """Leave out all of a URL but its host, and what else may be secret."""
-    return unsecret(_BARE.sub(r"\1/…", _PATH.sub(r"\1\2/…", text)))
+    return redact_secrets(_BARE.sub(r"\1/…", _PATH.sub(r"\1\2/…", text)))
 
 
-def unsecret(text: str) -> str:
+def redact_secrets(text: str) -> str:
     """Leave out what may be secret: users, passwords, keys in a URL's path or query, headers and options."""
     text = _CLUSTER_SECRET.sub(r"\1…", text)
-    text = _SINK_HEADER.sub(r"\1…", _URL.sub(_shown_url, text))
+    text = _SINK_HEADER.sub(r"\1…", _URL.sub(_redact_url, text))
     return _VARIABLE.sub(r"\1…", _OPTION.sub(r"\1…", _HEADER.sub(r"\1…", text)))
 
 
-def _shown_url(url: re.Match[str]) -> str:
+def _redact_url(url: re.Match[str]) -> str:
     scheme, user, rest, query = url.groups("")
     if not scheme.startswith(("tcp:", "syslog+", "loki+")):  # in those the query has our own options
         query = query[:1] + _QUERY_VALUE.sub("…", query[1:])
@@ -62,8 +62,8 @@ def _shown_url(url: re.Match[str]) -> str:
     return f"{scheme}{user and '…@'}{rest}{query}"
 
 
-def setting_text(value: object) -> str:
-    value = without_secrets(value)
+def format_setting(value: object) -> str:
+    value = redact_setting(value)
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, tuple):

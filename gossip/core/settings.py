@@ -219,13 +219,13 @@ class Settings(Struct, frozen=True):
 class LiveSettings(Struct):
     """The settings of a running node. All its parts hold this object, so they see a change at once."""
 
-    now: Settings
+    current: Settings
 
 
 OPEN_TABLES = ("tags", "checks")  # the user makes up their names, and an empty text takes one away
 
 
-class Difference(NamedTuple):
+class SettingDifference(NamedTuple):
     """A setting (`section.key`) that has changed, and both values."""
 
     setting: str
@@ -233,14 +233,14 @@ class Difference(NamedTuple):
     value: object
 
 
-def differences(previous: Settings, settings: Settings) -> Iterator[Difference]:
+def diff_settings(previous: Settings, settings: Settings) -> Iterator[SettingDifference]:
     """Yield what differs, in the order of the file."""
     for table in OPEN_TABLES:
         old_table, new_table = getattr(previous, table), getattr(settings, table)
         for name in sorted(old_table.keys() | new_table.keys()):
             before, after = old_table.get(name, ""), new_table.get(name, "")
             if before != after:
-                yield Difference(f"{table}.{name}", before, after)
+                yield SettingDifference(f"{table}.{name}", before, after)
     for section in Settings.__struct_fields__:
         if section in OPEN_TABLES:
             continue
@@ -248,7 +248,7 @@ def differences(previous: Settings, settings: Settings) -> Iterator[Difference]:
         for name in before.__struct_fields__ if before != after else ():
             old, new = getattr(before, name), getattr(after, name)
             if old != new:
-                yield Difference(f"{section}.{name}", old, new)
+                yield SettingDifference(f"{section}.{name}", old, new)
 
 
 Level = Literal["debug", "info", "warning", "error"]
@@ -276,19 +276,21 @@ LEVELS: Final[tuple[Level, ...]] = get_args(Level)  # the least important first
 MODULES: Final[tuple[Module, ...]] = get_args(Module)
 
 
-def read_levels(level: str, levels: Sequence[str]) -> dict[Module, Level]:
+def parse_log_levels(level: str, levels: Sequence[str]) -> dict[Module, Level]:
     """Return the level of each module: `level`, unless `levels` has MODULE=LEVEL for it. Raise ValueError."""
-    return dict.fromkeys(MODULES, _known("level", level, LEVELS)) | dict(map(read_level, levels))
+    return dict.fromkeys(MODULES, _require_choice("level", level, LEVELS)) | dict(
+        map(parse_module_level, levels)
+    )
 
 
-def read_level(text: str) -> tuple[Module, Level]:
+def parse_module_level(text: str) -> tuple[Module, Level]:
     module, equals, level = text.partition("=")
     if not equals:
         raise ValueError("expected MODULE=LEVEL, such as pull=warning")
-    return _known("module", module, MODULES), _known("level", level, LEVELS)
+    return _require_choice("module", module, MODULES), _require_choice("level", level, LEVELS)
 
 
-def _known(what: str, text: str, choices: Sequence[_Choice]) -> _Choice:
+def _require_choice(what: str, text: str, choices: Sequence[_Choice]) -> _Choice:
     for choice in choices:
         if choice == text:
             return choice

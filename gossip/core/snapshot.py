@@ -9,26 +9,26 @@ from msgspec import Struct, field
 
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.local_node import Identity, OwnWord
-from gossip.core.membership.tombstones import GoneNode, KeptBlacklisted
+from gossip.core.membership.local_node import Identity, LocalNode
+from gossip.core.membership.tombstones import PersistedTombstone, Tombstone
 from gossip.core.user_messages import UserMessages
-from gossip.core.views.history import Happening
+from gossip.core.views.history import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word, read_word
+from gossip.core.wire.record import Record, parse_record
 
-Kind = TypeVar("Kind", bound=KeptBlacklisted)
+_TombstoneT = TypeVar("_TombstoneT", bound=PersistedTombstone)
 
 
-class KeptMember(Struct, frozen=True):
+class PersistedMember(Struct, frozen=True):
     """A member: what was last believed of it, and where it was learned."""
 
     entry: Entry
-    word: Word | None = field(name="word")
+    record: Record | None = field(name="word")
     source: str
 
 
-class _KeptIll(Struct, frozen=True, array_like=True):
+class _PersistedHealth(Struct, frozen=True, array_like=True):
     """What released versions can read of `Ill`. Its word's line has the rest."""
 
     since: int
@@ -40,69 +40,80 @@ class Snapshot(Struct, frozen=True):
 
     address: Address  # a node that has another one now has moved, and takes its leave from this one
     identity: Identity
-    members: tuple[KeptMember, ...]
-    blacklist: tuple[KeptBlacklisted, ...] = field(name="blacklist")
+    members: tuple[PersistedMember, ...]
+    tombstones: tuple[PersistedTombstone, ...] = field(name="blacklist")
     messages: tuple[bytes, ...] = ()  # of users, that it may have obeyed
-    history: tuple[Happening, ...] = ()
-    reported: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
+    history: tuple[HistoryEntry, ...] = ()
+    alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
 
 
-def take(membership: Membership, own: OwnWord, messages: UserMessages, now: Instant) -> Snapshot:
+def take_snapshot(
+    membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
+) -> Snapshot:
     to_wall = now.wall - now.mono
     members = membership.table.members.values()
-    gone = (_moved(record, KeptBlacklisted, to_wall, _kept(record.word)) for record in membership.gone)
+    gone = (
+        _convert_tombstone(record, PersistedTombstone, to_wall, _to_persisted_record(record.record))
+        for record in membership.tombstones
+    )
     return Snapshot(
-        own.word.address,
-        own.identity,
-        tuple(KeptMember(each.entry, _kept(each.word), each.source) for each in members),
+        local_node.record.address,
+        local_node.identity,
+        tuple(
+            PersistedMember(each.entry, _to_persisted_record(each.record), each.source) for each in members
+        ),
         tuple(gone),
         tuple(messages.lines),
     )
 
 
-def _moved(record: KeptBlacklisted, kind: type[Kind], by_s: float, word: Word | None) -> Kind:
+def _convert_tombstone(
+    record: PersistedTombstone, kind: type[_TombstoneT], by_s: float, word: Record | None
+) -> _TombstoneT:
     """Return a record as one of the other kind, by another clock."""
-    converted = kind(**{name: getattr(record, name) for name in KeptBlacklisted.__struct_fields__})
+    converted = kind(**{name: getattr(record, name) for name in PersistedTombstone.__struct_fields__})
     converted.since = record.since + by_s
     converted.retry_at = None if record.retry_at is None else record.retry_at + by_s
-    converted.word = word
+    converted.record = word
     return converted
 
 
-def _kept(word: Word | None) -> Word | None:
-    if word is None or word.ill is None:
+def _to_persisted_record(word: Record | None) -> Record | None:
+    if word is None or word.health_failure is None:
         return word
-    return word._replace(ill=_KeptIll(word.ill.since, word.ill.why))  # type: ignore[arg-type]
+    return word._replace(health_failure=_PersistedHealth(word.health_failure.since, word.health_failure.why))  # type: ignore[arg-type]
 
 
-def _whole(word: Word | None) -> Word | None:
+def _from_persisted_record(word: Record | None) -> Record | None:
     """Return a word that was kept, with all that its line says to this version: an earlier one kept it."""
-    if word is None or (word.ill is None and not any(tag.startswith("gossipd.") for tag in word.tags)):
+    if word is None or (
+        word.health_failure is None and not any(tag.startswith("gossipd.") for tag in word.tags)
+    ):
         return word
-    return read_word(word.line) or word
+    return parse_record(word.line) or word
 
 
-def restore(membership: Membership, kept: Snapshot, now: Instant, own: OwnWord) -> None:
+def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode) -> None:
     """Put back what was kept; a retry that was due while the node was down is due now.
 
     None is put off for longer than if it had failed just now: the clock may have been wrong.
     """
-    to_mono, gone = now.mono - now.wall, membership.gone
-    for each in kept.blacklist:
-        if each.address == own.word.address:  # this node has moved there
+    to_mono, gone = now.mono - now.wall, membership.tombstones
+    for each in snapshot.tombstones:
+        if each.address == local_node.record.address:  # this node has moved there
             continue
-        record = _moved(each, GoneNode, to_mono, _whole(each.word))
+        record = _convert_tombstone(each, Tombstone, to_mono, _from_persisted_record(each.record))
         record.since = min(now.mono, record.since)
         if record.retry_at is not None:
-            record.retry_at = min(record.retry_at, now.mono + gone.delay_max(record.retries))
+            record.retry_at = min(record.retry_at, now.mono + gone.max_retry_delay_s(record.retries))
         gone.put(record)
     # Signed for a former name of the cluster, all words would look forged to others.
-    first = next((member.word for member in kept.members if member.word is not None), None)
-    is_ours = first is not None and own.is_signed(first.line, first.key)
-    for member in kept.members:
+    first = next((member.record for member in snapshot.members if member.record is not None), None)
+    is_ours = first is not None and local_node.verify(first.line, first.key)
+    for member in snapshot.members:
         address = member.entry.address
-        if address != own.word.address and address not in gone:
-            word = _whole(member.word) if is_ours else None
+        if address != local_node.record.address and address not in gone:
+            word = _from_persisted_record(member.record) if is_ours else None
             membership.table.put(member.entry, word, member.source)
             if word is not None:
-                membership.namesake(word)  # that was told before
+                membership.report_name_conflict(word)  # that was told before

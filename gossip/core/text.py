@@ -6,39 +6,41 @@ import re
 from unicodedata import normalize
 
 # Spaces of all kinds, and what web pages and word processors leave beside a text that was copied from them.
-_NOT_SEEN = "".join(map(chr, (*range(9, 14), *range(28, 33), 0x85, 0xA0, 0x1680, *range(0x2000, 0x200C))))
-_NOT_SEEN += "\u200e\u200f\u2028\u2029\u202f\u205f\u2060\u3000\ufeff"
+_STRIPPED_CHARACTERS = "".join(
+    map(chr, (*range(9, 14), *range(28, 33), 0x85, 0xA0, 0x1680, *range(0x2000, 0x200C)))
+)
+_STRIPPED_CHARACTERS += "\u200e\u200f\u2028\u2029\u202f\u205f\u2060\u3000\ufeff"
 # These three are compiled when a text needs them, as few do.
 # What nobody sees though Python calls it printable. The last one belongs to emoji.
-_BLANK = (
+_INVISIBLE = (
     r"[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0e\uffa0\U000e0100-\U000e01ef]"
     r"|(?<![\u203c-\u3299\U0001f000-\U0001faff])\ufe0f"
 )
-_LEFTWARD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
-_LEFTWARDS = rf"{_LEFTWARD}(?:[ ._-]{_LEFTWARD})*"
+_RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
+_RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python has them in place of bytes that aren't UTF-8
 _WORD_START = re.compile(r"(?<!^)(?=[A-Z])")
 _SECOND_TAG = re.compile(r"(?:[,;&]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
 
-def clean(text: str) -> str:
+def normalize_text(text: str) -> str:
     """Return a text that people typed or saved: in Unicode's usual form, without spaces at its ends."""
-    return text.strip() if text.isascii() else normalize("NFC", text).strip(_NOT_SEEN)
+    return text.strip() if text.isascii() else normalize("NFC", text).strip(_STRIPPED_CHARACTERS)
 
 
-def key_and_value(text: str) -> tuple[str, str] | None:
-    key, equals, value = map(clean, text.partition("="))
+def split_key_value(text: str) -> tuple[str, str] | None:
+    key, equals, value = map(normalize_text, text.partition("="))
     return (key, value) if key and equals else None
 
 
 def printable(text: str, limit: int | None = None) -> str:
     """Escape characters that could break a line or control a terminal, and cut the text to `limit`."""
     head = text if limit is None else text[: limit + 1]
-    shown = head if head.isprintable() else "".join(map(_escaped, head))
+    shown = head if head.isprintable() else "".join(map(_escape_character, head))
     return shown if limit is None or len(shown) <= limit else shown[: limit - 3] + "..."
 
 
-def _escaped(character: str) -> str:
+def _escape_character(character: str) -> str:
     return character if character.isprintable() else character.encode("unicode_escape").decode("ascii")
 
 
@@ -46,28 +48,31 @@ def is_encodable(text: str) -> bool:
     return re.search(_SURROGATE, text) is None
 
 
-def encodable(value: object, instead: str) -> object:
+def replace_surrogates(value: object, replacement: str) -> object:
     """Return a value for JSON with `instead` for each character that UTF-8 lacks."""
     if isinstance(value, str):
-        return re.sub(_SURROGATE, instead, value)
+        return re.sub(_SURROGATE, replacement, value)
     if isinstance(value, dict):
-        return {encodable(key, instead): encodable(inner, instead) for key, inner in value.items()}
+        return {
+            replace_surrogates(key, replacement): replace_surrogates(inner, replacement)
+            for key, inner in value.items()
+        }
     if isinstance(value, list | tuple):
-        return [encodable(inner, instead) for inner in value]
+        return [replace_surrogates(inner, replacement) for inner in value]
     return value
 
 
-def distinct(text: str) -> str:
+def escape_invisible(text: str) -> str:
     """Escape what nobody sees, so that two names that differ look different."""
-    return text if text.isascii() else re.sub(_BLANK, lambda found: ascii(found[0])[1:-1], text)
+    return text if text.isascii() else re.sub(_INVISIBLE, lambda found: ascii(found[0])[1:-1], text)
 
 
-def in_place(line: str) -> str:
+def isolate_rtl(line: str) -> str:
     """Keep terminals from moving what follows a name that is read from right to left."""
-    return line if line.isascii() else re.sub(_LEFTWARDS, "\\g<0>\u200e", line)
+    return line if line.isascii() else re.sub(_RTL_RUN, "\\g<0>\u200e", line)
 
 
-def reason_of(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     return getattr(error, "strerror", None) or str(error)
 
 
@@ -75,11 +80,11 @@ def snake_case(name: str) -> str:
     return _WORD_START.sub("_", name).lower()
 
 
-def count(number: int, singular: str, plural: str) -> str:
+def format_count(number: int, singular: str, plural: str) -> str:
     return f"{number} {singular if number == 1 else plural}"
 
 
-def size_text(size: int) -> str:
+def format_size(size: int) -> str:
     """Return a number of bytes in the largest unit that leaves no rest, such as `4 MiB`."""
     for unit, power in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
         if size and not size % (1 << power):
@@ -87,7 +92,7 @@ def size_text(size: int) -> str:
     return f"{size} bytes"
 
 
-def two_tags(value: str) -> tuple[str, str] | None:
+def split_at_second_tag(value: str) -> tuple[str, str] | None:
     """Cut a tag's value where another tag seems to begin, as in `web,http=8080`."""
     second = _SECOND_TAG.search(value)
     return None if second is None else (value[: second.start()], value[second.end() :])

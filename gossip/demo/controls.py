@@ -16,10 +16,10 @@ _MESSAGES_MAX = 20
 _CRASHED = "refuses connections"  # as a check says it
 
 
-Given = Mapping[str, str]
+ActionParams = Mapping[str, str]
 
 
-class Stage:
+class DemoControls:
     """Does to the cluster what people ask for. `show` gets the address of the node that has changed, if any.
 
     The first node stays, because the shell and the page are its.
@@ -28,124 +28,124 @@ class Stage:
     def __init__(self, cluster: Sequence[DemoNode]) -> None:
         self._cluster = cluster
         self._first = cluster[0]
-        self._islands: dict[Address, str] = {}  # where each node is that is cut off
-        self._messages: deque[Mapping[str, object]] = deque(maxlen=_MESSAGES_MAX)
+        self._partitions: dict[Address, str] = {}  # where each node is that is cut off
+        self._alerts: deque[Mapping[str, object]] = deque(maxlen=_MESSAGES_MAX)
         self.show: Callable[[str | None], None] = lambda address: None
-        self._acts: dict[str, Callable[[Given], None]] = {
+        self._actions: dict[str, Callable[[ActionParams], None]] = {
             "state": self._set_state,
             "kill": self._kill,
             "revive": self._revive,
-            "fail": self._fail,
-            "lie": self._lie,
-            "cut": self._cut,
-            "pace": self._pace,
+            "fail": self._set_check_failing,
+            "lie": self._set_attack,
+            "cut": self._set_partition,
+            "pace": self._set_interval,
         }
         for actor in cluster:
-            actor.is_cut_off = partial(self._separates, actor.address)
-        self._first.watch(self._note)
+            actor.is_partitioned_from = partial(self._is_partitioned, actor.address)
+        self._first.watch(self._handle_event)
 
-    def act(self, name: str, given: Given) -> None:
+    def act(self, name: str, given: ActionParams) -> None:
         """Do what `name` says; raise ValueError, with a line for the user, if that can't be."""
-        if name not in self._acts:
-            raise ValueError(f"expected one of {', '.join(self._acts)}")
-        self._acts[name](given)
-        self.show(str(self._actor(given).address) if "node" in given else None)
+        if name not in self._actions:
+            raise ValueError(f"expected one of {', '.join(self._actions)}")
+        self._actions[name](given)
+        self.show(str(self._find_node(given).address) if "node" in given else None)
 
     def props(self) -> Mapping[str, Any]:
         """Return what the pages need for their controls, and what people were told, the latest first."""
-        seen = [actor.seen for actor in self._cluster]
+        seen = [actor.own_view for actor in self._cluster]
         own = seen[0].tags.get("rack")
         racks = sorted({view.tags["rack"] for view in seen if view.tags.get("rack", own) != own})
         return {
             "strategies": self._first.strategies(),
             "first": str(self._first.address),
-            "far": sorted(map(str, self._islands)),
-            "interval_s": self._first.tuning.now.gossip.interval_s,
+            "far": sorted(map(str, self._partitions)),
+            "interval_s": self._first.config.current.gossip.interval_s,
             "nodes": [
-                {"name": actor.title, "runs": actor.is_up, "fails": actor.seen.ill is not None}
+                {"name": actor.display_name, "runs": actor.is_up, "fails": actor.own_view.ill is not None}
                 for actor in self._cluster[1:]
             ],
-            "racks": [{"name": rack, "cut": rack in self._islands.values()} for rack in racks],
-            "messages": list(self._messages),
+            "racks": [{"name": rack, "cut": rack in self._partitions.values()} for rack in racks],
+            "messages": list(self._alerts),
         }
 
-    def _note(self, event: ev.Event) -> None:
-        if isinstance(event, ev.PeopleTold):
-            self._messages.appendleft({"at": round(time()), "text": event.text})
+    def _handle_event(self, event: ev.Event) -> None:
+        if isinstance(event, ev.AlertSent):
+            self._alerts.appendleft({"at": round(time()), "text": event.text})
 
-    def _separates(self, own: Address, peer: Address) -> bool:
-        return self._islands.get(own) != self._islands.get(peer)
+    def _is_partitioned(self, own: Address, peer: Address) -> bool:
+        return self._partitions.get(own) != self._partitions.get(peer)
 
-    def _actor(self, given: Given) -> DemoNode:
+    def _find_node(self, given: ActionParams) -> DemoNode:
         asked = given.get("node", "")
         for actor in self._cluster:
-            if asked in (str(actor.address), actor.title):
+            if asked in (str(actor.address), actor.display_name):
                 return actor
-        raise ValueError(f"expected a node of this demo, such as {self._cluster[-1].title}")
+        raise ValueError(f"expected a node of this demo, such as {self._cluster[-1].display_name}")
 
-    def _living(self, given: Given) -> DemoNode:
-        actor = self._actor(given)
+    def _find_running_node(self, given: ActionParams) -> DemoNode:
+        actor = self._find_node(given)
         if not actor.is_up:
-            raise ValueError(f"{actor.title} is dead")
+            raise ValueError(f"{actor.display_name} is dead")
         return actor
 
-    def _set_state(self, given: Given) -> None:
+    def _set_state(self, given: ActionParams) -> None:
         digit = given.get("state", "")
         if digit not in tuple("0123456789"):
             raise ValueError("expected a state from 0 to 9")
-        self._living(given).set_state(int(digit))
+        self._find_running_node(given).set_state(int(digit))
 
-    def _kill(self, given: Given) -> None:
-        actor = self._living(given)
+    def _kill(self, given: ActionParams) -> None:
+        actor = self._find_running_node(given)
         if actor is self._first:
-            raise ValueError(f"{actor.title} has the shell and the page; kill another one")
-        actor.die()
+            raise ValueError(f"{actor.display_name} has the shell and the page; kill another one")
+        actor.crash()
 
-    def _revive(self, given: Given) -> None:
-        actor = self._actor(given)
+    def _revive(self, given: ActionParams) -> None:
+        actor = self._find_node(given)
         if actor.is_up:
-            raise ValueError(f"{actor.title} lives")
+            raise ValueError(f"{actor.display_name} lives")
         try:
-            actor.rise()
+            actor.revive()
         except OSError as error:
-            raise ValueError(f"{actor.title} can't listen: {error.strerror}") from None
+            raise ValueError(f"{actor.display_name} can't listen: {error.strerror}") from None
 
-    def _fail(self, given: Given) -> None:
+    def _set_check_failing(self, given: ActionParams) -> None:
         """Let the service of a node fail, as one of its checks would find it, or work again."""
-        actor = self._living(given)
-        service = actor.seen.tags.get("role", "service")
-        actor.note_check(service, _CRASHED if given.get("on") == "yes" else None)
+        actor = self._find_running_node(given)
+        service = actor.own_view.tags.get("role", "service")
+        actor.set_check_result(service, _CRASHED if given.get("on") == "yes" else None)
 
-    def _lie(self, given: Given) -> None:
-        strategy, actor = given.get("strategy") or None, self._living(given)
+    def _set_attack(self, given: ActionParams) -> None:
+        strategy, actor = given.get("strategy") or None, self._find_running_node(given)
         if strategy is not None and strategy not in actor.strategies():
             raise ValueError("no such attack")
         refused = actor.set_adversary(strategy)
         if refused is not None:
             raise ValueError(f"expected {refused}")
 
-    def _cut(self, given: Given) -> None:
+    def _set_partition(self, given: ActionParams) -> None:
         """Cut a rack off, or else the second half of the nodes; or heal that, or else the whole network."""
         rack, nodes = given.get("rack"), self._cluster
         there = nodes[(len(nodes) + 1) // 2 :]
         if rack is not None:
-            there = [actor for actor in nodes if actor.seen.tags.get("rack") == rack]
+            there = [actor for actor in nodes if actor.own_view.tags.get("rack") == rack]
             if not there:
                 racks = " or ".join(each["name"] for each in self.props()["racks"])
                 raise ValueError(f"expected a rack: {racks}" if racks else "this demo has no racks")
             if self._first in there:
-                keeps = f"{self._first.title} there has the shell and the page"
+                keeps = f"{self._first.display_name} there has the shell and the page"
                 raise ValueError(f"{keeps}; cut another rack off")
         if given.get("on") == "yes":
-            self._islands |= {actor.address: rack or "half" for actor in there}
+            self._partitions |= {actor.address: rack or "half" for actor in there}
             for actor in nodes:
                 actor.break_streams()
         else:
             for actor in nodes if rack is None else there:
-                self._islands.pop(actor.address, None)
+                self._partitions.pop(actor.address, None)
 
-    def _pace(self, given: Given) -> None:
+    def _set_interval(self, given: ActionParams) -> None:
         for actor in self._cluster:
-            tuned = actor.tuning.change(f"gossip.interval_s={given.get('interval_s', '')}")
+            tuned = actor.config.change(f"gossip.interval_s={given.get('interval_s', '')}")
             if tuned.problem:
                 raise ValueError(tuned.problem)

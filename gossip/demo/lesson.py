@@ -17,27 +17,29 @@ from urllib.parse import urljoin, urlsplit
 
 import msgspec
 
-from gossip.config.arguments import Parser
+from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
 from gossip.core import settings as given
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
-from gossip.sim.plot import flood
+from gossip.sim.plot import predict_flood_spread
 from gossip.sim.recorder import Recorder
 from gossip.sim.scenario import Links
 from gossip.sim.world import World
 from gossip.util import program
-from gossip.util.terminal import put
+from gossip.util.terminal import print_lines
 from gossip.web import standalone
-from gossip.web.standalone import bundle
+from gossip.web.standalone import bundle_page
 
-_PICTURE = program.PAGES / "lesson.png"  # made by tests/support/web/screenshots.py
+_PICTURE = program.MANUAL_DIR / "lesson.png"  # made by tests/support/web/screenshots.py
 _WIDTH, _HEIGHT = 2400, 1260
 _REAL = b"<code>gossipd lesson --real</code>"  # in the page
 
 
 def main(argv: Sequence[str]) -> int:
-    parser = Parser(prog="gossipd.py lesson", description="Show what gossip is, and what a lie does to it.")
+    parser = CommandLineParser(
+        prog="gossipd.py lesson", description="Show what gossip is, and what a lie does to it."
+    )
     parser.add_argument(
         "--real", action="store_true", help="show two clusters of real nodes, simulated, with the same liar"
     )
@@ -52,18 +54,20 @@ def main(argv: Sequence[str]) -> int:
     if args.url is not None:
         _check_url(parser, args)
     if args.real:
-        return standalone.show(real_page(), args)
-    page = bundle("lesson", {})
+        return standalone.write_or_serve(build_real_page(), args)
+    page = bundle_page("lesson", {})
     if args.html is None:
-        return standalone.show(page.replace(_REAL, b'<a href="?real">open it</a>'), args, {"real": real_page})
+        return standalone.write_or_serve(
+            page.replace(_REAL, b'<a href="?real">open it</a>'), args, {"real": build_real_page}
+        )
     if args.url is not None:
         picture = args.html.with_suffix(".png")
-        page = page.replace(b"</title>\n", b"</title>\n" + _preview(args.url, picture.name), 1)
+        page = page.replace(b"</title>\n", b"</title>\n" + _build_preview_tags(args.url, picture.name), 1)
         _copy_picture(picture)
-    return standalone.show(page, args)
+    return standalone.write_or_serve(page, args)
 
 
-def _check_url(parser: Parser, args: argparse.Namespace) -> None:
+def _check_url(parser: CommandLineParser, args: argparse.Namespace) -> None:
     if args.real or args.html in (None, Path("-")):
         parser.error("--url is for the lesson in a file: add --html FILE, and leave out --real")
     parts = urlsplit(args.url)
@@ -71,7 +75,7 @@ def _check_url(parser: Parser, args: argparse.Namespace) -> None:
         parser.error(f"--url is a whole address, such as https://example.org/lesson.html; found {args.url!r}")
 
 
-def _preview(url: str, picture: str) -> bytes:
+def _build_preview_tags(url: str, picture: str) -> bytes:
     """Return what chats look for. They take no picture from within a page, and only a whole address."""
     size = {"og:image:width": f"{_WIDTH}", "og:image:height": f"{_HEIGHT}"}
     told = {"og:url": url, "og:image": urljoin(url, picture), **size}
@@ -84,14 +88,14 @@ def _copy_picture(file: Path) -> None:
         file.write_bytes(_PICTURE.read_bytes())
     except OSError as error:
         raise ConfigError(f"--url: {file} can't be written ({error.strerror})") from None
-    put([f"{file}: the picture for chats; put it beside the page"])
+    print_lines([f"{file}: the picture for chats; put it beside the page"])
 
 
 # The real nodes: two clusters side by side. In one, nodes believe what they hear. Both have the same seed and
 # the same liar. The words are in `gossip/web/static/real.js`.
 
-Trust = Literal["hearsay", "verify"]
-TRUSTS: tuple[Trust, ...] = ("hearsay", "verify")  # left and right
+TrustMode = Literal["hearsay", "verify"]
+TRUST_MODES: tuple[TrustMode, ...] = ("hearsay", "verify")  # left and right
 _NAMES = "Ann Ben Cleo Dan Eli Finn Gus Hana Ida Jon Kim Leo Mia Ned Ola Pia Raj Sam Tom Uma"
 NAMES = _NAMES.split()
 _SEED = 4
@@ -104,7 +108,7 @@ _ENDS_S = 40.0
 
 
 @cache
-def play(trust: Trust) -> bytes:
+def simulate_lesson(trust: TrustMode) -> bytes:
     """Play the story in one of the two clusters, and return the log of all its nodes."""
     world, rng = World(_SEED, _LINKS), Random(_SEED)
     addresses = [Address(f"10.0.0.{number}", 5001) for number in range(1, len(NAMES) + 1)]
@@ -112,24 +116,26 @@ def play(trust: Trust) -> bytes:
         # It joins a node that is far away on the ring, so that words are seen to travel.
         join = (str(addresses[at - 7]),)
         node = NodeSettings(listen=str(address), join=join, name=name, state=rng.randrange(10))
-        world.add(_settings(node, trust), address)
+        world.add_node(_build_settings(node, trust), address)
     world.run_until(_WARM_UP_S)
     lines: list[bytes] = []
     Recorder(world, lines.append)
     for after_s, name, state in CHANGES:
-        world.at(_WARM_UP_S + after_s, partial(_change, world, addresses[NAMES.index(name)], state))
-    liar = world.actors[addresses[NAMES.index(_LIAR)]]
-    world.at(_WARM_UP_S + _LIES_FROM_S, lambda: world.carry_out(liar, liar.node.adversary.set("forge")))
+        world.call_at(_WARM_UP_S + after_s, partial(_set_state, world, addresses[NAMES.index(name)], state))
+    liar = world.nodes[addresses[NAMES.index(_LIAR)]]
+    world.call_at(
+        _WARM_UP_S + _LIES_FROM_S, lambda: world.apply_output(liar, liar.node.adversary.set_strategy("forge"))
+    )
     world.run_until(_WARM_UP_S + _ENDS_S)
     return b"".join(lines)
 
 
-def _change(world: World, address: Address, state: int) -> None:
-    actor = world.actors[address]
-    world.carry_out(actor, actor.node.set_state(state, world.instant(actor)))
+def _set_state(world: World, address: Address, state: int) -> None:
+    actor = world.nodes[address]
+    world.apply_output(actor, actor.node.set_state(state, world.read_clock(actor)))
 
 
-def _settings(node: NodeSettings, trust: Trust) -> Settings:
+def _build_settings(node: NodeSettings, trust: TrustMode) -> Settings:
     return Settings(
         node=node,
         gossip=given.GossipSettings(trust=trust, interval_s=4.0),
@@ -140,7 +146,7 @@ def _settings(node: NodeSettings, trust: Trust) -> Settings:
     )
 
 
-def real_page() -> bytes:
-    curve = flood(len(NAMES), _DIALLED, _LINKS)
-    logs = {f"{trust}-log": play(trust) for trust in TRUSTS}
-    return bundle("real", {**logs, "theory": msgspec.json.encode(curve)})
+def build_real_page() -> bytes:
+    curve = predict_flood_spread(len(NAMES), _DIALLED, _LINKS)
+    logs = {f"{trust}-log": simulate_lesson(trust) for trust in TRUST_MODES}
+    return bundle_page("real", {**logs, "theory": msgspec.json.encode(curve)})

@@ -24,30 +24,37 @@ from glob import glob
 from hashlib import sha256
 from typing import Any, BinaryIO
 
-COPY, PACKAGED = "/opt/gossipd/lib", "/usr/lib/gossipd/lib/python3*/site-packages"
-SETTINGS, SECRET = "/etc/gossipd/gossipd.toml", "/etc/gossipd/cluster.secret"
-CONTROL = "/run/gossipd/control.sock"
-CREDENTIALS = "/run/credentials/"  # what systemd has copied there at the start of a service
-SECRET_LINE, PEM = "gossipd-secret-", "-----BEGIN CERTIFICATE-----"
-FOR_NOW = "# until all members have the secret"  # after `tls.mode`
-BOOT_ID = "/proc/sys/kernel/random/boot_id"
-ANSWER_S = 60.0  # a node may make slow checks meanwhile
-SPACES = ("/var/tmp", "/opt", "/usr/local", "/var/lib", "/root", "/tmp")  # where programs may be, for a while
-HELLO = "gossipd-machine "
-REPORTS = "GOSSIPD_REPORTS"  # a variable: with it, `gossipd install` says in such a line how it ended
-SOON = "PreparingForShutdown"
+COPY_DIR, PACKAGE_DIR_GLOB = "/opt/gossipd/lib", "/usr/lib/gossipd/lib/python3*/site-packages"
+SETTINGS_FILE, SECRET_FILE = "/etc/gossipd/gossipd.toml", "/etc/gossipd/cluster.secret"
+CONTROL_SOCKET = "/run/gossipd/control.sock"
+CREDENTIALS_DIR = "/run/credentials/"  # what systemd has copied there at the start of a service
+SECRET_PREFIX, PEM_BEGIN = "gossipd-secret-", "-----BEGIN CERTIFICATE-----"
+TRANSITION_COMMENT = "# until all members have the secret"  # after `tls.mode`
+BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
+REPLY_TIMEOUT_S = 60.0  # a node may make slow checks meanwhile
+STAGING_DIRS = (
+    "/var/tmp",
+    "/opt",
+    "/usr/local",
+    "/var/lib",
+    "/root",
+    "/tmp",
+)  # where programs may be, for a while
+REPLY_PREFIX = "gossipd-machine "
+REPORT_VARIABLE = "GOSSIPD_REPORTS"  # a variable: with it, `gossipd install` says in such a line how it ended
+SHUTDOWN_PROPERTY = "PreparingForShutdown"
 # Everybody on the machine can read a command line, and the arguments may have keys, such as a chat's.
-START = """import json, runpy, sys
+LAUNCHER = """import json, runpy, sys
 program, *sys.argv = json.load(sys.stdin)
 sys.path.insert(0, program)
 runpy.run_path(sys.argv[0], run_name="__main__")"""
 
 
-def say(what: dict[str, Any]) -> None:
-    print(HELLO + json.dumps(what), flush=True)
+def send_reply(what: dict[str, Any]) -> None:
+    print(REPLY_PREFIX + json.dumps(what), flush=True)
 
 
-def text_of(path: str) -> str:
+def read_or_empty(path: str) -> str:
     try:
         with open(path, encoding="utf-8") as file:
             return file.read()
@@ -55,7 +62,7 @@ def text_of(path: str) -> str:
         return ""
 
 
-def asked(*command: str) -> str:
+def command_output(*command: str) -> str:
     """Return what a program prints, or nothing if it fails."""
     try:
         return subprocess.check_output(command, stderr=subprocess.DEVNULL, text=True)
@@ -63,20 +70,22 @@ def asked(*command: str) -> str:
         return ""
 
 
-def space() -> str:
+def choose_staging_dir() -> str:
     """Return a folder in which programs may run, and with more room than others of this kind."""
     found = {}
-    for folder in SPACES:
+    for folder in STAGING_DIRS:
         with suppress(OSError):
             here = os.statvfs(folder)
             if not here.f_flag & (os.ST_RDONLY | getattr(os, "ST_NOEXEC", 0)) and os.access(folder, os.W_OK):
                 found[folder] = here.f_bavail * here.f_frsize
     if not found:
-        sys.exit(f"gossipd: programs can run in none of {', '.join(SPACES)}: they are read-only, or noexec")
+        sys.exit(
+            f"gossipd: programs can run in none of {', '.join(STAGING_DIRS)}: they are read-only, or noexec"
+        )
     return max(found, key=lambda folder: found[folder])
 
 
-def reached_at(connection: str) -> str:
+def reachable_ip(connection: str) -> str:
     """Return the IP where ssh reached this machine; through a tunnel, that from which it calls others."""
     ip = (connection.split() + [""] * 3)[2]
     if ip.startswith("127.") or ip == "::1":
@@ -86,32 +95,37 @@ def reached_at(connection: str) -> str:
     return ip
 
 
-def machine(connection: str, space: str) -> dict[str, Any]:
+def gather_facts(connection: str, space: str) -> dict[str, Any]:
     """Return what this machine has; `connection` is ssh's own description of how it was reached."""
-    text, settings = text_of(SETTINGS), dict[str, Any]()
+    text, settings = read_or_empty(SETTINGS_FILE), dict[str, Any]()
     with suppress(ValueError):
         settings = tomllib.loads(text)
     node, tls = settings.get("node", {}), settings.get("tls", {})
-    is_open = FOR_NOW in text or not (tls.get("secret") or tls.get("mode", "off") != "off")
+    is_open = TRANSITION_COMMENT in text or not (tls.get("secret") or tls.get("mode", "off") != "off")
     return {
         "suffix": importlib.machinery.EXTENSION_SUFFIXES[0],
         "libc": os.confstr("CS_GNU_LIBC_VERSION") if "CS_GNU_LIBC_VERSION" in os.confstr_names else "",
-        "ip": reached_at(connection),
+        "ip": reachable_ip(connection),
         "known_as": node.get("advertise") or node.get("listen") or "",
-        "programs": {folder: text_of(f"{folder}/gossipd.version") for folder in (COPY, *glob(PACKAGED))},
-        "package": asked("dpkg-query", "--show", "--showformat=${Version}", "gossipd"),
-        "runs": os.path.exists(CONTROL),
-        "is_open": is_open and os.path.exists(CONTROL),
-        "boot_id": text_of(BOOT_ID),
+        "programs": {
+            folder: read_or_empty(f"{folder}/gossipd.version")
+            for folder in (COPY_DIR, *glob(PACKAGE_DIR_GLOB))
+        },
+        "package": command_output("dpkg-query", "--show", "--showformat=${Version}", "gossipd"),
+        "runs": os.path.exists(CONTROL_SOCKET),
+        "is_open": is_open and os.path.exists(CONTROL_SOCKET),
+        "boot_id": read_or_empty(BOOT_ID_FILE),
         "free": min(shutil.disk_usage(folder).free for folder in (space, "/opt") if os.path.isdir(folder)),
     }
 
 
-def is_going_down() -> bool:
+def is_shutting_down() -> bool:
     """Return whether the machine is about to stop or to boot again."""
     login = "org.freedesktop.login1"
-    waits = asked("busctl", "get-property", login, "/org/freedesktop/login1", f"{login}.Manager", SOON)
-    state = asked("systemctl", "show", "--property=SystemState", "--value")
+    waits = command_output(
+        "busctl", "get-property", login, "/org/freedesktop/login1", f"{login}.Manager", SHUTDOWN_PROPERTY
+    )
+    state = command_output("systemctl", "show", "--property=SystemState", "--value")
     return "stopping" in state or "true" in waits or os.path.exists("/run/systemd/shutdown/scheduled")
 
 
@@ -119,27 +133,27 @@ def control_sockets() -> list[str]:
     """Return the control sockets to try on this host, the service's first."""
     if only := os.environ.get("GOSSIPD_SOCKET_DIR"):
         return glob(f"{only}/*.sock")
-    return [CONTROL, *glob(f"{os.environ.get('XDG_RUNTIME_DIR', '')}/gossipd/*.sock")]
+    return [CONTROL_SOCKET, *glob(f"{os.environ.get('XDG_RUNTIME_DIR', '')}/gossipd/*.sock")]
 
 
-def answer_of(node: str, request: dict[str, Any]) -> dict[str, Any]:
+def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
     """Pass a request on to the node here that has this address, or to any, and return its answer."""
     problem = "no node answers there"
     for path in control_sockets():
         with suppress(OSError, ValueError, KeyError), socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(ANSWER_S)
+            sock.settimeout(REPLY_TIMEOUT_S)
             sock.connect(path)
             lines = sock.makefile("rw", encoding="utf-8")
             found = json.loads(lines.readline())["node"]
             if node in ("", found):
                 print(json.dumps({"id": 1, **request}), file=lines, flush=True)
-                return {"leaves": is_going_down(), **json.loads(lines.readline())}
+                return {"leaves": is_shutting_down(), **json.loads(lines.readline())}
             problem = f"another node is there: {found}"
-    state = asked("systemctl", "show", "--property=ActiveState", "--value", "gossipd").strip()
+    state = command_output("systemctl", "show", "--property=ActiveState", "--value", "gossipd").strip()
     return {"problem": problem, "state": state}
 
 
-def rewrite(path: str, text: str) -> None:
+def replace_file(path: str, text: str) -> None:
     """Write a file anew, whole or not at all, for the same users as before."""
     before = os.stat(path)
     with tempfile.TemporaryDirectory(prefix=".gossipd-", dir=os.path.dirname(path)) as private:
@@ -152,41 +166,43 @@ def rewrite(path: str, text: str) -> None:
         os.replace(f"{private}/new", path)
 
 
-def secret_file() -> str:
+def find_secret_file() -> str:
     """Return where the node here has its secret or, if none runs, where its service would."""
-    answer = answer_of("", {"do": "run", "line": "set tls.secret --json"})
+    answer = forward_request("", {"do": "run", "line": "set tls.secret --json"})
     found = [*json.loads(answer["lines"][0])[0]["value"]] if answer.get("ok") else []
-    named = tomllib.loads(text_of(SETTINGS)).get("tls", {}).get("secret") or []
+    named = tomllib.loads(read_or_empty(SETTINGS_FILE)).get("tls", {}).get("secret") or []
     found += [named] if isinstance(named, str) else named
-    own = [path for path in found if not path.startswith(CREDENTIALS)]
-    return os.path.realpath(os.path.join(os.path.dirname(SETTINGS), os.path.expanduser([*own, SECRET][0])))
+    own = [path for path in found if not path.startswith(CREDENTIALS_DIR)]
+    return os.path.realpath(
+        os.path.join(os.path.dirname(SETTINGS_FILE), os.path.expanduser([*own, SECRET_FILE][0]))
+    )
 
 
-def hash_of(text: str) -> str:
+def hash_secret(text: str) -> str:
     """Return a hash of a secret or a pass, without its comments."""
     lines = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
     return sha256("\n".join(lines).encode()).hexdigest()
 
 
-def secret_of(new_secret: str, over: str) -> dict[str, Any]:
+def update_secret(new_secret: str, over: str) -> dict[str, Any]:
     """Replace the secret here, unless the new text is empty; return what there is then.
 
     `over` is the hash of what it may replace: somebody else may have done it. No key leaves the machine: a
     secret is told by a hash, with its number, and a pass without its key.
     """
     try:
-        path = secret_file()
+        path = find_secret_file()
     except ValueError:
-        return {"problem": f"{SETTINGS} can't be read"}
+        return {"problem": f"{SETTINGS_FILE} can't be read"}
     try:
         with open(path, "rb") as file:
             is_wide = file.read(2) in (b"\xff\xfe", b"\xfe\xff")  # UTF-16, as PowerShell's `>` writes it
         with open(path, encoding="utf-16" if is_wide else "utf-8-sig") as file:
             text = file.read()
-        if new_secret and hash_of(text) != hash_of(new_secret):
-            if hash_of(text) != over:
+        if new_secret and hash_secret(text) != hash_secret(new_secret):
+            if hash_secret(text) != over:
                 return {"problem": "somebody else is replacing its secret, too", "is_changed": True}
-            rewrite(path, new_secret)
+            replace_file(path, new_secret)
             text = new_secret
     except FileNotFoundError:
         return {"problem": f"{path} is missing; `gossipd install --secret` closes a node"}
@@ -194,27 +210,27 @@ def secret_of(new_secret: str, over: str) -> dict[str, Any]:
         return {"problem": f"{path}: {error.strerror}"}
     except ValueError:
         return {"problem": f"{path} is no secret"}
-    lines = re.findall(rf"^\s*({SECRET_LINE}\S+)", text, re.M)
+    lines = re.findall(rf"^\s*({SECRET_PREFIX}\S+)", text, re.M)
     return {
-        "secrets": {hash_of(line): int(line.split("-")[2]) for line in lines},
-        "certificates": re.findall(f"{PEM}.*?{PEM.replace('BEGIN', 'END')}", text, re.S),
-        "hash": hash_of(text),
+        "secrets": {hash_secret(line): int(line.split("-")[2]) for line in lines},
+        "certificates": re.findall(f"{PEM_BEGIN}.*?{PEM_BEGIN.replace('BEGIN', 'END')}", text, re.S),
+        "hash": hash_secret(text),
     }
 
 
-def next_order(source: BinaryIO) -> dict[str, Any]:
+def serve_requests(source: BinaryIO) -> dict[str, Any]:
     """Do what is asked of the node here, or of its secret; return the first line that is something else."""
     while True:
         order: dict[str, Any] = json.loads(source.readline() or "{}")  # nothing: the other side has given up
         if "node" in order:
-            say(answer_of(order["node"], order["request"]))
+            send_reply(forward_request(order["node"], order["request"]))
         elif "new_secret" in order:
-            say(secret_of(order["new_secret"], order["over"]))
+            send_reply(update_secret(order["new_secret"], order["over"]))
         else:
             return order
 
 
-def take(source: BinaryIO, private: str, size: int, is_package: bool) -> None:
+def receive_program(source: BinaryIO, private: str, size: int, is_package: bool) -> None:
     """Take a program: a Debian package as it is, or an archive, which is unpacked."""
     path = f"{private}/gossipd.deb"
     with open(path, "wb") as file:
@@ -227,7 +243,7 @@ def take(source: BinaryIO, private: str, size: int, is_package: bool) -> None:
         os.unlink(path)
 
 
-def install(package: str) -> str:
+def install_package(package: str) -> str:
     """Install a Debian package without an index, and return the folder of its program, or why it failed."""
     command = ["apt-get", "install", "--yes", "--quiet", "--allow-downgrades", package]
     # Another one may be at work, as on each new machine. In the usual folder for downloads, none would wait.
@@ -246,14 +262,14 @@ def install(package: str) -> str:
     if apt.wait():
         why = [line for line in said if " Depends: " in line] or [line for line in said if line[:2] == "E:"]
         sys.exit(f"gossipd: the Debian package can't be installed: {[*why, *said][0]}")
-    return glob(PACKAGED)[0]
+    return glob(PACKAGE_DIR_GLOB)[0]
 
 
-def run(private: str, brought: dict[str, Any]) -> int:
+def run_gossipd(private: str, brought: dict[str, Any]) -> int:
     """Take a program and its arguments from standard input, run it, and return its exit status."""
     source = sys.stdin.buffer
     if brought.get("size"):
-        take(source, private, brought["size"], brought["is_package"])
+        receive_program(source, private, brought["size"], brought["is_package"])
     wanted = json.loads(source.readline() or "{}")
     if not wanted:
         return 1
@@ -263,20 +279,20 @@ def run(private: str, brought: dict[str, Any]) -> int:
         wanted["args"] += ["--secret", f"{private}/secret"]
     program = brought["program"] or f"{private}/lib"
     if brought["is_package"]:
-        program = install(f"{private}/gossipd.deb")
+        program = install_package(f"{private}/gossipd.deb")
     told = json.dumps([program, f"{program}/gossipd.py", *wanted["args"]]).encode()
-    say({"has_begun": True})  # older versions don't say whether they have changed anything
-    os.environ[REPORTS] = "yes"
-    command = [sys.executable, "-I", "-c", START]
+    send_reply({"has_begun": True})  # older versions don't say whether they have changed anything
+    os.environ[REPORT_VARIABLE] = "yes"
+    command = [sys.executable, "-I", "-c", LAUNCHER]
     return subprocess.run(command, input=told, stderr=subprocess.STDOUT).returncode
 
 
 if __name__ == "__main__":
-    place = space()
-    say(machine(sys.argv[1], place))
-    program = next_order(sys.stdin.buffer)
+    place = choose_staging_dir()
+    send_reply(gather_facts(sys.argv[1], place))
+    program = serve_requests(sys.stdin.buffer)
     try:
         with tempfile.TemporaryDirectory(prefix="gossipd-", dir=place) as folder:
-            sys.exit(run(folder, program) if program else 1)
+            sys.exit(run_gossipd(folder, program) if program else 1)
     except OSError as problem:
         sys.exit(f"gossipd: {'the disk is full' if problem.errno == errno.ENOSPC else problem}")

@@ -21,48 +21,48 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from gossip.config.arguments import Parser
+from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
-from gossip.core.wire.address import PORT, Address
-from gossip.deploy import InstallError, local_install
-from gossip.deploy.bootstrap import HELLO, REPORTS
+from gossip.core.wire.address import DEFAULT_PORT, Address
+from gossip.deploy import DeployError, local_install
+from gossip.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
 from gossip.deploy.fleet import Fleet
-from gossip.deploy.host_list import Machine, machines_of
-from gossip.deploy.layout import COPY
-from gossip.deploy.program_files import archive_for, version
-from gossip.deploy.settings_file import MODES, secret_of
-from gossip.deploy.ssh import Facts, Remote
-from gossip.deploy.target import System
-from gossip.util.formatting import cut
-from gossip.util.paths import place
-from gossip.util.terminal import complain, note, put
+from gossip.deploy.host_list import HostSpec, hosts_from_args
+from gossip.deploy.layout import COPY_DIR
+from gossip.deploy.program_files import build_archive, program_fingerprint
+from gossip.deploy.settings_file import TLS_MODE_BY_PHASE, read_secret_text
+from gossip.deploy.ssh import BootstrapSession, HostFacts
+from gossip.deploy.target import InstallTarget
+from gossip.util.formatting import abbreviate
+from gossip.util.paths import expand_path
+from gossip.util.terminal import print_error, print_lines, print_note
 
 _DONE, _FAILED = 0, 1
-_FOR_HERE: Final = ("machines", "package", "secret")  # files of this machine, whose content is sent
-_PACKAGE: Final = re.compile(r"(.*/)?gossipd_[^_/]+_\w+\.deb")
+_LOCAL_OPTIONS: Final = ("machines", "package", "secret")  # files of this machine, whose content is sent
+_PACKAGE_NAME: Final = re.compile(r"(.*/)?gossipd_[^_/]+_\w+\.deb")
 # What people read of a machine for each end that `here.py` reports. Others say it by their last line.
-_ENDS: Final = {
+_OUTCOME_TEXTS: Final = {
     local_install.MEMBER: "a member",
     local_install.ALONE: "runs, and knows no other member yet; --join leads to one",
     local_install.NO_SYSTEMD: "systemd isn't running there; `gossipd install` says there how to start the node",
     local_install.REMOVED: "removed",
     local_install.PACKAGE_STAYS: "removed, but the Debian package stays; `apt remove gossipd` removes it",
 }
-_MEET_S: Final = 5.0  # how long machines wait for slower ones that they could join through
-_LOOK_EVERY_S: Final = 0.1
-_SEEDS: Final = 3
-_ROOM_BYTES: Final = 100 << 20  # unpacked, copied and compiled
-_ANYWHERE: Final = ("0.0.0.0:", "[::]:")
+_SEED_WAIT_S: Final = 5.0  # how long machines wait for slower ones that they could join through
+_POLL_INTERVAL_S: Final = 0.1
+_SEEDS_MAX: Final = 3
+_REQUIRED_BYTES: Final = 100 << 20  # unpacked, copied and compiled
+_WILDCARD_PREFIXES: Final = ("0.0.0.0:", "[::]:")
 
 
 def install(argv: Sequence[str]) -> int:
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py install",
         description="Run a node as a service, on this machine or by ssh. Run again, it changes what differs.",
         epilog="docs/OPERATIONS.md has more.",
     )
     add = parser.add_argument
-    _add_machines(parser)
+    _add_common_arguments(parser)
     add("--package", metavar="FILE", help="bring them this Debian package, from `make deb`")
     add("--secret", metavar="FILE", help="the cluster's secret, or a pass; it is copied")
     add("--listen", metavar="ADDR", help="an address of this machine that the others reach: 10.0.0.7:5001")
@@ -71,34 +71,34 @@ def install(argv: Sequence[str]) -> int:
     add("--tag", metavar="KEY=VALUE", action="append", default=[], help="what else it says about itself")
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="a setting; repeatable")
     add("--at-first", action="append", default=[], help=argparse.SUPPRESS)  # as --set, in a new file only
-    add("--close", choices=[*MODES], help=argparse.SUPPRESS)  # half of an open cluster
+    add("--close", choices=[*TLS_MODE_BY_PHASE], help=argparse.SUPPRESS)  # half of an open cluster
     args = parser.parse_args(argv)
-    machines = machines_of(args)
-    if args.package and not (machines and _PACKAGE.fullmatch(args.package)):
+    machines = hosts_from_args(args)
+    if args.package and not (machines and _PACKAGE_NAME.fullmatch(args.package)):
         parser.error("--package is a file such as gossipd_VERSION_amd64.deb, for machines that are named")
     if not machines:
-        return _on_this_machine(local_install.install, args)
+        return _run_locally(local_install.install, args)
     if (args.listen or args.name) and len(machines) > 1:
         parser.error("--listen and --name are for one machine; a file for --machines has a line for each")
-    return _install_there(machines, args, _passed(parser, args))
+    return _install_remotely(machines, args, _forwarded_options(parser, args))
 
 
 def uninstall(argv: Sequence[str]) -> int:
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py uninstall",
         description="Stop the service and remove it. Settings, members and the node's key stay.",
     )
-    _add_machines(parser)
+    _add_common_arguments(parser)
     parser.add_argument("--purge", action="store_true", help="remove these, too, with the user gossipd")
     args = parser.parse_args(argv)
-    machines = machines_of(args)
+    machines = hosts_from_args(args)
     if not machines:
-        return _on_this_machine(local_install.uninstall, args)
-    words = ["uninstall", *_passed(parser, args)]
-    return Crew(machines, lambda *_: words, is_plan=args.dry_run).run()
+        return _run_locally(local_install.uninstall, args)
+    words = ["uninstall", *_forwarded_options(parser, args)]
+    return RemoteInstaller(machines, lambda *_: words, is_dry_run=args.dry_run).run()
 
 
-def _add_machines(parser: Parser) -> None:
+def _add_common_arguments(parser: CommandLineParser) -> None:
     add = parser.add_argument
     add("host", nargs="*", metavar="HOST", help="a machine, as ssh takes it, such as root@10.0.0.5")
     add("--machines", metavar="FILE", help="a file with a line for each: root@10.0.0.7 web-7 role=web")
@@ -106,65 +106,71 @@ def _add_machines(parser: Parser) -> None:
     add("--root", metavar="DIR", default="/", help="the machine's files, such as an image's")
 
 
-def _on_this_machine(command: Callable[[argparse.Namespace, System], str], args: argparse.Namespace) -> int:
-    system, end = System(args.root), ""
+def _run_locally(
+    command: Callable[[argparse.Namespace, InstallTarget], str], args: argparse.Namespace
+) -> int:
+    system, end = InstallTarget(args.root), ""
     try:
-        if system.is_whole and not (system.may_give or args.dry_run):
-            raise InstallError("only root can do that: try sudo")
+        if system.is_live_system and not (system.is_superuser or args.dry_run):
+            raise DeployError("only root can do that: try sudo")
         end = command(args, system)
-    except InstallError as error:
+    except DeployError as error:
         # On another machine, this program's name is that of a copy that is soon gone.
-        (note if REPORTS in os.environ else complain)(f"{error}")
+        (print_note if REPORT_VARIABLE in os.environ else print_error)(f"{error}")
         return _FAILED
     finally:
-        if REPORTS in os.environ:
-            put([HELLO + json.dumps({"has_begun": system.has_begun, "end": end})])
+        if REPORT_VARIABLE in os.environ:
+            print_lines([REPLY_PREFIX + json.dumps({"has_begun": system.has_begun, "end": end})])
     return _DONE
 
 
-def _passed(parser: Parser, args: argparse.Namespace) -> list[str]:
+def _forwarded_options(parser: CommandLineParser, args: argparse.Namespace) -> list[str]:
     """Return the options for the machines themselves: all that were given, without those for this one."""
     words: list[str] = []
     for action in parser._actions:
         given = getattr(args, action.dest, None)
-        if action.option_strings and action.dest not in _FOR_HERE and given not in (None, action.default):
+        if (
+            action.option_strings
+            and action.dest not in _LOCAL_OPTIONS
+            and given not in (None, action.default)
+        ):
             (option,) = action.option_strings
             values = given if isinstance(given, list) else [given]
             words += [option if value is True else f"{option}={value}" for value in values]
     return words
 
 
-def _install_there(machines: Sequence[Machine], args: argparse.Namespace, passed: Sequence[str]) -> int:
+def _install_remotely(machines: Sequence[HostSpec], args: argparse.Namespace, passed: Sequence[str]) -> int:
     """Install the service on other machines, which join each other, and return the exit status.
 
     An open cluster gets a secret in two halves: first all nodes speak both plain text and TLS, then only TLS.
     """
-    both, only_tls = MODES
+    both, only_tls = TLS_MODE_BY_PHASE
 
-    def words(machine: Machine, facts: Facts, seeds: Sequence[str]) -> list[str]:
-        own = [f"node.listen={Address(facts.ip, PORT)}"]
+    def words(machine: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
+        own = [f"node.listen={Address(facts.ip, DEFAULT_PORT)}"]
         if seeds and not args.join:
             own.append(f"node.join={','.join(seeds)}")
-        is_closed = facts.runs and not facts.is_open  # and stays so, whatever the others are
-        how = [f"--close={half}"] if may_close and crew.has_open and not is_closed else []
+        is_closed = facts.is_running and not facts.is_unsecured  # and stays so, whatever the others are
+        how = [f"--close={half}"] if may_close and crew.has_unsecured_node and not is_closed else []
         return ["install", *passed, *machine.args, *how, *(f"--at-first={value}" for value in own)]
 
-    package = Path(place(args.package)) if args.package else None
+    package = Path(expand_path(args.package)) if args.package else None
     if package is not None and not os.path.isfile(package):
-        raise ConfigError(f"{cut(args.package)}: there is no such file")
-    secret, half = secret_of(args.secret) or "", both
+        raise ConfigError(f"{abbreviate(args.package)}: there is no such file")
+    secret, half = read_secret_text(args.secret) or "", both
     given = (*args.set, *(word for machine in machines for word in machine.args))
     may_close = bool(secret) and args.root == "/" and not any(word.startswith("tls.mode") for word in given)
-    crew = Crew(machines, words, secret, package, is_plan=args.dry_run)
+    crew = RemoteInstaller(machines, words, secret, package, is_dry_run=args.dry_run)
     failed = crew.run()
-    if may_close and crew.has_open and not (failed or args.dry_run):
-        put(["All that run have the secret, and still speak plain text, too. That ends now:"])
+    if may_close and crew.has_unsecured_node and not (failed or args.dry_run):
+        print_lines(["All that run have the secret, and still speak plain text, too. That ends now:"])
         half = only_tls
         failed = crew.run()
     return failed
 
 
-class Crew:
+class RemoteInstaller:
     """Machines that install or remove their service. One that fails holds up no other.
 
     `words` returns the arguments for a machine, by its facts and some members to join. People read all that a
@@ -173,105 +179,111 @@ class Crew:
 
     def __init__(
         self,
-        machines: Sequence[Machine],
-        words: Callable[[Machine, Facts, Sequence[str]], list[str]],
+        hosts: Sequence[HostSpec],
+        build_args: Callable[[HostSpec, HostFacts, Sequence[str]], list[str]],
         secret: str = "",
         package: Path | None = None,
         *,
-        is_plan: bool = False,
+        is_dry_run: bool = False,
     ) -> None:
-        self._machines, self._words, self._is_plan = machines, words, is_plan
+        self._hosts, self._build_args, self._is_dry_run = hosts, build_args, is_dry_run
         self._secret, self._package = secret, package
         self._fleet = Fleet()
-        self._turn = Lock()  # of running nodes, which restart one after the other
-        self._broken = ""  # the one that didn't get ready again; no other restarts after it
-        self._met: dict[str, Facts] = {}
+        self._restart_lock = Lock()  # of running nodes, which restart one after the other
+        self._broken_host = ""  # the one that didn't get ready again; no other restarts after it
+        self._facts: dict[str, HostFacts] = {}
         self._failed: set[str] = set()
-        self._first_at = 0.0
+        self._first_connected_at = 0.0
 
     @property
-    def has_open(self) -> bool:
+    def has_unsecured_node(self) -> bool:
         """Whether an open node runs on one of those machines that have been reached."""
-        return any(facts.is_open for facts in self._met.values())
+        return any(facts.is_unsecured for facts in self._facts.values())
 
     def run(self) -> int:
         with tempfile.TemporaryDirectory(prefix="gossipd-") as folder:
-            self._fleet.board.begin([machine.where for machine in self._machines])
-            self._fleet.each(partial(self._visit, Path(folder)), self._machines)
+            self._fleet.board.add_hosts([machine.destination for machine in self._hosts])
+            self._fleet.run_parallel(partial(self._process_host, Path(folder)), self._hosts)
         if not self._failed:
             return _DONE
-        failed = f"{len(self._failed)} of {len(self._machines)} failed"
-        put([f"{failed}: mend that, then run the same command again"])
+        failed = f"{len(self._failed)} of {len(self._hosts)} failed"
+        print_lines([f"{failed}: mend that, then run the same command again"])
         return _FAILED
 
-    def _visit(self, folder: Path, machine: Machine) -> None:
+    def _process_host(self, folder: Path, machine: HostSpec) -> None:
         said: list[str] = []
 
         def tell(line: str) -> None:
             said.append(line)
-            self._fleet.board.tell(machine.where, line)
+            self._fleet.board.update(machine.destination, line)
 
         def work() -> None:
-            with closing(self._fleet.reach(machine.where, machine.where)) as remote:
-                self._first_at = self._first_at or time.monotonic()
-                self._met[machine.where] = remote.facts
-                self._bring_program(remote, folder, partial(self._fleet.board.tell, machine.where))
-                self._run(machine, remote, tell)
-                if end := _ENDS.get(remote.report.get("end", "")):
+            with closing(self._fleet.connect(machine.destination, machine.destination)) as remote:
+                self._first_connected_at = self._first_connected_at or time.monotonic()
+                self._facts[machine.destination] = remote.facts
+                self._provide_program(remote, folder, partial(self._fleet.board.update, machine.destination))
+                self._run_on_host(machine, remote, tell)
+                if end := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
                     said.append(end)
 
-        if problem := self._fleet.problem(work):
-            self._failed.add(machine.where)
+        if problem := self._fleet.capture_error(work):
+            self._failed.add(machine.destination)
             said = [problem]
-        first, *others = (said or ["nothing to do"])[0 if self._is_plan else -1 :]
-        self._fleet.board.end(machine.where, first, others)
+        first, *others = (said or ["nothing to do"])[0 if self._is_dry_run else -1 :]
+        self._fleet.board.finish(machine.destination, first, others)
 
-    def _bring_program(self, remote: Remote, folder: Path, tell: Callable[[str], None]) -> None:
+    def _provide_program(self, remote: BootstrapSession, folder: Path, tell: Callable[[str], None]) -> None:
         """Let a machine use the right program: one that it has, or else this one."""
         package, facts = self._package, remote.facts
         if package is None:
-            fit = [there for there, found in facts.programs.items() if found == version(facts.suffix)]
+            fit = [
+                there for there, found in facts.programs.items() if found == program_fingerprint(facts.suffix)
+            ]
         else:
-            has_it = package.name.split("_")[1] == facts.package
-            fit = [there for there in facts.programs if has_it and there != COPY]
+            has_it = package.name.split("_")[1] == facts.package_version
+            fit = [there for there in facts.programs if has_it and there != COPY_DIR]
         if fit:
-            remote.use(fit[0])
+            remote.use_program(fit[0])
             return
-        if facts.free < _ROOM_BYTES:
-            free, needs = facts.free >> 20, _ROOM_BYTES >> 20
-            raise InstallError(f"the disk is full: {free} MiB are free, and gossipd needs {needs}")
+        if facts.free_bytes < _REQUIRED_BYTES:
+            free, needs = facts.free_bytes >> 20, _REQUIRED_BYTES >> 20
+            raise DeployError(f"the disk is full: {free} MiB are free, and gossipd needs {needs}")
         tell("gets the program")
-        remote.bring(package or archive_for(facts.suffix, facts.libc, folder))
+        remote.upload_program(package or build_archive(facts.suffix, facts.libc, folder))
 
-    def _run(self, machine: Machine, remote: Remote, tell: Callable[[str], None]) -> None:
-        words = self._words(machine, remote.facts, self._seeds(machine.where))
-        runs = remote.facts.runs
+    def _run_on_host(self, machine: HostSpec, remote: BootstrapSession, tell: Callable[[str], None]) -> None:
+        words = self._build_args(machine, remote.facts, self._choose_seeds(machine.destination))
+        runs = remote.facts.is_running
         if runs:
-            self._fleet.board.tell(machine.where, "waits for its turn")
-        with self._turn if runs else nullcontext():
-            if runs and self._broken:
-                raise InstallError(f"runs as before, because {self._broken} isn't ready")
+            self._fleet.board.update(machine.destination, "waits for its turn")
+        with self._restart_lock if runs else nullcontext():
+            if runs and self._broken_host:
+                raise DeployError(f"runs as before, because {self._broken_host} isn't ready")
             try:
-                remote.run(words, self._secret, tell)
-            except InstallError:
+                remote.run_program(words, self._secret, tell)
+            except DeployError:
                 if runs and remote.report.get("has_begun"):  # and not only refused
-                    self._broken = machine.where
+                    self._broken_host = machine.destination
                 raise
 
-    def _seeds(self, own: str) -> list[str]:
+    def _choose_seeds(self, own: str) -> list[str]:
         """Return the addresses of some machines that a new one can join through, first those that run.
 
         Machines that answer late aren't waited for, unless ssh asks the user something.
         """
-        while others := {machine.where for machine in self._machines} - self._met.keys() - self._failed:
-            is_late = time.monotonic() > self._first_at + _MEET_S
-            if (is_late and not self._fleet.asked & others) or self._fleet.stopped.wait(_LOOK_EVERY_S):
+        while others := {machine.destination for machine in self._hosts} - self._facts.keys() - self._failed:
+            is_late = time.monotonic() > self._first_connected_at + _SEED_WAIT_S
+            if (is_late and not self._fleet.prompted_hosts & others) or self._fleet.stopped.wait(
+                _POLL_INTERVAL_S
+            ):
                 break
-        met = [machine.where for machine in self._machines if machine.where in self._met]
-        fit = [self._met[where] for where in met if where not in {own, *self._failed}]
-        return [_address(facts) for facts in sorted(fit, key=lambda facts: not facts.runs)[:_SEEDS]]
+        met = [machine.destination for machine in self._hosts if machine.destination in self._facts]
+        fit = [self._facts[where] for where in met if where not in {own, *self._failed}]
+        return [
+            _node_address(facts) for facts in sorted(fit, key=lambda facts: not facts.is_running)[:_SEEDS_MAX]
+        ]
 
 
-def _address(facts: Facts) -> str:
-    is_usable = facts.known_as and not facts.known_as.startswith(_ANYWHERE)
-    return facts.known_as if is_usable else str(Address(facts.ip, PORT))
+def _node_address(facts: HostFacts) -> str:
+    is_usable = facts.node_address and not facts.node_address.startswith(_WILDCARD_PREFIXES)
+    return facts.node_address if is_usable else str(Address(facts.ip, DEFAULT_PORT))

@@ -13,21 +13,21 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gossip.deploy import InstallError, layout, service
-from gossip.deploy.layout import COPY
-from gossip.deploy.program_files import own_files, package_files, version
-from gossip.deploy.settings_file import MODES, secret_of, settings_of
-from gossip.deploy.target import System, run
-from gossip.util.program import PAGES, ROOT, python, unit
-from gossip.util.terminal import put
+from gossip.deploy import DeployError, layout, service
+from gossip.deploy.layout import COPY_DIR
+from gossip.deploy.program_files import dependency_files, program_fingerprint, source_files
+from gossip.deploy.settings_file import TLS_MODE_BY_PHASE, prepare_settings, read_secret_text
+from gossip.deploy.target import InstallTarget, run_tool
+from gossip.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
+from gossip.util.terminal import print_lines
 
 # How an installation or a removal can end, for `install_command.py` on the machine that has ordered it.
 MEMBER, ALONE, NO_SYSTEMD = "member", "alone", "no systemd"
 REMOVED, PACKAGE_STAYS = "removed", "package stays"
 # What the unit's ProtectHome and PrivateTmp hide.
-_HIDDEN: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
-_SYSTEM: Final = ("/usr/bin", "/usr/local/bin")
-_COMMAND: Final = """\
+_HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
+_SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
+_LAUNCHER_TEMPLATE: Final = """\
 #!{python}
 import sys
 
@@ -39,171 +39,189 @@ if __name__ == "__main__":  # and not in processes that it starts
 """
 
 
-def install(args: argparse.Namespace, system: System) -> str:
+def install(args: argparse.Namespace, system: InstallTarget) -> str:
     """Make what is missing, and start it. Return how it ended, unless the last line says that."""
     os.umask(0o022)  # another user runs the program, and nobody else may write there
-    if MODES.get(args.close) == "require":
-        service.wait_for_all(_tell)
-    text, settings, new = settings_of(args, system)
-    where = place(system)
-    wanted, older = layout.service(text, secret_of(args.secret)), list[str]()
-    if not (system.may_give or system.is_whole):  # an ordinary user makes no users, even in a folder
+    if TLS_MODE_BY_PHASE.get(args.close) == "require":
+        service.wait_for_tls_peers(_print_line)
+    text, settings, new = prepare_settings(args, system)
+    where = choose_location(system)
+    wanted, older = layout.base_resources(text, read_secret_text(args.secret)), list[str]()
+    if not (
+        system.is_superuser or system.is_live_system
+    ):  # an ordinary user makes no users, even in a folder
         del wanted[0]
-    if where.folder.is_relative_to(layout.PACKAGE):
-        wanted += layout.packaged()
-        older = [path for path in layout.BEFORE_PACKAGE if system.exists(path)]
+    if where.directory.is_relative_to(layout.PACKAGE_DIR):
+        wanted += layout.package_resources()
+        older = [path for path in layout.SHADOWING_PATHS if system.exists(path)]
     else:
-        wanted += layout.program(version() if where.is_copy else "", where.command(), where.unit())
-    todo = [item for item in wanted if not system.has(item)]
+        wanted += layout.program_resources(
+            program_fingerprint() if where.is_copy else "", where.launcher_text(), where.unit_text()
+        )
+    todo = [item for item in wanted if not system.is_up_to_date(item)]
     changed = {*older, *(item.path for item in todo)}
-    has_systemd = system.is_whole and service.has_systemd()
+    has_systemd = system.is_live_system and service.has_systemd()
     system.has_begun = not args.dry_run
     if has_systemd:
-        changed |= _not_taken(system, changed, args.dry_run)
+        changed |= _track_pending_changes(system, changed, args.dry_run)
     _remove(older, args, system)
     for item in todo:
         is_new = not system.exists(item.path)
         if args.dry_run:
-            _tell(f"would {'make' if is_new else 'change'} {_named(item.path)}")
+            _print_line(f"would {'make' if is_new else 'change'} {_describe_path(item.path)}")
         else:
-            system.make(item)
-            _tell(f"{'made' if is_new else 'changed'} {_named(item.path)}")
-        if args.dry_run and item.path == layout.SETTINGS:
-            put(f"    {line}" for line in new)
+            system.apply(item)
+            _print_line(f"{'made' if is_new else 'changed'} {_describe_path(item.path)}")
+        if args.dry_run and item.path == layout.SETTINGS_FILE:
+            print_lines(f"    {line}" for line in new)
     if not (args.dry_run or where.is_copy):  # the service's user may not write there
-        compileall.compile_dir(where.folder / "gossip", quiet=2)
+        compileall.compile_dir(where.directory / "gossip", quiet=2)
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
         closes = "--set tls.mode=require" if settings.tls.secret else "--secret"
-        _tell(f"careful: anybody who can reach this node can join; {closes} closes the cluster")
+        _print_line(f"careful: anybody who can reach this node can join; {closes} closes the cluster")
     if not has_systemd:
-        return _without_systemd(where, args) if system.is_whole else ""
-    act = layout.act(changed, _runs())
+        return _print_manual_start(where, args) if system.is_live_system else ""
+    act = layout.service_action(changed, _is_service_running())
     if args.dry_run:
-        _tell(f"would {act} the service" if act else "nothing to do")
+        _print_line(f"would {act} the service" if act else "nothing to do")
         return ""
     if act:
-        run("systemctl", "daemon-reload")
-        service.do(act)
-        system.at(layout.NOT_TAKEN).unlink(missing_ok=True)
-        _tell(f"{act}ed the service")
-    others = service.wait_ready(settings, _tell)
+        run_tool("systemctl", "daemon-reload")
+        service.control_service(act)
+        system.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
+        _print_line(f"{act}ed the service")
+    others = service.wait_ready(settings, _print_line)
     return "" if others is None else MEMBER if others else ALONE
 
 
-def _runs() -> bool:
-    return service.state() in ("active", "activating", "reloading")
+def _is_service_running() -> bool:
+    return service.active_state() in ("active", "activating", "reloading")
 
 
-def _tell(line: str) -> None:
-    put([line])
+def _print_line(line: str) -> None:
+    print_lines([line])
 
 
-def _not_taken(system: System, changed: Collection[str], is_dry: bool) -> set[str]:
+def _track_pending_changes(system: InstallTarget, changed: Collection[str], is_dry: bool) -> set[str]:
     """Return what an installation that was interrupted has changed; note for the next one what this does."""
-    before = (system.text(layout.NOT_TAKEN) or "").split()
+    before = (system.read_text(layout.PENDING_CHANGES_FILE) or "").split()
     if changed and not is_dry:
-        system.make(layout.Item("file", layout.NOT_TAKEN, "\n".join([*before, *changed])))
+        system.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
     return {*before}
 
 
-def _without_systemd(where: Place, args: argparse.Namespace) -> str:
+def _print_manual_start(where: ProgramLocation, args: argparse.Namespace) -> str:
     this = "After the installation, this" if args.dry_run else "This"
-    _tell(f"systemd isn't running here. {this} starts the node:")
-    put(f"    {line}" for line in service.by_hand(where.unit()))
+    _print_line(f"systemd isn't running here. {this} starts the node:")
+    print_lines(f"    {line}" for line in service.manual_start_commands(where.unit_text()))
     return NO_SYSTEMD
 
 
-def _remove(paths: Iterable[str], args: argparse.Namespace, system: System) -> None:
+def _remove(paths: Iterable[str], args: argparse.Namespace, system: InstallTarget) -> None:
     for path in paths:
         if not args.dry_run:
             system.remove(path)
-        _tell(f"{'would remove' if args.dry_run else 'removed'} {_named(path)}")
+        _print_line(f"{'would remove' if args.dry_run else 'removed'} {_describe_path(path)}")
 
 
-def _named(path: str) -> str:
+def _describe_path(path: str) -> str:
     return f"the user {path}" if path == layout.USER else path
 
 
-def uninstall(args: argparse.Namespace, system: System) -> str:
+def uninstall(args: argparse.Namespace, system: InstallTarget) -> str:
     """Stop the service and remove what belongs to it; return how it ended, or raise InstallError."""
-    parts = (*layout.REMOVED, *(layout.PURGED if args.purge else ()))
-    found = [*_by_hand(system), *filter(system.exists, parts)]
+    parts = (*layout.UNINSTALL_PATHS, *(layout.PURGE_PATHS if args.purge else ()))
+    found = [*_manually_copied_paths(system), *filter(system.exists, parts)]
     if not found:
-        _tell("gossipd isn't installed here")
+        _print_line("gossipd isn't installed here")
         return ""
     system.has_begun = not args.dry_run
-    has_service = system.is_whole and service.has_systemd() and not args.dry_run
-    if has_service and _runs():
-        service.do("stop")
-        _tell("stopped the service")
+    has_service = system.is_live_system and service.has_systemd() and not args.dry_run
+    if has_service and _is_service_running():
+        service.control_service("stop")
+        _print_line("stopped the service")
     if has_service and args.purge:  # programs of the node may still run, and then its user can't be removed
-        with suppress(InstallError):  # systemd has forgotten the service, as nothing of it runs
-            run("systemctl", "kill", "--signal=KILL", "gossipd")
+        with suppress(DeployError):  # systemd has forgotten the service, as nothing of it runs
+            run_tool("systemctl", "kill", "--signal=KILL", "gossipd")
     _remove(found, args, system)
     if has_service:
-        run("systemctl", "daemon-reload")
-    has_package = system.at(layout.PACKAGE).exists()
+        run_tool("systemctl", "daemon-reload")
+    has_package = system.locate(layout.PACKAGE_DIR).exists()
     if has_package:
-        _tell("the Debian package stays; `apt remove gossipd` removes it")
-    if not args.purge and system.exists(layout.DATA):
-        _tell(f"kept {layout.CONFIG} and {layout.DATA}; --purge removes them, too")
+        _print_line("the Debian package stays; `apt remove gossipd` removes it")
+    if not args.purge and system.exists(layout.DATA_DIR):
+        _print_line(f"kept {layout.CONFIG_DIR} and {layout.DATA_DIR}; --purge removes them, too")
     return "" if args.dry_run else PACKAGE_STAYS if has_package else REMOVED
 
 
-def _by_hand(system: System) -> list[str]:
+def _manually_copied_paths(system: InstallTarget) -> list[str]:
     """Return what somebody has copied to the program's folder, but nothing of a clone or of this program."""
-    folder = system.at(layout.BY_HAND)
+    folder = system.locate(layout.MANUAL_INSTALL_DIR)
     if folder == ROOT or (folder / ".git").exists() or not (folder / "gossipd.py").exists():
         return []
-    return [f"{layout.BY_HAND}/{path.name}" for name in layout.COPIED for path in folder.glob(name)]
+    return [
+        f"{layout.MANUAL_INSTALL_DIR}/{path.name}"
+        for name in layout.MANUAL_INSTALL_GLOBS
+        for path in folder.glob(name)
+    ]
 
 
 # The program that a service would run, and whether a service could read it there.
 
 
-class Place(NamedTuple):
+class ProgramLocation(NamedTuple):
     """A program with the Python that runs it. It is a copy if the one that runs now can't be used."""
 
     python: Path
-    folder: Path
-    pages: Path
+    directory: Path
+    manual: Path
     is_copy: bool
 
-    def unit(self) -> str:
-        return unit(self.python, self.folder, self.pages)
+    def unit_text(self) -> str:
+        return render_systemd_unit(self.python, self.directory, self.manual)
 
-    def command(self) -> str:
-        return _COMMAND.format(python=self.python, folder=str(self.folder))
+    def launcher_text(self) -> str:
+        return _LAUNCHER_TEMPLATE.format(python=self.python, folder=str(self.directory))
 
 
-def place(system: System) -> Place:
+def choose_location(system: InstallTarget) -> ProgramLocation:
     """Return what a service on this machine runs: this program where it is, or a copy; raise InstallError."""
-    used, folder = python(), Path(COPY)
-    if system.is_whole and folder != ROOT:
-        read = [used, used.resolve(), Path(sys.base_prefix), *own_files().values(), *package_files().values()]
+    used, folder = python_executable(), Path(COPY_DIR)
+    if system.is_live_system and folder != ROOT:
+        read = [
+            used,
+            used.resolve(),
+            Path(sys.base_prefix),
+            *source_files().values(),
+            *dependency_files().values(),
+        ]
         if not any(map(_is_hidden, read)):
-            return Place(used, ROOT, PAGES, False)
-    return Place(_system_python(system), folder, folder / "gossip" / "manual", True)
+            return ProgramLocation(used, ROOT, MANUAL_DIR, False)
+    return ProgramLocation(_system_python(system), folder, folder / "gossip" / "manual", True)
 
 
 def _is_hidden(path: Path) -> bool:
     """Return whether a service can't read a file or folder, as it runs as another user and without homes."""
     path = path.absolute()
-    return not path.stat().st_mode & stat.S_IROTH or _is_out_of_reach(path.parent)
+    return not path.stat().st_mode & stat.S_IROTH or _is_inaccessible(path.parent)
 
 
 @cache
-def _is_out_of_reach(folder: Path) -> bool:
-    if folder in _HIDDEN or not folder.stat().st_mode & stat.S_IXOTH:
+def _is_inaccessible(folder: Path) -> bool:
+    if folder in _HIDDEN_DIRS or not folder.stat().st_mode & stat.S_IXOTH:
         return True
-    return folder != folder.parent and _is_out_of_reach(folder.parent)
+    return folder != folder.parent and _is_inaccessible(folder.parent)
 
 
-def _system_python(system: System) -> Path:
+def _system_python(system: InstallTarget) -> Path:
     """Return a Python of the machine that can load what was built for this one."""
     name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
-    for folder in _SYSTEM:
-        if os.path.lexists(system.at(f"{folder}/{name}")):
+    for folder in _SYSTEM_BIN_DIRS:
+        if os.path.lexists(system.locate(f"{folder}/{name}")):
             return Path(folder, name)
-    here = f"a service can't use the one in {sys.base_prefix}" if system.is_whole else f"not in {system.root}"
-    raise InstallError(f"expected {name} in {' or '.join(_SYSTEM)}; {here}")
+    here = (
+        f"a service can't use the one in {sys.base_prefix}"
+        if system.is_live_system
+        else f"not in {system.root}"
+    )
+    raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {here}")

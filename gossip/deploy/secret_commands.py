@@ -18,17 +18,17 @@ from ipaddress import IPv6Address
 from typing import Final
 
 from gossip.config import secret_file
-from gossip.config.arguments import Parser
-from gossip.config.loader import ConfigError, checked, load_settings
-from gossip.config.own_address import ascii_name
-from gossip.config.secret_file import step_of, successors, written
-from gossip.core.text import clean
+from gossip.config.arguments import CommandLineParser
+from gossip.config.loader import ConfigError, load_settings, validate_setting
+from gossip.config.own_address import to_ascii_hostname
+from gossip.config.secret_file import format_secrets, next_rotation_step, rotation_step_number
+from gossip.core.text import normalize_text
 from gossip.core.wire.address import split_host_port
-from gossip.deploy.host_list import machines_of
-from gossip.deploy.secret_rotation import Replacement, _replace, _secrets_in, is_one_of
-from gossip.net.tls.secret import pass_for
-from gossip.util.formatting import cut
-from gossip.util.terminal import put
+from gossip.deploy.host_list import hosts_from_args
+from gossip.deploy.secret_rotation import SecretRotation, load_secrets, matches_host, save_secrets
+from gossip.net.tls.secret import issue_pass as pass_for
+from gossip.util.formatting import abbreviate
+from gossip.util.terminal import print_lines
 
 _STEPS: Final = {
     1: "the nodes will accept a new secret besides",
@@ -38,7 +38,7 @@ _STEPS: Final = {
 
 
 def secret(argv: Sequence[str]) -> int:
-    parser = Parser(
+    parser = CommandLineParser(
         prog="gossipd.py secret",
         description="Print a new secret, which closes a cluster: `gossipd.py secret > cluster.secret`.",
         epilog="Start every node with `--secret cluster.secret`. docs/SECRET.md has more.",
@@ -57,25 +57,31 @@ def secret(argv: Sequence[str]) -> int:
     if args.replace:
         if args.next:
             parser.error("give either --replace or --next")
-        machines = [each for each in machines_of(args) if not is_one_of(args.without, each.where)]
+        machines = [
+            each for each in hosts_from_args(args) if not matches_host(args.without, each.destination)
+        ]
         if not machines:
             parser.error("expected the machines: `gossipd.py secret --replace cluster.secret web-1 web-2`")
-        return Replacement(args.replace).run(machines, args.without)
+        return SecretRotation(args.replace).run(machines, args.without)
     if args.host or args.machines or args.without:
         parser.error("machines are for --replace FILE")
     if args.next is None:
-        _print_privately(written([secret_file.new_secret()]))
+        _print_privately(format_secrets([secret_file.generate_secret()]))
         return 0
-    secrets = successors(_secrets_in(args.next))
-    _replace(args.next, written(secrets))
-    step = step_of(secrets)
+    secrets = next_rotation_step(load_secrets(args.next))
+    save_secrets(args.next, format_secrets(secrets))
+    step = rotation_step_number(secrets)
     again = "; then do this again" if step < 3 else ", and it is replaced"
-    put([f"step {step} of 3: {_STEPS[step]}. Copy {cut(args.next)} to all nodes and `reload` them{again}."])
+    print_lines(
+        [
+            f"step {step} of 3: {_STEPS[step]}. Copy {abbreviate(args.next)} to all nodes and `reload` them{again}."
+        ]
+    )
     return 0
 
 
-def issue(argv: Sequence[str]) -> int:
-    parser = Parser(
+def issue_pass(argv: Sequence[str]) -> int:
+    parser = CommandLineParser(
         prog="gossipd.py pass",
         description="Print a pass, with which a node at these addresses can join, but admit nobody.",
         epilog="On that machine, it takes the place of the secret: `--secret web-7.pass`.",
@@ -83,25 +89,25 @@ def issue(argv: Sequence[str]) -> int:
     parser.add_argument("hosts", nargs="+", metavar="ADDRESS", help="an IP of the machine, or its name")
     parser.add_argument("--secret", metavar="FILE", help="the cluster's secret")
     args = parser.parse_args(argv)
-    hosts = [_host(text) for text in args.hosts]
+    hosts = [_parse_host(text) for text in args.hosts]
     path = args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     if not path:
         parser.error("expected --secret with the file of the cluster's secret")
-    _print_privately(pass_for(hosts, _secrets_in(path)))
+    _print_privately(pass_for(hosts, load_secrets(path)))
     return 0
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     """Return the host in an address, which may have a port; raise ConfigError."""
-    text = clean(text)
+    text = normalize_text(text)
     with suppress(ValueError):
         text = f"[{IPv6Address(text)}]"
     try:
-        (address,) = checked("node.join", [text])
+        (address,) = validate_setting("node.join", [text])
         host = split_host_port(address)[0].strip("[]")
-        return host if ":" in host else ascii_name(host)
+        return host if ":" in host else to_ascii_hostname(host)
     except (ConfigError, ValueError):
-        raise ConfigError(f"{cut(text)}: expected an IP or a name, such as 10.0.0.7") from None
+        raise ConfigError(f"{abbreviate(text)}: expected an IP or a name, such as 10.0.0.7") from None
 
 
 def _print_privately(text: str) -> None:
@@ -111,4 +117,4 @@ def _print_privately(text: str) -> None:
         mode = os.fstat(output).st_mode
         if stat.S_ISREG(mode):
             os.fchmod(output, stat.S_IMODE(mode) & ~0o077)
-    put([text.rstrip("\n")])
+    print_lines([text.rstrip("\n")])

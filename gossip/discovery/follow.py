@@ -26,29 +26,34 @@ from secrets import token_hex
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from gossip.config.arguments import Parser
-from gossip.control.call import DONE, NO_NODE, REFUSED, USAGE
-from gossip.control.client import LIVE, Link
-from gossip.control.progress import telling
-from gossip.control.sockets import Ambiguous, SocketError, reach
-from gossip.core.text import count, printable
-from gossip.discovery import Failed
-from gossip.util.paths import place
-from gossip.util.program import shipped
-from gossip.util.terminal import complain, discard
-from gossip.util.text_file import Unreadable, read_kept
+from gossip.config.arguments import CommandLineParser
+from gossip.control.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
+from gossip.control.client import LIVE_STATUSES, ControlClient
+from gossip.control.progress import progress_note
+from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.core.text import format_count, printable
+from gossip.discovery import FollowError
+from gossip.util.paths import expand_path
+from gossip.util.program import list_shipped_directory
+from gossip.util.terminal import print_error, redirect_to_null
+from gossip.util.text_file import UnreadableError, read_verbatim
 
 if TYPE_CHECKING:
     from gossip.discovery.templates import Template
 
-_DIAL_EVERY_S = 1.0
-_ANSWER_S = 30.0
-_LOOK_EVERY_S = 10.0  # not everything that a template can show is news, and the template may have changed
-_AGAIN_S = 1.0  # after a problem
-_WAITS_MAX = 10  # news that doesn't end delays a write by this many times `--wait-s`
-_REUNION_S = 30.0  # a restarted node has found one member, and should know of all others by then
-_COMMAND_S = 60.0
-_IN_PLACE = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)  # the file may be written, its folder not
+_RECONNECT_INTERVAL_S = 1.0
+_REPLY_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 10.0  # not everything that a template can show is news, and the template may have changed
+_RETRY_S = 1.0  # after a problem
+_DEBOUNCE_PERIODS_MAX = 10  # news that doesn't end delays a write by this many times `--wait-s`
+_REJOIN_GRACE_S = 30.0  # a restarted node has found one member, and should know of all others by then
+_COMMAND_TIMEOUT_S = 60.0
+_IN_PLACE_ERRNOS = (
+    errno.EBUSY,
+    errno.EROFS,
+    errno.EACCES,
+    errno.EPERM,
+)  # the file may be written, its folder not
 _OUTPUT_MAX = 64 << 20  # a hosts file that blocks all advertisers has 6 MiB
 _EPILOG = """\
 These templates come with gossipd: {}.
@@ -73,16 +78,16 @@ These filters choose among them:
   tagged(role="web")          those with this tag; tagged("canary") with any value, tagged("zone=") without it
   at_port("http")             those with a port in the tag `http`, which becomes their address and port
 """
-_NODE = "the node's name, port, ip:port or control socket; not needed if you run only one"
+_SOCKET_HELP = "the node's name, port, ip:port or control socket; not needed if you run only one"
 
 
-class CommandFailed(Failed):
+class ExecError(FollowError):
     """The file is written, but the command failed."""
 
 
 def main(argv: Sequence[str]) -> int:
     """Follow until a signal comes or, with --once, until the file is written; return the exit status."""
-    args = _arguments(argv)
+    args = _parse_arguments(argv)
     from gossip.discovery import templates  # needs Jinja2, and --help doesn't
 
     try:
@@ -93,24 +98,24 @@ def main(argv: Sequence[str]) -> int:
             if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` has it ignored
                 signal.signal(signal.SIGINT, follower.stop)
         follower.run()
-    except (Failed, SocketError) as problem:
-        _say(problem)
-        if isinstance(problem, templates.TemplateProblem | Ambiguous):
-            return USAGE
-        return REFUSED if isinstance(problem, Failed) else NO_NODE
+    except (FollowError, SocketError) as problem:
+        _print_status(problem)
+        if isinstance(problem, templates.TemplateError | AmbiguousNodeError):
+            return EXIT_USAGE
+        return EXIT_REFUSED if isinstance(problem, FollowError) else EXIT_NO_NODE
     except KeyboardInterrupt:
         if args.once:
             raise
     except BrokenPipeError:
-        discard(sys.stdout)
-    return DONE
+        redirect_to_null(sys.stdout)
+    return EXIT_OK
 
 
-def _arguments(argv: Sequence[str]) -> argparse.Namespace:
-    parser = Parser(
+def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    parser = CommandLineParser(
         prog="gossipd.py follow",
         description="Keep a file up to date with the live members of a running node.",
-        epilog=_EPILOG.format(", ".join(shipped("templates"))),
+        epilog=_EPILOG.format(", ".join(list_shipped_directory("templates"))),
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
@@ -122,7 +127,7 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--var", metavar="NAME=VALUE", action="append", default=[], help="what a template takes; repeatable")
     add("--once", action="store_true", help="write the file once, for scripts and cron")
     add("--wait-s", metavar="S", type=float, default=1.0, help="write after S quiet seconds (default 1)")
-    add("--socket", metavar="NODE", help=_NODE)
+    add("--socket", metavar="NODE", help=_SOCKET_HELP)
     args = parser.parse_args(argv)
     for each in args.var:
         if not each.partition("=")[0].isidentifier() or "=" not in each:
@@ -135,7 +140,7 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"argument --exec: {error}")
     if args.command and shutil.which(args.command[0]) is None:
         parser.error(f"argument --exec: there is no program {args.command[0]}")
-    args.path = None if args.output == "-" else Path(place(args.output)).resolve()
+    args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
     if args.path is None:
         args.once, args.command = True, []
     elif os.path.exists(args.path) and not os.path.isfile(args.path):
@@ -149,7 +154,7 @@ class Follower:
     def __init__(self, args: argparse.Namespace, template: Template) -> None:
         self._args, self._template = args, template
         self._known: set[str] = set()  # the live members at the last look that counted
-        self._reunion_until = 0.0
+        self._grace_until = 0.0
         self._problem = "" if args.once else "it has just begun"  # so the first look is told of
         self._is_busy = self._is_stopping = False
 
@@ -165,78 +170,78 @@ class Follower:
         where, is_away = self._args.socket, False
         while True:
             try:
-                with telling(partial("waiting for {} to answer".format, where or "the node")):
-                    link = Link(reach(where), _ANSWER_S)
+                with progress_note(partial("waiting for {} to answer".format, where or "the node")):
+                    link = ControlClient(connect_to_node(where), _REPLY_TIMEOUT_S)
                 with closing(link) as node:
                     where = where or node.address  # not another one, should this one end
                     if is_away:
-                        _say(f"{node.address} is there")
+                        _print_status(f"{node.address} is there")
                         is_away = False
                     self.follow(node)
                     return
             except SocketError as error:
-                if self._args.once or isinstance(error, Ambiguous):
+                if self._args.once or isinstance(error, AmbiguousNodeError):
                     raise
                 if not is_away:
-                    _say(f"{error}; {self._args.output} stays as it is until a node answers")
+                    _print_status(f"{error}; {self._args.output} stays as it is until a node answers")
                 is_away = True
-            sleep(_DIAL_EVERY_S)
+            sleep(_RECONNECT_INTERVAL_S)
 
-    def follow(self, node: Link) -> None:
+    def follow(self, node: ControlClient) -> None:
         """Write the file whenever something changes, until the node ends the connection, or just `--once`."""
-        node.ask(do="follow")
-        self._reunion_until = monotonic() + _REUNION_S
+        node.request(do="follow")
+        self._grace_until = monotonic() + _REJOIN_GRACE_S
         while True:
-            looked = self._look(node)
-            wait_s = _LOOK_EVERY_S
+            looked = self._fetch_when_quiet(node)
+            wait_s = _POLL_INTERVAL_S
             try:
-                self._check(node, looked)
+                self._require_complete_view(node, looked)
                 if not self._update(looked["picture"]) and self._problem:
-                    _say(f"{self._args.output} is up to date")
+                    _print_status(f"{self._args.output} is up to date")
                 self._problem = ""
-            except Failed as problem:
+            except FollowError as problem:
                 if self._args.once:
                     raise
                 if str(problem) != self._problem:
-                    _say(problem)
+                    _print_status(problem)
                 self._problem = str(problem)
-                wait_s = _AGAIN_S
+                wait_s = _RETRY_S
             if self._is_stopping:
                 raise KeyboardInterrupt
             if self._args.once:
                 return
-            _has_news(node, wait_s)
+            _wait_for_update(node, wait_s)
 
-    def _look(self, node: Link) -> dict[str, Any]:
+    def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
         """Return what the node knows, once there has been no news for a moment."""
         wait_s = self._args.wait_s
-        deadline = monotonic() + _WAITS_MAX * wait_s
+        deadline = monotonic() + _DEBOUNCE_PERIODS_MAX * wait_s
         while True:
             quiet_at = monotonic() + wait_s
             while (left_s := min(quiet_at, deadline) - monotonic()) > 0:
-                if _has_news(node, left_s):
+                if _wait_for_update(node, left_s):
                     quiet_at = monotonic() + wait_s
             skipped = node.skipped
-            looked = node.ask(do="look")
+            looked = node.request(do="look")
             if node.skipped == skipped or monotonic() >= deadline:
                 return looked
 
-    def _check(self, node: Link, looked: dict[str, Any]) -> None:
+    def _require_complete_view(self, node: ControlClient, looked: dict[str, Any]) -> None:
         """Raise Failed if the node has started again and doesn't know yet what became of the others.
 
         A node that nobody told whom to join is ready at once, but may be alone until another one calls it.
         """
         as_it_is = f"{self._args.output} stays as it is"
         if looked.get("incomplete") is not None:
-            raise Failed(f"{node.address} is joining: {looked['incomplete']}; {as_it_is}")
+            raise FollowError(f"{node.address} is joining: {looked['incomplete']}; {as_it_is}")
         rows = looked["picture"]["rows"]
-        live = {row["address"] for row in rows if row["status"] in LIVE}
+        live = {row["address"] for row in rows if row["status"] in LIVE_STATUSES}
         missing = self._known - {row["address"] for row in rows}
         if len(live) == 1:
-            self._reunion_until = monotonic() + _REUNION_S
-        if missing and monotonic() < self._reunion_until:
-            members = count(len(missing), "member", "members")
-            raise Failed(f"{node.address} has started again and doesn't know {members} yet; {as_it_is}")
+            self._grace_until = monotonic() + _REJOIN_GRACE_S
+        if missing and monotonic() < self._grace_until:
+            members = format_count(len(missing), "member", "members")
+            raise FollowError(f"{node.address} has started again and doesn't know {members} yet; {as_it_is}")
         self._known = live
 
     def _update(self, picture: dict[str, Any]) -> bool:
@@ -246,14 +251,14 @@ class Follower:
             if not self._write(picture):
                 return False
             if self._args.command:
-                run(self._args.command)
+                run_command(self._args.command)
             if not self._args.once:
                 done = f"; {self._args.exec}: done" if self._args.command else ""
-                _say(f"{self._args.output}: written{done}")
-        except CommandFailed as problem:  # the file is up to date all the same
+                _print_status(f"{self._args.output}: written{done}")
+        except ExecError as problem:  # the file is up to date all the same
             if self._args.once:
                 raise
-            _say(f"{self._args.output}: written, but {problem}; tried again at the next change")
+            _print_status(f"{self._args.output}: written, but {problem}; tried again at the next change")
         finally:
             self._is_busy = False
         return True
@@ -262,7 +267,7 @@ class Follower:
         path = self._args.path
         try:
             # Bytes in it that are no text survive.
-            previous = None if path is None or not path.exists() else read_kept(path, _OUTPUT_MAX)
+            previous = None if path is None or not path.exists() else read_verbatim(path, _OUTPUT_MAX)
             text = self._template.render(picture, self._args.tag, previous or "")
             if text == previous:
                 return False
@@ -274,25 +279,25 @@ class Follower:
                 write_file(path, data)
         except BrokenPipeError:
             raise
-        except Unreadable as error:
-            raise Failed(f"{path}: {error}") from None
+        except UnreadableError as error:
+            raise FollowError(f"{path}: {error}") from None
         except OSError as error:
-            raise Failed(f"{self._args.output}: can't be written ({error.strerror or error})") from None
+            raise FollowError(f"{self._args.output}: can't be written ({error.strerror or error})") from None
         return True
 
 
-def _has_news(node: Link, timeout_s: float) -> bool:
+def _wait_for_update(node: ControlClient, timeout_s: float) -> bool:
     """Wait for news; return whether some has come in time. Raise SocketError if the node has gone away."""
     try:
         if node.read(timeout_s) is None:
-            raise node.gone
+            raise node.disconnected_error
     except TimeoutError:
         return False
     return True
 
 
-def _say(text: object) -> None:
-    complain(printable(str(text)))
+def _print_status(text: object) -> None:
+    print_error(printable(str(text)))
 
 
 def write_file(path: Path, data: bytes) -> None:
@@ -301,16 +306,16 @@ def write_file(path: Path, data: bytes) -> None:
     A mounted file, such as /etc/hosts of a container, can't be replaced, so it is written in place.
     """
     try:
-        _replace(path, data)
+        _replace_atomically(path, data)
     except OSError as error:
-        if error.errno not in _IN_PLACE or not path.exists():
+        if error.errno not in _IN_PLACE_ERRNOS or not path.exists():
             raise
         with os.fdopen(os.open(path, os.O_WRONLY), "wb") as file:
             file.write(data)
             file.truncate()
 
 
-def _replace(path: Path, data: bytes) -> None:
+def _replace_atomically(path: Path, data: bytes) -> None:
     temporary = path.with_name(f".{path.name}.{token_hex(4)}.tmp")
     handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
     try:
@@ -327,21 +332,21 @@ def _replace(path: Path, data: bytes) -> None:
         temporary.unlink(missing_ok=True)
 
 
-def run(command: Sequence[str], timeout_s: float = _COMMAND_S) -> None:
+def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
     """Run a command without a shell; raise CommandFailed if it fails or doesn't end."""
     shown = printable(shlex.join(command), 200)
     try:
         # What it prints must not get into a text on standard output. Its own session: a Ctrl-C is not for it.
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
     except OSError as error:
-        raise CommandFailed(f"{shown} can't run ({error.strerror})") from None
+        raise ExecError(f"{shown} can't run ({error.strerror})") from None
     try:
         status = process.wait(timeout_s)
     except subprocess.TimeoutExpired:
-        raise CommandFailed(f"{shown} was killed after {timeout_s:g} s") from None
+        raise ExecError(f"{shown} was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
     if status:
-        raise CommandFailed(f"{shown} ended with status {status}")
+        raise ExecError(f"{shown} ended with status {status}")

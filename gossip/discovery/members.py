@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gossip.control.client import LIVE
-from gossip.core.text import clean
-from gossip.core.wire.address import Address, port_of
+from gossip.control.client import LIVE_STATUSES
+from gossip.core.text import normalize_text
+from gossip.core.wire.address import Address, parse_port
 
 _HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
@@ -38,7 +38,7 @@ class Member:
     drained: str | None = None
 
 
-class Selection(list[Member]):
+class MemberSelection(list[Member]):
     """Some members without those that can't be called from here or are unsteady, unless none would be left.
 
     `everyone` has them all, so that a part of a selection has its own last resort.
@@ -49,14 +49,16 @@ class Selection(list[Member]):
         self.everyone = everyone
 
 
-def members_of(picture: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
+def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
     """Return the live members and the others that a picture of a node names, each by address."""
-    rows = sorted(picture["rows"], key=lambda row: Address.parse(row["address"]).sort_key)
-    live = [row for row in rows if row["status"] in LIVE]
-    return _members(live), _members([row for row in rows if row["status"] not in LIVE])
+    rows = sorted(view["rows"], key=lambda row: Address.parse(row["address"]).sort_key)
+    live = [row for row in rows if row["status"] in LIVE_STATUSES]
+    return _members_from_rows(live), _members_from_rows(
+        [row for row in rows if row["status"] not in LIVE_STATUSES]
+    )
 
 
-def _members(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
+def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
     addresses = [Address.parse(row["address"]) for row in rows]
     spare = ["node-" + re.sub(r"[.:]", "-", re.sub(r"[\[\]]", "", str(address))) for address in addresses]
     uses = Counter([*spare, *((row["name"] or "").lower() for row in rows)])
@@ -75,7 +77,7 @@ def _members(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
                 tags={tag: value for tag, value in sorted(row["tags"].items()) if value},
                 state=row["state"],
                 health=row["status"],
-                is_usable=row["status"] not in LIVE or row.get("usable", True),
+                is_usable=row["status"] not in LIVE_STATUSES or row.get("usable", True),
                 ill=row.get("ill") or "",
                 drained=row.get("drained"),
             )
@@ -85,12 +87,12 @@ def _members(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
 
 def tagged(members: Iterable[Member], *tags: str, **values: object) -> list[Member]:
     """Return the members with all these tags: `"canary"`, `"role=web"` or `role="web"`; `"x="`: without x."""
-    wanted = [[clean(part) for part in tag.partition("=")] for tag in tags]
+    wanted = [[normalize_text(part) for part in tag.partition("=")] for tag in tags]
     wanted += [[tag, "=", str(value)] for tag, value in values.items()]
-    return Selection(
+    return MemberSelection(
         [
             member
-            for member in (members.everyone if isinstance(members, Selection) else members)
+            for member in (members.everyone if isinstance(members, MemberSelection) else members)
             if all(
                 member.tags.get(tag, "") == value if sign else tag in member.tags
                 for tag, sign, value in wanted
@@ -104,7 +106,7 @@ def at_port(members: Iterable[Member], tag: str) -> list[Member]:
 
     Those without the tag, or with anything else than a port in it, are left out.
     """
-    ports = ((member, port_of(member.tags.get(tag, ""))) for member in members)
+    ports = ((member, parse_port(member.tags.get(tag, ""))) for member in members)
     return [
         replace(member, port=port, address=str(Address(member.host, port)))
         for member, port in ports
@@ -114,7 +116,7 @@ def at_port(members: Iterable[Member], tag: str) -> list[Member]:
 
 def labels(member: Member) -> dict[str, str]:
     """Return what Prometheus can use in relabelling, as the page /sd has it."""
-    from gossip.core.views.models import prometheus_labels  # 25 ms and 2 MiB; few templates call this
+    from gossip.core.views.models import build_prometheus_labels  # 25 ms and 2 MiB; few templates call this
 
     name = "" if member.name == member.id else member.name
-    return prometheus_labels(member.id, name, member.state, member.health, member.tags)
+    return build_prometheus_labels(member.id, name, member.state, member.health, member.tags)

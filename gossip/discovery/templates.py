@@ -18,19 +18,19 @@ import jinja2
 from jinja2.loaders import split_template_path
 
 from gossip.core.text import printable
-from gossip.discovery import Failed
-from gossip.discovery.members import at_port, labels, members_of, tagged
-from gossip.util.paths import place
-from gossip.util.program import shipped
-from gossip.util.text_file import TEMPLATE_MAX, Unreadable, read_text
-from gossip.util.typos import slip_in_tag
+from gossip.discovery import FollowError
+from gossip.discovery.members import at_port, labels, members_from_view, tagged
+from gossip.util.paths import expand_path
+from gossip.util.program import list_shipped_directory
+from gossip.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
+from gossip.util.typos import find_tag_typo
 
-_HARMLESS = frozenset("_.:/+,=-[]")  # besides letters and digits; [] are for IPv6 addresses
+_SAFE_PUNCTUATION = frozenset("_.:/+,=-[]")  # besides letters and digits; [] are for IPv6 addresses
 _BEGIN = re.compile(r"^# gossipd: begin\r?\n", re.MULTILINE)
 _END = re.compile(r"^# gossipd: end(?:\r?\n|\Z)", re.MULTILINE)
 _TAGS_MAX = 2000  # with more, Jinja can need minutes
 # What code in a template can raise; the rest would be a bug of ours.
-_MISTAKES = (
+_TEMPLATE_ERRORS = (
     jinja2.TemplateError,
     ArithmeticError,
     AttributeError,
@@ -43,11 +43,11 @@ _MISTAKES = (
 )
 
 
-class TemplateProblem(Failed):
+class TemplateError(FollowError):
     """A template has a mistake; the text names the file and the line."""
 
 
-class Checked(str):
+class SafeText(str):
     """A text that may be written as it is. What is made of it, such as a part, is checked again."""
 
     __slots__ = ()
@@ -66,14 +66,14 @@ class _Loader(jinja2.FileSystemLoader):
         changed_at = path.stat().st_mtime_ns
         try:
             text = read_text(path, TEMPLATE_MAX)
-        except Unreadable as error:
+        except UnreadableError as error:
             text, problem = "", str(error)
         if not text.strip():
             problem = problem or "is empty, as after a failed save"
         elif (tags := text.count("{%") + text.count("{{")) > _TAGS_MAX:
             problem = f"{tags} tags; expected at most {_TAGS_MAX}"
         if problem:
-            raise TemplateProblem(f"{printable(str(path))}: {problem}")
+            raise TemplateError(f"{printable(str(path))}: {problem}")
         return text, str(path), lambda: path.is_file() and path.stat().st_mtime_ns == changed_at
 
 
@@ -82,12 +82,12 @@ class Template:
 
     def __init__(self, name: str, variables: Mapping[str, str]) -> None:
         """Take a path, or the name of a template that comes with gossipd; raise TemplateProblem."""
-        self._path = shipped("templates").get(name) or Path(place(name))
+        self._path = list_shipped_directory("templates").get(name) or Path(expand_path(name))
         self._variables = variables
         self._environment = jinja2.Environment(
             loader=_Loader(self._path.parent),
             undefined=jinja2.StrictUndefined,
-            finalize=_checked,
+            finalize=_require_safe,
             trim_blocks=True,
             lstrip_blocks=True,
             keep_trailing_newline=True,
@@ -95,56 +95,56 @@ class Template:
         self._environment.filters |= {
             "at_port": at_port,
             "labels": labels,
-            "safe": Checked,
+            "safe": SafeText,
             "tagged": tagged,
             "tojson": _to_json,
         }
         try:
             self._environment.get_template(self._path.name)
-        except _MISTAKES as error:
-            raise self._problem(error) from None
+        except _TEMPLATE_ERRORS as error:
+            raise self._locate_error(error) from None
 
-    def render(self, picture: Mapping[str, Any], tags: Sequence[str], previous: str) -> str:
+    def render(self, view: Mapping[str, Any], tags: Sequence[str], previous: str) -> str:
         """Return the text for what a node knows; raise TemplateProblem.
 
         `tags` limit `members` to those that have them. `previous` is what the file has now.
         """
-        live, dead = members_of(picture)
+        live, dead = members_from_view(view)
         members = tagged(live, *tags)
-        if not members and (slip := next(filter(None, map(slip_in_tag, tags)), "")):
-            raise TemplateProblem(f"no member has {printable(' and '.join(tags), 200)}: {slip}")
-        others = without_own_blocks(previous)
+        if not members and (slip := next(filter(None, map(find_tag_typo, tags)), "")):
+            raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {slip}")
+        others = strip_managed_blocks(previous)
         context = {
             **self._variables,
             "members": members,
-            "node": next(member for member in live if member.address == picture["address"]),
+            "node": next(member for member in live if member.address == view["address"]),
             "dead": dead,
-            "other_lines": Checked(f"{others}\n" if others and not others.endswith("\n") else others),
+            "other_lines": SafeText(f"{others}\n" if others and not others.endswith("\n") else others),
         }
         try:
             text = self._environment.get_template(self._path.name).render(context)
             text.encode("utf-8", "surrogateescape")
-        except _MISTAKES as error:
-            raise self._problem(error) from None
+        except _TEMPLATE_ERRORS as error:
+            raise self._locate_error(error) from None
         return text
 
-    def _problem(self, error: BaseException) -> TemplateProblem:
+    def _locate_error(self, error: BaseException) -> TemplateError:
         """Name the line of a template that an error came from; Jinja puts it into the traceback."""
         where, what = str(self._path), str(error) or type(error).__name__
         if isinstance(error, jinja2.TemplateNotFound):
             what = f"there is no {error.name} beside it"
             if error.name == self._path.name:
-                what = f"there is no such file; these come with gossipd: {', '.join(shipped('templates'))}"
+                what = f"there is no such file; these come with gossipd: {', '.join(list_shipped_directory('templates'))}"
         if isinstance(error, jinja2.TemplateSyntaxError):
             where = f"{error.filename or where}:{error.lineno}"
         else:
             frames = extract_tb(error.__traceback__)
             lines = [f"{each.filename}:{each.lineno}" for each in frames if not each.filename.endswith(".py")]
             where = lines[-1] if lines else where
-        return TemplateProblem(f"{printable(where)}: {printable(what, 300)}")
+        return TemplateError(f"{printable(where)}: {printable(what, 300)}")
 
 
-def without_own_blocks(text: str) -> str:
+def strip_managed_blocks(text: str) -> str:
     """Return the lines of a file that aren't between our two marks."""
     kept, at = [], 0
     for begin in _BEGIN.finditer(text):
@@ -158,18 +158,18 @@ def without_own_blocks(text: str) -> str:
     return "".join(kept) + text[at:]
 
 
-def _to_json(value: object) -> Checked:
+def _to_json(value: object) -> SafeText:
     """Write a value as JSON, which is YAML too, on one line of printable ASCII."""
-    return Checked(json.dumps(value).replace("\x7f", "\\u007f"))
+    return SafeText(json.dumps(value).replace("\x7f", "\\u007f"))
 
 
-def _checked(value: object) -> object:
+def _require_safe(value: object) -> object:
     """Return what an expression writes; raise ValueError if it could mean more than a word."""
-    if isinstance(value, Checked | int | float | jinja2.Undefined):  # an Undefined says itself what is wrong
+    if isinstance(value, SafeText | int | float | jinja2.Undefined):  # an Undefined says itself what is wrong
         return value
     if not isinstance(value, str):
         raise ValueError(f"found {type(value).__name__} where a text or a number is expected; try `| tojson`")
-    if not all(character.isalnum() or character in _HARMLESS for character in value):
+    if not all(character.isalnum() or character in _SAFE_PUNCTUATION for character in value):
         raise ValueError(
             f"{printable(value, 100)!r} could mean more than a word there; write it with `| tojson`, or with "
             "`| safe` if no member chose any of it"

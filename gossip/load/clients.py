@@ -24,16 +24,16 @@ from gevent import socket
 
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
-from gossip.load.replies import NOTHING_HELD, Checker, next_pull
-from gossip.load.tally import BadTable, Tally
-from gossip.net.tls.errors import REQUIRED, TlsReason
-from gossip.util.system import speak_at_once
+from gossip.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
+from gossip.load.tally import BadReply, Tally
+from gossip.net.tls.errors import TLS_REQUIRED_LINE, TlsReason
+from gossip.util.system import defer_handshake_ack
 
 _CHUNK = 65_536
 _TABLE_MAX = 64 * 1024 * 1024
 _READ, _WRITE = 1, 2  # gevent's flags of a watcher
-_AT_ONCE = getattr(_socket, "SOCK_NONBLOCK", 0)  # saves a system call where there is one
-_STREAM = int(socket.SOCK_STREAM) | _AT_ONCE
+_NONBLOCK = getattr(_socket, "SOCK_NONBLOCK", 0)  # saves a system call where there is one
+_STREAM = int(socket.SOCK_STREAM) | _NONBLOCK
 _SMALL_BUFFER = 2048  # so that the target, not the kernel, has to hold the table
 _HOLD_S = 5.0
 _SLOW_BYTES, _SLOW_EVERY_S = 64, 0.05
@@ -41,42 +41,42 @@ _REQUESTS = (b"", b"#pull ", b"#stream ")
 _RUBBISH_MAX, _RUBBISH_PAUSE_S = 4096, 0.02
 _REAP_EVERY_S = 0.1
 _FLOOD_BURST, _FLOOD_PAUSE_S = 20, 0.1
-_RESET = struct.pack("ii", 1, 0)
+_LINGER_RESET = struct.pack("ii", 1, 0)
 
 
 class Credentials(NamedTuple):
     """What a client shows, a key with its certificate, and which CAs it trusts; both in PEM."""
 
-    own: str
-    cas: str
+    key_and_certificate: str
+    trusted_cas: str
 
 
-def _context_for(shown: Credentials) -> ssl.SSLContext:
+def _make_tls_context(credentials: Credentials) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.load_verify_locations(cadata=shown.cas)
+    context.load_verify_locations(cadata=credentials.trusted_cas)
     with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:  # only its owner can read it
-        file.write(shown.own)
+        file.write(credentials.key_and_certificate)
         file.flush()
         context.load_cert_chain(file.name)
     return context
 
 
-class Load:
+class LoadContext:
     """What the clients of one load share. `pull` is what those say that pull as our own nodes do."""
 
     def __init__(
-        self, target: Address, timeout_s: float, rng: Random, shown: Credentials | None = None
+        self, target: Address, timeout_s: float, rng: Random, credentials: Credentials | None = None
     ) -> None:
         self.target = (target.host, target.port)
         self.family = socket.AF_INET6 if target.is_ipv6 else socket.AF_INET
         self.timeout_s = timeout_s
         self.rng = rng
-        self.checkers = {kind: Checker() for kind in PULLING}
-        self.pull = NOTHING_HELD
+        self.checkers = {kind: ReplyChecker() for kind in PULLING_CLIENTS}
+        self.pull_request = EMPTY_DIGEST_PULL
         self.tally = Tally()
-        self.open: dict[_socket.socket, float] = {}  # pulls, with their deadlines, the oldest first
-        self._tls = None if shown is None else _context_for(shown)
+        self.open_pulls: dict[_socket.socket, float] = {}  # pulls, with their deadlines, the oldest first
+        self._tls = None if credentials is None else _make_tls_context(credentials)
         self._hub = gevent.get_hub()
         self._watchers: dict[int, list[Any]] = {_READ: [], _WRITE: []}  # those that nobody uses now
 
@@ -86,19 +86,19 @@ class Load:
         This is a pull without any of gevent's sockets, which cost twice as much CPU time.
         """
         sock = _socket.socket(self.family, _STREAM)
-        if not _AT_ONCE:
+        if not _NONBLOCK:
             sock.setblocking(False)
         if self._tls is not None:
             sock = self._tls.wrap_socket(sock, do_handshake_on_connect=False)  # type: ignore[arg-type]
-        self.open[sock] = deadline = monotonic() + self.timeout_s
+        self.open_pulls[sock] = deadline = monotonic() + self.timeout_s
         try:
             if request:
-                speak_at_once(sock)
-            _call(self, sock)
+                defer_handshake_ack(sock)
+            _start_connect(self, sock)
             if request or self._tls is not None:
                 self._wait(sock, _WRITE)
             if self._tls is not None:
-                self._shake_hands(sock)
+                self._tls_handshake(sock)
             if request:
                 sock.send(request + b"\n")
             answer = self._read(sock)
@@ -106,14 +106,14 @@ class Load:
             if monotonic() < deadline:
                 raise
         finally:
-            del self.open[sock]
+            del self.open_pulls[sock]
             sock.close()
         if monotonic() >= deadline:
             raise TimeoutError
         self.tally.received += len(answer)
         return answer
 
-    def _shake_hands(self, sock: Any) -> None:
+    def _tls_handshake(self, sock: Any) -> None:
         while True:
             try:
                 sock.do_handshake()
@@ -130,7 +130,7 @@ class Load:
                     if not answer:
                         answer = chunk
                     elif len(answer) > _TABLE_MAX:
-                        raise BadTable("endless")
+                        raise BadReply("endless")
                     else:
                         answer = bytearray(answer) if type(answer) is bytes else answer
                         answer += chunk
@@ -148,12 +148,12 @@ class Load:
         finally:
             idle.append(watcher)
 
-    def reap(self) -> None:
+    def enforce_timeouts(self) -> None:
         """Run for ever, and shut the connections of pulls whose time is up, which wakes their clients."""
         while True:
             gevent.sleep(_REAP_EVERY_S)
             now = monotonic()
-            for sock, deadline in list(self.open.items()):
+            for sock, deadline in list(self.open_pulls.items()):
                 if deadline > now:
                     break
                 with suppress(OSError):  # fails if not connected, but wakes the client all the same
@@ -163,24 +163,24 @@ class Load:
 # Clients that pull.
 
 
-def honest(load: Load) -> None:
+def pull_legacy_table(load: LoadContext) -> None:
     """Pull the classic table and check that it is complete."""
-    _is_new(load.exchange(b""), load.checkers["honest"])
+    _validate_reply(load.exchange(b""), load.checkers["honest"])
 
 
-def ask(load: Load) -> None:
+def request_record(load: LoadContext) -> None:
     """Ask for the node's word, as our own nodes do to see whether it is alive."""
-    _is_new(_asked(load, ASK), load.checkers["ask"])
+    _validate_reply(_request_with_retry(load, ASK), load.checkers["ask"])
 
 
-def pull(load: Load) -> None:
+def pull_differences(load: LoadContext) -> None:
     """Ask for what differs from what this load holds, as our own nodes do every round."""
-    request, checker = load.pull, load.checkers["pull"]
-    if _is_new(_asked(load, request), checker) or request == NOTHING_HELD:
-        load.pull = next_pull(request, checker.known)
+    request, checker = load.pull_request, load.checkers["pull"]
+    if _validate_reply(_request_with_retry(load, request), checker) or request == EMPTY_DIGEST_PULL:
+        load.pull_request = next_pull_request(request, checker.last_valid)
 
 
-def _asked(load: Load, request: bytes) -> bytes | bytearray:
+def _request_with_retry(load: LoadContext, request: bytes) -> bytes | bytearray:
     """Say a line and return the answer.
 
     A line that comes just while the node closes, as it had heard nothing, resets the connection. On a busy
@@ -192,25 +192,25 @@ def _asked(load: Load, request: bytes) -> bytes | bytearray:
         return load.exchange(request)
 
 
-def _is_new(answer: bytes | bytearray, checker: Checker) -> bool:
+def _validate_reply(answer: bytes | bytearray, checker: ReplyChecker) -> bool:
     """Tell whether an answer differs from the last one; raise BadTable if it isn't complete."""
-    if answer == checker.known and answer:
+    if answer == checker.last_valid and answer:
         return False
-    if problem := checker.problem(bytes(answer)):
-        raise BadTable(TlsReason.REQUIRED if answer.startswith(REQUIRED) else problem)
+    if problem := checker.find_problem(bytes(answer)):
+        raise BadReply(TlsReason.REQUIRED if answer.startswith(TLS_REQUIRED_LINE) else problem)
     return True
 
 
 # Clients that misbehave.
 
 
-def never_read(load: Load) -> None:
+def hold_without_reading(load: LoadContext) -> None:
     """Connect, and hold the connection without reading."""
     with closing(_connect(load, _SMALL_BUFFER)):
         gevent.sleep(_HOLD_S)
 
 
-def slow(load: Load) -> None:
+def read_slowly(load: LoadContext) -> None:
     """Read a few bytes at a time, until the table or the target's patience ends."""
     until = monotonic() + load.timeout_s
     with closing(_connect(load, _SMALL_BUFFER)) as sock, suppress(OSError):
@@ -219,7 +219,7 @@ def slow(load: Load) -> None:
             gevent.sleep(_SLOW_EVERY_S)
 
 
-def rubbish(load: Load) -> None:
+def send_rubbish(load: LoadContext) -> None:
     """Say random bytes first, some as if they were a request, then read whatever comes."""
     until = monotonic() + load.timeout_s
     begin = load.rng.choice(_REQUESTS)
@@ -232,29 +232,29 @@ def rubbish(load: Load) -> None:
     gevent.sleep(_RUBBISH_PAUSE_S)
 
 
-def flood(load: Load) -> None:
+def connect_and_close(load: LoadContext) -> None:
     """Connect and close at once, every other time with a reset. Bursts have random lengths."""
     with closing(_socket.socket(load.family, socket.SOCK_STREAM)) as sock:
         sock.setblocking(False)
-        _call(load, sock)
+        _start_connect(load, sock)
         if load.rng.getrandbits(1):
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
     if load.rng.randrange(_FLOOD_BURST) == 0:
         gevent.sleep(_FLOOD_PAUSE_S)
 
 
-def _call(load: Load, sock: _socket.socket) -> None:
+def _start_connect(load: LoadContext, sock: _socket.socket) -> None:
     """Start connecting, and don't wait for it."""
     failed = sock.connect_ex(load.target)
     if failed not in (0, errno.EINPROGRESS):
         raise OSError(failed, os.strerror(failed))
 
 
-def _connect(load: Load, receive_buffer: int = 0, *, speaks_first: bool = False) -> socket.socket:
+def _connect(load: LoadContext, receive_buffer: int = 0, *, speaks_first: bool = False) -> socket.socket:
     sock = socket.socket(load.family, socket.SOCK_STREAM)
     try:
         if speaks_first:
-            speak_at_once(sock)
+            defer_handshake_ack(sock)
         if receive_buffer:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         sock.settimeout(load.timeout_s)
@@ -265,6 +265,15 @@ def _connect(load: Load, receive_buffer: int = 0, *, speaks_first: bool = False)
     return sock
 
 
-PULLING: dict[str, Callable[[Load], None]] = {"honest": honest, "ask": ask, "pull": pull}
-MISBEHAVING = {"never_read": never_read, "slow": slow, "rubbish": rubbish, "flood": flood}
-KINDS = PULLING | MISBEHAVING
+PULLING_CLIENTS: dict[str, Callable[[LoadContext], None]] = {
+    "honest": pull_legacy_table,
+    "ask": request_record,
+    "pull": pull_differences,
+}
+MISBEHAVING_CLIENTS = {
+    "never_read": hold_without_reading,
+    "slow": read_slowly,
+    "rubbish": send_rubbish,
+    "flood": connect_and_close,
+}
+CLIENT_KINDS = PULLING_CLIENTS | MISBEHAVING_CLIENTS

@@ -43,7 +43,7 @@ class Histogram:
 
         It is the greatest value of the exact answer's bucket, but never more than the maximum.
         """
-        rank, seen = rank_of(share, self.count), 0
+        rank, seen = quantile_rank(share, self.count), 0
         for last, count in self.buckets():
             seen += count
             if seen >= rank:
@@ -58,7 +58,7 @@ class Histogram:
         return self.total / self.count if self.count else 0.0
 
 
-def rank_of(share: float, count: int) -> int:
+def quantile_rank(share: float, count: int) -> int:
     """Return the position of the quantile, from 1, among `count` sorted values."""
     # Round first: 0.07 * 100 is a little more than 7, which would give the eighth value.
     return max(1, math.ceil(round(share * count, 6)))

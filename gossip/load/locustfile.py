@@ -15,11 +15,11 @@ import gevent
 from locust import User, events, stats, task
 from locust.env import Environment
 
-from gossip.config.arguments import Parser
+from gossip.config.arguments import CommandLineParser
 from gossip.core.wire.address import Address
-from gossip.load.clients import KINDS, PULLING, Load
-from gossip.load.options import add_client_arguments, parse_mix, parse_target, shares
-from gossip.load.tally import AFTER_ERROR_S, BadTable, reason_of
+from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS, LoadContext
+from gossip.load.options import add_client_arguments, distribute_clients, parse_mix, parse_target
+from gossip.load.tally import ERROR_PAUSE_S, BadReply, error_reason
 
 
 def _percentiles_of_csv(
@@ -51,42 +51,44 @@ class Client(User):
     kind: str
 
     def on_start(self) -> None:
-        self._load = _load(_target(self.environment), self.environment.parsed_options.timeout_s)
+        self._load = _shared_context(
+            _parse_environment(self.environment), self.environment.parsed_options.timeout_s
+        )
 
     @task
     def act(self) -> None:
         """Do it once, and report it if it is a pull. Only an answered pull has a latency."""
         began, problem = monotonic(), None
         try:
-            KINDS[self.kind](self._load)
-        except (OSError, BadTable) as error:
-            problem = reason_of(error)
-        if self.kind in PULLING:
+            CLIENT_KINDS[self.kind](self._load)
+        except (OSError, BadReply) as error:
+            problem = error_reason(error)
+        if self.kind in PULLING_CLIENTS:
             self.environment.events.request.fire(
                 request_type="pull",
                 name=self.kind,
                 response_time=None if problem else 1000 * (monotonic() - began),
-                response_length=0 if problem else len(self._load.checkers[self.kind].known),
+                response_length=0 if problem else len(self._load.checkers[self.kind].last_valid),
                 exception=problem,
                 context={},
             )
         if problem:
-            gevent.sleep(AFTER_ERROR_S)
+            gevent.sleep(ERROR_PAUSE_S)
 
 
 # Locust runs the classes that it finds here. It shows their names, which are those that `load` has.
-CLIENTS: dict[str, type[Client]] = {kind: type(kind, (Client,), {"kind": kind}) for kind in KINDS}
+CLIENTS: dict[str, type[Client]] = {kind: type(kind, (Client,), {"kind": kind}) for kind in CLIENT_KINDS}
 globals().update(CLIENTS)
 
 
 @cache
-def _load(target: Address, timeout_s: float) -> Load:
-    load = Load(target, timeout_s, Random())
-    gevent.spawn(load.reap)
+def _shared_context(target: Address, timeout_s: float) -> LoadContext:
+    load = LoadContext(target, timeout_s, Random())
+    gevent.spawn(load.enforce_timeouts)
     return load
 
 
-def _target(environment: Environment) -> Address:
+def _parse_environment(environment: Environment) -> Address:
     """Return the node to load; raise ValueError if an argument, or a field of the web page, is wrong."""
     options: Any = environment.parsed_options
     parse_mix(options.mix)
@@ -98,21 +100,21 @@ def check_arguments(environment: Environment, **_: object) -> None:
     options: Any = environment.parsed_options
     if not options.worker:
         try:
-            _target(environment)
+            _parse_environment(environment)
         except ValueError as error:
-            Parser().error(str(error))
+            CommandLineParser().error(str(error))
 
 
-def share_out(environment: Environment, **_: object) -> None:
+def assign_weights(environment: Environment, **_: object) -> None:
     """Weigh the kinds so that each gets as many users as `load` would give it."""
     options: Any = environment.parsed_options
     runner: Any = environment.runner
     mix = parse_mix(options.mix)
-    counts = shares(mix, max(len(mix), runner.target_user_count))
+    counts = distribute_clients(mix, max(len(mix), runner.target_user_count))
     for kind, client in CLIENTS.items():
         client.weight = counts.get(kind, 0)
 
 
 events.init_command_line_parser.add_listener(add_client_arguments)
 events.init.add_listener(check_arguments)
-events.test_start.add_listener(share_out)
+events.test_start.add_listener(assign_weights)

@@ -10,31 +10,31 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from gossip.config.arguments import Parser, whole
+from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import load_settings
-from gossip.config.own_address import own_ip
-from gossip.core.wire.address import Address, AddressError, read_address
-from gossip.load.clients import KINDS, MISBEHAVING, PULLING, Credentials
-from gossip.load.report import TIMES, Expectation, Options
+from gossip.config.own_address import detect_own_ip
+from gossip.core.wire.address import Address, AddressError, parse_user_address
+from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, Credentials
+from gossip.load.report import MS_PER_UNIT, Expectation, LoadOptions
 
 _PULLS, _MEMBERS = 100_000, 250
 _EPILOG = f"""\
 A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest reads the
-classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING)}."""
+classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING_CLIENTS)}."""
 
 
 # What a load has to reach.
 
-_PATTERN: Final = re.compile(r"\s*([a-z][a-z0-9.]*)\s*([<>]=?)\s*(\d+(?:\.\d+)?)\s*([a-zµ/%]*)\s*")
+_EXPECTATION: Final = re.compile(r"\s*([a-z][a-z0-9.]*)\s*([<>]=?)\s*(\d+(?:\.\d+)?)\s*([a-zµ/%]*)\s*")
 _UNITS: Final[Mapping[str, Mapping[str, float]]] = {
-    **dict.fromkeys(("p50", "p90", "p99", "p99.9", "max", "mean", "cpu"), TIMES),
+    **dict.fromkeys(("p50", "p90", "p99", "p99.9", "max", "mean", "cpu"), MS_PER_UNIT),
     "rate": {"": 1.0, "/s": 1.0},
     "failed": {"": 1.0, "%": 1.0},
 }
 
 
-def _expectation(text: str) -> Expectation:
-    found = _PATTERN.fullmatch(text)
+def _parse_expectation(text: str) -> Expectation:
+    found = _EXPECTATION.fullmatch(text)
     units = None if found is None else _UNITS.get(found[1])
     if found is None or units is None:
         raise argparse.ArgumentTypeError(
@@ -50,52 +50,57 @@ def _expectation(text: str) -> Expectation:
 # The arguments.
 
 
-def above_0(text: str) -> float:
+def positive_number(text: str) -> float:
     with suppress(ValueError):
         if 0 < (number := float(text)) < float("inf"):
             return number
     raise argparse.ArgumentTypeError(f"expected a number above 0, found {text!r}")
 
 
-def parse(argv: Sequence[str]) -> Options:
+def parse_options(argv: Sequence[str]) -> LoadOptions:
     """Read the arguments. A mistake prints one line and ends the process with status 2."""
-    parser = _parser()
+    parser = _build_parser()
     args = parser.parse_args(argv)
     try:
-        return _options(args)
+        return _build_options(args)
     except ValueError as error:
         parser.error(str(error))
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = Parser(
+def _build_parser() -> argparse.ArgumentParser:
+    parser = CommandLineParser(
         prog="gossipd.py load",
         usage="gossipd.py load {TARGET | --spawn} [options]",
         description="Call one node with many clients at once.",
         epilog=_EPILOG,
     )
-    add, many = parser.add_argument, whole(1, 2**63)
+    add, many = parser.add_argument, bounded_int(1, 2**63)
     add("target", nargs="?", metavar="TARGET", help="a running node, such as 127.0.0.1:5001")
     add("--spawn", action="store_true", help="start a node, call it and stop it")
     members = f"members in that node's table (default {_MEMBERS})"
-    add("--members", type=whole(1, 100_000), metavar="N", help=members)
+    add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
     setting = "a setting for that node; repeatable"
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=setting)
     clients = "clients at the same time (default 1000)"
-    add("--clients", type=whole(1, 1_000_000), default=1000, metavar="N", help=clients)
+    add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_PULLS})")
-    length.add_argument("--duration-s", type=above_0, metavar="S", help="stop after S seconds")
-    add("--rate", type=above_0, metavar="R", help="start R pulls a second, whether or not the node keeps up")
+    length.add_argument("--duration-s", type=positive_number, metavar="S", help="stop after S seconds")
+    add(
+        "--rate",
+        type=positive_number,
+        metavar="R",
+        help="start R pulls a second, whether or not the node keeps up",
+    )
     add("--warmup-s", type=float, default=0.0, metavar="S", help="pull for S seconds before anything counts")
     processes = "run the clients in N processes (default: one for each core)"
-    add("--processes", type=whole(1, 1000), default=os.cpu_count() or 1, metavar="N", help=processes)
+    add("--processes", type=bounded_int(1, 1000), default=os.cpu_count() or 1, metavar="N", help=processes)
     ramp = "raise the rate until the node no longer keeps up; --rate is the first, each lasts --duration-s"
     add("--ramp", action="store_true", help=ramp)
     against = "load this version and another in turns, and say whether they differ by more than noise"
     add("--against", metavar="COMMIT|FOLDER", default="", help=against)
     expect = "end with status 3 unless the load reaches it, such as 'p99<20ms' or 'rate>5000'; repeatable"
-    add("--expect", type=_expectation, metavar="LIMIT", action="append", default=[], help=expect)
+    add("--expect", type=_parse_expectation, metavar="LIMIT", action="append", default=[], help=expect)
     add("--secret", metavar="FILE", help="the secret of the node's cluster, or a pass")
     add_client_arguments(parser)
     add("--json", action="store_true", help="print the summary as one JSON object")
@@ -106,23 +111,23 @@ def add_client_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the arguments that don't depend on who runs the clients, this program or Locust."""
     add, timeout = parser.add_argument, "a pull fails after S seconds (default 10)"
     add("--mix", metavar="KIND=WEIGHT,...", default="honest=1", help="kinds of clients")
-    add("--timeout-s", type=above_0, default=10.0, metavar="S", help=timeout)
+    add("--timeout-s", type=positive_number, default=10.0, metavar="S", help=timeout)
     add("--allow-remote", action="store_true", help="allow a TARGET on another machine")
 
 
-def _options(args: argparse.Namespace) -> Options:
+def _build_options(args: argparse.Namespace) -> LoadOptions:
     """Build the record; raise ValueError that says which arguments don't fit together."""
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _PULLS
-    clients = shares(parse_mix(args.mix), args.clients)
-    if (pulls is not None or args.against) and not any(kind in clients for kind in PULLING):
+    clients = distribute_clients(parse_mix(args.mix), args.clients)
+    if (pulls is not None or args.against) and not any(kind in clients for kind in PULLING_CLIENTS):
         other = "" if args.against else ", or give --duration-s"
         raise ValueError(f"nobody pulls in --mix {args.mix!r}: add honest=1{other}")
-    target = _target(args)
+    target = _validate_target(args)
     secret = "" if args.against else args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
-    return Options(
+    return LoadOptions(
         target=target,
         clients=clients,
         pulls=pulls,
@@ -137,20 +142,22 @@ def _options(args: argparse.Namespace) -> Options:
         against=args.against,
         is_ramp=args.ramp,
         as_json=args.json,
-        shown=_shown(secret, target) if secret else None,
+        credentials=_load_credentials(secret, target) if secret else None,
     )
 
 
-def _shown(secret: str, target: Address | None) -> Credentials:
-    from gossip.net.tls.files import TlsFileError, in_pem  # 20 ms and 2 MiB
+def _load_credentials(secret: str, target: Address | None) -> Credentials:
+    from gossip.net.tls.files import TlsFileError, export_pem  # 20 ms and 2 MiB
 
     try:
-        return Credentials(*in_pem(secret, "127.0.0.1" if target is None else own_ip([str(target)])))
+        return Credentials(
+            *export_pem(secret, "127.0.0.1" if target is None else detect_own_ip([str(target)]))
+        )
     except TlsFileError as error:
         raise ValueError(str(error)) from None
 
 
-def _target(args: argparse.Namespace) -> Address | None:
+def _validate_target(args: argparse.Namespace) -> Address | None:
     if args.against:
         if args.target or args.ramp or args.pulls or args.expect or args.secret:
             others = "TARGET, --ramp, --pulls, --expect and --secret"
@@ -170,7 +177,7 @@ def _target(args: argparse.Namespace) -> Address | None:
 def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
     """Read the node to load from the argument of that name; raise ValueError that says what is wrong."""
     try:
-        target = read_address(text)
+        target = parse_user_address(text)
     except AddressError as error:
         raise ValueError(f"{name} {text!r}: {error}") from None
     if not target.is_loopback and not allow_remote:
@@ -186,8 +193,8 @@ def parse_mix(text: str) -> dict[str, int]:
     mix: dict[str, int] = {}
     for part in text.split(","):
         kind, _, weight = part.partition("=")
-        if kind not in KINDS:
-            raise ValueError(f"--mix: expected one of {', '.join(KINDS)}, found {kind!r}")
+        if kind not in CLIENT_KINDS:
+            raise ValueError(f"--mix: expected one of {', '.join(CLIENT_KINDS)}, found {kind!r}")
         if kind in mix:
             raise ValueError(f"--mix: {kind} appears twice")
         if not (weight.isascii() and weight.isdigit() and len(weight) < 10):
@@ -199,7 +206,7 @@ def parse_mix(text: str) -> dict[str, int]:
     return mix
 
 
-def shares(mix: Mapping[str, int], clients: int) -> dict[str, int]:
+def distribute_clients(mix: Mapping[str, int], clients: int) -> dict[str, int]:
     """Divide the clients among the kinds by weight, at least one each; raise ValueError for too few."""
     if clients < len(mix):
         raise ValueError(f"--clients {clients} is too few for a mix of {len(mix)} kinds")

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from ssl import SSLError
 
 from gossip.load.histogram import Histogram
-from gossip.load.usage import Usage
-from gossip.net.client import failure_of
+from gossip.load.usage import ProcessUsage
+from gossip.net.client import failure_from_error
 
-AFTER_ERROR_S = 0.01  # don't hammer a target that refuses connections
+ERROR_PAUSE_S = 0.01  # don't hammer a target that refuses connections
 
 
 @dataclass(slots=True)
@@ -30,11 +30,11 @@ class Tally:
     generator_late: int = 0
     clients_busy: int = 0
     missed: int = 0
-    quiet_s: float = 0.0
+    longest_stall_s: float = 0.0
     elapsed_s: float = 0.0
     cpu_s: float = 0.0
     wait_s: float = 0.0
-    usage: tuple[Usage, Usage] | None = None
+    usage: tuple[ProcessUsage, ProcessUsage] | None = None
 
     @property
     def pulls(self) -> int:
@@ -51,13 +51,13 @@ class Tally:
         self.missed += other.missed
 
 
-class BadTable(Exception):
+class BadReply(Exception):
     """The connection ended in order, but the table isn't complete. The text is the reason in one word."""
 
 
-def reason_of(error: OSError | BadTable) -> str:
-    if isinstance(error, BadTable):
+def error_reason(error: OSError | BadReply) -> str:
+    if isinstance(error, BadReply):
         return str(error)
     if isinstance(error, SSLError):
         return f"tls_{error.reason or 'error'}".lower()
-    return failure_of(error).reason
+    return failure_from_error(error).reason

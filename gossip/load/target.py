@@ -19,20 +19,20 @@ from time import monotonic, time
 import gevent
 from gevent import socket
 
-from gossip.agent.snapshot_store import Store
-from gossip.client.subprocesses import command_of, last_line, wait_or_kill
+from gossip.agent.snapshot_store import SnapshotStore
+from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.core.membership.local_node import Identity
 from gossip.core.settings import Settings
-from gossip.core.snapshot import KeptMember, Snapshot
+from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word, say
+from gossip.core.wire.record import Record, sign_record
 from gossip.net.signatures import Ed25519
 
 HOST = "127.0.0.1"
 _FIRST_PORT, _LAST_PORT = 10_000, 18_000  # below the system's ephemeral ports, and those of our tests
 _START_S, _STOP_S = 30.0, 10.0
-_LISTEN = "0A"
+_TCP_LISTEN_STATE = "0A"
 _BACKLOG_MAX, _CALLERS_MAX = 65_535, 100_000
 
 
@@ -40,7 +40,7 @@ class TargetError(Exception):
     """There is no node to pull from; the text is one line for the user."""
 
 
-def listening_pid(target: Address) -> int | None:
+def find_listening_pid(target: Address) -> int | None:
     """Return the process that listens at an address of this machine, or None if it can't be found."""
     inodes = {f"socket:[{inode}]" for inode in _listening_inodes(target)}
     for file in iglob("/proc/[0-9]*/fd/*") if inodes else ():
@@ -52,17 +52,19 @@ def listening_pid(target: Address) -> int | None:
 
 def _listening_inodes(target: Address) -> Iterator[str]:
     # For addresses other than loopback, a socket on every interface may not be the target's.
-    hosts = {_hex(host) for host in (target.host, *(("::", "0.0.0.0") if target.is_loopback else ()))}
+    hosts = {
+        _proc_net_hex(host) for host in (target.host, *(("::", "0.0.0.0") if target.is_loopback else ()))
+    }
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         with suppress(OSError):
             for row in Path(table).read_text("utf-8").splitlines()[1:]:
                 fields = row.split()
                 host, _, port = fields[1].partition(":")
-                if fields[3] == _LISTEN and int(port, 16) == target.port and host in hosts:
+                if fields[3] == _TCP_LISTEN_STATE and int(port, 16) == target.port and host in hosts:
                     yield fields[9]
 
 
-def _hex(host: str) -> str:
+def _proc_net_hex(host: str) -> str:
     """Write an IP as /proc/net/tcp does: words of four bytes, each in the machine's byte order."""
     packed = ip_address(host).packed
     words = (packed[at : at + 4] for at in range(0, len(packed), 4))
@@ -93,7 +95,7 @@ def process_group() -> subprocess.Popen[bytes]:
 
 
 @contextmanager
-def spawned(
+def spawn_node(
     members: int,
     clients: int,
     settings: Sequence[str],
@@ -110,13 +112,17 @@ def spawned(
     """
     with tempfile.TemporaryDirectory(prefix="gossipd-load-") as name:
         folder, address = Path(name), Address(HOST, *free_ports(1))
-        _write_members(folder, address, members, int(time()) if now is None else now, signed=signed)
+        _write_snapshot(folder, address, members, int(time()) if now is None else now, signed=signed)
         arguments = ["--no-shell", "--listen", str(address), "--log-file", str(folder / "events.jsonl")]
-        for setting in (*_settings(folder, members, clients), f"control.socket={control}", *settings):
+        for setting in (
+            *_load_test_settings(folder, members, clients),
+            f"control.socket={control}",
+            *settings,
+        ):
             arguments += ["--set", setting]
         with (folder / "stderr").open("wb") as stderr:
             node = subprocess.Popen(
-                [*(command or command_of()), *arguments],
+                [*(command or gossipd_command()), *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr,
@@ -131,7 +137,7 @@ def spawned(
             wait_or_kill(node, _STOP_S)
 
 
-def _settings(folder: Path, members: int, clients: int) -> list[str]:
+def _load_test_settings(folder: Path, members: int, clients: int) -> list[str]:
     """Return settings that keep members which never answer, and accept every caller."""
     usual = Settings()
     return [
@@ -144,23 +150,25 @@ def _settings(folder: Path, members: int, clients: int) -> list[str]:
     ]
 
 
-def invented_members(members: int, now: int) -> list[Entry]:
+def synthetic_members(members: int, now: int) -> list[Entry]:
     """Invent members with loopback addresses: pulls from them stay on this machine and fail at once."""
     hosts = (f"127.{100 + n // 62_500}.{n // 250 % 250}.{n % 250 + 1}" for n in range(members))
     return [Entry(Address(host, 7000), now - n % 86_400, n % 10) for n, host in enumerate(hosts)]
 
 
-def word_of(member: Entry, time_ms: int = 0) -> Word:
+def synthetic_record(member: Entry, time_ms: int = 0) -> Record:
     """Return what an invented member signs; without `time_ms` it says so since it took its state."""
     secret = sha256(str(member.address).encode("ascii")).digest()
     time_ms = time_ms or 1000 * member.timestamp
-    return say(member.address, time_ms, member.state, "", {}, "", secret, Ed25519())
+    return sign_record(member.address, time_ms, member.state, "", {}, "", secret, Ed25519())
 
 
-def _write_members(folder: Path, own: Address, members: int, now: int, *, signed: bool) -> None:
-    others = invented_members(members - 1, now)
-    kept = tuple(KeptMember(entry, word_of(entry) if signed else None, "load") for entry in others)
-    store = Store(str(folder), own)
+def _write_snapshot(folder: Path, own: Address, members: int, now: int, *, signed: bool) -> None:
+    others = synthetic_members(members - 1, now)
+    kept = tuple(
+        PersistedMember(entry, synthetic_record(entry) if signed else None, "load") for entry in others
+    )
+    store = SnapshotStore(str(folder), own)
     try:
         store.save(Snapshot(own, Identity(Ed25519().new_secret(), 1000 * now), kept, ()))
     finally:

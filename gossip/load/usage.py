@@ -9,7 +9,7 @@ from time import clock_gettime
 from typing import NamedTuple
 
 
-class Usage(NamedTuple):
+class ProcessUsage(NamedTuple):
     """What a process has used so far, and its memory now. `wait_s` is how long it has waited for a core."""
 
     cpu_s: float
@@ -17,16 +17,18 @@ class Usage(NamedTuple):
     wait_s: float
 
 
-def usage_of(pid: int | None) -> Usage | None:
+def read_usage(pid: int | None) -> ProcessUsage | None:
     """Read what a process uses; None if the system doesn't say."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text("utf-8").split()[1])
-        return Usage(cpu_s(pid or 0), pages * os.sysconf("SC_PAGE_SIZE"), waited_s(pid))
+        return ProcessUsage(
+            read_cpu_s(pid or 0), pages * os.sysconf("SC_PAGE_SIZE"), read_run_queue_wait_s(pid)
+        )
     except (OSError, IndexError, ValueError):
         return None
 
 
-def cpu_s(pid: int) -> float:
+def read_cpu_s(pid: int) -> float:
     """Return the CPU time of a process to the nanosecond; raise OSError if the system doesn't say.
 
     Linux has a clock for each process, with this number. /proc counts in steps of 10 ms.
@@ -34,7 +36,7 @@ def cpu_s(pid: int) -> float:
     return clock_gettime(~pid << 3 | 2)
 
 
-def waited_s(pid: int | None) -> float:
+def read_run_queue_wait_s(pid: int | None) -> float:
     """Return how long a process has waited for a core; 0 if the system doesn't say."""
     waited = 0
     with suppress(OSError, IndexError, ValueError):

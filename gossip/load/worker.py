@@ -16,29 +16,29 @@ import gevent
 from gevent import Greenlet, GreenletExit, socket
 
 from gossip.core.wire.address import Address
-from gossip.load.clients import KINDS, MISBEHAVING, PULLING, Load
-from gossip.load.report import Options
-from gossip.load.tally import AFTER_ERROR_S, BadTable, Tally, reason_of
-from gossip.load.usage import usage_of, waited_s
+from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
+from gossip.load.report import LoadOptions
+from gossip.load.tally import ERROR_PAUSE_S, BadReply, Tally, error_reason
+from gossip.load.usage import read_run_queue_wait_s, read_usage
 
 # One of these processes: its clients, each in a greenlet that does again and again what its kind does.
 # It reads a Job from standard input, and stops when that ends. It writes its Tally now and then.
 
-_TELL_EVERY_S = 0.1
+_REPORT_EVERY_S = 0.1
 _LATE_S = 0.01
 _HANGS_S = 1.0  # an open pull that has waited for so long at the end counts as an error
 
 
-class Job(NamedTuple):
+class WorkerJob(NamedTuple):
     """What one process has to do. `part` is which one of how many processes it is."""
 
-    options: Options  # with the clients and the pulls of this process
+    options: LoadOptions  # with the clients and the pulls of this process
     target: Address
-    part: tuple[int, int]
+    shard: tuple[int, int]
     pid: int | None  # of the target, if it is known
 
 
-class Pace:
+class PullSchedule:
     """Hands out the pulls of one process to its clients, until there were `pulls` or the time is up.
 
     The next one is due at once in a closed loop, and at fixed times in an open loop. An open loop times a
@@ -54,16 +54,16 @@ class Pace:
         pulls: int | None,
         duration_s: float | None,
         rate: float | None,
-        part: tuple[int, int] = (0, 1),
+        shard: tuple[int, int] = (0, 1),
     ) -> None:
-        place, parts = part
+        place, parts = shard
         self._pulls = inf if pulls is None else pulls
         self._ends = inf if duration_s is None else now + duration_s
         self._every_s = None if rate is None else parts / rate
         self._first = now + (0.0 if rate is None else place / rate)
         self._taken = 0
 
-    def take(self, now: float) -> float | None:
+    def take_next(self, now: float) -> float | None:
         """Take the next pull, and return when it is due, which may be in the past; None if there is none."""
         due = now if self._every_s is None else self._first + self._taken * self._every_s
         if self._taken >= self._pulls or due >= self._ends:
@@ -71,7 +71,7 @@ class Pace:
         self._taken += 1
         return due
 
-    def missed(self, now: float) -> int:
+    def count_missed(self, now: float) -> int:
         """Return how many pulls were due before now, or before the end, and were never taken."""
         if self._every_s is None:
             return 0
@@ -82,42 +82,42 @@ class Pace:
 class Worker:
     """The clients of this process. Those that misbehave begin at once."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: WorkerJob) -> None:
         self._options, self._pid = job.options, job.pid
-        self.load = Load(job.target, self._options.timeout_s, Random(), self._options.shown)
+        self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.credentials)
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # which ends then
-        gevent.spawn(self.load.reap)
-        self._others = self._start(MISBEHAVING, Pace(0.0, None, None, None))
+        gevent.spawn(self.load.enforce_timeouts)
+        self._misbehaving = self._start(MISBEHAVING_CLIENTS, PullSchedule(0.0, None, None, None))
 
-    def run(self, pace: Pace) -> None:
-        pullers = self._start(PULLING, pace)
+    def run(self, pace: PullSchedule) -> None:
+        pullers = self._start(PULLING_CLIENTS, pace)
         done = gevent.spawn(gevent.joinall, pullers, raise_error=True)
         if not pullers:
             done = gevent.spawn(self._stopped.join, self._options.duration_s)
         gevent.wait([done, self._stopped], count=1)
         gevent.killall(pullers)
-        for client in (done, *self._others):
+        for client in (done, *self._misbehaving):
             if client.exception is not None:  # a bug of ours, which makes the figures worthless
                 raise client.exception
         if not self._stopped.ready():
-            self.load.tally.missed = pace.missed(monotonic())
+            self.load.tally.missed = pace.count_missed(monotonic())
 
-    def _start(self, kinds: Iterable[str], pace: Pace) -> list[Greenlet]:
+    def _start(self, kinds: Iterable[str], pace: PullSchedule) -> list[Greenlet]:
         clients = self._options.clients
         return [gevent.spawn(self._repeat, kind, pace) for kind in kinds for _ in range(clients.get(kind, 0))]
 
-    def _repeat(self, kind: str, pace: Pace) -> None:
-        act, is_timed = KINDS[kind], kind in PULLING
-        while (due := pace.take(monotonic())) is not None:
+    def _repeat(self, kind: str, pace: PullSchedule) -> None:
+        act, is_timed = CLIENT_KINDS[kind], kind in PULLING_CLIENTS
+        while (due := pace.take_next(monotonic())) is not None:
             if is_timed and self._options.rate is not None:
-                due = self._begin_at(due)
+                due = self._wait_until_due(due)
             tally = self.load.tally
             tally.connections[kind] += 1
             try:
                 act(self.load)
-            except (OSError, BadTable) as error:
-                tally.errors[kind, reason_of(error)] += 1
-                gevent.sleep(AFTER_ERROR_S)
+            except (OSError, BadReply) as error:
+                tally.errors[kind, error_reason(error)] += 1
+                gevent.sleep(ERROR_PAUSE_S)
             except GreenletExit:
                 if is_timed and monotonic() > due + _HANGS_S:
                     tally.errors[kind, "unanswered"] += 1
@@ -126,7 +126,7 @@ class Worker:
                 if is_timed:
                     tally.latency_us[kind].record(int(1_000_000 * (monotonic() - due)))
 
-    def _begin_at(self, due: float) -> float:
+    def _wait_until_due(self, due: float) -> float:
         """Wait until a pull is due; return since when the target has to answer.
 
         The system's timers are up to a millisecond late, for which the target can do nothing.
@@ -141,27 +141,27 @@ class Worker:
         self.load.tally.clients_busy += not was_free
         return due
 
-    def note_usage(self) -> None:
+    def sample_target_usage(self) -> None:
         """Note what the target has used until now, in the same moment as what was done to it."""
-        now, tally = usage_of(self._pid), self.load.tally
+        now, tally = read_usage(self._pid), self.load.tally
         if now is not None:
             tally.usage = (now if tally.usage is None else tally.usage[0], now)
 
 
-def _tell(worker: Worker) -> None:
+def _report_periodically(worker: Worker) -> None:
     """Write the tally now and then, and note for how long nobody was answered."""
     tally, pulls, answered_at = worker.load.tally, 0, monotonic()
     while True:
-        worker.note_usage()
+        worker.sample_target_usage()
         now = monotonic()
-        if tally.pulls > pulls or not worker.load.open:
+        if tally.pulls > pulls or not worker.load.open_pulls:
             pulls, answered_at = tally.pulls, now
-        tally.quiet_s = max(tally.quiet_s, now - answered_at)
-        _write(tally)
-        gevent.sleep(_TELL_EVERY_S)
+        tally.longest_stall_s = max(tally.longest_stall_s, now - answered_at)
+        _write_tally(tally)
+        gevent.sleep(_REPORT_EVERY_S)
 
 
-def _write(tally: Tally) -> None:
+def _write_tally(tally: Tally) -> None:
     try:
         pickle.dump(tally, sys.stdout.buffer)
         sys.stdout.buffer.flush()
@@ -169,21 +169,21 @@ def _write(tally: Tally) -> None:
         sys.exit(1)
 
 
-def work() -> None:
-    job: Job = pickle.load(sys.stdin.buffer)
+def run_worker() -> None:
+    job: WorkerJob = pickle.load(sys.stdin.buffer)
     options = job.options
     gc.disable()  # nothing here refers to itself, and a collection would hold up all clients
     worker = Worker(job)
     if options.warmup_s:
-        worker.run(Pace(monotonic(), None, options.warmup_s, options.rate, job.part))
+        worker.run(PullSchedule(monotonic(), None, options.warmup_s, options.rate, job.shard))
         worker.load.tally = Tally()
-    teller = gevent.spawn(_tell, worker)
-    began, cpu_s, wait_s = monotonic(), process_time(), waited_s(os.getpid())
-    worker.note_usage()
-    worker.run(Pace(began, options.pulls, options.duration_s, options.rate, job.part))
-    worker.note_usage()
+    teller = gevent.spawn(_report_periodically, worker)
+    began, cpu_s, wait_s = monotonic(), process_time(), read_run_queue_wait_s(os.getpid())
+    worker.sample_target_usage()
+    worker.run(PullSchedule(began, options.pulls, options.duration_s, options.rate, job.shard))
+    worker.sample_target_usage()
     teller.kill()
     tally = worker.load.tally
     tally.elapsed_s = monotonic() - began
-    tally.cpu_s, tally.wait_s = process_time() - cpu_s, waited_s(os.getpid()) - wait_s
-    _write(tally)
+    tally.cpu_s, tally.wait_s = process_time() - cpu_s, read_run_queue_wait_s(os.getpid()) - wait_s
+    _write_tally(tally)

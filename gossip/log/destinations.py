@@ -13,7 +13,7 @@ from typing import Protocol
 from gevent.monkey import get_original
 
 from gossip.core.settings import LogSettings
-from gossip.log.ship.formats import head_of, unix_ns
+from gossip.log.ship.formats import parse_event_header, parse_timestamp_ns
 
 
 class Destination(Protocol):
@@ -35,31 +35,31 @@ _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor ch
 _native_poll: Callable[[], select.poll] = get_original("select", "poll")
 
 
-class Descriptor(Destination):
+class DescriptorDestination(Destination):
     """A file descriptor as a destination; `close` closes it."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
-        self._torn = _ending(fd, f"/dev/fd/{fd}")  # what a line lacks that was begun
+        self._unfinished_line = _missing_newline(fd, f"/dev/fd/{fd}")  # what a line lacks that was begun
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Finish a line that was begun, then write others; a line that was cut counts as taken."""
         done = 0
-        while self._torn or (done < len(lines) and not stopped()):
-            chunk = self._torn
+        while self._unfinished_line or (done < len(lines) and not stopped()):
+            chunk = self._unfinished_line
             if not chunk:
-                chunk = _chunk(lines, done)
+                chunk = _next_chunk(lines, done)
                 try:
-                    self._make_room(len(chunk))
+                    self._prepare_write(len(chunk))
                 except OSError as error:
                     return done, error
-                chunk = self._torn + chunk
+                chunk = self._unfinished_line + chunk
             rest, failure = _write_all(self._fd, chunk, stopped)
             sent = chunk[: len(chunk) - len(rest)]
             if sent:
                 is_cut = not sent.endswith(b"\n")
-                done += sent.count(b"\n") + is_cut - bool(self._torn)
-                self._torn = rest[: rest.index(b"\n") + 1] if is_cut else b""
+                done += sent.count(b"\n") + is_cut - bool(self._unfinished_line)
+                self._unfinished_line = rest[: rest.index(b"\n") + 1] if is_cut else b""
             if rest:
                 return done, failure
         return done, None
@@ -67,11 +67,11 @@ class Descriptor(Destination):
     def close(self) -> None:
         os.close(self._fd)
 
-    def _make_room(self, size: int) -> None:
+    def _prepare_write(self, size: int) -> None:
         """Prepare for so many bytes; raises OSError."""
 
 
-class LogFile(Descriptor):
+class LogFile(DescriptorDestination):
     """A file to append to. With `settings` it rotates: by size and age, `log` becomes `log.1` and so on."""
 
     def __init__(
@@ -99,22 +99,24 @@ class LogFile(Descriptor):
         os.set_blocking(fd, True)
         if self._fd >= 0:
             os.close(self._fd)
-        self._fd, self._torn = fd, _ending(fd, self._path)
-        self._born = self._now()
+        self._fd, self._unfinished_line = fd, _missing_newline(fd, self._path)
+        self._created_at = self._now()
         # /dev/stdout may be a regular file, but not one that we may move.
         is_ours = self._path.is_file() and not self._path.is_relative_to("/dev")
         self._limits = self._settings if is_ours else None
         if self._limits is not None:
             with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
-                self._born = unix_ns(head_of(file.readline(65_536)).ts) / 1e9 or self._born
+                self._created_at = (
+                    parse_timestamp_ns(parse_event_header(file.readline(65_536)).ts) / 1e9 or self._created_at
+                )
 
-    def _make_room(self, size: int) -> None:
+    def _prepare_write(self, size: int) -> None:
         if self._is_stale:
             self._open()
         elif self._limits is not None and (written := os.fstat(self._fd).st_size):
             now, max_age_s = self._now(), self._limits.rotate_max_age_s
-            self._born = min(self._born, now)  # if the clock was set back, don't wait for years
-            if written + size > self._limits.rotate_max_bytes or 0 < max_age_s <= now - self._born:
+            self._created_at = min(self._created_at, now)  # if the clock was set back, don't wait for years
+            if written + size > self._limits.rotate_max_bytes or 0 < max_age_s <= now - self._created_at:
                 self._rotate(self._limits.rotate_keep)
 
     def _rotate(self, keep: int) -> None:
@@ -135,7 +137,7 @@ class LogFile(Descriptor):
         self._open()
 
 
-def _ending(fd: int, name: str | Path) -> bytes:
+def _missing_newline(fd: int, name: str | Path) -> bytes:
     """Return a newline if the last line of an open file lacks its own, because the disk was full or so."""
     size = os.fstat(fd).st_size  # 0 for a pipe or a terminal
     with suppress(OSError):
@@ -148,7 +150,7 @@ def _ending(fd: int, name: str | Path) -> bytes:
     return b""
 
 
-def _chunk(lines: Sequence[bytes], start: int) -> bytes:
+def _next_chunk(lines: Sequence[bytes], start: int) -> bytes:
     """Return a run of lines within PIPE_BUF, which a pipe takes whole or not at all, or one longer line."""
     end, size = start + 1, len(lines[start])
     while end < len(lines) and size + len(lines[end]) <= select.PIPE_BUF:

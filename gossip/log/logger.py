@@ -33,26 +33,26 @@ from structlog._log_levels import add_log_level
 from structlog.exceptions import DropEvent
 from structlog.typing import EventDict, Processor
 
-from gossip.core.events import Event, json_fields, level_of
-from gossip.core.settings import LEVELS, LogSettings, Module, read_levels
-from gossip.core.text import encodable
+from gossip.core.events import Event, get_log_level, to_json_fields
+from gossip.core.settings import LEVELS, LogSettings, Module, parse_log_levels
+from gossip.core.text import replace_surrogates
 from gossip.core.wire.address import Address
-from gossip.log.catalogue import CATALOGUE, Kind
+from gossip.log.catalogue import CATALOGUE, EventSpec
 from gossip.log.writer import LineSink
-from gossip.util.terminal import escaped
+from gossip.util.terminal import json_escape
 
 CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer that one can `stop`
 
 
 class _Window(msgspec.Struct):
-    kind: Kind
-    ends: float
+    spec: EventSpec
+    ends_at: float
     passed: int = 0
-    held: int = 0
+    suppressed: int = 0
     last: Event | None = None
 
 
-class Sampler:
+class RepeatSampler:
     """Decides which events to write at once: the first `burst` in each window, or all if `window_s` is 0."""
 
     def __init__(self, window_s: float, burst: int, max_keys: int) -> None:
@@ -60,11 +60,11 @@ class Sampler:
         self._windows: dict[tuple[str, object], _Window] = {}  # in the order in which they began
         self._keys: Counter[str] = Counter()
 
-    def passes(self, kind: Kind, event: Event, now: float) -> bool:
+    def admit(self, kind: EventSpec, event: Event, now: float) -> bool:
         """Return whether to write an event at once; if not, count it. Call `due` first."""
-        if not self._window_s or kind.key is None:
+        if not self._window_s or kind.repeat_key is None:
             return True
-        key = kind.name, kind.key(event)
+        key = kind.name, kind.repeat_key(event)
         if key not in self._windows and self._keys[kind.name] >= self._max_keys:
             key = kind.name, None
         window = self._windows.get(key)
@@ -74,27 +74,27 @@ class Sampler:
         if window.passed < self._burst:
             window.passed += 1
             return True
-        window.held += 1
+        window.suppressed += 1
         window.last = event
         return False
 
-    def due(self, now: float) -> list[tuple[Kind, Event, int]]:
+    def close_due_windows(self, now: float) -> list[tuple[EventSpec, Event, int]]:
         """End the windows whose time is up; return the last event that each held back, and how many."""
         repeats = []
         while self._windows:
             key, window = next(iter(self._windows.items()))
-            if window.ends > now:
+            if window.ends_at > now:
                 break
             del self._windows[key]
-            self._keys[window.kind.name] -= 1
+            self._keys[window.spec.name] -= 1
             if window.last is not None:
-                repeats.append((window.kind, window.last, window.held))
+                repeats.append((window.spec, window.last, window.suppressed))
         return repeats
 
-    def next_end(self) -> float | None:
+    def next_window_end(self) -> float | None:
         """Return when the next window ends, or None if nothing is held back."""
-        is_holding = any(window.held for window in self._windows.values())
-        return next(iter(self._windows.values())).ends if is_holding else None
+        is_holding = any(window.suppressed for window in self._windows.values())
+        return next(iter(self._windows.values())).ends_at if is_holding else None
 
 
 def _call_later(after_s: float, function: Callable[[], None]) -> Any:
@@ -104,9 +104,9 @@ def _call_later(after_s: float, function: Callable[[], None]) -> Any:
     return timer
 
 
-def event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
+def create_event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
     log = EventLog(writer, settings.level)
-    log.use(settings)
+    log.apply_settings(settings)
     return log
 
 
@@ -128,9 +128,9 @@ class EventLog:
     ) -> None:
         """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
         self.writer, self.sampling, self.call_later, self.clock = writer, sampling, call_later, clock
-        self.boot = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
-        self.enabled: dict[type, Kind | None] = {}
-        self.lowest: Mapping[Module, int] = {}  # the levels that are written, as places in LEVELS
+        self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
+        self.enabled: dict[type, EventSpec | None] = {}
+        self.min_levels: Mapping[Module, int] = {}  # the levels that are written, as places in LEVELS
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
         self._reports = 0
@@ -140,9 +140,11 @@ class EventLog:
 
     def set_levels(self, level: str, levels: Sequence[str] = ()) -> None:
         """Apply new levels. If one is wrong, raise ValueError and change nothing."""
-        self.lowest = {module: LEVELS.index(own) for module, own in read_levels(level, levels).items()}
+        self.min_levels = {
+            module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
+        }
         for kind in CATALOGUE.values():
-            is_on = self.writer is not None and LEVELS.index(kind.level) >= self.lowest[kind.module]
+            is_on = self.writer is not None and LEVELS.index(kind.level) >= self.min_levels[kind.module]
             self.enabled[kind.event] = kind if is_on and kind.name not in self._left_out else None
 
     def bind(self, node: str) -> NodeLog:
@@ -151,7 +153,7 @@ class EventLog:
             self._nodes[node] = NodeLog(node, self)
         return self._nodes[node]
 
-    def use(self, settings: LogSettings) -> None:
+    def apply_settings(self, settings: LogSettings) -> None:
         """Apply other settings; the destination stays."""
         self._left_out = settings.leave_out
         self.set_levels(settings.level, settings.levels)
@@ -160,7 +162,7 @@ class EventLog:
             self.sampling = sampling
             for node in self._nodes.values():
                 node.flush()
-                node.sampler = Sampler(*sampling)
+                node.sampler = RepeatSampler(*sampling)
 
     def close(self) -> None:
         """Write what is held back; call it before you close the writer."""
@@ -174,13 +176,13 @@ class EventLog:
         """
         self._reports += 1
         line: dict[str, object] = {
-            "ts": timestamp(time.time_ns()),
+            "ts": format_timestamp(time.time_ns()),
             "level": "warning",
             "event": "events_dropped",
         }
         if len(self._nodes) == 1:
             line["node"] = next(iter(self._nodes))
-        return render(None, "warning", line | {"id": f"*/{self.boot}/{self._reports}", "count": count})
+        return render(None, "warning", line | {"id": f"*/{self.boot_id}/{self._reports}", "count": count})
 
 
 class NodeLog:
@@ -198,9 +200,9 @@ class NodeLog:
         # These keys come first in every line, in this order; the processors fill in the values.
         context = {"ts": None, "level": None, "event": None, "node": node, "id": None}
         self._logger = _Logger(log.writer, self.processors, context)
-        self.sampler = Sampler(*log.sampling)
+        self.sampler = RepeatSampler(*log.sampling)
         self._log, self._enabled = log, log.enabled
-        self._id_prefix = f"{node}/{log.boot}/"
+        self._id_prefix = f"{node}/{log.boot_id}/"
         self._own: Address | None = None
         self._name_of: Callable[[Address], str] = str
         self._number = 0
@@ -211,17 +213,17 @@ class NodeLog:
         kind = self._enabled[type(event)]
         if kind is None:
             return
-        if event.lower and LEVELS.index(level_of(event)) < self._log.lowest[kind.module]:
+        if event.lower and LEVELS.index(get_log_level(event)) < self._log.min_levels[kind.module]:
             return
-        if kind.key is not None:
+        if kind.repeat_key is not None:
             now = self._log.clock()
             self._write_repeats(now)
-            if not self.sampler.passes(kind, event, now):
+            if not self.sampler.admit(kind, event, now):
                 self._start_timer(now)
                 return
         self._write(kind, event)
 
-    def call_by_name(self, own: Address, name_of: Callable[[Address], str]) -> None:
+    def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
         """Add names to each line from now on: of the node with the address `own`, and of members."""
         self._own, self._name_of = own, name_of
 
@@ -231,8 +233,8 @@ class NodeLog:
             self._timer = None
         self._write_repeats(inf)
 
-    def _write(self, kind: Kind, event: Event, repeated: int | None = None) -> None:
-        self._logger.log(level_of(event), kind.name, fact=event, repeated=repeated)
+    def _write(self, kind: EventSpec, event: Event, repeated: int | None = None) -> None:
+        self._logger.log(get_log_level(event), kind.name, fact=event, repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         self._number += 1
@@ -241,7 +243,7 @@ class NodeLog:
 
     def _add_names(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         if self._own is not None:
-            about = CATALOGUE[event_dict["event"]].about
+            about = CATALOGUE[event_dict["event"]].member_field
             if name := self._name_of(self._own):
                 event_dict["node_name"] = name
             if about and (name := self._name_of(getattr(event_dict["fact"], about))):
@@ -249,11 +251,11 @@ class NodeLog:
         return event_dict
 
     def _write_repeats(self, now: float) -> None:
-        for repeat in self.sampler.due(now):
+        for repeat in self.sampler.close_due_windows(now):
             self._write(*repeat)
 
     def _start_timer(self, now: float) -> None:
-        if self._timer is None and (end := self.sampler.next_end()) is not None:
+        if self._timer is None and (end := self.sampler.next_window_end()) is not None:
             self._timer = self._log.call_later(max(0.0, end - now), self._on_timer)
 
     def _on_timer(self) -> None:
@@ -275,14 +277,14 @@ class _Logger(BoundLoggerBase):
 
 
 def add_time(_: object, __: str, event_dict: EventDict) -> EventDict:
-    event_dict["ts"] = timestamp(time.time_ns())
+    event_dict["ts"] = format_timestamp(time.time_ns())
     return event_dict
 
 
 def add_fields(_: object, __: str, event_dict: EventDict) -> EventDict:
     """Replace `fact` by its fields, converted for JSON; leave out those that are None."""
     fact, repeated = event_dict.pop("fact"), event_dict.pop("repeated")
-    event_dict.update(json_fields(fact))
+    event_dict.update(to_json_fields(fact))
     if repeated is not None:
         event_dict["repeated"] = repeated  # again, so that it is the last key
     return event_dict
@@ -297,18 +299,18 @@ def render(_: object, __: str, event_dict: EventDict) -> bytes:
     try:
         data = _encode(event_dict)
     except UnicodeEncodeError:
-        data = _encode(encodable(event_dict, "\ufffd"))
+        data = _encode(replace_surrogates(event_dict, "\ufffd"))
     if not data.isascii() or b"\x7f" in data:
-        data = _NOT_PRINTABLE.sub(lambda found: escaped(found[0]), data.decode()).encode("ascii")
+        data = _NOT_PRINTABLE.sub(lambda found: json_escape(found[0]), data.decode()).encode("ascii")
     return data + b"\n"
 
 
-def timestamp(ns: int) -> str:
+def format_timestamp(ns: int) -> str:
     """Return nanoseconds since the epoch as UTC in ISO 8601, always with six decimals."""
     seconds, rest = divmod(ns, 1_000_000_000)
-    return f"{_second(seconds)}.{rest // 1000:06d}Z"
+    return f"{_format_second(seconds)}.{rest // 1000:06d}Z"
 
 
 @lru_cache(maxsize=2)
-def _second(seconds: int) -> str:
+def _format_second(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}"

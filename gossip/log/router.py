@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 import gevent
 from gevent import Greenlet
 
-from gossip.config.loader import advertised
-from gossip.config.sinks import names_of, parse_sink
+from gossip.config.loader import advertised_address
+from gossip.config.sinks import parse_sink, sink_display_names
 from gossip.core.settings import Settings
-from gossip.core.text import reason_of
-from gossip.log.catalogue import check_names
+from gossip.core.text import describe_error
+from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import ShippingFailed, ShippingResumed
 from gossip.log.destinations import LogFile
-from gossip.log.writer import LineSink, OutletError, Writer, open_destination
+from gossip.log.writer import LineSink, LogOpenError, LogWriter, open_log_writer
 
 if TYPE_CHECKING:
     from gossip.log.ship.shipper import Emit, Shipper, ShipperView
@@ -30,15 +30,15 @@ if TYPE_CHECKING:
 _LINGER_S: Final = 0.02  # so lines share a trip to the spool; `kill -9` loses at most the lines of this time
 
 
-class Outlet:
+class LogRouter:
     def __init__(
         self, sinks: Sequence[LineSink], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
         self._sinks, self._spool, self._shippers = sinks, spool, shippers
-        self._writers = [sink for sink in sinks if isinstance(sink, Writer)]
+        self._writers = [sink for sink in sinks if isinstance(sink, LogWriter)]
         for writer in self._writers:
-            writer.render_dropped = self._report
+            writer.render_dropped = self._render_drop_report
 
     @property
     def dropped(self) -> int:
@@ -49,24 +49,24 @@ class Outlet:
         for sink in self._sinks:
             sink.write(line)
 
-    def ship(self, emit: Emit, crashed: Callable[[Greenlet], None]) -> None:
+    def start_shipping(self, emit: Emit, on_crash: Callable[[Greenlet], None]) -> None:
         """Start shipping. `emit` logs trouble; `crashed` gets every greenlet that a bug has stopped."""
 
         def tell(name: str, failure: OSError | None) -> None:
-            emit(ShippingFailed(name, reason_of(failure)) if failure else ShippingResumed(name))
+            emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
 
         for writer in self._writers:
-            writer.greenlet.link_exception(crashed)
-            writer.follow(partial(tell, writer.name))
+            writer.greenlet.link_exception(on_crash)
+            writer.watch_failures(partial(tell, writer.name))
         for shipper in self._shippers:
-            shipper.start(emit).link_exception(crashed)
+            shipper.start(emit).link_exception(on_crash)
 
     def reopen(self) -> None:
         """Reopen all log files, because somebody has moved them; call it on SIGHUP."""
         for writer in self._writers:
             writer.reopen()
 
-    def shippers(self) -> Sequence[ShipperView]:
+    def shipper_views(self) -> Sequence[ShipperView]:
         return [shipper.view() for shipper in self._shippers]
 
     def close(self, timeout_s: float) -> None:
@@ -82,72 +82,76 @@ class Outlet:
         if self._spool is not None:
             self._spool.release()
 
-    def _report(self, count: int) -> bytes:
+    def _render_drop_report(self, count: int) -> bytes:
         assert self.render_dropped is not None, "the log that writes to it sets this"
         return self.render_dropped(count)
 
 
-def open_outlet(
+def open_log_router(
     settings: Settings, *, no_shell: bool, at_terminal: bool, above_prompt: LineSink | None
-) -> Outlet | None:
+) -> LogRouter | None:
     """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
 
     Lines that would be written over the prompt of a terminal go to `above_prompt`. Raises OutletError.
     """
     log = settings.log
-    check_names(log.leave_out, OutletError)
+    check_event_names(log.leave_out, LogOpenError)
     sinks = [parse_sink(text) for text in log.sinks]
     into: list[LineSink] = [] if above_prompt is None else [above_prompt]
-    if (log.file or not sinks) and not (above_prompt is not None and is_shown(log.file)):
-        with _opening(f"log.file = {log.file!r}"):
-            writer = open_destination(
+    if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
+        with _translate_open_errors(f"log.file = {log.file!r}"):
+            writer = open_log_writer(
                 log.file, no_shell=no_shell, at_terminal=at_terminal, max_events=log.buffer_max_events
             )
         into += [] if writer is None else [writer]
     for sink in sinks:
-        if sink.is_local and not (above_prompt is not None and is_shown(sink.name)):
-            with _opening(f"log.sinks: {sink.name!r}"):
+        if sink.is_local and not (above_prompt is not None and is_on_terminal(sink.name)):
+            with _translate_open_errors(f"log.sinks: {sink.name!r}"):
                 is_file, number = sink.kind == "file", 1 if sink.kind == "stdout" else 2
                 to = LogFile(sink.target, log) if is_file else os.dup(number)
-            into.append(Writer(to, log.buffer_max_events, name=sink.name))
+            into.append(LogWriter(to, log.buffer_max_events, name=sink.name))
     remote = [sink for sink in sinks if not sink.is_local]
     if not remote:
-        return Outlet(into) if into else None
+        return LogRouter(into) if into else None
     from gossip.log.ship.shipper import Shipper
-    from gossip.log.ship.spool import Spool, forget_others, take_along
+    from gossip.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
 
-    folder = spool_folder(settings)
+    folder = spool_directory(settings)
     if not log.spool_dir:
-        take_along(folder, advertised(settings), log.spool_max_bytes, remote)
+        adopt_former_spools(folder, advertised_address(settings), log.spool_max_bytes, remote)
     spool = Spool(folder, log.spool_max_bytes)
-    shippers = [Shipper(name, sink, spool, log) for name, sink in zip(names_of(remote), remote, strict=True)]
-    forget_others(spool.folder, [sink.key for sink in remote])  # now that positions have today's names
-    spool.readers = lambda: [shipper.saved_at for shipper in shippers]
+    shippers = [
+        Shipper(name, sink, spool, log) for name, sink in zip(sink_display_names(remote), remote, strict=True)
+    ]
+    remove_stale_offsets(
+        spool.directory, [sink.key for sink in remote]
+    )  # now that positions have today's names
+    spool.readers = lambda: [shipper.saved_position for shipper in shippers]
 
     def notice() -> None:
         for shipper in shippers:
-            shipper.notice()
+            shipper.on_spool_grown()
 
-    into.append(Writer(spool, log.buffer_max_events, _LINGER_S, notice, f"file:{folder}"))
-    return Outlet(into, spool, shippers)
+    into.append(LogWriter(spool, log.buffer_max_events, _LINGER_S, notice, f"file:{folder}"))
+    return LogRouter(into, spool, shippers)
 
 
 @contextmanager
-def _opening(what: str) -> Iterator[None]:
+def _translate_open_errors(what: str) -> Iterator[None]:
     try:
         yield
     except (OSError, RuntimeError) as error:  # it is a RuntimeError if there is no such ~user
-        raise OutletError(f"{what}: cannot be opened ({reason_of(error)})") from None
+        raise LogOpenError(f"{what}: cannot be opened ({describe_error(error)})") from None
 
 
-def spool_folder(settings: Settings) -> Path:
+def spool_directory(settings: Settings) -> Path:
     """Return the spool's folder: `log.spool_dir`, or else a folder for this node in `node.data_dir`."""
     if settings.log.spool_dir:
         return Path(settings.log.spool_dir)
-    return Path(settings.node.data_dir, f"{advertised(settings).file_name}.spool")
+    return Path(settings.node.data_dir, f"{advertised_address(settings).file_name}.spool")
 
 
-def is_shown(file: str) -> bool:
+def is_on_terminal(file: str) -> bool:
     """Return whether a `log.file` or a local sink is the same terminal as standard output."""
     if file == "":
         return False

@@ -12,29 +12,29 @@ from gevent.hub import Waiter
 from gevent.monkey import get_original
 
 T = TypeVar("T")
-_start: Callable[..., int] = get_original("_thread", "start_new_thread")
+_start_native_thread: Callable[..., int] = get_original("_thread", "start_new_thread")
 
 
-class OwnThread:
+class WorkerThread:
     """Runs from the start on, as no thread may start later. Calls have their turn in the order of coming."""
 
     def __init__(self) -> None:
         self._calls: SimpleQueue[tuple[Callable[[], object], Any] | None] = SimpleQueue()
         self._results: deque[tuple[Any, object, BaseException | None]] = deque()
-        self._open = 0
+        self._pending = 0
         self._has_results = get_hub().loop.async_()
-        _start(self._run, ())
+        _start_native_thread(self._run, ())
 
     def call(self, function: Callable[[], T]) -> T:
         """Return what a function returns, or raise what it raises. Other greenlets run meanwhile."""
         waiter = Waiter()
-        if not self._open:
+        if not self._pending:
             self._has_results.start(self._deliver)
-        self._open += 1
+        self._pending += 1
         self._calls.put((function, waiter))
         return waiter.get()  # type: ignore[no-any-return]
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """End the thread after all calls, without waiting."""
         self._calls.put(None)
 
@@ -50,8 +50,8 @@ class OwnThread:
     def _deliver(self) -> None:
         while self._results:
             waiter, value, error = self._results.popleft()
-            self._open -= 1
-            if not self._open:
+            self._pending -= 1
+            if not self._pending:
                 self._has_results.stop()
             if error is None:
                 waiter.switch(value)

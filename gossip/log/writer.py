@@ -18,8 +18,8 @@ import gevent
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.log.destinations import Descriptor, Destination, LogFile
-from gossip.log.worker_thread import OwnThread
+from gossip.log.destinations import DescriptorDestination, Destination, LogFile
+from gossip.log.worker_thread import WorkerThread
 
 _BATCH_LINES = 512  # a trip to the thread and back costs about 40 us, so lines share it
 
@@ -33,11 +33,11 @@ class LineSink(Protocol):
         """Take one line, with its newline; return at once."""
 
 
-class OutletError(Exception):
+class LogOpenError(Exception):
     """A destination can't be opened; the text is one line for the user."""
 
 
-class Writer:
+class LogWriter:
     """Writes lines to a destination or a file descriptor, which it owns, and never blocks the hub.
 
     With `linger_s`, a line may wait that long, so that several lines share one trip to the thread. `written`
@@ -49,22 +49,24 @@ class Writer:
         destination: Destination | int,
         max_events: int,
         linger_s: float = 0.0,
-        written: Callable[[], object] = lambda: None,
+        on_written: Callable[[], object] = lambda: None,
         name: str = "",
     ) -> None:
         self.name = name
         self._failure: OSError | None = None  # why the last lines were lost
-        self._tell: Callable[[OSError | None], object] = lambda _: None
+        self._on_failure_change: Callable[[OSError | None], object] = lambda _: None
         self.render_dropped: Callable[[int], bytes] | None = None  # None: drops are counted, not reported
         self.dropped = 0  # since the start
         self._unreported = 0
-        self._to = Descriptor(destination) if isinstance(destination, int) else destination
-        self._max_events, self._linger_s, self._written = max_events, linger_s, written
+        self._destination = (
+            DescriptorDestination(destination) if isinstance(destination, int) else destination
+        )
+        self._max_events, self._linger_s, self._on_written = max_events, linger_s, on_written
         self._queue: deque[bytes | int] = deque()  # an int stands for the report of so many drops
         self._wake = Flag()
         self._closing = self._abandoned = self._broken = False
         # Not the hub's pool: name look-ups can hang there, and that is when the log is needed.
-        self._thread = OwnThread()
+        self._thread = WorkerThread()
         self.greenlet = Greenlet.spawn(self._run)
 
     def write(self, line: bytes) -> None:
@@ -78,13 +80,13 @@ class Writer:
         self._wake.set()
 
     def reopen(self) -> None:
-        self._to.reopen()
+        self._destination.reopen()
 
-    def follow(self, tell: Callable[[OSError | None], object]) -> None:
+    def watch_failures(self, on_change: Callable[[OSError | None], object]) -> None:
         """Call `tell` with what keeps lines from being written, such as a full disk, and None after that."""
-        self._tell = tell
+        self._on_failure_change = on_change
         if self._failure is not None:
-            tell(self._failure)
+            on_change(self._failure)
 
     def close(self, timeout_s: float) -> None:
         """Write what is queued, for at most `timeout_s`, and stop.
@@ -113,8 +115,8 @@ class Writer:
             self._put(list(self._queue), lambda: False)  # also the end of a line that was cut
         self._queue.clear()
         self._broken = True
-        self._thread.call(self._to.close)
-        self._thread.end()
+        self._thread.call(self._destination.close)
+        self._thread.stop()
 
     def _write_batch(self) -> None:
         batch = list(islice(self._queue, _BATCH_LINES))  # still in the queue, to count towards its limit
@@ -132,12 +134,12 @@ class Writer:
             self._report_drops()
         before, self._failure = self._failure, error
         if (before is None) != (error is None):
-            self._tell(error)
+            self._on_failure_change(error)
 
     def _put(self, batch: Sequence[bytes | int], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        lines = [item if isinstance(item, bytes) else self._rendered(item) for item in batch]
-        result = self._thread.call(lambda: self._to.put(lines, stopped))
-        self._written()
+        lines = [item if isinstance(item, bytes) else self._render_drop_report(item) for item in batch]
+        result = self._thread.call(lambda: self._destination.put(lines, stopped))
+        self._on_written()
         return result
 
     def _report_drops(self) -> None:
@@ -145,7 +147,7 @@ class Writer:
             self._queue.append(self._unreported)
             self._unreported = 0
 
-    def _rendered(self, dropped: int) -> bytes:
+    def _render_drop_report(self, dropped: int) -> bytes:
         assert self.render_dropped is not None, "a report is queued only when it can be rendered"
         return self.render_dropped(dropped)
 
@@ -156,7 +158,7 @@ class Writer:
             self._unreported += 1 if isinstance(item, bytes) else item
 
 
-def open_destination(file: str, *, no_shell: bool, at_terminal: bool, max_events: int) -> Writer | None:
+def open_log_writer(file: str, *, no_shell: bool, at_terminal: bool, max_events: int) -> LogWriter | None:
     """Open the destination that `log.file` names, or return None if nothing is logged. Raises OSError.
 
     "" is standard output without a shell, standard error when commands are piped in, and nowhere at a
@@ -166,5 +168,5 @@ def open_destination(file: str, *, no_shell: bool, at_terminal: bool, max_events
         return None
     if file in ("", "-"):
         number = 1 if file or no_shell else 2
-        return Writer(os.dup(number), max_events, name="stdout" if number == 1 else "stderr")
-    return Writer(LogFile(file), max_events, name=f"file:{file}")
+        return LogWriter(os.dup(number), max_events, name="stdout" if number == 1 else "stderr")
+    return LogWriter(LogFile(file), max_events, name=f"file:{file}")

@@ -16,15 +16,15 @@ from prometheus_client.openmetrics import exposition as openmetrics
 
 from gossip.api import RunningNode
 from gossip.commands import as_json, overview
-from gossip.core.text import printable, two_tags
-from gossip.core.views.models import MemberView, former, prometheus_labels, usable
-from gossip.core.wire.address import Address, port_of
-from gossip.core.wire.record import has_tags
-from gossip.monitoring.health import Health
+from gossip.core.text import printable, split_at_second_tag
+from gossip.core.views.models import MemberView, build_prometheus_labels, filter_former_members, filter_usable
+from gossip.core.wire.address import Address, parse_port
+from gossip.core.wire.record import matches_tags
+from gossip.monitoring.health import NodeHealth
 from gossip.util.slices import in_slices
 
 _TEXT = "text/plain; charset=utf-8"
-_SHOWN_MAX = 60
+_ECHO_MAX = 60
 _METHODS = ("GET", "HEAD")
 _FIELDS_MAX = 16
 _INDEX = """\
@@ -38,114 +38,135 @@ gossipd {node}
 """
 
 
-class Page(NamedTuple):
+class HttpResponse(NamedTuple):
     """An answer to a request; `kind` is its content type. A `stream` is sent instead of `body`."""
 
     status: str
     body: bytes
-    kind: str = _TEXT
+    content_type: str = _TEXT
     headers: tuple[tuple[str, str], ...] = ()
     stream: Iterator[bytes] | None = None
 
 
-class Pages:
+class HttpEndpoints:
     """The pages of one node; `count` gets the status code of every answer."""
 
     def __init__(
-        self, node: RunningNode, health: Health, registry: CollectorRegistry, count: Callable[[str], None]
+        self,
+        node: RunningNode,
+        health: NodeHealth,
+        registry: CollectorRegistry,
+        count_response: Callable[[str], None],
     ) -> None:
         self._node = node
         self._health = health
         self._registry = registry
-        self._count = count
-        self._pages: dict[str, Callable[[str, str], Page]] = {
+        self._count_response = count_response
+        self._routes: dict[str, Callable[[str, str], HttpResponse]] = {
             "/": self._index,
             "/metrics": self._metrics,
-            "/healthz": lambda query, accept: _verdict(self._health.why_unhealthy(), "ok"),
-            "/readyz": lambda query, accept: _verdict(self._health.why_not_ready(), "ready"),
+            "/healthz": lambda query, accept: _status_response(self._health.why_unhealthy(), "ok"),
+            "/readyz": lambda query, accept: _status_response(self._health.why_not_ready(), "ready"),
             "/members": self._members,
             "/sd": self._targets,
         }
 
-    def answer(self, method: str, path: str, query: str, accept: str) -> Page:
-        page = self._page(method, path, query, accept)
-        self._count(page.status[:3])
+    def respond(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
+        page = self._route(method, path, query, accept)
+        self._count_response(page.status[:3])
         return page
 
-    def _page(self, method: str, path: str, query: str, accept: str) -> Page:
-        make = self._pages.get(path)
+    def _route(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
+        make = self._routes.get(path)
         if make is None:
-            return _says("404 Not Found", f"no such page: {_shown(path)}; there are {', '.join(self._pages)}")
+            return _text_response(
+                "404 Not Found", f"no such page: {_sanitize(path)}; there are {', '.join(self._routes)}"
+            )
         if method not in _METHODS:
-            refusal = _says("405 Method Not Allowed", f"{_shown(method)}: expected GET or HEAD")
+            refusal = _text_response("405 Method Not Allowed", f"{_sanitize(method)}: expected GET or HEAD")
             return refusal._replace(headers=(("Allow", ", ".join(_METHODS)),))
         return make(query, accept)
 
-    def _index(self, query: str, accept: str) -> Page:
-        name, address = overview.own_name(self._node), self._node.status().own.address
-        return Page("200 OK", _INDEX.format(node=f"{name} {address}".lstrip()).encode())
+    def _index(self, query: str, accept: str) -> HttpResponse:
+        name, address = overview.local_name(self._node), self._node.status().own.address
+        return HttpResponse("200 OK", _INDEX.format(node=f"{name} {address}".lstrip()).encode())
 
-    def _metrics(self, query: str, accept: str) -> Page:
+    def _metrics(self, query: str, accept: str) -> HttpResponse:
         if "application/openmetrics-text" in accept:
             body = openmetrics.generate_latest(self._registry)  # type: ignore[no-untyped-call]
-            return Page("200 OK", body, openmetrics.CONTENT_TYPE_LATEST)
-        return Page("200 OK", generate_latest(self._registry), CONTENT_TYPE_PLAIN_0_0_4)
+            return HttpResponse("200 OK", body, openmetrics.CONTENT_TYPE_LATEST)
+        return HttpResponse("200 OK", generate_latest(self._registry), CONTENT_TYPE_PLAIN_0_0_4)
 
-    def _members(self, query: str, accept: str) -> Page:
+    def _members(self, query: str, accept: str) -> HttpResponse:
         try:
             asked = dict(parse_qsl(query, keep_blank_values=True, max_num_fields=8))
         except ValueError:  # too many fields
             asked = {"": ""}
         state = asked.pop("state", "")
         if asked or (query and state not in tuple("0123456789")):
-            return _says("400 Bad Request", f"?{_shown(query)}: expected nothing, or ?state= and one digit")
-        everyone = [*self._node.members(), *former(self._node.blacklist())]
+            return _text_response(
+                "400 Bad Request", f"?{_sanitize(query)}: expected nothing, or ?state= and one digit"
+            )
+        everyone = [*self._node.members(), *filter_former_members(self._node.blacklist())]
         members = [view for view in everyone if not state or view.entry.state == int(state)]
-        return Page("200 OK", as_json.members(members).encode("ascii") + b"\n", "application/json")
+        return HttpResponse(
+            "200 OK", as_json.encode_members(members).encode("ascii") + b"\n", "application/json"
+        )
 
-    def _targets(self, query: str, accept: str) -> Page:
+    def _targets(self, query: str, accept: str) -> HttpResponse:
         """List the members for Prometheus's `http_sd_configs`, which keeps its targets while this fails."""
-        problem = self._health.why_untold()
+        problem = self._health.why_not_discoverable()
         if problem is not None:
-            return _verdict(problem, "")
+            return _status_response(problem, "")
         try:
             asked = parse_qsl(query, keep_blank_values=True, strict_parsing=True, max_num_fields=_FIELDS_MAX)
         except ValueError:
-            return _says("400 Bad Request", f"?{_shown(query)}: expected TAG=VALUE, several with & between")
+            return _text_response(
+                "400 Bad Request", f"?{_sanitize(query)}: expected TAG=VALUE, several with & between"
+            )
         tags = dict(asked)
         if len(tags) < len(asked):
-            return _says("400 Bad Request", f"?{_shown(query)}: expected each name once")
+            return _text_response("400 Bad Request", f"?{_sanitize(query)}: expected each name once")
         port_tag = tags.pop("port_tag", None)
         if port_tag == "":
-            return _says("400 Bad Request", "?port_tag=: expected the name of the tag that has the port")
-        groups, chosen = [], [view for view in in_slices(self._node.members()) if has_tags(view.tags, tags)]
+            return _text_response(
+                "400 Bad Request", "?port_tag=: expected the name of the tag that has the port"
+            )
+        groups, chosen = (
+            [],
+            [view for view in in_slices(self._node.members()) if matches_tags(view.tags, tags)],
+        )
         for name, value in () if chosen else tags.items():
-            if two := two_tags(value):
-                both = f"?{_shown(name)}={_shown(two[0])}&{_shown(two[1])}"
-                return _says(
-                    "400 Bad Request", f"?{_shown(query)}: no member has this tag; two are written {both}"
+            if two := split_at_second_tag(value):
+                both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
+                return _text_response(
+                    "400 Bad Request", f"?{_sanitize(query)}: no member has this tag; two are written {both}"
                 )
-        for view in in_slices(usable(chosen)):
+        for view in in_slices(filter_usable(chosen)):
             host, port = view.entry.address
-            served_at = port if port_tag is None else port_of(view.tags.get(port_tag, ""))
+            served_at = port if port_tag is None else parse_port(view.tags.get(port_tag, ""))
             if served_at is not None:
                 groups.append({"targets": [str(Address(host, served_at))], "labels": _labels(view)})
-        return Page("200 OK", msgspec.json.encode(groups), "application/json")
+        return HttpResponse("200 OK", msgspec.json.encode(groups), "application/json")
 
 
 def _labels(view: MemberView) -> dict[str, str]:
     own = view.entry
-    return prometheus_labels(str(own.address), view.name or "", own.state, view.status, view.tags)
+    return build_prometheus_labels(str(own.address), view.name or "", own.state, view.status, view.tags)
 
 
-def _verdict(problem: str | None, fine: str) -> Page:
-    return _says("200 OK", fine) if problem is None else _says("503 Service Unavailable", problem)
+def _status_response(problem: str | None, fine: str) -> HttpResponse:
+    return (
+        _text_response("200 OK", fine)
+        if problem is None
+        else _text_response("503 Service Unavailable", problem)
+    )
 
 
-def _says(status: str, line: str) -> Page:
-    return Page(status, f"{line}\n".encode())
+def _text_response(status: str, line: str) -> HttpResponse:
+    return HttpResponse(status, f"{line}\n".encode())
 
 
-def _shown(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Return text from a caller as printable ASCII, cut to a safe length."""
-    return printable(ascii(text[:_SHOWN_MAX])[1:-1], _SHOWN_MAX)
+    return printable(ascii(text[:_ECHO_MAX])[1:-1], _ECHO_MAX)

@@ -20,10 +20,10 @@ from gevent.pywsgi import WSGIHandler, WSGIServer
 
 from gossip.core.settings import HttpSettings
 from gossip.core.wire.address import Address
-from gossip.monitoring.health import BEAT_S
-from gossip.monitoring.http_pages import Page
-from gossip.net.server import Patient, host_and_port, listening_socket
-from gossip.util.slices import work_in_slices
+from gossip.monitoring.health import TICK_S
+from gossip.monitoring.http_pages import HttpResponse
+from gossip.net.server import BackoffServer, open_listening_socket, parse_listen_address
+from gossip.util.slices import enable_time_slicing
 
 _BACKLOG = 64
 _STOP_S = 0.2  # for unfinished answers at the end
@@ -34,7 +34,7 @@ _TOO_LARGE = (
     b"expected headers of at most 16 KiB\r\n"
 )
 
-Site = Callable[[Mapping[str, Any]], Page | None]
+SiteHandler = Callable[[Mapping[str, Any]], HttpResponse | None]
 Application = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
 
 
@@ -42,7 +42,7 @@ class _HeadTooLarge(ValueError):
     """A caller sends more headers than any page needs."""
 
 
-class Crash(Exception):
+class HandlerCrashError(Exception):
     """A page couldn't be made because of a bug."""
 
 
@@ -55,18 +55,18 @@ class HttpServer:
 
     def __init__(
         self,
-        answer: Callable[[str, str, str, str], Page],
+        respond: Callable[[str, str, str, str], HttpResponse],
         settings: HttpSettings,
         on_crash: Callable[[Greenlet], None],
-        site: Site | None = None,
+        site: SiteHandler | None = None,
     ) -> None:
-        host, port = host_and_port(settings.listen)
-        sock = listening_socket(host, port, _BACKLOG)
+        host, port = parse_listen_address(settings.listen)
+        sock = open_listening_socket(host, port, _BACKLOG)
         # Without a name, gevent would look one up in DNS and block.
         self._server = _Server(
             sock,
-            _application(answer, site),
-            spawn=_Callers(settings.max_callers, on_crash),
+            _make_application(respond, site),
+            spawn=_ClientPool(settings.max_callers, on_crash),
             log=None,
             error_log=None,
             handler_class=_Handler,
@@ -76,34 +76,36 @@ class HttpServer:
         self._server.timeout_s = settings.timeout_s
         self._server.on_crash = on_crash
         self._on_crash = on_crash
-        self._beating: Greenlet | None = None
+        self._ticker: Greenlet | None = None
 
-    def start(self, on_beat: Callable[[float], None]) -> None:
+    def start(self, on_tick: Callable[[float], None]) -> None:
         self._server.start()
-        self._beating = gevent.spawn(_beat, on_beat)
-        self._beating.link_exception(self._on_crash)
+        self._ticker = gevent.spawn(_tick_forever, on_tick)
+        self._ticker.link_exception(self._on_crash)
 
     def close(self) -> None:
-        if self._beating is not None:
-            self._beating.kill()
+        if self._ticker is not None:
+            self._ticker.kill()
         self._server.stop(_STOP_S)
 
 
-def _beat(on_beat: Callable[[float], None]) -> None:
+def _tick_forever(on_beat: Callable[[float], None]) -> None:
     while True:
-        due = monotonic() + BEAT_S
-        gevent.sleep(BEAT_S)
+        due = monotonic() + TICK_S
+        gevent.sleep(TICK_S)
         on_beat(max(0.0, monotonic() - due))
 
 
-def _application(answer: Callable[[str, str, str, str], Page], site: Site | None) -> Application:
+def _make_application(
+    answer: Callable[[str, str, str, str], HttpResponse], site: SiteHandler | None
+) -> Application:
     def application(environ: dict[str, Any], begin: Callable[..., object]) -> Iterable[bytes]:
         method, path, query = (environ[key] for key in ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING"))
         page = None if site is None else site(environ)
         if page is None:
             page = answer(method, path, query, environ.get("HTTP_ACCEPT", ""))
         headers = [
-            ("Content-Type", page.kind),
+            ("Content-Type", page.content_type),
             *([("Content-Length", str(len(page.body)))] if page.stream is None else []),
             ("Cache-Control", "no-store"),
             ("Connection", "close"),
@@ -117,7 +119,7 @@ def _application(answer: Callable[[str, str, str, str], Page], site: Site | None
     return application
 
 
-class _Callers(Pool):  # type: ignore[misc]
+class _ClientPool(Pool):  # type: ignore[misc]
     """Gives each caller a greenlet, for `most` callers at a time. When these are there, a new one evicts one.
 
     Some callers are still sending their request, others are reading their answer. The larger group loses its
@@ -126,13 +128,13 @@ class _Callers(Pool):  # type: ignore[misc]
 
     def __init__(self, most: int, on_crash: Callable[[Greenlet], None]) -> None:
         super().__init__()
-        self._most = most
+        self._max_clients = most
         self._on_crash = on_crash
         self._sending: dict[Greenlet, None] = {}  # the oldest first, as in `_reading`
         self._reading: dict[Greenlet, None] = {}
 
     def add(self, greenlet: Greenlet, *args: Any, **kwargs: Any) -> None:
-        if len(self._sending) + len(self._reading) >= self._most:
+        if len(self._sending) + len(self._reading) >= self._max_clients:
             larger = max(self._sending, self._reading, key=len)
             oldest = next(iter(larger))
             del larger[oldest]
@@ -152,7 +154,7 @@ class _Callers(Pool):  # type: ignore[misc]
         self._reading.pop(greenlet, None)
 
 
-class _Server(Patient, WSGIServer):  # type: ignore[misc]
+class _Server(BackoffServer, WSGIServer):  # type: ignore[misc]
     max_accept = 1  # answer a complete request before the next caller could evict it
     timeout_s: float
 
@@ -161,10 +163,10 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
     """Serves one request before the deadline; a misbehaving caller affects only its own connection."""
 
     headers_sent = False
-    _goes_on = False
+    _is_streaming = False
 
     def handle(self) -> None:
-        work_in_slices()
+        enable_time_slicing()
         with Timeout(self.server.timeout_s, False) as self._deadline, suppress(OSError):
             super().handle()
 
@@ -172,12 +174,12 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         """Send the answer. One that goes on has no deadline, but each of its pieces does."""
         if isinstance(self.result, Iterator):
             self._deadline.close()
-            self._goes_on = True
+            self._is_streaming = True
         super().process_result()
 
     def write(self, data: bytes) -> None:
         too_slow = TimeoutError(errno.ETIMEDOUT, "the browser doesn't read")  # gevent wants a number
-        with Timeout(self.server.timeout_s if self._goes_on else None, too_slow):
+        with Timeout(self.server.timeout_s if self._is_streaming else None, too_slow):
             super().write(data)
 
     def read_request(self, line: str) -> bool:
@@ -204,10 +206,10 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         self.close_connection = True
         if isinstance(error, GreenletExit) or error is self._deadline:
             return  # evicted or timed out, possibly while the page was still waiting for another node
-        is_bug_on_the_way = self._goes_on and not isinstance(error, OSError)
+        is_bug_on_the_way = self._is_streaming and not isinstance(error, OSError)
         if not self.headers_sent or is_bug_on_the_way:
             self._send_error_response_if_possible(500)
-            raise Crash(self.path) from error
+            raise HandlerCrashError(self.path) from error
 
     def _handle_client_error(self, error: Exception) -> tuple[str, bytes]:
         return ("431", _TOO_LARGE) if isinstance(error, _HeadTooLarge) else ("400", _BAD_REQUEST)

@@ -26,11 +26,11 @@ from prometheus_client.utils import floatToGoString
 
 from gossip.api import RunningNode
 from gossip.core import events as ev
-from gossip.core.effects import Purpose
-from gossip.core.membership.tombstones import FATES
+from gossip.core.effects import RequestPurpose
+from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
 from gossip.core.settings import Settings
-from gossip.core.views.node_views import DEAD_NAMED
-from gossip.core.wire.legacy_table import Reason
+from gossip.core.views.node_views import MAX_DEAD_IN_METRICS
+from gossip.core.wire.legacy_table import RejectReason
 
 if TYPE_CHECKING:
     from gossip.log.ship.shipper import ShipperView
@@ -41,21 +41,21 @@ OTHER = "other"
 class CounterSeries:
     """A counter; `labels` has all values of each label."""
 
-    def __init__(self, name: str, meaning: str, **labels: Sequence[str]) -> None:
+    def __init__(self, name: str, help_text: str, **labels: Sequence[str]) -> None:
         self._name = name
-        self._meaning = meaning
+        self._help_text = help_text
         self._labels = tuple(labels)
-        self._numbers: dict[tuple[str, ...], float] = dict.fromkeys(product(*labels.values()), 0)
+        self._totals: dict[tuple[str, ...], float] = dict.fromkeys(product(*labels.values()), 0)
 
     def add(self, *values: str, by: float = 1) -> None:
         """Add to a series; if the value of the last label is unknown, it counts as `other`."""
-        if values not in self._numbers:
+        if values not in self._totals:
             values = (*values[:-1], OTHER)
-        self._numbers[values] += by
+        self._totals[values] += by
 
     def family(self) -> CounterMetricFamily:
-        family = CounterMetricFamily(self._name, self._meaning, labels=self._labels)
-        for values, number in self._numbers.items():
+        family = CounterMetricFamily(self._name, self._help_text, labels=self._labels)
+        for values, number in self._totals.items():
             family.add_metric(values, number)
         return family
 
@@ -63,13 +63,13 @@ class CounterSeries:
 class HistogramSeries:
     """A histogram; `bounds` are the upper bounds of its buckets, in ascending order."""
 
-    def __init__(self, name: str, meaning: str, bounds: Sequence[float], **labels: Sequence[str]) -> None:
+    def __init__(self, name: str, help_text: str, bounds: Sequence[float], **labels: Sequence[str]) -> None:
         self._name = name
-        self._meaning = meaning
+        self._help_text = help_text
         self._bounds = tuple(bounds)
-        self._shown = (*map(floatToGoString, bounds), "+Inf")
+        self._bucket_labels = (*map(floatToGoString, bounds), "+Inf")
         self._labels = tuple(labels)
-        self._counts = {values: [0] * len(self._shown) for values in product(*labels.values())}
+        self._counts = {values: [0] * len(self._bucket_labels) for values in product(*labels.values())}
         self._sums: dict[tuple[str, ...], float] = dict.fromkeys(self._counts, 0.0)
 
     def observe(self, value: float, *values: str) -> None:
@@ -77,20 +77,20 @@ class HistogramSeries:
         self._sums[values] += value
 
     def family(self) -> HistogramMetricFamily:
-        family = HistogramMetricFamily(self._name, self._meaning, labels=self._labels)
+        family = HistogramMetricFamily(self._name, self._help_text, labels=self._labels)
         for values, counts in self._counts.items():
-            buckets = list(zip(self._shown, accumulate(counts), strict=True))
+            buckets = list(zip(self._bucket_labels, accumulate(counts), strict=True))
             family.add_metric(values, buckets, self._sums[values])
         return family
 
 
 ANSWERED, FAILED = "answered", "failed"
 # Why a pull fails; rarer system errors are `other`.
-_OUR_FAULT = ("no_descriptors", "no_local_port", "no_memory")
-FAILURES = ("refused", "timeout", "reset", "unreachable", "tls", *_OUR_FAULT)
-_NOT_AS_MEMBERS = ("no_own_entry", "rejected_lines", "cluster_mismatch")
-REFUSALS = (*_NOT_AS_MEMBERS, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
-VERDICTS = ("misbehaving", "left", "cluster_mismatch", *FAILURES)
+_LOCAL_FAILURES = ("no_descriptors", "no_local_port", "no_memory")
+FAILURES = ("refused", "timeout", "reset", "unreachable", "tls", *_LOCAL_FAILURES)
+_INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
+REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *FAILURES)
+TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", *FAILURES)
 
 _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 _LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
@@ -98,43 +98,47 @@ _LOOP_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5)
 
 _PLAIN: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.MemberAdded, "members_added", "Nodes admitted as members."),
-    (ev.EntryRestamped, "entries_restamped", "New timestamps of members whose state stayed the same."),
+    (ev.EntryRefreshed, "entries_restamped", "New timestamps of members whose state stayed the same."),
     (ev.OwnStateSet, "own_states_set", "States that the user set."),
     (ev.OwnEntryRefuted, "refutations", "New timestamps for this node, to beat a wrong entry about it."),
-    (ev.NotCalled, "not_called", "Times that members had not called this node for a while."),
-    (ev.CutOff, "cut_offs", "Times that this node lost several members at once and heard from nobody."),
-    (ev.BackInTouch, "reunions", "Times that it heard from the others again."),
-    (ev.ClockWrong, "clock_refusals", "Times that others refused this node's words because of its clock."),
+    (ev.NoInboundConnections, "not_called", "Times that members had not called this node for a while."),
+    (
+        ev.PartitionDetected,
+        "cut_offs",
+        "Times that this node lost several members at once and heard from nobody.",
+    ),
+    (ev.PartitionHealed, "reunions", "Times that it heard from the others again."),
+    (ev.ClockSkewed, "clock_refusals", "Times that others refused this node's words because of its clock."),
     (ev.ClockJumped, "clock_jumps", "New timestamps for this node, because the old one was too far ahead."),
-    (ev.CandidateHeard, "candidates_heard", "Unknown addresses from peers, to be checked."),
-    (ev.HintHeard, "hints_heard", "Newer entries about members from other peers, to be checked."),
+    (ev.CandidateDiscovered, "candidates_heard", "Unknown addresses from peers, to be checked."),
+    (ev.HintReceived, "hints_heard", "Newer entries about members from other peers, to be checked."),
     (ev.HintDisproved, "hints_disproved", "Hints that the member itself disproved: false or outdated."),
-    (ev.SuspicionHeard, "suspicions_heard", "Members that a peer couldn't reach, to be checked."),
+    (ev.SuspicionReceived, "suspicions_heard", "Members that a peer couldn't reach, to be checked."),
     (ev.StreamOpened, "streams_opened", "Streams that this node or a member opened."),
     (ev.StreamEnded, "streams_ended", "Streams that ended."),
     (ev.MemberDescribed, "descriptions", "Changes of a member's name or tags."),
-    (ev.NameShared, "names_shared", "Pairs of members with the same name."),
+    (ev.NameConflict, "names_shared", "Pairs of members with the same name."),
     (ev.KeyChanged, "keys_changed", "Members that sign with another key since a restart."),
     (ev.MemberUnreachable, "unreachable", "Members that lived, but couldn't be called from here."),
-    (ev.MemberUnsteady, "became_unsteady", "Members that died or came back three times within five minutes."),
-    (ev.MemberIll, "became_ill", "Times that a node said that its machine should not be used."),
-    (ev.MemberWell, "became_well", "Times that one could be used again."),
-    (ev.MemberSteady, "became_steady", "Unsteady members that have not changed for a while."),
-    (ev.UserEventHeard, "user_events", "Events that users sent to nodes such as this one."),
-    (ev.NotifierHeard, "notifier_events", "What nodes said of messages that they sent to people."),
-    (ev.QuestionHeard, "questions", "Questions that users asked this node."),
+    (ev.MemberFlapping, "became_unsteady", "Members that died or came back three times within five minutes."),
+    (ev.MemberUnhealthy, "became_ill", "Times that a node said that its machine should not be used."),
+    (ev.MemberHealthy, "became_well", "Times that one could be used again."),
+    (ev.MemberStable, "became_steady", "Unsteady members that have not changed for a while."),
+    (ev.UserEventReceived, "user_events", "Events that users sent to nodes such as this one."),
+    (ev.AlertNoticeReceived, "notifier_events", "What nodes said of messages that they sent to people."),
+    (ev.QueryReceived, "questions", "Questions that users asked this node."),
     (ev.JoinFailed, "joins_failed", "Names in `node.join` that led to no member, once for each reason."),
-    (ev.JoinAnswered, "joins_answered", "Names in `node.join` that led to a member after a failure."),
+    (ev.JoinRecovered, "joins_answered", "Names in `node.join` that led to a member after a failure."),
     (ev.ClusterMismatch, "cluster_mismatches", "Peers of another cluster, at most once a minute for each."),
     (ev.PeerDistrusted, "peers_distrusted", "Peers whose hints the node ignores for a while."),
     (ev.MemberSuspected, "suspects", "Failed pulls from members that led to another check."),
     (
-        ev.MemberAnswered,
+        ev.SuspicionCleared,
         "suspects_cleared",
         "Suspect members that answered or gave a sign of life after all.",
     ),
     (ev.RetryFailed, "retries_failed", "Retries of blacklisted nodes that failed."),
-    (ev.MemberForgiven, "forgiven", "Blacklisted nodes that answered a retry and are members again."),
+    (ev.MemberRejoined, "forgiven", "Blacklisted nodes that answered a retry and are members again."),
     (ev.MemberForgotten, "forgotten", "Nodes that were blacklisted for so long that they were forgotten."),
     (ev.MemberExcluded, "exclusions", "Nodes forgotten because a change of `gossip.allow` excludes them."),
     (ev.MemberBlocked, "blocks", "Addresses that the user blocked."),
@@ -142,8 +146,8 @@ _PLAIN: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.HookFinished, "hooks_finished", "Programs of hooks that ran."),
     (ev.HookFailed, "hooks_failed", "Programs of hooks that failed, didn't start or took too long."),
     (ev.HookSkipped, "hooks_skipped", "Events on which a hook's program didn't run."),
-    (ev.PeopleTold, "messages_sent", "Messages about outages that this node sent to people."),
-    (ev.PeopleNotTold, "messages_failed", "Messages about outages that this node couldn't send."),
+    (ev.AlertSent, "messages_sent", "Messages about outages that this node sent to people."),
+    (ev.AlertFailed, "messages_failed", "Messages about outages that this node couldn't send."),
     (ev.SettingChanged, "settings_changed", "Settings that changed while the node ran."),
     (ev.AdversarySet, "adversary_switches", "How often adversarial gossip was switched on or off."),
 )
@@ -160,61 +164,61 @@ _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
         ev.MemberBlacklisted,
         "blacklistings",
         "Nodes that this node blacklisted by itself.",
-        (*VERDICTS, OTHER),
+        (*TOMBSTONE_REASONS, OTHER),
     ),
-    (ev.StrikeGiven, "strikes", "Strikes against members.", get_args(ev.Misdeed)),
+    (ev.StrikeGiven, "strikes", "Strikes against members.", get_args(ev.StrikeReason)),
     (
         ev.HintIgnored,
         "hints_ignored",
         "Hints that were not checked, because their source gave false ones before.",
-        get_args(ev.Distrust),
+        get_args(ev.DistrustReason),
     ),
     (
-        ev.CallerRefused,
+        ev.ClientRefused,
         "callers_refused",
         "Callers that wanted a stream or asked a question, and whose first line was not acceptable.",
-        get_args(ev.CallerProblem),
+        get_args(ev.ClientRejection),
     ),
 )
 
 
-class Counters:
+class EventMetrics:
     """Counts the events that `take` gets; `clock` returns Unix seconds."""
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
-        self._all: list[CounterSeries | HistogramSeries] = []
+        self._series: list[CounterSeries | HistogramSeries] = []
         self.loop_lag = self._histogram(
             "event_loop_lag_seconds",
             "How late a one-second timer fired; everything else waited as long.",
             _LOOP_S,
         )
-        self.answers = self._counter(
+        self.http_responses = self._counter(
             "http_answers",
             "Answers of this HTTP server.",
             code=("200", "303", "400", "403", "404", "405", "409", "421", "503", OTHER),
         )
-        self._takers: dict[type[ev.Event], Callable[[Any], None]] = {
-            **self._about_pulls(),
-            **self._about_states(),
+        self._handlers: dict[type[ev.Event], Callable[[Any], None]] = {
+            **self._pull_handlers(),
+            **self._state_handlers(),
             **{
-                kind: partial(_by_reason, self._counter(name, meaning, reason=reasons))
+                kind: partial(_count_by_reason, self._counter(name, meaning, reason=reasons))
                 for kind, name, meaning, reasons in _BY_REASON
             },
-            **{kind: partial(_just, self._counter(name, meaning)) for kind, name, meaning in _PLAIN},
+            **{kind: partial(_count_event, self._counter(name, meaning)) for kind, name, meaning in _PLAIN},
         }
 
-    def take(self, event: ev.Event) -> None:
+    def handle_event(self, event: ev.Event) -> None:
         kind: type = type(event)  # mypy mistakes the hash of a dataclass for that of its class
-        taker = self._takers.get(kind)
+        taker = self._handlers.get(kind)
         if taker is not None:
             taker(event)
 
     def collect(self) -> Iterator[Metric]:
-        return (one.family() for one in self._all)
+        return (one.family() for one in self._series)
 
-    def _about_pulls(self) -> dict[type[ev.Event], Callable[[Any], None]]:
-        purposes = tuple(map(str, Purpose))
+    def _pull_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+        purposes = tuple(map(str, RequestPurpose))
         pulls = self._counter(
             "pulls",
             "Pulls that ended, by their purpose and whether the peer answered, or why not.",
@@ -228,7 +232,9 @@ class Counters:
         lines = self._counter("pull_lines", "Lines that pulls read.")
         taken = self._counter("entries_taken", "Entries that changed this node's table.")
         rejected = self._counter(
-            "lines_rejected", "Invalid lines in tables, by the first reason.", reason=tuple(map(str, Reason))
+            "lines_rejected",
+            "Invalid lines in tables, by the first reason.",
+            reason=tuple(map(str, RejectReason)),
         )
 
         def finished(event: ev.PullFinished) -> None:
@@ -241,13 +247,13 @@ class Counters:
                 rejected.add(reason, by=number)
 
         def failed(event: ev.PullFailed) -> None:
-            pulls.add(event.purpose, _failure(event.reason))
+            pulls.add(event.purpose, _reason_label(event.reason))
             durations.observe(event.duration_ms / 1000, FAILED)
             size.add(by=event.bytes)
 
         return {ev.PullFinished: finished, ev.PullFailed: failed}
 
-    def _about_states(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+    def _state_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
         changes = self._counter("state_changes", "Changes of a member's state.")
         lag = self._histogram(
             "convergence_lag_seconds",
@@ -265,26 +271,26 @@ class Counters:
 
     def _counter(self, name: str, meaning: str, **labels: tuple[str, ...]) -> CounterSeries:
         counter = CounterSeries(f"gossipd_{name}", meaning, **labels)
-        self._all.append(counter)
+        self._series.append(counter)
         return counter
 
     def _histogram(
         self, name: str, meaning: str, bounds: tuple[float, ...], **labels: tuple[str, ...]
     ) -> HistogramSeries:
         histogram = HistogramSeries(f"gossipd_{name}", meaning, bounds, **labels)
-        self._all.append(histogram)
+        self._series.append(histogram)
         return histogram
 
 
-def _just(counter: CounterSeries, event: ev.Event) -> None:
+def _count_event(counter: CounterSeries, event: ev.Event) -> None:
     counter.add()
 
 
-def _by_reason(counter: CounterSeries, event: Any) -> None:
-    counter.add(_failure(event.reason))
+def _count_by_reason(counter: CounterSeries, event: Any) -> None:
+    counter.add(_reason_label(event.reason))
 
 
-def _failure(reason: str) -> str:
+def _reason_label(reason: str) -> str:
     """Count all problems with TLS as one; the log has the details."""
     return "tls" if reason.startswith("tls_") else reason
 
@@ -309,7 +315,7 @@ def _shipper_values(view: ShipperView) -> tuple[float, ...]:
     return view.lag_s, view.lag_bytes, view.lag_events, view.sent, view.retries, view.dropped, view.refused
 
 
-class Sources(Struct, frozen=True, eq=False):
+class StateMetrics(Struct, frozen=True, eq=False):
     """Where the gauges of one node get their values, at each scrape: 0.25 ms for 10,000 members."""
 
     node: RunningNode
@@ -317,16 +323,16 @@ class Sources(Struct, frozen=True, eq=False):
     is_ready: Callable[[], bool]
     lines_dropped: Callable[[], int]
     shipping: Callable[[], Sequence[ShipperView]] = tuple
-    certificate_until: Callable[[], float | None] = lambda: None  # Unix seconds; None without TLS
+    certificate_expiry: Callable[[], float | None] = lambda: None  # Unix seconds; None without TLS
 
     def collect(self) -> Iterator[Metric]:
-        yield from self._of_node()
-        yield from self._of_process()
-        yield from self._of_shippers()
+        yield from self._node_metrics()
+        yield from self._process_metrics()
+        yield from self._shipper_metrics()
 
-    def _of_node(self) -> Iterator[Metric]:
+    def _node_metrics(self) -> Iterator[Metric]:
         settings, now = self.settings(), self.node.status()
-        figures = self.node.figures()
+        figures = self.node.stats()
         about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
         yield InfoMetricFamily("gossipd", "Which node this is.", value=about)
         members = GaugeMetricFamily(
@@ -337,50 +343,54 @@ class Sources(Struct, frozen=True, eq=False):
         )
         members.add_metric(["ok"], now.members - figures.suspects)
         members.add_metric(["suspect"], figures.suspects)
-        for status in FATES:
-            members.add_metric([status], now.gone.get(status, 0))
+        for status in TOMBSTONE_STATUSES:
+            members.add_metric([status], now.tombstones.get(status, 0))
         members.add_metric(["unreachable"], 0)  # which they no longer are instead of being members
         yield members
         yield _gauge(
             "members_unreachable", "Members that live, but that this node can't call.", figures.unreachable
         )
-        yield _gauge("members_unsteady", "Nodes that come and go all the time.", figures.unsteady)
-        yield self._dead()
+        yield _gauge("members_unsteady", "Nodes that come and go all the time.", figures.flapping)
+        yield self._dead_since_metric()
         yield _counter("rounds", "Rounds that began.", now.round)
         yield _gauge("round_seconds", "The length of a round in the settings.", settings.gossip.interval_s)
         yield _gauge("state", "This node's state, one digit.", now.own.state)
         yield _gauge("adversarial", "1 while the node lies on purpose.", now.strategy is not None)
-        yield _gauge("called", "0 while no member calls this node: perhaps none reaches it.", now.is_called)
-        yield _gauge("cut_off", "1 while this node hears from nobody after it lost several.", now.is_cut_off)
+        yield _gauge(
+            "called", "0 while no member calls this node: perhaps none reaches it.", now.is_reachable
+        )
+        yield _gauge(
+            "cut_off", "1 while this node hears from nobody after it lost several.", now.is_partitioned
+        )
         yield _gauge("open_pulls", "Pulls that are running.", figures.open_pulls)
         yield _gauge("streams", "Open streams, of both directions.", figures.streams)
-        yield _gauge("checks_waiting", "Nodes that wait to be checked.", figures.checks_waiting)
+        yield _gauge("checks_waiting", "Nodes that wait to be checked.", figures.pending_probes)
         yield _gauge("table_bytes", "The size of the table when it was last served.", figures.table_bytes)
-        yield _gauge("callers", "Callers that are connected now.", figures.callers)
+        yield _gauge("callers", "Callers that are connected now.", figures.clients)
         expiry = GaugeMetricFamily(
             "gossipd_tls_certificate_expiry_timestamp_seconds",
             "When this node's certificate expires, in Unix seconds.",
         )
-        if (until := self.certificate_until()) is not None:
+        if (until := self.certificate_expiry()) is not None:
             expiry.add_metric([], until)
         yield expiry
         yield _counter("callers_accepted", "Callers that were accepted.", figures.accepted)
 
-    def _dead(self) -> Metric:
+    def _dead_since_metric(self) -> Metric:
         since = GaugeMetricFamily(
             "gossipd_dead_since_timestamp_seconds",
-            f"When this node found a member dead, in Unix seconds, for the latest {DEAD_NAMED}.",
+            f"When this node found a member dead, in Unix seconds, for the latest {MAX_DEAD_IN_METRICS}.",
             labels=["address", "name"],
         )
         for row in self.node.dead():
             since.add_metric([row.address, row.name or ""], round(time.time() - (row.gone_s or 0.0)))
         return since
 
-    def _of_process(self) -> Iterator[Metric]:
+    def _process_metrics(self) -> Iterator[Metric]:
         yield _gauge("ready", "1 if /readyz says that the node is ready.", self.is_ready())
         yield _gauge("crashed", "1 if a bug has stopped a part of the process.", self.node.exit_status != 0)
         yield _gauge(
-            "unsaved", "1 while changes can't be saved: a restart undoes them.", self.node.unsaved != ""
+            "unsaved", "1 while changes can't be saved: a restart undoes them.", self.node.save_error != ""
         )
         yield _gauge(
             "event_loop_watchers",
@@ -390,7 +400,7 @@ class Sources(Struct, frozen=True, eq=False):
         dropped = self.lines_dropped()
         yield _counter("log_lines_dropped", "Log lines lost because their destination was too slow.", dropped)
 
-    def _of_shippers(self) -> Iterator[Metric]:
+    def _shipper_metrics(self) -> Iterator[Metric]:
         shippers = self.shipping()
         for index, (kind, name, meaning) in enumerate(_SHIPPER_METRICS):
             family = kind(f"gossipd_ship_{name}", meaning, labels=["shipper"])
@@ -399,10 +409,10 @@ class Sources(Struct, frozen=True, eq=False):
             yield family
 
 
-def registry_of(counters: Counters, sources: Sources) -> CollectorRegistry:
+def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> CollectorRegistry:
     registry = CollectorRegistry()
-    registry.register(counters)
-    registry.register(sources)
+    registry.register(event_metrics)
+    registry.register(state_metrics)
     ProcessCollector(registry=registry)
     return registry
 

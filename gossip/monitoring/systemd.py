@@ -19,41 +19,41 @@ from msgspec import Struct
 
 from gossip.api import RunningNode
 from gossip.commands import as_text
-from gossip.core.text import count
-from gossip.log.daemon_events import ManagerUnreachable
+from gossip.core.text import format_count
+from gossip.log.daemon_events import ServiceManagerUnreachable
 from gossip.log.logger import NodeLog
-from gossip.monitoring.health import BEAT_S, Health
+from gossip.monitoring.health import TICK_S, NodeHealth
 
-_SEND_S = 1.0
+_SEND_TIMEOUT_S = 1.0
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 
 
-class Manager(Struct, frozen=True):
+class ServiceManager(Struct, frozen=True):
     """A service manager: its socket, and how often it expects a sign of life (None: never)."""
 
     path: str
     watchdog_s: float | None = None
 
     def send(self, message: str, sock: socket.socket) -> None:
-        sock.settimeout(_SEND_S)
+        sock.settimeout(_SEND_TIMEOUT_S)
         sock.connect("\0" + self.path[1:] if self.path.startswith("@") else self.path)
         sock.send(message.encode())
 
 
-def manager_of(environment: MutableMapping[str, str], pid: int) -> Manager | None:
+def pop_service_manager(environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
     """Remove the manager of process `pid` from an environment, so that no child reports to it; return it."""
     path, watchdog_us, watched_pid = (environment.pop(name, "") for name in _VARIABLES)
     if not path.startswith(("/", "@")):
         return None
     has_watchdog = watchdog_us.isascii() and watchdog_us.isdigit() and int(watchdog_us) > 0
     is_ours = watched_pid in ("", str(pid))
-    return Manager(path, int(watchdog_us) / 1e6 if has_watchdog and is_ours else None)
+    return ServiceManager(path, int(watchdog_us) / 1e6 if has_watchdog and is_ours else None)
 
 
-class Service:
+class SystemdNotifier:
     """Reports the state of one node to a manager, from `start` until `close`."""
 
-    def __init__(self, node: RunningNode, health: Health, manager: Manager, log: NodeLog) -> None:
+    def __init__(self, node: RunningNode, health: NodeHealth, manager: ServiceManager, log: NodeLog) -> None:
         self._node = node
         self._health = health
         self._manager = manager
@@ -85,7 +85,7 @@ class Service:
 
     def _run(self) -> None:
         watchdog_s = self._manager.watchdog_s
-        every_s = BEAT_S if watchdog_s is None else min(BEAT_S, watchdog_s / 2)
+        every_s = TICK_S if watchdog_s is None else min(TICK_S, watchdog_s / 2)
         is_ready_known = self._send("READY=1", *self._new_status())
         is_stopping = False
         while True:
@@ -95,7 +95,7 @@ class Service:
                 is_stopping = True
                 self._send("STOPPING=1", "STATUS=stopping")
                 continue
-            self._health.beat(every_s)
+            self._health.tick(every_s)
             is_fed = watchdog_s is not None and self._health.why_unhealthy() is None
             news = [] if is_stopping else [*([] if is_ready_known else ["READY=1"]), *self._new_status()]
             is_ready_known = self._send(*(["WATCHDOG=1"] if is_fed else []), *news) or is_ready_known
@@ -104,8 +104,8 @@ class Service:
         """Return the status line, or nothing if it hasn't changed."""
         status = self._node.status()
         why = self._health.why_unhealthy() or self._health.why_not_ready()
-        members = count(status.members, "member", "members")
-        known = ", ".join(filter(None, (members, as_text.gone_text(status.gone))))
+        members = format_count(status.members, "member", "members")
+        known = ", ".join(filter(None, (members, as_text.format_tombstone_counts(status.tombstones))))
         line = f"{known}; {f'not ready: {why}' if why else 'ready'}"
         if line == self._last_status:
             return []
@@ -119,7 +119,7 @@ class Service:
             self._manager.send("\n".join(assignments), self._sock)
         except OSError as error:
             if self._is_reachable:
-                self._log.emit(ManagerUnreachable(self._manager.path, error.strerror or str(error)))
+                self._log.emit(ServiceManagerUnreachable(self._manager.path, error.strerror or str(error)))
             self._is_reachable, self._last_status = False, ""
         else:
             self._is_reachable = True

@@ -24,15 +24,15 @@ class _BoundedReader(io.RawIOBase):
 
     def __init__(self, raw: io.RawIOBase) -> None:
         self._raw = raw
-        self._left = RESPONSE_BYTES_MAX
+        self._bytes_left = RESPONSE_BYTES_MAX
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int | None:
         gevent.sleep(0)  # or an endless response would block the hub, and the deadline with it
-        count = self._raw.readinto(memoryview(buffer)[: self._left]) if self._left else 0
-        self._left -= count or 0
+        count = self._raw.readinto(memoryview(buffer)[: self._bytes_left]) if self._bytes_left else 0
+        self._bytes_left -= count or 0
         return count
 
     def close(self) -> None:

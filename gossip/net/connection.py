@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     pass
 
 
-class Source(Protocol):
+class Readable(Protocol):
     """What an answer is read from."""
 
     def settimeout(self, timeout_s: float, /) -> None: ...
@@ -16,7 +16,7 @@ class Source(Protocol):
     def close(self) -> None: ...
 
 
-class Connection(Source, Protocol):
+class Connection(Readable, Protocol):
     """What a socket of gevent and a `TlsStream` have in common."""
 
     def recv(self, size: int, flags: int = 0, /) -> bytes: ...

@@ -17,16 +17,17 @@ from urllib.request import getproxies, proxy_bypass
 
 from gevent import socket, ssl
 
-from gossip.config.urls import read_url
+from gossip.config.urls import parse_url
 from gossip.net.bounded_response import BoundedResponse
-from gossip.net.https import seconds_until, secured, trusting
+from gossip.net.https import parse_retry_after as seconds_until
+from gossip.net.https import start_tls, system_tls_context
 
 _QUICK_S = 0.8  # for each address
 _INTERIM = range(100, 200)
 _INTERIMS_MAX = 20
 _SECONDS = re.compile(rb"\s*([0-9]{1,9}(?:\.[0-9]*)?)\s*")
 _IN_JSON = re.compile(rb'"retry_after"\s*:\s*([0-9]{1,9}(?:\.[0-9]*)?)')
-_WHY: Mapping[type[Exception], str] = {
+_ERROR_TEXTS: Mapping[type[Exception], str] = {
     RemoteDisconnected: "closes the connection without an answer",
     HTTPException: "answers no HTTP",
     ConnectionRefusedError: "refuses connections",
@@ -36,7 +37,7 @@ _READ_BYTES = 4096
 _USUAL_WAIT_S, _SHORTEST_WAIT_S, _LONGEST_WAIT_S = 5.0, 0.1, 300.0
 
 
-def opened(host: str, port: int) -> Any:
+def open_socket(host: str, port: int) -> Any:
     """Return a socket connected to a host, at the first of its addresses that answers. Raises OSError."""
     try:
         sock = socket.create_connection((host, port), _QUICK_S)  # IPv6 may lead nowhere
@@ -47,7 +48,9 @@ def opened(host: str, port: int) -> Any:
 
 
 @contextmanager
-def connected(url: str, open_secure: Callable[[str, int], Any] = opened) -> Iterator[HTTPConnection]:
+def open_connection(
+    url: str, open_secure: Callable[[str, int], Any] = open_socket
+) -> Iterator[HTTPConnection]:
     """Connect to the host of a URL as `read_url` returns it, and close the connection at the end.
 
     `open_secure` does what `opened` does, where it is for https. Raises OSError.
@@ -60,13 +63,15 @@ def connected(url: str, open_secure: Callable[[str, int], Any] = opened) -> Iter
     with closing(HTTPConnection(host, port)) as connection:
         connection.default_port = usual  # which `Host` leaves out
         connection.response_class = BoundedResponse
-        connection.sock = (open_secure if is_secure else opened)(host, port)
+        connection.sock = (open_secure if is_secure else open_socket)(host, port)
         if is_secure:  # certificates name neither the dot at the end of a name nor an IP's interface
-            connection.sock = secured(connection.sock, host.partition("%")[0].rstrip("."), trusting())
+            connection.sock = start_tls(
+                connection.sock, host.partition("%")[0].rstrip("."), system_tls_context()
+            )
         yield connection
 
 
-def asked(
+def send_request(
     connection: HTTPConnection, url: str, method: str = "GET", body: bytes = b"", **headers: str
 ) -> HTTPResponse:
     """Send a request, with the user and password that a URL names, and return the answer.
@@ -75,7 +80,7 @@ def asked(
     """
     parts = urlsplit(url)
     target = f"{parts.path or '/'}{parts.query and f'?{parts.query}'}"
-    usual = {"Connection": "close", "User-Agent": "gossipd", **user_of("Authorization", parts)}
+    usual = {"Connection": "close", "User-Agent": "gossipd", **basic_auth_header("Authorization", parts)}
     connection.request(method, target, body or None, {**usual, **headers})
     answer = connection.getresponse()
     for _ in range(_INTERIMS_MAX):
@@ -86,7 +91,7 @@ def asked(
     raise HTTPException("only interim answers")
 
 
-def user_of(header: str, parts: SplitResult) -> dict[str, str]:
+def basic_auth_header(header: str, parts: SplitResult) -> dict[str, str]:
     """Return a header with the user and password that a URL names, or nothing."""
     if parts.username is None:
         return {}
@@ -94,9 +99,9 @@ def user_of(header: str, parts: SplitResult) -> dict[str, str]:
     return {header: f"Basic {b64encode(user).decode('ascii')}"}
 
 
-def why_not(error: OSError | HTTPException) -> str:
+def describe_error(error: OSError | HTTPException) -> str:
     """Say in a few words why a host could not be reached, or gave no answer."""
-    for kind, why in _WHY.items():
+    for kind, why in _ERROR_TEXTS.items():
         if isinstance(error, kind):
             return why
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -106,7 +111,7 @@ def why_not(error: OSError | HTTPException) -> str:
     return (getattr(error, "strerror", "") or "can't be reached").lower()
 
 
-def wait_of(answer: HTTPResponse, now: float) -> float:
+def parse_retry_after(answer: HTTPResponse, now: float) -> float:
     """Return for how many seconds a server wants no more requests. Raises OSError or HTTPException.
 
     The header has seconds or a date. Telegram says it only in its JSON, and ntfy not at all.
@@ -117,7 +122,7 @@ def wait_of(answer: HTTPResponse, now: float) -> float:
     return min(max(_USUAL_WAIT_S if after_s is None else after_s, _SHORTEST_WAIT_S), _LONGEST_WAIT_S)
 
 
-def opened_outside(host: str, port: int) -> Any:
+def open_socket_via_proxy(host: str, port: int) -> Any:
     """Return a socket connected to a host: by the proxy that the environment names, or else directly.
 
     Raises OSError.
@@ -127,15 +132,15 @@ def opened_outside(host: str, port: int) -> Any:
     text = named.get("https") or named.get("all", "")
     with suppress(ValueError, OSError, HTTPException):  # it may be for others only, or of another kind
         if text and not proxy_bypass(f"{host}:{port}"):
-            return _through(read_url(text if "://" in text else f"http://{text}", ("http",), ""), place)
-    return opened(host, port)
+            return _open_tunnel(parse_url(text if "://" in text else f"http://{text}", ("http",), ""), place)
+    return open_socket(host, port)
 
 
-def _through(proxy: SplitResult, place: str) -> Any:
+def _open_tunnel(proxy: SplitResult, place: str) -> Any:
     """Have a proxy connect to a place. Raises OSError or HTTPException."""
-    sock = opened(str(proxy.hostname), proxy.port or 80)
+    sock = open_socket(str(proxy.hostname), proxy.port or 80)
     try:
-        headers = {"Host": place, **user_of("Proxy-Authorization", proxy)}
+        headers = {"Host": place, **basic_auth_header("Proxy-Authorization", proxy)}
         said = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         sock.sendall(f"CONNECT {place} HTTP/1.1\r\n{said}\r\n".encode("ascii"))
         with closing(BoundedResponse(sock, method="CONNECT")) as answer:

@@ -10,21 +10,21 @@ from typing import Any
 from gevent import ssl
 
 
-def trusting() -> ssl.SSLContext:
+def system_tls_context() -> ssl.SSLContext:
     """Return a context that trusts the CAs which this machine trusts now. Raises OSError."""
     bundle = ssl.get_default_verify_paths().cafile
-    return _read(bundle, os.stat(bundle).st_mtime if bundle else 0.0)
+    return _load_context(bundle, os.stat(bundle).st_mtime if bundle else 0.0)
 
 
 @lru_cache(maxsize=1)
-def _read(bundle: str | None, changed: float) -> ssl.SSLContext:
+def _load_context(bundle: str | None, changed: float) -> ssl.SSLContext:
     """Read the CAs, which takes up to 35 ms: too long for each connection."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # that of `ssl.create_default_context` isn't gevent's
     context.load_default_certs()
     return context
 
 
-def secured(sock: Any, host: str, context: ssl.SSLContext) -> Any:
+def start_tls(sock: Any, host: str, context: ssl.SSLContext) -> Any:
     """Shake hands over a connected socket, and return what takes its place. Raises OSError."""
     tls = context.wrap_socket(sock, server_hostname=host, do_handshake_on_connect=False)
     try:
@@ -35,7 +35,7 @@ def secured(sock: Any, host: str, context: ssl.SSLContext) -> Any:
     return tls
 
 
-def seconds_until(value: str, now: float) -> float | None:
+def parse_retry_after(value: str, now: float) -> float | None:
     """Return how far away a number of seconds or a date is; None if the text is neither."""
     try:
         return float(value) if value.isdecimal() else parsedate_to_datetime(value).timestamp() - now

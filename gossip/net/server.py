@@ -9,10 +9,10 @@ import gevent
 from gevent import Greenlet, socket
 from gevent.server import StreamServer
 
-_BACK_OFF_S = 0.1
+ACCEPT_BACKOFF_S = 0.1
 
 
-def listening_socket(host: str, port: int, backlog: int) -> socket.socket:
+def open_listening_socket(host: str, port: int, backlog: int) -> socket.socket:
     """Return a listening socket, or raise OSError. A wildcard IPv6 socket also accepts IPv4 callers."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
@@ -28,13 +28,13 @@ def listening_socket(host: str, port: int, backlog: int) -> socket.socket:
     return sock
 
 
-def host_and_port(listen: str) -> tuple[str, int]:
+def parse_listen_address(listen: str) -> tuple[str, int]:
     """Return the IP and port that a setting such as `http.listen` names; `:port` is one of loopback."""
     host, _, port = listen.rpartition(":")
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
-class Patient(StreamServer):  # type: ignore[misc]
+class BackoffServer(StreamServer):  # type: ignore[misc]
     """A server that waits a moment when descriptors run out, because that is no bug.
 
     `on_crash` gets every greenlet that a bug has stopped.
@@ -49,5 +49,7 @@ class Patient(StreamServer):  # type: ignore[misc]
             if self.is_fatal_error(error):
                 raise
             self.stop_accepting()
-            gevent.spawn_later(_BACK_OFF_S, self._start_accepting_if_started).link_exception(self.on_crash)
+            gevent.spawn_later(ACCEPT_BACKOFF_S, self._start_accepting_if_started).link_exception(
+                self.on_crash
+            )
             return None

@@ -17,13 +17,13 @@ _SECRET_BYTES = 32
 
 
 @lru_cache(maxsize=8)
-def _pair(secret: bytes) -> tuple[bytes, bytes]:
+def _key_pair(secret: bytes) -> tuple[bytes, bytes]:
     """Return the public key of a secret, and both together; that takes as long as to sign."""
     return crypto_sign_seed_keypair(secret)
 
 
 @lru_cache(maxsize=256)  # a word is checked before its node is asked, and again as that node's answer
-def _is_signed(key: bytes, message: bytes, signature: bytes) -> bool:
+def _verify_cached(key: bytes, message: bytes, signature: bytes) -> bool:
     try:
         crypto_sign_open(signature + message, key)
     except (BadSignatureError, ValueError):  # ValueError: a key or signature of another length
@@ -37,13 +37,13 @@ class Ed25519:
     def new_secret(self) -> bytes:
         return os.urandom(_SECRET_BYTES)
 
-    def key_of(self, secret: bytes) -> bytes:
-        key, _ = _pair(secret)
+    def public_key(self, secret: bytes) -> bytes:
+        key, _ = _key_pair(secret)
         return key
 
     def sign(self, secret: bytes, message: bytes) -> bytes:
-        _, both = _pair(secret)
+        _, both = _key_pair(secret)
         return crypto_sign(message, both)[:crypto_sign_BYTES]
 
     def verify(self, key: bytes, message: bytes, signature: bytes) -> bool:
-        return _is_signed(key, message, signature)
+        return _verify_cached(key, message, signature)

@@ -12,10 +12,10 @@ from gossip.core.wire.address import Address
 if TYPE_CHECKING:
     pass
 
-_OWN_IP_S = 0.5  # a packet to this machine itself takes microseconds
+_SELF_TEST_TIMEOUT_S = 0.5  # a packet to this machine itself takes microseconds
 
 
-def calling_ip(listen: str, address: Address) -> str:
+def choose_source_ip(listen: str, address: Address) -> str:
     """Return the IP that a node calls from: the one it listens on, or else the one that others know.
 
     If this machine doesn't have that one, because of address translation, the system chooses.
@@ -26,14 +26,14 @@ def calling_ip(listen: str, address: Address) -> str:
     with suppress(OSError), closing(socket.socket(family, socket.SOCK_DGRAM)) as sock:
         sock.bind((address.host, 0))
         sock.connect(sock.getsockname())  # with net.ipv4.ip_nonlocal_bind, any IP can be bound
-        sock.settimeout(_OWN_IP_S)
+        sock.settimeout(_SELF_TEST_TIMEOUT_S)
         sock.send(b".")
         sock.recv(1)
         return address.host
     return listen
 
 
-def source_for(peer: Address, host: str) -> str | None:
+def source_ip_for(peer: Address, host: str) -> str | None:
     """Return the IP to call a peer from: `host`, if it can reach the peer."""
     if host in ("0.0.0.0", "::") or (":" in host) != peer.is_ipv6:
         return None

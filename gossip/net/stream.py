@@ -23,29 +23,29 @@ from gevent.hub import Waiter
 
 from gossip.core.settings import PullSettings, StreamSettings
 from gossip.core.wire.address import Address
-from gossip.net.client import connect, read_away
+from gossip.net.client import connect, drain_legacy_table
 from gossip.net.connection import Connection as Connection
-from gossip.net.tls.errors import TlsProblem
-from gossip.util.system import prefer, seconds_left
+from gossip.net.tls.errors import TlsError
+from gossip.util.system import seconds_left, try_setsockopt
 
 if TYPE_CHECKING:
-    from gossip.net.tls.connection import TlsStream
-    from gossip.net.tls.policy import Tls
+    from gossip.net.tls.connection import TlsConnection
+    from gossip.net.tls.policy import TlsPolicy
 
 _CHUNK = 16_384
 _READ, _WRITE = 1, 2  # events of libev
 _LINE_BYTES_MAX = 1024
-_SIGN = b"\n"
+_HEARTBEAT = b"\n"
 _SHORTEST_LINE = 12
-_RECORD = 22  # what TLS adds to a sign of life, at most 29
-_SIGN_EVERY_S = 1.0
-_SIGNS_IN_SILENCE = 2.5  # a sign that comes a little late must not end a stream
+_TLS_OVERHEAD_BYTES = 22  # what TLS adds to a sign of life, at most 29
+_HEARTBEAT_INTERVAL_S = 1.0
+_HEARTBEATS_PER_TIMEOUT = 2.5  # a sign that comes a little late must not end a stream
 _LINGER_TICKS = 2  # how long a closed stream waits for the peer to close its side
 _QUIET = b"quiet"  # wakes the greenlet without any data
-_QUIET_PART = 0.6  # of `streams.silent_s`
+_QUIET_FRACTION = 0.6  # of `streams.silent_s`
 _LATE_TICKS = 0.05  # a sign that was due at the moment of a tick may come a little later
-_MANY_LINES = 200  # a second; people and machines that change now and then cause fewer
-_LOOK_EVERY_S = 0.02  # while so many come
+_BUSY_LINES_PER_S = 200  # a second; people and machines that change now and then cause fewer
+_POLL_INTERVAL_S = 0.02  # while so many come
 
 
 def open_stream(
@@ -54,8 +54,8 @@ def open_stream(
     settings: StreamSettings,
     timeout_s: float,
     source: str | None,
-    tls: Tls | None = None,
-) -> Channel:
+    tls: TlsPolicy | None = None,
+) -> PeerStream:
     """Call `peer`, say `hello` (one line without its newline), and return the stream once the peer took it.
 
     Raise OSError if it didn't. What the peer answered is the first that `run` delivers.
@@ -63,13 +63,13 @@ def open_stream(
     deadline = monotonic() + timeout_s
     connection = connect(peer, hello, deadline, source, tls)
     try:
-        return Channel(connection, settings, _first_lines(connection, deadline))
+        return PeerStream(connection, settings, _read_greeting(connection, deadline))
     except BaseException:
         connection.close()
         raise
 
 
-def _first_lines(connection: Connection, deadline: float) -> bytes:
+def _read_greeting(connection: Connection, deadline: float) -> bytes:
     """Read until there is a whole line besides the cluster's name; raise OSError if it is an entry."""
     data = b""
     while len(data) <= 2 * _LINE_BYTES_MAX:
@@ -80,14 +80,14 @@ def _first_lines(connection: Connection, deadline: float) -> bytes:
         data += chunk
         said = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
         if said and not said.startswith(b"#"):
-            read_away(connection, data, PullSettings(), deadline)
+            drain_legacy_table(connection, data, PullSettings(), deadline)
             raise OSError("it answered with its table: the hello came too late")
         if b"\n" in said:
             return data
     raise OSError("its first line has no end")
 
 
-class Channel:
+class PeerStream:
     """An open stream. It takes over the connection, and `run` closes it: call that once in any case.
 
     Little is read as long as it is not proven who the peer is.
@@ -97,36 +97,36 @@ class Channel:
         self,
         connection: Connection,
         settings: StreamSettings,
-        first: bytes = b"",
-        is_proven: Callable[[], bool] = lambda: True,
+        received: bytes = b"",
+        is_verified: Callable[[], bool] = lambda: True,
     ) -> None:
-        self._tls = None if isinstance(connection, socket.socket) else cast("TlsStream", connection)
+        self._tls = None if isinstance(connection, socket.socket) else cast("TlsConnection", connection)
         ours = connection if self._tls is None else self._tls.sock
         assert isinstance(ours, socket.socket)
-        prefer(ours, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        try_setsockopt(ours, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # A plain socket: gevent's is made for waiting, and here only the event loop waits.
         self._sock = _socket.socket(ours.family, ours.type, ours.proto, ours.detach())
         if self._tls is not None:
             self._tls.sock = self._sock  # so that it can end it
-        self._rest = first  # what has come since the last whole line
+        self._partial_line = received  # what has come since the last whole line
         self._unsent = bytearray()
         self._unsent_max = settings.queue_max_bytes
-        tick_s = min(_SIGN_EVERY_S, settings.silent_s / _SIGNS_IN_SILENCE)
-        self._ticker = _ticker(tick_s)
+        tick_s = min(_HEARTBEAT_INTERVAL_S, settings.silent_s / _HEARTBEATS_PER_TIMEOUT)
+        self._ticker = _shared_ticker(tick_s)
         # What a tick finds may have come up to a tick before.
         self._silent_ticks_max = ceil(settings.silent_s / tick_s)
-        self._quiet_ticks = round(_QUIET_PART * settings.silent_s / tick_s + 0.5)
+        self._quiet_ticks = round(_QUIET_FRACTION * settings.silent_s / tick_s + 0.5)
         self._silent_ticks = 0
-        self._is_proven = is_proven
-        self._bytes_a_tick = self._bytes_left = round(settings.read_bytes_a_second * tick_s)
+        self._is_verified = is_verified
+        self._verified_bytes_per_tick = self._bytes_left = round(settings.read_bytes_a_second * tick_s)
         # All callers that may be anybody get as much as one member.
-        self._bytes_of_anybody = self._bytes_a_tick // max(1, settings.accepted_max)
-        self._is_resting = False
+        self._unverified_bytes_per_tick = self._verified_bytes_per_tick // max(1, settings.accepted_max)
+        self._is_throttled = False
         self._is_waiting = False  # for data
         self._is_closed = False
         self._linger_ticks_left = _LINGER_TICKS
         self._arrived = Waiter()
-        self._least = 1  # as many bytes wake this process
+        self._low_water_mark = 1  # as many bytes wake this process
         self._loop = get_hub().loop
         self._readable = self._loop.io(self._sock.fileno(), _READ)
         self._writable = self._loop.io(self._sock.fileno(), _WRITE)
@@ -140,7 +140,7 @@ class Channel:
             return True
         if not self._unsent:
             self._loop.run_callback(self._flush)  # one write for all lines that are sent until then
-        self._unsent += data if self._tls is None else self._tls.seal(data)
+        self._unsent += data if self._tls is None else self._tls.encrypt(data)
         if len(self._unsent) > self._unsent_max:
             self._flush()
         return len(self._unsent) <= self._unsent_max
@@ -154,14 +154,17 @@ class Channel:
         when a heartbeat no longer fits into the send queue, and at a line of more than 1,024 bytes.
         """
         self._ticker.add(self)
-        self._allow()
+        self._refill_read_budget()
         try:
             if self._is_closed:  # refused
                 return
-            data: bytes | None = b"" if self._tls is None else self._tls.unseal(b"")
+            data: bytes | None = b"" if self._tls is None else self._tls.decrypt(b"")
             while data is not None:
-                *lines, self._rest = (self._rest + data).split(b"\n")
-                if max(map(len, lines), default=0) > _LINE_BYTES_MAX or len(self._rest) > _LINE_BYTES_MAX:
+                *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+                if (
+                    max(map(len, lines), default=0) > _LINE_BYTES_MAX
+                    or len(self._partial_line) > _LINE_BYTES_MAX
+                ):
                     return
                 news = [line for line in lines if line]
                 if news and not self._is_closed:
@@ -170,16 +173,16 @@ class Channel:
                 if self._has_peer_closed():
                     return
                 if self._bytes_left <= 0:  # one peer must not keep this node busy
-                    self._is_resting = True
+                    self._is_throttled = True
                     self._arrived.get()
                     self._arrived.clear()
                 if self._linger_ticks_left <= 0:
                     return
-                data = self._next()
+                data = self._wait_for_data()
                 while data is _QUIET:
                     on_quiet()
-                    data = self._next()
-        except TlsProblem:  # what came with the first line is not TLS
+                    data = self._wait_for_data()
+        except TlsError:  # what came with the first line is not TLS
             return
         finally:
             self.close()
@@ -191,30 +194,36 @@ class Channel:
     def _has_peer_closed(self) -> bool:
         return self._tls is not None and self._tls.has_peer_closed
 
-    def _next(self) -> bytes | None:
+    def _wait_for_data(self) -> bytes | None:
         """Wait for the next plaintext, which may be empty, or for `_QUIET`; return None at the end."""
-        self._wake_at(1 if self._rest else _SHORTEST_LINE if self._tls is None else _SHORTEST_LINE + _RECORD)
+        self._set_low_water_mark(
+            1
+            if self._partial_line
+            else _SHORTEST_LINE
+            if self._tls is None
+            else _SHORTEST_LINE + _TLS_OVERHEAD_BYTES
+        )
         self._is_waiting = True
-        self.listen()
+        self.update_read_watcher()
         data: bytes | None = self._arrived.get()
         self._arrived.clear()
         return data
 
-    def listen(self) -> None:
+    def update_read_watcher(self) -> None:
         """Have the event loop tell what comes, unless the ticker looks often."""
-        if self._ticker.looks_often:
+        if self._ticker.is_polling:
             self._readable.stop()
         elif self._is_waiting:
             self._readable.start(self._read)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         if self._is_waiting:
             self._read()
 
-    def _wake_at(self, least: int) -> None:
+    def _set_low_water_mark(self, least: int) -> None:
         """Let fewer bytes wait for `tick`, where the system can do that."""
-        if least != self._least and sys.platform == "linux":
-            self._least = least
+        if least != self._low_water_mark and sys.platform == "linux":
+            self._low_water_mark = least
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
 
     def close(self) -> None:
@@ -226,7 +235,7 @@ class Channel:
         if self._is_closed:
             return
         if self._tls is not None:
-            self._unsent += self._tls.seal_end()
+            self._unsent += self._tls.close_notify()
         self._flush()
         self._is_closed = True
         self._unsent.clear()
@@ -240,41 +249,43 @@ class Channel:
         Return whether the other side is quiet, unless `look_again` soon finds a sign that was late.
         Counting ticks instead of seconds leaves out the time during which this process stood still.
         """
-        self._allow()
+        self._refill_read_budget()
         if self._is_closed:
             self._linger_ticks_left -= 1
-        if self._is_resting:
-            self._is_resting = False
+        if self._is_throttled:
+            self._is_throttled = False
             self._arrived.switch(b"")
-        self.look()
+        self.poll()
         self._silent_ticks += self._is_waiting
         is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
         if is_over and self._is_waiting:
             self._wake(None)
-        elif not self.send(_SIGN):
+        elif not self.send(_HEARTBEAT):
             self.close()
         return self._is_quiet()
 
-    def look_again(self) -> None:
+    def confirm_quiet(self) -> None:
         """Tell that the other side is quiet, if nothing has come since the last tick."""
-        self.look()
+        self.poll()
         if self._is_quiet():
             self._wake(_QUIET)
 
     def _is_quiet(self) -> bool:
         return self._silent_ticks == self._quiet_ticks and self._is_waiting and not self._is_closed
 
-    def _allow(self) -> None:
-        self._bytes_left = self._bytes_a_tick if self._is_proven() else self._bytes_of_anybody
+    def _refill_read_budget(self) -> None:
+        self._bytes_left = (
+            self._verified_bytes_per_tick if self._is_verified() else self._unverified_bytes_per_tick
+        )
 
     def _read(self) -> None:
         """Read what has come, in the event loop, and wake the greenlet unless it is only a sign of life."""
         try:
             size = min(_CHUNK, max(_LINE_BYTES_MAX, self._bytes_left))
             received = self._sock.recv(size, socket.MSG_DONTWAIT)
-            data = received if self._tls is None else self._tls.unseal(received)
+            data = received if self._tls is None else self._tls.decrypt(received)
             if received and not data:  # part of a TLS record; the rest may be short
-                self._wake_at(1)
+                self._set_low_water_mark(1)
         except BlockingIOError:
             return
         except OSError:
@@ -284,7 +295,7 @@ class Channel:
             return
         self._silent_ticks = 0
         self._bytes_left -= len(received)  # heartbeats and TLS records without data count, too
-        is_only_heartbeat = not self._rest and not data.strip(_SIGN)
+        is_only_heartbeat = not self._partial_line and not data.strip(_HEARTBEAT)
         if not is_only_heartbeat or self._bytes_left <= 0 or self._has_peer_closed():
             self._wake(data)
 
@@ -315,50 +326,50 @@ class _Ticker:
     def __init__(self, every_s: float) -> None:
         self._every_s = every_s
         self._timer = get_hub().loop.timer(every_s, repeat=every_s)
-        self._soon = self._often = get_hub().loop.timer(0)
-        self._channels: set[Channel] = set()
+        self._recheck_timer = self._poll_timer = get_hub().loop.timer(0)
+        self._streams: set[PeerStream] = set()
         self.lines = 0
-        self.looks_often = False
+        self.is_polling = False
 
-    def add(self, channel: Channel) -> None:
-        if not self._channels:
+    def add(self, channel: PeerStream) -> None:
+        if not self._streams:
             self._timer.start(self._tick)
-        self._channels.add(channel)
+        self._streams.add(channel)
 
-    def discard(self, channel: Channel) -> None:
-        self._channels.discard(channel)
-        if not self._channels:
+    def discard(self, channel: PeerStream) -> None:
+        self._streams.discard(channel)
+        if not self._streams:
             self._timer.stop()
-            self._look_often(False)
+            self._set_polling(False)
 
     def _tick(self) -> None:
-        self._look_often(self.lines > _MANY_LINES * self._every_s)
+        self._set_polling(self.lines > _BUSY_LINES_PER_S * self._every_s)
         self.lines = 0
-        quiet = [channel for channel in list(self._channels) if channel.tick()]
+        quiet = [channel for channel in list(self._streams) if channel.tick()]
         if quiet:
-            self._soon.close()  # a timer of libev keeps its first delay
-            self._soon = get_hub().loop.timer(_LATE_TICKS * self._every_s)
-            self._soon.start(self._look_again, quiet)
+            self._recheck_timer.close()  # a timer of libev keeps its first delay
+            self._recheck_timer = get_hub().loop.timer(_LATE_TICKS * self._every_s)
+            self._recheck_timer.start(self._confirm_quiet, quiet)
 
-    def _look_often(self, is_to: bool) -> None:
-        if is_to == self.looks_often:
+    def _set_polling(self, is_to: bool) -> None:
+        if is_to == self.is_polling:
             return
-        self.looks_often = is_to
-        self._often.close()
+        self.is_polling = is_to
+        self._poll_timer.close()
         if is_to:
-            self._often = get_hub().loop.timer(_LOOK_EVERY_S, repeat=_LOOK_EVERY_S)
-            self._often.start(self._look)
-        for channel in self._channels:
-            channel.listen()
+            self._poll_timer = get_hub().loop.timer(_POLL_INTERVAL_S, repeat=_POLL_INTERVAL_S)
+            self._poll_timer.start(self._poll_all)
+        for channel in self._streams:
+            channel.update_read_watcher()
 
-    def _look(self) -> None:
-        for channel in list(self._channels):
-            channel.look()
+    def _poll_all(self) -> None:
+        for channel in list(self._streams):
+            channel.poll()
 
-    def _look_again(self, quiet: list[Channel]) -> None:
+    def _confirm_quiet(self, quiet: list[PeerStream]) -> None:
         for channel in quiet:
-            if channel in self._channels:
-                channel.look_again()
+            if channel in self._streams:
+                channel.confirm_quiet()
 
 
-_ticker = cache(_Ticker)
+_shared_ticker = cache(_Ticker)

@@ -13,15 +13,15 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
 from gossip.commands import as_text
-from gossip.commands.registry import LEAVING, command_of, risk_of
+from gossip.commands.registry import DETACH_COMMANDS, command_in_line, risk_of
 
 # The menu under the prompt: completions or, during a search, lines that the user typed before.
 
 _SEARCHED_MAX = 5000  # lines; each key starts a new search
-_FOUND_MAX = 40
+_MATCHES_MAX = 40
 
 
-def matching(letters: str, lines: Iterable[str]) -> list[str]:
+def fuzzy_search(letters: str, lines: Iterable[str]) -> list[str]:
     """Return the lines with these letters in this order: the closest letters first, then the newest lines.
 
     `lines` are oldest first. Upper and lower case are the same.
@@ -32,12 +32,12 @@ def matching(letters: str, lines: Iterable[str]) -> list[str]:
     newest = dict.fromkeys(reversed(list(lines)[-_SEARCHED_MAX:]))
     spans = {line: min((len(found[1]) for found in pattern.finditer(line)), default=None) for line in newest}
     matching = [(span, line) for line, span in spans.items() if span is not None]
-    return [line for _, line in sorted(matching, key=lambda found: found[0])[:_FOUND_MAX]]
+    return [line for _, line in sorted(matching, key=lambda found: found[0])[:_MATCHES_MAX]]
 
 
-def _is_kept(line: str) -> bool:
+def _is_safe_to_persist(line: str) -> bool:
     """Tell whether a line may be offered at another node: none is that could end or endanger it."""
-    return not risk_of(line) and command_of(line).name not in LEAVING
+    return not risk_of(line) and command_in_line(line).name not in DETACH_COMMANDS
 
 
 class _SafeFileHistory(FileHistory):
@@ -51,16 +51,16 @@ class _SafeFileHistory(FileHistory):
         self._warn: Callable[[str], None] | None = warn
 
     def load_history_strings(self) -> Iterable[str]:
-        return filter(_is_kept, super().load_history_strings())
+        return filter(_is_safe_to_persist, super().load_history_strings())
 
     def store_string(self, string: str) -> None:
-        if not _is_kept(string):
+        if not _is_safe_to_persist(string):
             return
         try:
             super().store_string(string)
         except OSError as error:
             if self._warn is not None:
-                self._warn(f"can't save the history: {as_text.shown(str(error))}")
+                self._warn(f"can't save the history: {as_text.escape_text(str(error))}")
             self._warn = None
 
 
@@ -79,11 +79,11 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[History, str]:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):  # reading a pipe could wait forever
                 raise ValueError(f"{expanded} is not a regular file")
     except (OSError, ValueError) as error:
-        return InMemoryHistory(), f"can't save the history: {as_text.shown(str(error))}"
+        return InMemoryHistory(), f"can't save the history: {as_text.escape_text(str(error))}"
     return _SafeFileHistory(expanded, warn), ""
 
 
-class Search:
+class HistorySearch:
     """A search in the history; it is on from `begin` until `take` or `leave`."""
 
     def __init__(self) -> None:
@@ -102,7 +102,7 @@ class Search:
             found = list(buffer.completer.get_completions(buffer.document, CompleteEvent()))
             buffer.complete_state = CompletionState(buffer.document, found) if found else None
 
-    def take(self, buffer: Buffer) -> None:
+    def accept(self, buffer: Buffer) -> None:
         """End the search and put the chosen or first match into the prompt; the next Enter runs it."""
         state = buffer.complete_state
         self.is_on = False
@@ -110,6 +110,6 @@ class Search:
             text = (state.current_completion or state.completions[0]).text
             buffer.document = Document(text, len(text))
 
-    def leave(self, buffer: Buffer) -> None:
+    def cancel(self, buffer: Buffer) -> None:
         self.is_on = False
         buffer.document = self._before

@@ -16,28 +16,28 @@ from prompt_toolkit.key_binding.key_processor import KeyPress
 from prompt_toolkit.keys import Keys
 from prompt_toolkit.utils import is_dumb_terminal
 
-from gossip.commands.completion import Candidate
+from gossip.commands.completion import Suggestion
 from gossip.commands.registry import LINE_MAX
-from gossip.shell.history import Search, matching
+from gossip.shell.history import HistorySearch, fuzzy_search
 from gossip.shell.remote import Shell
-from gossip.util.paths import place
-from gossip.util.tables import aligned, width
-from gossip.util.text_file import Unreadable, read_kept
+from gossip.util.paths import expand_path
+from gossip.util.tables import align_columns, display_width
+from gossip.util.text_file import UnreadableError, read_verbatim
 
-_SIZE_MAX = 1024 * 1024
+_INPUTRC_MAX_BYTES = 1024 * 1024
 
 
-def is_vi(keys: str, environment: Mapping[str, str] = os.environ) -> bool:
+def uses_vi_keys(keys: str, environment: Mapping[str, str] = os.environ) -> bool:
     """Tell whether the setting `shell.keys` asks for vi's keys, or leaves it to a file that does."""
     if keys != "inputrc":
         return keys == "vi"
     for path in (environment.get("INPUTRC") or "~/.inputrc", "/etc/inputrc"):
-        with suppress(OSError, Unreadable):
-            return _mode(read_kept(place(path), _SIZE_MAX).splitlines()) == "vi"
+        with suppress(OSError, UnreadableError):
+            return _editing_mode(read_verbatim(expand_path(path), _INPUTRC_MAX_BYTES).splitlines()) == "vi"
     return False
 
 
-def _mode(lines: Iterable[str]) -> str:
+def _editing_mode(lines: Iterable[str]) -> str:
     """Return the last mode that is set for all programs; what follows `$if` is for some."""
     mode, depth = "", 0
     for line in lines:
@@ -48,12 +48,12 @@ def _mode(lines: Iterable[str]) -> str:
     return mode
 
 
-def bindings(search: Search, suspend: Callable[[], None]) -> KeyBindings:
+def prompt_key_bindings(search: HistorySearch, suspend: Callable[[], None]) -> KeyBindings:
     """Return the key bindings of a prompt with this history search; `suspend` is what Ctrl-Z does."""
     made = KeyBindings()
 
     made.add(Keys.ControlZ)(lambda event: suspend())
-    made.add(Keys.Tab)(lambda event: _tab(event.current_buffer))
+    made.add(Keys.Tab)(lambda event: _complete_on_tab(event.current_buffer))
 
     for word in "w", "W":  # vi changes a word and leaves the space after it, as `ce` does
 
@@ -88,22 +88,22 @@ def bindings(search: Search, suspend: Callable[[], None]) -> KeyBindings:
         else:
             search.begin(event.current_buffer)
 
-    made.add(Keys.ControlM, filter=searching, eager=True)(lambda event: search.take(event.current_buffer))
+    made.add(Keys.ControlM, filter=searching, eager=True)(lambda event: search.accept(event.current_buffer))
     for key in Keys.Escape, Keys.ControlG, Keys.ControlC, Keys.ControlD:
-        made.add(key, filter=searching, eager=True)(lambda event: search.leave(event.current_buffer))
+        made.add(key, filter=searching, eager=True)(lambda event: search.cancel(event.current_buffer))
     return made
 
 
-def _tab(buffer: Buffer) -> None:
+def _complete_on_tab(buffer: Buffer) -> None:
     """Complete at once: the default starts a task, and an Enter right after the Tab would overtake it."""
     if buffer.complete_state is not None:
         buffer.complete_next()
         return
-    found = _found(buffer)
+    found = _completions(buffer)
     if len(found) == 1 and len(found[0].text.rstrip()) == -found[0].start_position:
         # The word is complete, so show what can come next.
         buffer.insert_text(" ")
-        found = _found(buffer)
+        found = _completions(buffer)
         if not found:
             buffer.delete_before_cursor()
         elif len(found) == 1:
@@ -114,45 +114,47 @@ def _tab(buffer: Buffer) -> None:
         suffix = get_common_complete_suffix(buffer.document, found)
         if suffix:
             buffer.insert_text(suffix)
-            found = _found(buffer)
+            found = _completions(buffer)
         buffer.complete_state = CompletionState(buffer.document, found)
 
 
-def _found(buffer: Buffer) -> list[Completion]:
+def _completions(buffer: Buffer) -> list[Completion]:
     return list(buffer.completer.get_completions(buffer.document, CompleteEvent(completion_requested=True)))
 
 
-ROWS = 8  # kept free under the prompt
+MENU_ROWS = 8  # kept free under the prompt
 _MARGIN = 4  # columns of the menu besides its texts
 
 
-class Menu(Completer):
+class MenuCompleter(Completer):
     """Offers the shell's completions or, during a search, lines from the history."""
 
-    def __init__(self, shell: Shell, search: Search) -> None:
+    def __init__(self, shell: Shell, search: HistorySearch) -> None:
         self._shell = shell
         self._search = search
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
         if self._search.is_on:
             lines = get_app().current_buffer.history.get_strings()
-            for line in matching(document.text_before_cursor, lines):
+            for line in fuzzy_search(document.text_before_cursor, lines):
                 yield Completion(line, start_position=-document.cursor_position)
             return
-        offers = self._shell.candidates(document.text_before_cursor)
-        shown = displays(offers, get_app().output.get_size().columns)
+        offers = self._shell.complete(document.text_before_cursor)
+        shown = menu_labels(offers, get_app().output.get_size().columns)
         for offer, display in zip(offers, shown, strict=True):
-            meaning = offer.meaning if display == offer.text.rstrip() else ""  # otherwise `display` has it
+            meaning = (
+                offer.description if display == offer.text.rstrip() else ""
+            )  # otherwise `display` has it
             yield Completion(
                 offer.text, start_position=-offer.replaces, display=display, display_meta=meaning
             )
 
 
-def displays(offers: Sequence[Candidate], columns: int) -> list[str]:
+def menu_labels(offers: Sequence[Suggestion], columns: int) -> list[str]:
     """Return what the menu shows: the texts with their meanings if all fit, otherwise only the texts."""
     texts = [offer.text.rstrip() for offer in offers]
-    full = aligned([(text, offer.meaning) for text, offer in zip(texts, offers, strict=True)])
-    widest = max(map(width, full), default=0)
+    full = align_columns([(text, offer.description) for text, offer in zip(texts, offers, strict=True)])
+    widest = max(map(display_width, full), default=0)
     room = columns - _MARGIN
-    fits = widest <= room and len(offers) <= ROWS * (room // max(1, widest))
-    return full if fits and all(offer.meaning for offer in offers) else texts
+    fits = widest <= room and len(offers) <= MENU_ROWS * (room // max(1, widest))
+    return full if fits and all(offer.description for offer in offers) else texts

@@ -11,21 +11,21 @@ from time import time
 
 from gevent.queue import Full, Queue
 
-from gossip.api import Console
+from gossip.api import NodeApi
 from gossip.commands import as_text, overview
-from gossip.commands.arguments import address
-from gossip.commands.completion import Candidate
-from gossip.commands.line_completion import candidates
-from gossip.commands.overview import Picture
-from gossip.commands.registry import Result, run
-from gossip.commands.trace import traced
+from gossip.commands.arguments import parse_address_argument
+from gossip.commands.completion import Suggestion
+from gossip.commands.line_completion import complete_line
+from gossip.commands.overview import NodeOverview
+from gossip.commands.registry import CommandResult, run_command
+from gossip.commands.trace import format_traced_event
 from gossip.core.events import Event
-from gossip.util.slices import work_in_slices
+from gossip.util.slices import enable_time_slicing
 
 _LINES_MAX = 500  # that wait to be shown; more are dropped and counted
 
 
-class Lines:
+class LineQueue:
     """Lines between a greenlet that mustn't wait and a terminal that may stand still."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Lines:
         except Full:
             self._lost += 1
 
-    def show(self, show: Callable[[str], None]) -> None:
+    def consume(self, show: Callable[[str], None]) -> None:
         for line in iter(self._queue.get, None):
             show(line)
             if self._lost and self._queue.empty():
@@ -55,64 +55,64 @@ class LocalShell:
     KeyboardInterrupt ends `run` and `trace`.
     """
 
-    is_own = True
+    is_local = True
 
-    def __init__(self, console: Console) -> None:
+    def __init__(self, console: NodeApi) -> None:
         self._console = console
 
-    def run(self, line: str, show: Callable[[str], None] | None = None) -> Result:
+    def run(self, line: str, show: Callable[[str], None] | None = None) -> CommandResult:
         """Run a command and wait for its result.
 
         `show` gets the lines that a command has before it ends; without it, they are part of the Result.
         """
-        work_in_slices()
-        return run(self._console, line, show)
+        enable_time_slicing()
+        return run_command(self._console, line, show)
 
     def trace(self, about: str, show: Callable[[str], None], *, json: bool = False) -> None:
-        own, found, lines = self._console.status().own.address, address(about), Lines()
+        own, found, lines = self._console.status().own.address, parse_address_argument(about), LineQueue()
 
         def take(event: Event) -> None:
-            line = traced(event, time(), found, own, json=json)
+            line = format_traced_event(event, time(), found, own, json=json)
             if line is not None:
                 lines.put(line)
 
         unwatch = self._console.watch(take)
         try:
-            lines.show(show)
+            lines.consume(show)
         finally:
             unwatch()
 
-    def candidates(self, text: str) -> Sequence[Candidate]:
-        return candidates(self._console, text)
+    def complete(self, text: str) -> Sequence[Suggestion]:
+        return complete_line(self._console, text)
 
     def name(self) -> str:  # what people call the node, or else its address
-        return overview.own_title(self._console)
+        return overview.local_display_name(self._console)
 
     def toolbar(self) -> str:  # never waits
-        return as_text.toolbar(self._console.status())
+        return as_text.format_toolbar(self._console.status())
 
-    def look(self) -> Picture | None:  # None if the node doesn't answer within seconds
-        work_in_slices()
-        return overview.take(self._console)
+    def fetch_overview(self) -> NodeOverview | None:  # None if the node doesn't answer within seconds
+        enable_time_slicing()
+        return overview.build_overview(self._console)
 
     def leave(self) -> None:  # stops the node, or only the connection to it
         self._console.stop()
 
 
-class AbovePrompt:
+class PromptLogSink:
     """A sink that shows the lines of the log above the prompt, if the log goes to the prompt's terminal."""
 
     def __init__(self) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
-        self._early: list[str] = []
-        self._tell: Callable[[str], None] = self._early.append  # until there is a prompt
+        self._buffered: list[str] = []
+        self._notify: Callable[[str], None] = self._buffered.append  # until there is a prompt
 
     def write(self, line: bytes) -> None:
         """Show a line, or keep it until there is a prompt."""
-        self._tell(as_text.Line(line.decode("ascii").rstrip("\n"), as_text.DATA))
+        self._notify(as_text.StyledLine(line.decode("ascii").rstrip("\n"), as_text.DATA))
 
-    def show_by(self, tell: Callable[[str], None]) -> None:
+    def attach(self, tell: Callable[[str], None]) -> None:
         """Show the lines kept so far, and all later ones, by calling `tell`."""
-        self._tell = tell
-        for text in self._early:
+        self._notify = tell
+        for text in self._buffered:
             tell(text)

@@ -5,21 +5,21 @@ from __future__ import annotations
 import time
 from collections import deque
 
-from gossip.commands.as_text import DATA, Line, kind_of
+from gossip.commands.as_text import DATA, StyledLine, line_kind
 
 # The news above the prompt, each line with its time.
 
 _LINES_MAX = 500  # older ones are dropped and counted
 
 
-def stamped(line: str, at: float | None = None) -> str:
+def add_timestamp(line: str, at: float | None = None) -> str:
     """Put the time before a line of news, by default the present; a line of the log has its own."""
-    if kind_of(line) == DATA:
+    if line_kind(line) == DATA:
         return line
-    return Line(f"{time.strftime('%H:%M:%S', time.localtime(at))} {line}", kind_of(line))
+    return StyledLine(f"{time.strftime('%H:%M:%S', time.localtime(at))} {line}", line_kind(line))
 
 
-class News:
+class NoticeQueue:
     """A bounded queue of lines; one with the date comes before the first line of a day."""
 
     def __init__(self) -> None:
@@ -33,9 +33,9 @@ class News:
         if day != self._day:
             self._day = day
             self._add(f"{day}:")
-        self._add(stamped(line, at))
+        self._add(add_timestamp(line, at))
 
-    def take(self) -> list[str]:
+    def drain(self) -> list[str]:
         lines = [f"({self._lost} lines of news left out)"] if self._lost else []
         lines += self._lines
         self._lines.clear()

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from gossip.commands.as_text import DATA, HEADER, Line, kind_of
-from gossip.util.tables import width
+from gossip.commands.as_text import DATA, HEADER, StyledLine, line_kind
+from gossip.util.tables import display_width
 
 # Only ANSI colours, because users choose those themselves: the two that are readable on white and on black.
 # Bold, dim, reverse and underline work without colours, too (NO_COLOR).
@@ -27,7 +27,7 @@ STYLES: Mapping[str, str] = {
 }
 
 
-def style(kind: str) -> str:
+def style_for_kind(kind: str) -> str:
     """Return the style of a line of this kind; a kind that only a newer node knows has none."""
     return f"class:{kind}" if kind in STYLES else ""
 
@@ -38,28 +38,28 @@ def has_colours(environment: Mapping[str, str]) -> bool:
     return has_some and not environment.get("NO_COLOR")
 
 
-_COLUMN = re.compile(r" {2,}(?=\S)")
-_ROOM_MIN = 24  # columns that the continuation of a line needs
+_COLUMN_GAP = re.compile(r" {2,}(?=\S)")
+_CONTINUATION_MIN = 24  # columns that the continuation of a line needs
 _INDENT = 2
-_PART = " | "
-_LEAST = ("address", "state")  # go first, as in `watch`
-_LAST_MIN = 12  # columns that the last column of a table needs
-_TYPED = re.compile(r"gossipd(?:\.py)? (?:call|attach|--)")
+_TOOLBAR_SEPARATOR = " | "
+_DROPPABLE_COLUMNS = ("address", "state")  # go first, as in `watch`
+_LAST_COLUMN_MIN = 12  # columns that the last column of a table needs
+_SHELL_COMMAND = re.compile(r"gossipd(?:\.py)? (?:call|attach|--)")
 
 
-def folded(line: str, columns: int) -> str:
+def wrap_line(line: str, columns: int) -> str:
     """Break a line between words, so that no part of it is wider than `columns`.
 
     Data and commands for the user's own shell stay whole, because users copy them.
     """
-    if width(line) <= columns or kind_of(line) == DATA or _TYPED.search(line):
+    if display_width(line) <= columns or line_kind(line) == DATA or _SHELL_COMMAND.search(line):
         return line
-    starts = [width(line[: match.end()]) for match in _COLUMN.finditer(line)]
-    indent = max((start for start in starts if start <= columns - _ROOM_MIN), default=_INDENT)
+    starts = [display_width(line[: match.end()]) for match in _COLUMN_GAP.finditer(line)]
+    indent = max((start for start in starts if start <= columns - _CONTINUATION_MIN), default=_INDENT)
     rows: list[str] = []
     room, first = columns, indent
-    while width(line) > room:
-        end = _end(line, room)
+    while display_width(line) > room:
+        end = _index_at_column(line, room)
         cut = line.rfind(" ", first, end + 1)
         if cut < 0:  # a word wider than the terminal
             cut = line.find(" ", end)
@@ -70,33 +70,33 @@ def folded(line: str, columns: int) -> str:
     return ("\n" + " " * indent).join([*rows, line])
 
 
-def narrowed(lines: Sequence[str], columns: int) -> Sequence[str]:
+def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
     """Leave the addresses and the states out of a table with names if its last column has no room."""
     is_named = (
         bool(lines) and lines[0].startswith("name ") and not any(line.startswith("- ") for line in lines)
     )
-    for name in _LEAST if is_named and kind_of(lines[0]) == HEADER else ():
+    for name in _DROPPABLE_COLUMNS if is_named and line_kind(lines[0]) == HEADER else ():
         found = re.search(rf"(?<=  ){name} +", lines[0])
-        if found is not None and lines[0].rfind("  ") + 2 + _LAST_MIN > columns:
-            lines = [_without(line, *found.span()) for line in lines]
+        if found is not None and lines[0].rfind("  ") + 2 + _LAST_COLUMN_MIN > columns:
+            lines = [_remove_cell(line, *found.span()) for line in lines]
     return lines
 
 
-def _without(line: str, start: int, end: int) -> str:
+def _remove_cell(line: str, start: int, end: int) -> str:
     """Leave out a cell of a table, given by its place on the terminal; a line that is no row stays."""
-    first, last = _end(line, start), _end(line, end)
+    first, last = _index_at_column(line, start), _index_at_column(line, end)
     is_row = line[first - 2 : first] == line[last - 2 : last] == "  "
-    return Line(line[:first] + line[last:], kind_of(line)) if is_row else line
+    return StyledLine(line[:first] + line[last:], line_kind(line)) if is_row else line
 
 
-def _end(line: str, room: int) -> int:
+def _index_at_column(line: str, room: int) -> int:
     if line.isascii():
         return room
-    return next(end for end in range(min(room, len(line)), -1, -1) if width(line[:end]) <= room)
+    return next(end for end in range(min(room, len(line)), -1, -1) if display_width(line[:end]) <= room)
 
 
-def shortened(text: str, columns: int) -> str:
+def shorten_toolbar(text: str, columns: int) -> str:
     """Leave out the last parts of a line such as `a | b | c` until it fits; the first part stays."""
-    while len(text) > columns and _PART in text:
-        text = text.rpartition(_PART)[0]
+    while len(text) > columns and _TOOLBAR_SEPARATOR in text:
+        text = text.rpartition(_TOOLBAR_SEPARATOR)[0]
     return text

@@ -13,85 +13,93 @@ import msgspec
 from gevent import Greenlet
 
 from gossip.commands import as_text
-from gossip.commands.as_text import Line
-from gossip.commands.completion import Candidate
-from gossip.commands.overview import Picture
-from gossip.commands.registry import LEAVING, Result, command_of
-from gossip.control.client import Link, Message, Reply, Unfit
-from gossip.control.sockets import SocketError, reach
+from gossip.commands.as_text import StyledLine
+from gossip.commands.completion import Suggestion
+from gossip.commands.overview import NodeOverview
+from gossip.commands.registry import DETACH_COMMANDS, CommandResult, command_in_line
+from gossip.control.client import ControlClient, ControlMessage, InvalidRequestError, PendingRequest
+from gossip.control.sockets import SocketError, connect_to_node
 from gossip.core.text import printable
-from gossip.shell.local import Lines, LocalShell
+from gossip.shell.local import LineQueue, LocalShell
 
-_AGAIN_S = 0.25
-_COMPLETE_S = 1.0  # nobody waits longer for a Tab
-_LOOK_S = 2.0
+_RECONNECT_EVERY_S = 0.25
+_COMPLETE_TIMEOUT_S = 1.0  # nobody waits longer for a Tab
+_OVERVIEW_TIMEOUT_S = 2.0
 _TOOLBAR_EVERY_S = 1.0
 _TOOLBAR_WAIT_S = 60.0  # it comes after a slow command
-_SILENT_S = 10.0  # no command takes as long unless the user wants it
-Tell = Callable[..., None]  # takes a line of news and, if it is known, the Unix time when it happened
+_UNRESPONSIVE_AFTER_S = 10.0  # no command takes as long unless the user wants it
+NoticeCallback = Callable[
+    ..., None
+]  # takes a line of news and, if it is known, the Unix time when it happened
 
 
 class RemoteShell:
     """The shell of a node in another process, which keeps running when the shell ends."""
 
-    is_own = False
+    is_local = False
 
-    def __init__(self, node: Link) -> None:
-        self.has_left = self.was_away = False  # the user; the node then
-        self._tell: Tell = lambda line, at=None: None
-        self._traced: Lines | None = None
-        self._looking: Reply | None = None
+    def __init__(self, node: ControlClient) -> None:
+        self.has_left = self.left_while_disconnected = False  # the user; the node then
+        self._notify: NoticeCallback = lambda line, at=None: None
+        self._trace_lines: LineQueue | None = None
+        self._overview_request: PendingRequest | None = None
         self._toolbar = node.address
-        self._asked_at: float | None = None  # the node, for its status
-        self._take(node)
-        self._poller = gevent.spawn(self._poll)
-        self._keeper: Greenlet | None = None
+        self._status_requested_at: float | None = None  # the node, for its status
+        self._use_connection(node)
+        self._poller = gevent.spawn(self._poll_status)
+        self._reconnector: Greenlet | None = None
 
-    def _take(self, node: Link) -> None:
+    def _use_connection(self, node: ControlClient) -> None:
         self._node = node
-        self._name = as_text.shown(node.hello.get("name", ""))
-        self._reader = gevent.spawn(self._read, node)
+        self._name = as_text.escape_text(node.hello.get("name", ""))
+        self._reader = gevent.spawn(self._read_messages, node)
 
-    def follow(self, tell: Tell) -> None:
+    def follow(self, notify: NoticeCallback) -> None:
         """Call `tell` with every line of news and its time, and with what becomes of the connection."""
-        self._tell = tell
-        self._node.begin(do="follow").wait()
-        self._keeper = gevent.spawn(self._keep)
+        self._notify = notify
+        self._node.start_request(do="follow").wait()
+        self._reconnector = gevent.spawn(self._stay_connected)
 
-    def run(self, line: str, show: Callable[[str], None] | None = None) -> Result:
-        early = None if show is None or not command_of(line).is_slow else lambda message: show(_line(message))
+    def run(self, line: str, show: Callable[[str], None] | None = None) -> CommandResult:
+        early = (
+            None
+            if show is None or not command_in_line(line).is_slow
+            else lambda message: show(_styled_line(message))
+        )
         try:
-            outcome = self._node.begin(early, do="run", line=line).wait()
-        except Unfit as error:
-            return Result((str(error),), ok=False, is_misuse=True)
+            outcome = self._node.start_request(early, do="run", line=line).wait()
+        except InvalidRequestError as error:
+            return CommandResult((str(error),), ok=False, is_usage_error=True)
         except SocketError:
-            if command_of(line).name in LEAVING:
+            if command_in_line(line).name in DETACH_COMMANDS:
                 self.leave()
-            return Result((f"no answer: {self.name()} has gone away",), ok=False, stop=self.has_left)
+            return CommandResult((f"no answer: {self.name()} has gone away",), ok=False, stop=self.has_left)
         self.has_left = self.has_left or outcome["stop"]
         kinds = outcome["kinds"]
-        lines = (Line(printable(text), kinds.get(str(at), "")) for at, text in enumerate(outcome["lines"]))
+        lines = (
+            StyledLine(printable(text), kinds.get(str(at), "")) for at, text in enumerate(outcome["lines"])
+        )
         opens, hint = printable(outcome["opens"]), printable(outcome.get("hint", ""))
-        return Result(tuple(lines), outcome["ok"], outcome["stop"], outcome["is_misuse"], opens, hint)
+        return CommandResult(tuple(lines), outcome["ok"], outcome["stop"], outcome["is_misuse"], opens, hint)
 
     def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
-        self._traced = lines = Lines()
+        self._trace_lines = lines = LineQueue()
         with suppress(SocketError):
             try:
-                self._node.begin(do="trace", address=address, json=json).wait()
-                lines.show(show)
+                self._node.start_request(do="trace", address=address, json=json).wait()
+                lines.consume(show)
             finally:
-                self._traced = None
+                self._trace_lines = None
                 with suppress(TimeoutError):
-                    self._node.begin(do="untrace").wait(_COMPLETE_S)
+                    self._node.start_request(do="untrace").wait(_COMPLETE_TIMEOUT_S)
 
-    def candidates(self, text: str) -> Sequence[Candidate]:
+    def complete(self, text: str) -> Sequence[Suggestion]:
         try:
-            offers = self._node.begin(do="complete", text=text).wait(_COMPLETE_S)["offers"]
+            offers = self._node.start_request(do="complete", text=text).wait(_COMPLETE_TIMEOUT_S)["offers"]
         except (TimeoutError, SocketError):
             return []
         return [
-            Candidate(printable(each["text"]), printable(each["meaning"]), min(each["replaces"], len(text)))
+            Suggestion(printable(each["text"]), printable(each["meaning"]), min(each["replaces"], len(text)))
             for each in offers
         ]
 
@@ -99,98 +107,98 @@ class RemoteShell:
         return self._name or self._node.address
 
     def toolbar(self) -> str:
-        asked_at = self._asked_at
-        if asked_at is None or time.time() - asked_at < _SILENT_S:
+        asked_at = self._status_requested_at
+        if asked_at is None or time.time() - asked_at < _UNRESPONSIVE_AFTER_S:
             return self._toolbar
         return f"{self._node.address} | no answer since {time.strftime('%H:%M', time.localtime(asked_at))}"
 
-    def look(self) -> Picture | None:
+    def fetch_overview(self) -> NodeOverview | None:
         """Return a picture of the node, or None if it is busy or has gone away.
 
         An answer that is late is not asked for again: the next call returns it.
         """
-        picture: Picture | None = None
+        picture: NodeOverview | None = None
         try:
-            looking = self._looking = self._looking or self._node.begin(do="look")
-            picture = msgspec.convert(looking.wait(_LOOK_S)["picture"], Picture)
+            looking = self._overview_request = self._overview_request or self._node.start_request(do="look")
+            picture = msgspec.convert(looking.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
         except TimeoutError:
             return None
         except (SocketError, msgspec.ValidationError):  # a much older node has other rows
             pass
-        self._looking = None
+        self._overview_request = None
         return picture
 
     def leave(self) -> None:
-        self.has_left, self.was_away = True, self._node.ended.is_set()
+        self.has_left, self.left_while_disconnected = True, self._node.disconnected.is_set()
 
     def close(self) -> None:
-        for greenlet in filter(None, (self._keeper, self._poller)):
+        for greenlet in filter(None, (self._reconnector, self._poller)):
             greenlet.kill()
         self._node.close()
         self._reader.join(1)
 
-    def _read(self, node: Link) -> None:
+    def _read_messages(self, node: ControlClient) -> None:
         """Take what the node says until the connection ends."""
         while message := node.read():
             if message["is"] == "news":
-                _show(message, partial(self._tell, at=message.get("at") or None))
-            elif message["is"] == "trace" and self._traced is not None:
-                _show(message, self._traced.put)
+                _show_message(message, partial(self._notify, at=message.get("at") or None))
+            elif message["is"] == "trace" and self._trace_lines is not None:
+                _show_message(message, self._trace_lines.put)
             elif message["is"] == "hello":
-                self._name = as_text.shown(message["name"])
+                self._name = as_text.escape_text(message["name"])
             else:
-                node.settle(message)
-        node.end()
-        if self._traced is not None:
-            self._traced.put(None)
+                node.dispatch(message)
+        node.mark_disconnected()
+        if self._trace_lines is not None:
+            self._trace_lines.put(None)
 
-    def _keep(self) -> None:
+    def _stay_connected(self) -> None:
         """Connect again whenever the connection has ended, unless the user wants that."""
         while True:
-            self._node.ended.wait()
+            self._node.disconnected.wait()
             if self.has_left:
                 return
-            self._come_back()
+            self._reconnect()
 
-    def _come_back(self) -> None:
+    def _reconnect(self) -> None:
         before, name = self._node, self.name()
         before.close()
         for tries in count():
             with suppress(SocketError):
-                self._take(Link(reach(before.where), where=before.where))
-                self._node.begin(do="follow").wait()
+                self._use_connection(ControlClient(connect_to_node(before.target), target=before.target))
+                self._node.start_request(do="follow").wait()
                 break
             if tries == 0:
                 away = f"{name} has gone away; this shell waits for it, and Ctrl-D leaves"
-                self._tell(Line(away, as_text.SUSPECT))
+                self._notify(StyledLine(away, as_text.SUSPECT))
                 self._toolbar = f"{before.address} | away since {time.strftime('%H:%M')}"
-            gevent.sleep(_AGAIN_S)
+            gevent.sleep(_RECONNECT_EVERY_S)
         is_same = self._node.pid == before.pid
         again = f"connected to {name} again; some news may be missing"
-        self._tell(again if is_same else f"{name} is back")
+        self._notify(again if is_same else f"{name} is back")
 
-    def _poll(self) -> None:
+    def _poll_status(self) -> None:
         while True:
-            self._asked_at = time.time()
+            self._status_requested_at = time.time()
             with suppress(TimeoutError, SocketError):
                 for line in ("status --brief", "status"):  # 0.2.0 knows only the second
-                    found = self._node.begin(do="run", line=line).wait(_TOOLBAR_WAIT_S)
+                    found = self._node.start_request(do="run", line=line).wait(_TOOLBAR_WAIT_S)
                     if found["ok"]:
                         self._toolbar = printable(found["lines"][0], 200)
                         break
-            self._asked_at = None
+            self._status_requested_at = None
             gevent.sleep(_TOOLBAR_EVERY_S)
 
 
 Shell = LocalShell | RemoteShell
 
 
-def _line(message: Message) -> Line:
-    return Line(printable(message["line"]), message["kind"], message.get("about", ()))
+def _styled_line(message: ControlMessage) -> StyledLine:
+    return StyledLine(printable(message["line"]), message["kind"], message.get("about", ()))
 
 
-def _show(message: Message, show: Callable[[str], None]) -> None:
+def _show_message(message: ControlMessage, show: Callable[[str], None]) -> None:
     if message["lost"]:
         show(f"({message['lost']} lines left out)")
     if message["line"]:
-        show(_line(message))
+        show(_styled_line(message))

@@ -26,10 +26,10 @@ from prompt_toolkit.utils import is_dumb_terminal
 _LOCAL_MODES, _CONTROL_KEYS = 3, 6  # indices in the result of tcgetattr
 _LINE_MAX_BYTES = 65_536
 _LOW_ROWS = 2  # of the prompt and the line under it
-_ENDS = ("\r", "\n", "\x04")  # Ctrl-D leaves the shell
+_LINE_ENDS = ("\r", "\n", "\x04")  # Ctrl-D leaves the shell
 
 
-def _waiting(source: int) -> int:
+def _bytes_available(source: int) -> int:
     """Return how many bytes can be read at once; none if the terminal is gone."""
     try:
         return int(struct.unpack("i", fcntl.ioctl(source, termios.FIONREAD, bytes(4)))[0])
@@ -42,9 +42,9 @@ class _LineReader(PosixStdinReader):
 
     def read(self, count: int = 1024) -> str:
         text = ""
-        for _ in range(min(max(_waiting(self.stdin_fd), 1), count)):
+        for _ in range(min(max(_bytes_available(self.stdin_fd), 1), count)):
             text += super().read(1)
-            if text.endswith(_ENDS):
+            if text.endswith(_LINE_ENDS):
                 break
         return text
 
@@ -63,12 +63,12 @@ class _RawInput(Vt100Input):
         return nullcontext()
 
 
-def keyboard() -> Input:
+def open_keyboard() -> Input:
     made = create_input()
     return _RawInput(made.stdin) if type(made) is Vt100Input else made
 
 
-def is_interrupted(keyboard: Input) -> bool:
+def consume_interrupt(keyboard: Input) -> bool:
     """Tell whether the user pressed Ctrl-C while no prompt was open; if so, drop all keys before it.
 
     The next prompt gets the other keys. It would run pasted lines before it came to the Ctrl-C.
@@ -76,18 +76,18 @@ def is_interrupted(keyboard: Input) -> bool:
     if is_dumb_terminal():
         return False  # the terminal keeps the lines
     keys = [*get_typeahead(keyboard), *keyboard.read_keys()]
-    while isinstance(keyboard, _RawInput) and _waiting(keyboard.fileno()):
+    while isinstance(keyboard, _RawInput) and _bytes_available(keyboard.fileno()):
         keys += keyboard.read_keys()
     at = max((number for number, key in enumerate(keys, 1) if key.key == Keys.ControlC), default=0)
     store_typeahead(keyboard, keys[at:])
     return at > 0
 
 
-def is_typed_ahead(keyboard: Input) -> bool:
+def has_typeahead(keyboard: Input) -> bool:
     """Tell whether more was typed or pasted than the last line, which another program mustn't get."""
     keys = get_typeahead(keyboard)
     store_typeahead(keyboard, keys)
-    return bool(keys) or (isinstance(keyboard, _RawInput) and _waiting(keyboard.fileno()) > 0)
+    return bool(keys) or (isinstance(keyboard, _RawInput) and _bytes_available(keyboard.fileno()) > 0)
 
 
 def suspend() -> None:
@@ -96,7 +96,7 @@ def suspend() -> None:
         os.kill(0, signal.SIGTSTP)
 
 
-async def typed_line() -> str:
+async def read_plain_line() -> str:
     """Wait for a line where nothing can be drawn again: the terminal edits and echoes it, or Emacs does.
 
     Raise EOFError if there will be none.
@@ -114,7 +114,7 @@ async def typed_line() -> str:
     return line.decode("utf-8", "surrogateescape").rstrip("\n")
 
 
-def may_hold_text() -> bool:
+def is_echoing() -> bool:
     """Tell whether the terminal may show half a line, which news would tear; Emacs keeps it."""
     return bool(termios.tcgetattr(sys.stdin)[_LOCAL_MODES] & termios.ECHO)
 
@@ -153,7 +153,7 @@ def no_echo(*, may_suspend: bool) -> Iterator[None]:
             termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
 
 
-def keep_toolbar(session: PromptSession[str]) -> None:
+def keep_toolbar_visible(session: PromptSession[str]) -> None:
     """Show the line under the prompt at once if that was at the bottom of the screen, where it mostly is."""
     renderer, was_low = session.app.renderer, False
     report = renderer.report_absolute_cursor_row

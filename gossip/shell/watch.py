@@ -25,18 +25,20 @@ from prompt_toolkit.layout import FormattedTextControl, Layout, Window
 from prompt_toolkit.output import Output
 from prompt_toolkit.styles import Style
 
-from gossip.commands.overview import Picture
-from gossip.core.text import count
+from gossip.commands.overview import NodeOverview
+from gossip.core.text import format_count
 from gossip.shell.remote import Shell
 from gossip.shell.terminal import suspend
-from gossip.shell.watch_view import FILTER_MAX, HELP, Page, View, frame
-from gossip.util.terminal import fitting
+from gossip.shell.watch_view import FILTER_MAX, HELP, TextPage, WatchState, render_frame
+from gossip.util.terminal import make_encodable
 
-_EVERY_S = 1.0
-_SHARE = 0.2  # of the time, at most, the node makes pictures: of 10,000 members that takes a while
+_REFRESH_EVERY_S = 1.0
+_BUSY_FRACTION_MAX = (
+    0.2  # of the time, at most, the node makes pictures: of 10,000 members that takes a while
+)
 _FEED_MAX = 200
-_LEFT_BEHIND = 10  # lines of news that stay on the screen after it
-ESCAPE_S = 0.05  # after an Esc; other keys send more characters by then
+_NOTICES_AFTER_EXIT = 10  # lines of news that stay on the screen after it
+ESCAPE_TIMEOUT_S = 0.05  # after an Esc; other keys send more characters by then
 _FAR = 1 << 30
 
 WATCH_STYLE = {
@@ -55,46 +57,50 @@ WATCH_STYLE = {
 }
 
 
-class Watch:
+class WatchScreen:
     """The view; `run` shows it until the user leaves or another greenlet closes it."""
 
     def __init__(self, shell: Shell, input: Input, output: Output, wanted: str = "") -> None:
         self._shell = shell
-        self.view = View(filter=wanted[:FILTER_MAX])
-        self._picture: Picture | None = None
+        self.view = WatchState(filter=wanted[:FILTER_MAX])
+        self._overview: NodeOverview | None = None
         self._feed: deque[str] = deque(maxlen=_FEED_MAX)
-        self._news_shown = 0
+        self._notice_count = 0
         self._answered_at = time.monotonic()
         self._is_closing = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._greenlets = Group()
         self._encoding = codecs.lookup(output.encoding()).name
         self._app: Application[None] = Application(
-            layout=Layout(Window(FormattedTextControl(self._text, focusable=True), always_hide_cursor=True)),
+            layout=Layout(
+                Window(FormattedTextControl(self._render, focusable=True), always_hide_cursor=True)
+            ),
             key_bindings=_key_bindings(self),
             style=Style.from_dict(WATCH_STYLE),
             full_screen=True,
             input=input,
             output=output,
         )
-        self._app.ttimeoutlen = ESCAPE_S
+        self._app.ttimeoutlen = ESCAPE_TIMEOUT_S
 
     def run(self) -> Sequence[str]:
         """Show the view until it ends; return what the prompt then prints about the news meanwhile."""
         asyncio.run(self._run())
-        latest = list(self._feed)[-_LEFT_BEHIND:]
-        left_out = self._news_shown - len(latest)
-        return [f"({count(left_out, 'line', 'lines')} of news shown by watch)"] * (left_out > 0) + latest
+        latest = list(self._feed)[-_NOTICES_AFTER_EXIT:]
+        left_out = self._notice_count - len(latest)
+        return [f"({format_count(left_out, 'line', 'lines')} of news shown by watch)"] * (
+            left_out > 0
+        ) + latest
 
-    def tell(self, line: str) -> None:
+    def notify(self, line: str) -> None:
         """Show a line of news, with its time, within a second; any greenlet may call this."""
-        self._news_shown += 1
+        self._notice_count += 1
         self._feed.append(line)
 
     def close(self) -> None:
         """Make `run` return soon; any greenlet may call this."""
         self._is_closing = True
-        self._soon(self.leave)
+        self._call_soon(self.leave)
 
     # What keys call.
 
@@ -108,12 +114,12 @@ class Watch:
 
     def suspend(self) -> None:
         """Lead to the login shell, unless the node runs in this process."""
-        if not self._shell.is_own:
+        if not self._shell.is_local:
             run_in_terminal(suspend)
 
     def move(self, by: int) -> None:
-        if self._picture is not None:
-            self.view.move(self._picture, by)
+        if self._overview is not None:
+            self.view.move(self._overview, by)
 
     def explain(self) -> None:
         """Ask the node to explain the selected row, and open the answer."""
@@ -126,7 +132,7 @@ class Watch:
         self._loop.set_exception_handler(
             lambda _, context: self.leave(context.get("exception") or RuntimeError(context["message"]))
         )
-        self._spawn(self._look)
+        self._spawn(self._poll_overview)
         try:
             if not self._is_closing:
                 await self._app.run_async(set_exception_handler=False, handle_sigint=False)
@@ -138,42 +144,42 @@ class Watch:
 
     def _spawn(self, function: Callable[..., None], *args: object) -> None:
         self._greenlets.spawn(function, *args).link_exception(
-            lambda died: self._soon(self.leave, died.exception)
+            lambda died: self._call_soon(self.leave, died.exception)
         )
 
-    def _soon(self, call: Callable[..., object], *args: object) -> None:
+    def _call_soon(self, call: Callable[..., object], *args: object) -> None:
         """Call something in the event loop if it still runs; any greenlet may call this."""
         if self._loop is not None:
             self._loop.call_soon_threadsafe(call, *args)
 
-    def _look(self) -> None:
+    def _poll_overview(self) -> None:
         while True:
             began = time.monotonic()
-            picture = self._shell.look()
+            picture = self._shell.fetch_overview()
             if picture is not None:
-                self._picture, self._answered_at = picture, time.monotonic()
+                self._overview, self._answered_at = picture, time.monotonic()
             self.view.stale_s = 0.0 if picture is not None else time.monotonic() - self._answered_at
-            self._soon(self._app.invalidate)
-            gevent.sleep(max(_EVERY_S, (time.monotonic() - began) / _SHARE))
+            self._call_soon(self._app.invalidate)
+            gevent.sleep(max(_REFRESH_EVERY_S, (time.monotonic() - began) / _BUSY_FRACTION_MAX))
 
     def _explain(self, address: str) -> None:
         lines = self._shell.run(f"explain {address}").lines
-        self.view.page = Page(f"explain {address}", lines)
-        self._soon(self._app.invalidate)
+        self.view.page = TextPage(f"explain {address}", lines)
+        self._call_soon(self._app.invalidate)
 
-    def _text(self) -> StyleAndTextTuples:
+    def _render(self) -> StyleAndTextTuples:
         size = self._app.output.get_size()
-        lines = frame(self._picture, self.view, list(self._feed), size.columns, size.rows)
+        lines = render_frame(self._overview, self.view, list(self._feed), size.columns, size.rows)
         if self._encoding != "utf-8":
             lines = [
-                [(style, fitting(text, self._encoding)[: size.columns]) for style, text in line]
+                [(style, make_encodable(text, self._encoding)[: size.columns]) for style, text in line]
                 for line in lines
             ]
         parts: StyleAndTextTuples = [part for line in lines for part in (("", "\n"), *line)]
         return parts[1:]
 
 
-def _key_bindings(watch: Watch) -> KeyBindings:
+def _key_bindings(watch: WatchScreen) -> KeyBindings:
     bindings, view = KeyBindings(), watch.view
     is_page = Condition(lambda: view.page is not None)
     is_typing = Condition(lambda: view.is_filtering and view.page is None)
@@ -199,7 +205,7 @@ def _key_bindings(watch: Watch) -> KeyBindings:
     bind("r")(lambda: setattr(view, "is_reversed", not view.is_reversed))
     bind("b")(lambda: setattr(view, "only_blacklisted", not view.only_blacklisted))
     bind("/")(lambda: setattr(view, "is_filtering", True))
-    bind("?")(lambda: setattr(view, "page", Page("keys", HELP)))
+    bind("?")(lambda: setattr(view, "page", TextPage("keys", HELP)))
     bind("escape", "q", when=is_page)(lambda: setattr(view, "page", None))
     bind("enter", when=is_typing)(lambda: setattr(view, "is_filtering", False))
     bind("backspace", when=is_typing)(lambda: setattr(view, "filter", view.filter[:-1]))
@@ -213,6 +219,6 @@ def _key_bindings(watch: Watch) -> KeyBindings:
     @bindings.add(Keys.Any, filter=is_typing)
     @bindings.add(Keys.BracketedPaste, filter=is_typing)
     def _type(event: KeyPressEvent) -> None:
-        view.type(event.data)
+        view.append_to_filter(event.data)
 
     return bindings

@@ -15,14 +15,14 @@ from msgspec import Struct
 from prompt_toolkit.utils import get_cwidth
 
 from gossip.commands import as_text
-from gossip.commands.overview import Picture
-from gossip.core.text import count, distinct, in_place, printable
+from gossip.commands.overview import NodeOverview
+from gossip.core.text import escape_invisible, format_count, isolate_rtl, printable
 from gossip.core.views.models import ConvergenceView, MemberView
 
-Line = list[tuple[str, str]]  # style and text, as prompt_toolkit has them
+ScreenLine = list[tuple[str, str]]  # style and text, as prompt_toolkit has them
 FILTER_MAX = 60
 _KEYS = "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q leave"
-_AROUND = ("title", "header", "keys", "spread", "position")  # the table; the last ones go first
+_FIXED_LINES = ("title", "header", "keys", "spread", "position")  # the table; the last ones go first
 _PAGE_KEYS = "arrows, PgUp, PgDn scroll  Esc or q close"
 HELP = (
     "arrows, j, k, PgUp, PgDn, Home, End  choose a row",
@@ -36,7 +36,7 @@ HELP = (
 
 # In the order of the key `s`. A picture's rows are already sorted by address.
 SORTS: dict[str, Callable[[MemberView], Any]] = {
-    "health": as_text.urgency,
+    "health": as_text.urgency_key,
     "address": lambda row: 0,
     "state": lambda row: row.state,
     "age": lambda row: row.age_s,
@@ -45,15 +45,24 @@ SORTS: dict[str, Callable[[MemberView], Any]] = {
     "failures": lambda row: None if row.blacklisted is not None else row.failures,
 }
 _WIDTHS = {"state": 5, "age": 7, "contact": 7, "round-trip": 10, "fails": 5}  # -23h59m
-_LEAST = ("fails", "round-trip", "age", "contact")  # go first where there is no room for the others
-_NARROW = ("address", "state")  # go next, before anything hides who is dead
+_OPTIONAL_COLUMNS = (
+    "fails",
+    "round-trip",
+    "age",
+    "contact",
+)  # go first where there is no room for the others
+_LAST_RESORT_COLUMNS = ("address", "state")  # go next, before anything hides who is dead
 _ADDRESS_MIN, _HEALTH_MIN, _TAIL = 14, 12, 8  # any IPv4 address fits in 80 columns
 _IPV4_MAX = 21  # with its port
-_NAME_MAX, _TAGS_MIN, _TAGS_LEAST = 16, 25, 8  # tags should have 25 columns, and are left out below 8
-_SECOND = "\0"  # stands for the second column of a wide character, while a text is wrapped
+_NAME_MAX, _TAGS_PREFERRED_WIDTH, _TAGS_MIN_WIDTH = (
+    16,
+    25,
+    8,
+)  # tags should have 25 columns, and are left out below 8
+_WIDE_FILLER = "\0"  # stands for the second column of a wide character, while a text is wrapped
 
 
-class Page(Struct):
+class TextPage(Struct):
     """A text shown instead of the table, from the line `top`."""
 
     title: str
@@ -61,7 +70,7 @@ class Page(Struct):
     top: int = 0
 
 
-class View(Struct):
+class WatchState(Struct):
     """What the user has chosen to see; `stale_s` is for how long the node hasn't answered."""
 
     sort: str = "health"
@@ -74,38 +83,38 @@ class View(Struct):
     top: int = 0
     height: int = 1  # rows on the screen
     stale_s: float = 0.0
-    page: Page | None = None
+    page: TextPage | None = None
 
-    def move(self, picture: Picture, by: int) -> None:
+    def move(self, picture: NodeOverview, by: int) -> None:
         """Select the row this far down, or scroll the open page."""
         if self.page is not None:
             self.page.top += by  # `frame` knows the width and corrects this
             return
-        rows = shown_rows(picture, self)
+        rows = filter_and_sort_rows(picture, self)
         if rows:
-            self.index = min(max(self._found(rows) + by, 0), len(rows) - 1)
+            self.index = min(max(self._selected_index(rows) + by, 0), len(rows) - 1)
             self.selected = rows[self.index].address
 
     def sort_next(self) -> None:
         keys = list(SORTS)
         self.sort = keys[(keys.index(self.sort) + 1) % len(keys)]
 
-    def type(self, text: str) -> None:
+    def append_to_filter(self, text: str) -> None:
         self.filter = (self.filter + "".join(filter(str.isprintable, text)))[:FILTER_MAX]
 
-    def follow(self, rows: Sequence[MemberView]) -> None:
+    def scroll_to_selection(self, rows: Sequence[MemberView]) -> None:
         """Find the selected row among these, and scroll to it."""
-        self.index = self._found(rows)
+        self.index = self._selected_index(rows)
         self.selected = rows[self.index].address if rows else ""
         last_top = max(0, len(rows) - self.height)
         self.top = min(max(self.top, self.index - self.height + 1), self.index, last_top)
 
-    def _found(self, rows: Sequence[MemberView]) -> int:
+    def _selected_index(self, rows: Sequence[MemberView]) -> int:
         found = (index for index, row in enumerate(rows) if row.address == self.selected)
         return next(found, min(self.index, max(0, len(rows) - 1)))
 
 
-def shown_rows(picture: Picture, view: View) -> list[MemberView]:
+def filter_and_sort_rows(picture: NodeOverview, view: WatchState) -> list[MemberView]:
     """Return the rows that match the filter, sorted; unknown values come last."""
     rows = [row for row in picture.rows if row.blacklisted is not None or not view.only_blacklisted]
     wanted = view.filter.strip()
@@ -115,8 +124,8 @@ def shown_rows(picture: Picture, view: View) -> list[MemberView]:
         rows = [
             row
             for row in rows
-            if wanted in f"{row.address} {as_text.described(row.name or '', row.tags)}"
-            or _health(row, is_long=False).startswith(wanted)
+            if wanted in f"{row.address} {as_text.format_name_and_tags(row.name or '', row.tags)}"
+            or _health_text(row, is_long=False).startswith(wanted)
         ]
     if view.sort in ("health", "address"):
         rows.sort(key=SORTS[view.sort])
@@ -126,21 +135,25 @@ def shown_rows(picture: Picture, view: View) -> list[MemberView]:
     return known + [row for row in rows if key(row) is None]
 
 
-def frame(picture: Picture | None, view: View, feed: Sequence[str], width: int, height: int) -> list[Line]:
+def render_frame(
+    picture: NodeOverview | None, view: WatchState, feed: Sequence[str], width: int, height: int
+) -> list[ScreenLine]:
     """Return the lines of a screen; fewer than `height` only before the node has answered."""
     if width < 1 or height < 1:
         return []
     if picture is None:
-        return [_line("title", "waiting for the node to answer", width)]
+        return [_render_line("title", "waiting for the node to answer", width)]
     if view.page is not None:
-        return _page(view.page, width, height)
+        return _render_page(view.page, width, height)
     feed_height = min(max(3, height // 4), max(0, height - 8))
-    kept = _AROUND[: max(0, height - feed_height - 1)]
+    kept = _FIXED_LINES[: max(0, height - feed_height - 1)]
     view.height = height - feed_height - len(kept)
-    rows = shown_rows(picture, view)
-    view.follow(rows)
-    widths = _widths(rows, width, view)
-    header = _cells(" ", {name: name for name in widths}, "tags" if "health" in widths else "health", widths)
+    rows = filter_and_sort_rows(picture, view)
+    view.scroll_to_selection(rows)
+    widths = _column_widths(rows, width, view)
+    header = _join_cells(
+        " ", {name: name for name in widths}, "tags" if "health" in widths else "health", widths
+    )
     last = min(view.top + view.height, len(rows))
     position = [
         f"{view.top + 1 if rows else 0} to {last} of {len(rows)}",
@@ -149,33 +162,35 @@ def frame(picture: Picture | None, view: View, feed: Sequence[str], width: int, 
         view.filter and f"filter {view.filter}",
     ]
     keys = ("filter", f"/{view.filter}_") if view.is_filtering else ("keys", _KEYS)
-    lines: dict[str, Line] = {
-        "title": _title(picture, view, width),
-        "spread": _spread(picture.convergence, width),
-        "header": _line("header", header, width),
-        "position": _line("position", " | ".join(filter(None, position)), width),
-        "keys": _line(*keys, width),
+    lines: dict[str, ScreenLine] = {
+        "title": _render_title(picture, view, width),
+        "spread": _render_convergence(picture.convergence, width),
+        "header": _render_line("header", header, width),
+        "position": _render_line("position", " | ".join(filter(None, position)), width),
+        "keys": _render_line(*keys, width),
     }
     none = "no row matches; Esc clears the filter" if view.filter else "nobody died or left"
     visible = rows[view.top : view.top + view.height]
-    table = [_row(row, view, widths, width) for row in visible] or [_line("row", none, width)]
-    news = [_line("feed", text, width) for text in feed[-feed_height:] or ["no news yet"]][:feed_height]
+    table = [_render_row(row, view, widths, width) for row in visible] or [_render_line("row", none, width)]
+    news = [_render_line("feed", text, width) for text in feed[-feed_height:] or ["no news yet"]][
+        :feed_height
+    ]
     above = [lines[name] for name in ("title", "spread", "header") if name in kept]
     below = [lines[name] for name in ("position", "keys") if name in kept]
-    return [*above, *_filled_up(table, view.height), *below[:-1], *_filled_up(news, feed_height), *below[-1:]]
+    return [*above, *_pad_lines(table, view.height), *below[:-1], *_pad_lines(news, feed_height), *below[-1:]]
 
 
-def _filled_up(lines: list[Line], height: int) -> list[Line]:
+def _pad_lines(lines: list[ScreenLine], height: int) -> list[ScreenLine]:
     return lines + [[]] * (height - len(lines))
 
 
-def _page(page: Page, width: int, height: int) -> list[Line]:
+def _render_page(page: TextPage, width: int, height: int) -> list[ScreenLine]:
     """Render a text instead of the table; long lines continue with an indent."""
     wrapped = [
-        piece.replace(_SECOND, "")
+        piece.replace(_WIDE_FILLER, "")
         for text in page.lines
         for piece in textwrap.wrap(
-            "".join(each + _SECOND * (_width(each) - 1) for each in _plain(text)),
+            "".join(each + _WIDE_FILLER * (_width(each) - 1) for each in _escape(text)),
             max(1, width),
             subsequent_indent="      " if width > 20 else "",
             break_on_hyphens=False,
@@ -183,56 +198,56 @@ def _page(page: Page, width: int, height: int) -> list[Line]:
     ]
     body = height - 2 if height > 2 else height
     page.top = min(max(page.top, 0), max(0, len(wrapped) - body))
-    lines = [_line("row", text, width) for text in wrapped[page.top : page.top + body]]
-    lines = _filled_up(lines, body)
+    lines = [_render_line("row", text, width) for text in wrapped[page.top : page.top + body]]
+    lines = _pad_lines(lines, body)
     if height < 3:
         return lines
     below = len(wrapped) - body - page.top
     keys = f"{_PAGE_KEYS}  ({below} lines more)" if below > 0 else _PAGE_KEYS
-    return [_line("title", page.title, width), *lines, _line("keys", keys, width)]
+    return [_render_line("title", page.title, width), *lines, _render_line("keys", keys, width)]
 
 
-def _title(picture: Picture, view: View, width: int) -> Line:
+def _render_title(picture: NodeOverview, view: WatchState, width: int) -> ScreenLine:
     parts = [
         f"{picture.address} --> {picture.state}",
-        count(picture.members, "member", "members"),
-        as_text.gone_text(picture.gone),
-        *as_text.laboratory(picture.strategy, picture.trust),
+        format_count(picture.members, "member", "members"),
+        as_text.format_tombstone_counts(picture.tombstone_counts),
+        *as_text.format_lab_modes(picture.strategy, picture.trust),
         f"round {picture.round}",
     ]
     if view.stale_s:
-        parts.insert(1, f"NO ANSWER for {as_text.duration(view.stale_s)}")
+        parts.insert(1, f"NO ANSWER for {as_text.format_duration(view.stale_s)}")
     parts = [part for part in parts if part]
     while len(parts) > 1 and len("  ".join(parts)) > width:  # the least important part is last
         parts.pop()
     text = "  ".join(parts)
-    return _line("title" if picture.strategy is None else "title.adversarial", text, width)
+    return _render_line("title" if picture.strategy is None else "title.adversarial", text, width)
 
 
-def _spread(spread: ConvergenceView | None, width: int) -> Line:
+def _render_convergence(spread: ConvergenceView | None, width: int) -> ScreenLine:
     if spread is None:
-        return _line("spread", "no state change seen yet", width)
-    text = f"{spread.address} --> {spread.state}, {as_text.duration(spread.since_s)} ago: "
+        return _render_line("spread", "no state change seen yet", width)
+    text = f"{spread.address} --> {spread.state}, {as_text.format_duration(spread.since_s)} ago: "
     if spread.took_s is None:
         text += f"{spread.known} of {spread.members} members known to have it"
     else:
-        text += f"all {spread.members} known to have it, after {as_text.round_trip(spread.took_s)}"
-    text = _plain(text)
+        text += f"all {spread.members} known to have it, after {as_text.format_round_trip(spread.took_s)}"
+    text = _escape(text)
     room = min(20, width - len(text) - 4)
     if room < 5:
-        return _line("spread", text, width)
+        return _render_line("spread", text, width)
     full = min(room, room * spread.known // max(1, spread.members))
     bar = f" [{'=' * full}{'-' * (room - full)}]"
     return [("class:watch.spread", text), ("class:watch.bar", bar)]
 
 
-def _widths(rows: Sequence[MemberView], width: int, view: View) -> dict[str, int]:
+def _column_widths(rows: Sequence[MemberView], width: int, view: WatchState) -> dict[str, int]:
     """Return the columns before the last one, with their widths.
 
     Only those of names, addresses and health vary, so the others stand still. What rows are sorted by stays.
     """
     sort = "fails" if view.sort == "failures" else view.sort
-    named = min(max((_width(_plain(row.name or "")) for row in rows), default=0), _NAME_MAX)
+    named = min(max((_width(_escape(row.name or "")) for row in rows), default=0), _NAME_MAX)
     has_tags = any(row.tags for row in rows)
     longest = max((len(row.address) for row in rows), default=0)
     columns = {"name": max(named, 4)} if named else {}
@@ -240,85 +255,87 @@ def _widths(rows: Sequence[MemberView], width: int, view: View) -> dict[str, int
     least = _HEALTH_MIN
     if has_tags:
         columns["health"] = 15 if any(row.blacklisted is not None for row in rows) else 10
-        least = _TAGS_MIN
+        least = _TAGS_PREFERRED_WIDTH
     room = width - 1 - sum(columns.values()) - 2 * len(columns) - least
-    for name in _LEAST:
+    for name in _OPTIONAL_COLUMNS:
         if room < 0 and name != sort:
             room += columns.pop(name) + 2
     address = min(max(longest, _ADDRESS_MIN), columns["address"] + max(room, 0))
     room -= address - columns["address"]
     columns["address"] = address
     if has_tags and room > 0:
-        healths = (_width(_plain(_health(row, is_long=False))) for row in rows[view.top :][: view.height])
+        healths = (
+            _width(_escape(_health_text(row, is_long=False))) for row in rows[view.top :][: view.height]
+        )
         columns["health"] += min(room, max(0, max(healths, default=0) - columns["health"]))
-    room += _TAGS_MIN if has_tags else 0
-    if has_tags and room < _TAGS_LEAST:  # the health takes the place of the tags
+    room += _TAGS_PREFERRED_WIDTH if has_tags else 0
+    if has_tags and room < _TAGS_MIN_WIDTH:  # the health takes the place of the tags
         room += columns.pop("health") + 2 - _HEALTH_MIN
-    for name in _NARROW if named else _NARROW[1:]:
+    for name in _LAST_RESORT_COLUMNS if named else _LAST_RESORT_COLUMNS[1:]:
         if room < 0:
             room += columns.pop(name) + 2
     return columns
 
 
-def _row(row: MemberView, view: View, widths: Mapping[str, int], width: int) -> Line:
+def _render_row(row: MemberView, view: WatchState, widths: Mapping[str, int], width: int) -> ScreenLine:
     is_selected = row.address == view.selected
     cells = {
         "name": row.name or ("" if "address" in widths else row.address),
         "address": row.address,
         "state": "-" if row.state is None else str(row.state),
-        "age": "-" if row.age_s is None else as_text.duration(row.age_s),
-        "contact": as_text.contact(row),
-        "round-trip": as_text.round_trip(row.round_trip_s),
-        "health": _health(row, is_long=False),
+        "age": "-" if row.age_s is None else as_text.format_duration(row.age_s),
+        "contact": as_text.format_last_contact(row),
+        "round-trip": as_text.format_round_trip(row.round_trip_s),
+        "health": _health_text(row, is_long=False),
         "fails": "-" if row.blacklisted is not None else str(row.failures),
     }
-    last = as_text.tags_text(row.tags) if "health" in widths else _health(row, is_long=True)
-    is_odd = row.blacklisted is None and (row.failures > 0 or as_text.standing(row) != "ok")
+    last = as_text.format_tags(row.tags) if "health" in widths else _health_text(row, is_long=True)
+    is_odd = row.blacklisted is None and (row.failures > 0 or as_text.format_live_health(row) != "ok")
     style = "suspect" if is_odd else "blacklisted" if row.blacklisted is not None else "row"
     style = f"{style}.selected" if is_selected else style
-    return _line(style, _cells(">" if is_selected else " ", cells, last, widths), width)
+    return _render_line(style, _join_cells(">" if is_selected else " ", cells, last, widths), width)
 
 
-def _health(row: MemberView, *, is_long: bool) -> str:
+def _health_text(row: MemberView, *, is_long: bool) -> str:
     if row.blacklisted is None:
-        return "own" if row.is_own else "suspect" if row.failures else as_text.standing(row)
+        return "own" if row.is_own else "suspect" if row.failures else as_text.format_live_health(row)
     if row.retry_in_s is None:
         return "blocked by hand"
     why = "" if row.blacklisted == row.status or not is_long else f": {row.blacklisted}"
-    return f"{as_text.fate_text(row.status, row.gone_s)}{why}"
+    return f"{as_text.format_status_age(row.status, row.gone_s)}{why}"
 
 
-def _cells(mark: str, cells: Mapping[str, str], last: str, widths: Mapping[str, int]) -> str:
+def _join_cells(mark: str, cells: Mapping[str, str], last: str, widths: Mapping[str, int]) -> str:
     texts = []
     for name, width in widths.items():
         tail = 0 if name == "health" else min(_TAIL, width // 2)  # which has the port
-        texts.append(_filled(_cut(_plain(cells[name]), width, tail), width))
+        texts.append(_pad(_truncate(_escape(cells[name]), width, tail), width))
     return mark + "  ".join([*texts, last])
 
 
-def _cut(text: str, width: int, tail: int = 0) -> str:
+def _truncate(text: str, width: int, tail: int = 0) -> str:
     """Cut a text to a width, and keep so many columns of its end."""
     if _width(text) <= width:
         return text
     return f"{_head(text, width - tail - 1)}~{_head(text[::-1], tail)[::-1]}"
 
 
-def _line(style: str, text: str, width: int) -> Line:
+def _render_line(style: str, text: str, width: int) -> ScreenLine:
     """Return a line in this style, cut or filled to the width."""
-    shown = _plain(text[: 4 * width])
-    return [(f"class:watch.{style}", in_place(_filled(_cut(shown, width), width)))]
+    shown = _escape(text[: 4 * width])
+    return [(f"class:watch.{style}", isolate_rtl(_pad(_truncate(shown, width), width)))]
 
 
-def _plain(text: str) -> str:
+def _escape(text: str) -> str:
     """Escape what could break a line, control a terminal, or be seen by nobody."""
-    return text if text.isascii() and text.isprintable() else printable(distinct(text))
+    return text if text.isascii() and text.isprintable() else printable(escape_invisible(text))
 
 
 def _width(text: str) -> int:
     return len(text) if text.isascii() else get_cwidth(text)
 
 
-def _filled(text: str, width: int) -> str:
+def _pad(text: str, width: int) -> str:
     return text + " " * (width - _width(text))
 
 

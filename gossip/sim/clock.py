@@ -11,7 +11,7 @@ from gossip.core.effects import Instant
 EPOCH = 1_700_000_000.0  # Unix seconds at virtual time 0
 
 
-class Timeline:
+class Scheduler:
     """Calls functions in the order of virtual time, in seconds. Equal times keep the order of the calls."""
 
     def __init__(self) -> None:
@@ -19,10 +19,10 @@ class Timeline:
         self._heap: list[tuple[float, int, Callable[[], None]]] = []
         self._order = count()
 
-    def at(self, when: float, call: Callable[[], None]) -> int:
+    def call_at(self, when: float, callback: Callable[[], None]) -> int:
         """Call a function at a virtual time, or now if that has passed. Return a unique number."""
         number = next(self._order)
-        heapq.heappush(self._heap, (max(when, self.now), number, call))
+        heapq.heappush(self._heap, (max(when, self.now), number, callback))
         return number
 
     def run_until(self, when: float) -> None:
@@ -33,7 +33,7 @@ class Timeline:
         self.now = when
 
 
-class Clock:
+class NodeClock:
     """A node's clocks. Both run fast by the share `drift`; the wall clock is also off by `offset_s`."""
 
     def __init__(self, offset_s: float = 0.0, drift: float = 0.0) -> None:
@@ -41,7 +41,7 @@ class Clock:
         self._rate = 1.0 + drift
         self._mono = 0.0
 
-    def at(self, now: float, mono: float = 0.0) -> Instant:
+    def read(self, now: float, mono: float = 0.0) -> Instant:
         """Return what the clocks show at the virtual time `now`. The monotonic one shows at least `mono`.
 
         A timer passes the time it was set for. Without that, a rounding error could make it fire too early,
@@ -51,6 +51,6 @@ class Clock:
         self._mono = max(self._mono, local, mono)
         return Instant(EPOCH + self.offset_s + local, self._mono)
 
-    def when(self, mono: float) -> float:
+    def to_virtual_time(self, mono: float) -> float:
         """Return the virtual time at which the monotonic clock shows `mono`."""
         return mono / self._rate

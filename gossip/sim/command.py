@@ -16,24 +16,24 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import Parser, whole
+from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import ConfigError
 from gossip.sim import plot, results, scorecard, workers
 from gossip.sim import scenario as scenarios
-from gossip.sim.recorder import record_to
+from gossip.sim.recorder import record_scenario
 from gossip.sim.scenario import Links, Scenario
-from gossip.sim.simulation import run
+from gossip.sim.simulation import run_scenario
 from gossip.sim.student import grading
 from gossip.util import progress
-from gossip.util.formatting import cut
-from gossip.util.paths import place
-from gossip.util.program import command
-from gossip.util.tables import aligned
-from gossip.util.terminal import note, put
+from gossip.util.formatting import abbreviate
+from gossip.util.paths import expand_path
+from gossip.util.program import program_command
+from gossip.util.tables import align_columns
+from gossip.util.terminal import print_lines, print_note
 
 _EPILOG = "Arguments replace what the scenario says. The same seed gives the same run."
 # An argument, its placeholder and type, the class whose field it replaces, and its help.
-_REPLACING: tuple[tuple[str, str, type, Any, str], ...] = (
+_OVERRIDE_OPTIONS: tuple[tuple[str, str, type, Any, str], ...] = (
     ("--nodes", "N", int, Scenario, "how many nodes"),
     ("--liars", "SHARE", float, Scenario, "the share of nodes that lie after the warm-up, 0 to 1"),
     ("--attack", "NAME", str, Scenario, "the attack that they use"),
@@ -47,59 +47,65 @@ _REPLACING: tuple[tuple[str, str, type, Any, str], ...] = (
 def main(argv: Sequence[str]) -> int:
     if "--scorecard" in argv:
         return scorecard.main(argv)
-    args = _parser().parse_args(argv)
+    args = _build_parser().parse_args(argv)
     if args.node is not None:
-        return _examine(args)
+        return _grade_student_node(args)
     if args.list:
-        shipped = scenarios.shipped().items()
-        put(aligned([(name, scenarios.read(path).scenario.story) for name, path in shipped]))
+        shipped = scenarios.list_shipped_scenarios().items()
+        print_lines(
+            align_columns(
+                [(name, scenarios.read_scenario_file(path).scenario.story) for name, path in shipped]
+            )
+        )
         return 0
-    variants = _variants(argv, args)
+    variants = _build_variants(argv, args)
     if args.plot is not None:
-        plot.library()
+        plot.import_matplotlib()
     found = {}
     for label, (words, scenario) in variants.items():
-        found[label] = scenario, (summary := _run(scenario, args))
+        found[label] = scenario, (summary := _run_trials(scenario, args))
         if not args.json:
-            put([*([f"{label}:"] if label else []), *results.as_lines(summary, scenario)])
+            print_lines([*([f"{label}:"] if label else []), *results.format_summary(summary, scenario)])
         for broken in summary.violations:
-            note(f"to repeat it: {repeat(words, broken.seed)}")
+            print_note(f"to repeat it: {format_repeat_command(words, broken.seed)}")
     if args.json:
-        as_json = {label: results.as_json(summary) for label, (_, summary) in found.items()}
-        put([json.dumps(as_json if args.vary else as_json[""], indent=1)])
+        as_json = {label: results.summary_to_json(summary) for label, (_, summary) in found.items()}
+        print_lines([json.dumps(as_json if args.vary else as_json[""], indent=1)])
     if args.plot is not None:
         labelled = {label or f"{scenario.nodes} nodes": each for label, each in found.items()}
-        plot.draw(labelled, scenario.story or "How news spreads", Path(place(args.plot)))
+        plot.draw_charts(labelled, scenario.story or "How news spreads", Path(expand_path(args.plot)))
     return 1 if any(summary.violations for _, summary in found.values()) else 0
 
 
-def _examine(args: argparse.Namespace) -> int:
+def _grade_student_node(args: argparse.Namespace) -> int:
     """Play a student's node among ours, once for each seed, and return 1 if it failed."""
     if args.vary or args.dask or args.plot or (args.record and args.trials > 1):
         raise ConfigError("--node: expected no --vary, --dask and --plot, and --record only with one run")
-    args.scenario = args.scenario or grading.SCENARIO
-    film, program = args.record and Path(place(args.record)), Path(place(args.node))
-    scenario, paint = _scenario(args), progress.painter(args.trials)
+    args.scenario = args.scenario or grading.DEFAULT_SCENARIO
+    film, program = args.record and Path(expand_path(args.record)), Path(expand_path(args.node))
+    scenario, paint = _build_scenario(args), progress.make_progress_callback(args.trials)
     judges = {}
     for number in range(args.trials):
         seeded = replace(scenario, seed=scenario.seed + number)
-        judges[seeded.seed] = grading.play(program, seeded, partial(paint, number), film)
+        judges[seeded.seed] = grading.grade_program(program, seeded, partial(paint, number), film)
     paint(args.trials, 0.0)
     failed = [seed for seed, judge in judges.items() if not judge.has_passed]
     if args.json:
-        put([json.dumps([grading.as_json(seed, judge) for seed, judge in judges.items()], indent=1)])
+        print_lines(
+            [json.dumps([grading.grade_to_json(seed, judge) for seed, judge in judges.items()], indent=1)]
+        )
         return 1 if failed else 0
     seed = failed[0] if failed else scenario.seed
-    put(grading.as_lines(judges[seed], replace(scenario, seed=seed), is_filmed=bool(film)))
+    print_lines(grading.format_grade(judges[seed], replace(scenario, seed=seed), is_recorded=bool(film)))
     if args.trials > 1:
         passed = args.trials - len(failed)
-        put(["", f"It passed {passed} of {args.trials} runs, each with a seed of its own."])
+        print_lines(["", f"It passed {passed} of {args.trials} runs, each with a seed of its own."])
     if film:
-        put(["", f"To see it: {command()} replay {shlex.quote(args.record)}"])
+        print_lines(["", f"To see it: {program_command()} replay {shlex.quote(args.record)}"])
     return 1 if failed else 0
 
 
-def repeat(argv: Sequence[str], seed: int) -> str:
+def format_repeat_command(argv: Sequence[str], seed: int) -> str:
     kept, words = [], iter(argv)
     for word in words:
         name, equals, _ = word.partition("=")
@@ -108,30 +114,32 @@ def repeat(argv: Sequence[str], seed: int) -> str:
                 next(words, None)
         elif name != "--json":
             kept.append(word)
-    return f"{command()} {shlex.join(['sim', *kept, '--seed', str(seed)])}"
+    return f"{program_command()} {shlex.join(['sim', *kept, '--seed', str(seed)])}"
 
 
-def _run(scenario: Scenario, args: argparse.Namespace) -> results.Summary:
+def _run_trials(scenario: Scenario, args: argparse.Namespace) -> results.RunSummary:
     """Run a scenario with as many seeds as there are trials; the first violation is the last run told."""
-    paint = progress.painter(args.trials)
-    runs: list[results.Result] = []
+    paint = progress.make_progress_callback(args.trials)
+    runs: list[results.RunResult] = []
     if args.trials == 1 and args.dask is None:  # here, where it can tell how far it is
-        attempt = run if args.record is None else partial(record_to, Path(place(args.record)))
+        attempt = (
+            run_scenario if args.record is None else partial(record_scenario, Path(expand_path(args.record)))
+        )
         runs.append(attempt(scenario, lambda share: paint(0, share)))
     else:
         seeded = [replace(scenario, seed=scenario.seed + number) for number in range(args.trials)]
-        with workers.executor(args.jobs, args.dask) as pool:
-            for found in pool.map(run, seeded):
+        with workers.create_executor(args.jobs, args.dask) as pool:
+            for found in pool.map(run_scenario, seeded):
                 runs.append(found)
                 paint(len(runs), 0.0)
                 if found.violation is not None:
                     break
     paint(args.trials, 0.0)
-    return results.Summary(tuple(runs))
+    return results.RunSummary(tuple(runs))
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = Parser(
+def _build_parser() -> argparse.ArgumentParser:
+    parser = CommandLineParser(
         prog="gossipd.py sim",
         description="Simulate a cluster, with the code that real nodes run.",
         epilog=_EPILOG,
@@ -141,10 +149,12 @@ def _parser() -> argparse.ArgumentParser:
     add("--scenario", metavar="NAME|FILE", help="the cluster and its faults; see --list")
     add("--list", action="store_true", help="list the scenarios that come with gossipd")
     add("--scorecard", action="store_true", help="play every attack; see `sim --scorecard --help`")
-    for name, metavar, kind, _, what in _REPLACING:
+    for name, metavar, kind, _, what in _OVERRIDE_OPTIONS:
         add(name, metavar=metavar, type=kind, help=what)
     add("--node", metavar="FILE", help="let a node of your own play, in the scenario own_node")
-    add("--trials", metavar="N", type=whole(1, 1_000_000), default=1, help="how many runs, one per seed")
+    add(
+        "--trials", metavar="N", type=bounded_int(1, 1_000_000), default=1, help="how many runs, one per seed"
+    )
     workers.add_arguments(parser)
     add("--config", metavar="FILE", help="read settings from FILE, not config/gossipd.toml")
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="one setting; repeatable")
@@ -156,38 +166,40 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _variants(argv: Sequence[str], args: argparse.Namespace) -> dict[str, tuple[Sequence[str], Scenario]]:
+def _build_variants(
+    argv: Sequence[str], args: argparse.Namespace
+) -> dict[str, tuple[Sequence[str], Scenario]]:
     """Return arguments and scenario for each value of `--vary`, or the only ones; raise ConfigError."""
     if args.record is not None and (args.trials > 1 or args.vary or args.dask):
         raise ConfigError("--record: expected one run, without --trials, --vary and --dask")
     if args.vary is None:
-        return {"": (argv, _scenario(args))}
+        return {"": (argv, _build_scenario(args))}
     key, _, values = args.vary.partition("=")
     if "." not in key and isinstance(getattr(args, key, False), bool):  # --json and --list have no values
-        raise ConfigError(f"--vary {cut(key)}: expected an option such as nodes, or a setting")
+        raise ConfigError(f"--vary {abbreviate(key)}: expected an option such as nodes, or a setting")
     if not values:
-        raise ConfigError(f"--vary {cut(key)}: expected its values, too, such as nodes=10,100")
+        raise ConfigError(f"--vary {abbreviate(key)}: expected its values, too, such as nodes=10,100")
     variants: dict[str, tuple[Sequence[str], Scenario]] = {}
     for value in values.split(","):
         option = ["--set", f"{key}={value}"] if "." in key else [f"--{key}={value}"]
         words = [*argv, *option]
-        variants[f"{key} = {value}"] = words, _scenario(_parser().parse_args(words))
+        variants[f"{key} = {value}"] = words, _build_scenario(_build_parser().parse_args(words))
     return variants
 
 
-def _scenario(args: argparse.Namespace) -> Scenario:
+def _build_scenario(args: argparse.Namespace) -> Scenario:
     """Return the scenario that the arguments ask for; raise ConfigError."""
     content = scenarios.ScenarioFile(Scenario(), {})
     if args.scenario is not None:
-        content = scenarios.read(scenarios.find(args.scenario))
-    scenario = scenarios.with_settings(content, args.config, args.set)
+        content = scenarios.read_scenario_file(scenarios.find_scenario_file(args.scenario))
+    scenario = scenarios.apply_settings(content, args.config, args.set)
     given: dict[Any, dict[str, Any]] = {Scenario: {}, Links: {}}
-    for name, _, _, part, _ in _REPLACING:
+    for name, _, _, part, _ in _OVERRIDE_OPTIONS:
         key = name.removeprefix("--")
         value = getattr(args, key)
         if value is not None:
-            given[part][key] = scenarios.value_of(part, key, value, name)
+            given[part][key] = scenarios.parse_field(part, key, value, name)
     links = replace(scenario.links, **given[Links])
     scenario = replace(scenario, **given[Scenario], links=links)
-    scenarios.check(scenario, args.scenario or "sim")
+    scenarios.validate_scenario(scenario, args.scenario or "sim")
     return scenario

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from gossip.core.effects import Instant, Step, Timer
+from gossip.core.effects import Instant, ReplyStep, Timer
 from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import Word
-from gossip.sim.clock import Clock
+from gossip.core.wire.record import Record
+from gossip.sim.clock import NodeClock
 
 
 @dataclass(slots=True, eq=False)
-class Party:
+class Endpoint:
     """A node that calls and can be called.
 
     When it is not `alive` it refuses connections, or swallows them if it is `silent`. `life` goes up when the
@@ -27,33 +27,37 @@ class Party:
 
     address: Address
     settings: Settings
-    clock: Clock
+    clock: NodeClock
     alive: bool = True
     silent: bool = False
-    life: int = 1
-    pulls: int = 0  # connections that reached it
+    generation: int = 1
+    inbound_requests: int = 0  # connections that reached it
     frozen_until: float = 0.0  # virtual time
 
-    def answer(self, caller: str, request: bytes, now: Instant) -> bytes | Iterator[Step] | None:
+    def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
         """Return what a caller (its IP) gets for its first line."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
-class Actor(Party):
+class SimNode(Endpoint):
     """A node of ours; `kept` is the snapshot in its data folder."""
 
     node: Node
     up_since: float = 0.0  # virtual time
-    kept: Snapshot | None = None
+    snapshot: Snapshot | None = None
     save_due: bool = False
-    open: int = 0  # its own pulls that are under way
+    open_requests: int = 0  # its own pulls that are under way
     timers: dict[Timer, int] = field(default_factory=dict)
     aliases: tuple[Address, ...] = ()
     frozen_for_s: float = 0.0  # the last time
-    missed: list[Callable[[], None]] = field(default_factory=list)  # what waits until it goes on
-    said: Word | None = None  # its last word
-    retold: Callable[[bytes], bytes] | None = None  # what becomes of its answers on the way
+    deferred: list[Callable[[], None]] = field(default_factory=list)  # what waits until it goes on
+    last_record: Record | None = None  # its last word
+    reply_filter: Callable[[bytes], bytes] | None = None  # what becomes of its answers on the way
 
-    def answer(self, caller: str, request: bytes, now: Instant) -> bytes | Iterator[Step] | None:
-        answer = self.node.answer(caller, request, now)
-        return answer if self.retold is None or not isinstance(answer, bytes) else self.retold(answer)
+    def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
+        answer = self.node.reply_to(client_ip, request, now)
+        return (
+            answer
+            if self.reply_filter is None or not isinstance(answer, bytes)
+            else self.reply_filter(answer)
+        )

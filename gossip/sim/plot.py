@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from gossip.config.loader import ConfigError
-from gossip.core.text import reason_of
-from gossip.sim.results import Summary
+from gossip.core.text import describe_error
+from gossip.sim.results import RunSummary
 from gossip.sim.scenario import Links, Scenario
-from gossip.util.program import to_install
+from gossip.util.program import install_extra_command
 
 Curve = list[tuple[float, float]]  # seconds, and the share that knows then
 _STEPS = 50  # in a round, or in the longest delay of a link
@@ -24,15 +24,15 @@ _STEPS_MAX = 10_000
 _KNOWN = 0.9999  # the curve ends where all but so few know
 
 
-def spread(scenario: Scenario) -> Curve:
+def predict_spread(scenario: Scenario) -> Curve:
     """Return the curve for a change that one node of this scenario makes."""
     settings = scenario.settings
     if settings.streams.dialled and settings.streams.accepted_max:
-        return flood(scenario.nodes, settings.streams.dialled, scenario.links)
-    return pull(scenario.nodes, settings.gossip.interval_s)
+        return predict_flood_spread(scenario.nodes, settings.streams.dialled, scenario.links)
+    return predict_pull_spread(scenario.nodes, settings.gossip.interval_s)
 
 
-def pull(nodes: int, interval_s: float) -> Curve:
+def predict_pull_spread(nodes: int, interval_s: float) -> Curve:
     """Each node asks one random other in every round, at a moment of its own.
 
     A node still lacks the news if it lacked it a round ago, and then asked one that lacked it, too.
@@ -51,7 +51,7 @@ def pull(nodes: int, interval_s: float) -> Curve:
     return curve
 
 
-def flood(nodes: int, dialled: int, links: Links) -> Curve:
+def predict_flood_spread(nodes: int, dialled: int, links: Links) -> Curve:
     """Each node passes news on at once, to those that it dialled and those that dialled it.
 
     How many dialled it has a Poisson distribution. A neighbour knows the news if another of its own told it.
@@ -83,12 +83,12 @@ _DASHES = ("-", "--", "-.", (0, (5, 1, 1, 1, 1, 1)), (0, (3, 3)))  # for readers
 _FAR_APART = 20  # times; beyond that only a logarithmic scale shows all settings
 
 
-def draw(found: Mapping[str, tuple[Scenario, Summary]], title: str, path: Path) -> None:
+def draw_charts(found: Mapping[str, tuple[Scenario, RunSummary]], title: str, path: Path) -> None:
     """Draw the share of nodes that know a change, by time, beside the theory; a line for each setting.
 
     If a false entry was believed, a second chart shows how many were. Raise ConfigError if it can't be drawn.
     """
-    matplotlib = library()
+    matplotlib = import_matplotlib()
     matplotlib.rcParams["svg.hashsalt"] = "gossipd"  # the same runs give the same file
     is_poisoned = any(max(summary.poisoned, default=0.0) for _, summary in found.values())
     figure = import_module("matplotlib.figure").Figure(
@@ -100,39 +100,42 @@ def draw(found: Mapping[str, tuple[Scenario, Summary]], title: str, path: Path) 
     if is_poisoned:
         for at, (label, (_, summary)) in enumerate(found.items()):
             rounds = range(1, len(summary.poisoned) + 1)
-            charts[1].plot(rounds, summary.poisoned, color=f"C{at}", linestyle=_dash(at), label=label)
+            charts[1].plot(rounds, summary.poisoned, color=f"C{at}", linestyle=_line_style(at), label=label)
         charts[1].set(xlabel="round of the run", ylabel="share of beliefs that are false", ylim=(-0.02, 1.02))
         charts[1].legend()
     try:
         figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
     except (OSError, ValueError) as error:
-        raise ConfigError(f"--plot {path}: can't write the chart ({reason_of(error)})") from None
+        raise ConfigError(f"--plot {path}: can't write the chart ({describe_error(error)})") from None
 
 
-def library() -> Any:
+def import_matplotlib() -> Any:
     """Return matplotlib; raise ConfigError that says how to install it."""
     try:
         return import_module("matplotlib")
     except ModuleNotFoundError:
-        raise ConfigError(f"--plot needs matplotlib: {to_install('plot')}") from None
+        raise ConfigError(f"--plot needs matplotlib: {install_extra_command('plot')}") from None
 
 
-def measured(summary: Summary) -> Curve:
+def build_measured_curve(summary: RunSummary) -> Curve:
     """Return the share of nodes that know a change, by the seconds since then."""
     first = summary.runs[0]
     honest = first.nodes - first.liars
-    times = [0.0, *(first.interval_s * rounds for rounds in summary.heard)]
+    times = [0.0, *(first.interval_s * rounds for rounds in summary.median_arrivals)]
     return [(at, known / honest) for known, at in enumerate(times, 1)]
 
 
-def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, Summary]]) -> None:
-    drawn = {label: (measured(summary), spread(plan)) for label, (plan, summary) in found.items()}
+def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, RunSummary]]) -> None:
+    drawn = {
+        label: (build_measured_curve(summary), predict_spread(plan))
+        for label, (plan, summary) in found.items()
+    }
     ends_s = [curve[-1][0] for pair in drawn.values() for curve in pair]
     is_far = max(ends_s) > _FAR_APART * min(end for end in ends_s if end)
     unit, per_s = ("ms", 1000) if max(ends_s) < 1 else ("s", 1)
     for at, (label, (simulated, expected)) in enumerate(drawn.items()):
         for curve, name, style in (
-            (simulated, label, {"linestyle": _dash(at), "linewidth": 2}),
+            (simulated, label, {"linestyle": _line_style(at), "linewidth": 2}),
             (expected, f"{label}: theory", {"linestyle": ":", "linewidth": 1.2}),
         ):
             times, shares = [per_s * when for when, _ in curve], [share for _, share in curve]
@@ -146,5 +149,5 @@ def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, Summary]]) -> N
     chart.legend()
 
 
-def _dash(at: int) -> Any:
+def _line_style(at: int) -> Any:
     return _DASHES[at % len(_DASHES)]

@@ -10,10 +10,10 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from gossip.sim.scenario import Scenario
-from gossip.util.tables import figures
+from gossip.util.tables import format_numeric_row
 
 
-class Result(Struct, frozen=True):
+class RunResult(Struct, frozen=True):
     """One run. Times are in rounds."""
 
     seed: int
@@ -26,7 +26,7 @@ class Result(Struct, frozen=True):
     news_98: tuple[float, ...]  # likewise until 98 % of the honest nodes knew
     news_99: tuple[float, ...]
     unknown: int  # changes that never reached all
-    heard: tuple[tuple[float, ...], ...]  # of each change, until the first node heard of it, the second, …
+    arrivals: tuple[tuple[float, ...], ...]  # of each change, until the first node heard of it, the second, …
     deaths: tuple[float, ...]  # of each death and observer, until that node noticed
     deaths_all: tuple[float, ...]  # of each death, until all had noticed
     missed: int  # pairs of a death and a node that should have noticed, but didn't
@@ -43,7 +43,7 @@ class Result(Struct, frozen=True):
     violation: str | None = None  # the failed safety check, which ended the run
 
 
-class Spread(Struct, frozen=True):
+class Distribution(Struct, frozen=True):
     """The number of some times, and their mean, quantiles (by the nearest rank) and maximum."""
 
     count: int
@@ -53,57 +53,57 @@ class Spread(Struct, frozen=True):
     max: float
 
 
-def spread_of(values: Iterable[float]) -> Spread | None:
+def summarize_values(values: Iterable[float]) -> Distribution | None:
     ranked = sorted(values)
     if not ranked:
         return None
     mean = sum(ranked) / len(ranked)
-    return Spread(len(ranked), mean, quantile(ranked, 0.5), quantile(ranked, 0.99), ranked[-1])
+    return Distribution(len(ranked), mean, quantile(ranked, 0.5), quantile(ranked, 0.99), ranked[-1])
 
 
 def quantile(ranked: Sequence[float], q: float) -> float:
     return ranked[min(len(ranked) - 1, math.ceil(q * len(ranked)) - 1)]
 
 
-def pull_theory(nodes: int) -> float:
+def predict_pull_rounds(nodes: int) -> float:
     """Return ln n + log2 ln n, the mean rounds until all know when nodes pull from random others."""
     natural = math.log(max(3, nodes))
     return natural + math.log2(natural)
 
 
-class Summary(Struct, frozen=True):
-    runs: tuple[Result, ...]
+class RunSummary(Struct, frozen=True):
+    runs: tuple[RunResult, ...]
 
     @property
-    def violations(self) -> list[Result]:
+    def violations(self) -> list[RunResult]:
         return [run for run in self.runs if run.violation is not None]
 
     def total(self, name: str) -> int:
         return sum(getattr(run, name) for run in self.runs)
 
-    def spread(self, name: str) -> Spread | None:
-        return spread_of(took for run in self.runs for took in getattr(run, name))
+    def distribution(self, name: str) -> Distribution | None:
+        return summarize_values(took for run in self.runs for took in getattr(run, name))
 
     @property
-    def converged(self) -> Spread | None:
-        return spread_of(run.converged for run in self.runs if run.converged is not None)
+    def converged(self) -> Distribution | None:
+        return summarize_values(run.converged for run in self.runs if run.converged is not None)
 
     @property
-    def heard(self) -> list[float]:
+    def median_arrivals(self) -> list[float]:
         """The median times until the first node heard of a change, the second, and so on."""
-        changes = [times for run in self.runs for times in run.heard]
+        changes = [times for run in self.runs for times in run.arrivals]
         most = max(map(len, changes), default=0)
         ranked = ([times[at] if at < len(times) else math.inf for times in changes] for at in range(most))
         medians = (quantile(sorted(times), 0.5) for times in ranked)
         return [each for each in medians if each < math.inf]
 
     @property
-    def wrong_rate(self) -> float:
+    def false_positive_rate(self) -> float:
         """Wrong blacklistings per member and hour, counting every observer."""
         hours = sum(run.member_hours for run in self.runs)
         return self.total("wrong") / hours if hours else 0.0
 
-    def each_round(self, name: str) -> float:
+    def per_node_round(self, name: str) -> float:
         return self.total(name) / (sum(run.nodes * run.rounds for run in self.runs) or 1.0)
 
     @property
@@ -118,9 +118,9 @@ class Summary(Struct, frozen=True):
         return [sum(shares) / len(shares) for shares in rounds]
 
 
-def as_json(summary: Summary) -> dict[str, Any]:
+def summary_to_json(summary: RunSummary) -> dict[str, Any]:
     """Return a summary for JSON. The same runs give the same bytes on every machine."""
-    first, total, spread = summary.runs[0], summary.total, summary.spread
+    first, total, spread = summary.runs[0], summary.total, summary.distribution
     told: dict[str, Any] = {
         "nodes": first.nodes,
         "liars": first.liars,
@@ -129,19 +129,19 @@ def as_json(summary: Summary) -> dict[str, Any]:
         "news_rounds": spread("news"),
         "news_unknown": total("unknown"),
         "theory_rounds": {
-            "pull": pull_theory(first.nodes),
+            "pull": predict_pull_rounds(first.nodes),
             "contact_bound": math.log(first.nodes, 3),  # with one two-way contact per node and round
         },
         "death_rounds": spread("deaths"),
         "death_rounds_until_all": spread("deaths_all"),
         "deaths_missed": total("missed"),
         "wrong_blacklistings": total("wrong"),
-        "wrong_blacklistings_per_member_hour": summary.wrong_rate,
+        "wrong_blacklistings_per_member_hour": summary.false_positive_rate,
         "honest_strikes": total("strikes"),
         "honest_distrusted": total("distrusted"),
         "liars_blacklisted_share": summary.caught,
-        "pulls_per_node_round": summary.each_round("connections"),
-        "bytes_per_node_round": summary.each_round("bytes"),
+        "pulls_per_node_round": summary.per_node_round("connections"),
+        "bytes_per_node_round": summary.per_node_round("bytes"),
         "pulls_outside": total("outside"),
         "pulls_victim": total("victim"),
         "poisoned_share": summary.poisoned,
@@ -149,18 +149,18 @@ def as_json(summary: Summary) -> dict[str, Any]:
         "violations": [{"seed": run.seed, "what": run.violation} for run in summary.violations],
         "seeds": [run.seed for run in summary.runs],
     }
-    return {key: rounded(value) for key, value in told.items()}
+    return {key: round_for_json(value) for key, value in told.items()}
 
 
-def rounded(value: Any) -> Any:
+def round_for_json(value: Any) -> Any:
     """Return a value for JSON whose numbers have few digits. What is infinite is null."""
     if isinstance(value, float):
         return round(value, 6) if math.isfinite(value) else None
     if isinstance(value, Mapping):
-        return {key: rounded(each) for key, each in value.items()}
+        return {key: round_for_json(each) for key, each in value.items()}
     if isinstance(value, Struct):
-        return rounded(asdict(value))
-    return [*map(rounded, value)] if isinstance(value, list | tuple) else value
+        return round_for_json(asdict(value))
+    return [*map(round_for_json, value)] if isinstance(value, list | tuple) else value
 
 
 _BARS = "▁▂▃▄▅▆▇█"
@@ -168,38 +168,38 @@ _BARS_MAX = 60
 _WIDTHS = (26, 10, 10, 10, 10, 9)  # of the table of times
 
 
-def as_lines(summary: Summary, scenario: Scenario) -> list[str]:
+def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     total, missed, outside = summary.total, summary.total("missed"), summary.total("outside")
-    lines = [*([scenario.story] if scenario.story else []), _setting(summary, scenario), ""]
-    lines += [*_times(summary), ""]
+    lines = [*([scenario.story] if scenario.story else []), _format_scenario(summary, scenario), ""]
+    lines += [*_format_times(summary), ""]
     if unknown := total("unknown"):
         changes = unknown + sum(len(run.news) for run in summary.runs)
         lines.append(f"{'news lost':26}{unknown} of {changes}")
     if missed:
         lines.append(f"{'deaths not noticed':26}{missed} times, by live nodes")
     lines += [
-        f"{'poisoned':26}{_poison(summary.poisoned)}",
+        f"{'poisoned':26}{_format_poisoning(summary.poisoned)}",
         f"{'wrongly blacklisted':26}{total('wrong')} live members, "
-        f"{summary.wrong_rate:.3g} per member and hour",
+        f"{summary.false_positive_rate:.3g} per member and hour",
         f"{'honest nodes punished':26}{total('strikes')} strikes, {total('distrusted')} times distrusted",
     ]
     if summary.runs[0].liars:
         caught = f"{summary.caught:.1%} of all pairs of an honest node and a liar"
         lines.append(f"{'liars blacklisted':26}{caught}")
-    read = summary.each_round("bytes")
+    read = summary.per_node_round("bytes")
     size = f"{read:,.0f} bytes" if read < 10_000 else f"{read / 1000:,.0f} kB"
-    pulls = summary.each_round("connections")
+    pulls = summary.per_node_round("connections")
     lines.append(f"{'per node and round':26}{pulls:.2f} pulls, {size} read (while faults last)")
     if outside:
         lines.append(f"{'pulls outside':26}{outside:,}, {total('victim'):,} of them to {scenario.victim}")
-    return [*lines, "", *_verdict(summary)]
+    return [*lines, "", *_format_verdict(summary)]
 
 
-def _setting(summary: Summary, scenario: Scenario) -> str:
+def _format_scenario(summary: RunSummary, scenario: Scenario) -> str:
     runs = summary.runs
     parts = [f"{scenario.nodes:,} nodes"]
-    if scenario.liars_count:
-        parts.append(f"{scenario.liars_count:,} of them liars ({scenario.attack})")
+    if scenario.liar_count:
+        parts.append(f"{scenario.liar_count:,} of them liars ({scenario.attack})")
     if scenario.links.loss:
         parts.append(f"{scenario.links.loss:.0%} of connections lost")
     parts.append(f"trust {scenario.settings.gossip.trust}")
@@ -208,21 +208,21 @@ def _setting(summary: Summary, scenario: Scenario) -> str:
     return f"{', '.join(parts)}; {seeds}"
 
 
-def _times(summary: Summary) -> Iterator[str]:
-    yield figures(("seconds", "mean", "p50", "p99", "max", "number"), _WIDTHS)
+def _format_times(summary: RunSummary) -> Iterator[str]:
+    yield format_numeric_row(("seconds", "mean", "p50", "p99", "max", "number"), _WIDTHS)
     for name, spread in (
-        ("news: all know", summary.spread("news")),
-        ("death: one knows", summary.spread("deaths")),
-        ("       all know", summary.spread("deaths_all")),
+        ("news: all know", summary.distribution("news")),
+        ("death: one knows", summary.distribution("deaths")),
+        ("       all know", summary.distribution("deaths_all")),
         ("all agree after", summary.converged),
     ):
         if spread is not None:
             rounds = (spread.mean, spread.p50, spread.p99, spread.max)
             times = (f"{summary.runs[0].interval_s * each:.3f}" for each in rounds)
-            yield figures((name, *times, f"{spread.count:,}"), _WIDTHS)
+            yield format_numeric_row((name, *times, f"{spread.count:,}"), _WIDTHS)
 
 
-def _poison(shares: Sequence[float]) -> str:
+def _format_poisoning(shares: Sequence[float]) -> str:
     most = max(shares, default=0.0)
     if not most:
         return "nothing: no honest node believed a false entry"
@@ -231,7 +231,7 @@ def _poison(shares: Sequence[float]) -> str:
     return f"{most:.1%} of beliefs at worst, {shares[-1]:.1%} at the end  {bars}"
 
 
-def _verdict(summary: Summary) -> list[str]:
+def _format_verdict(summary: RunSummary) -> list[str]:
     if bad := summary.violations:
         return [f"VIOLATION with seed {run.seed}: {run.violation}" for run in bad]
     if most := max(summary.poisoned, default=0.0):

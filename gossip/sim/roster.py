@@ -9,66 +9,68 @@ from msgspec.structs import replace
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.membership.local_node import Identity
 from gossip.core.settings import Settings
-from gossip.core.snapshot import KeptMember, Snapshot
+from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import Word, say
-from gossip.sim.clock import Clock
-from gossip.sim.node import Actor
+from gossip.core.wire.record import Record, sign_record
+from gossip.sim.clock import NodeClock
+from gossip.sim.node import SimNode
 from gossip.sim.scenario import Scenario, Stop
 from gossip.sim.world import World
 
 _DATA_DIR = "kept"  # never opened; it tells the core that there is a data folder
 
 
-def address_of(number: int) -> Address:
+def make_node_address(number: int) -> Address:
     """Return the address of node `number`, from 1. Each has a different IP."""
     return Address(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 5001)
 
 
-def cluster(world: World, settings: Settings, nodes: int) -> list[Actor]:
-    return Cast(world, Scenario(nodes=nodes, settings=settings), Random(nodes)).start()
+def start_cluster(world: World, settings: Settings, nodes: int) -> list[SimNode]:
+    return Roster(world, Scenario(nodes=nodes, settings=settings), Random(nodes)).start()
 
 
-class Cast:
+class Roster:
     """The nodes of a scenario. Racks are filled in turn: node 1 in rack 1, node 2 in rack 2, and so on."""
 
     def __init__(self, world: World, scenario: Scenario, rng: Random) -> None:
         self._world = world
         self._scenario = scenario
         self._rng = rng
-        self._numbers = scenario.nodes
+        self._node_count = scenario.nodes
         # Snapshots are expensive here, so nodes take them only if one of them restarts with its data.
-        self._keeps = any(isinstance(fault, Stop) and fault.keep for fault in scenario.faults)
-        self.addresses = [address_of(number) for number in range(1, scenario.nodes + 1)]
-        self.liars = set(self._drawn_evenly(scenario.liars_count))
+        self._needs_snapshots = any(isinstance(fault, Stop) and fault.keep for fault in scenario.faults)
+        self.addresses = [make_node_address(number) for number in range(1, scenario.nodes + 1)]
+        self.liars = set(self._draw_across_racks(scenario.liar_count))
 
-    def start(self) -> list[Actor]:
+    def start(self) -> list[SimNode]:
         """Start all nodes. They know each other already, or join a few, as the scenario says."""
         scenario = self._scenario
-        clocks = [self._clock() for _ in self.addresses]
+        clocks = [self._draw_clock() for _ in self.addresses]
         if scenario.start == "joining":
-            return [self._add(each, None, clock) for each, clock in zip(self.addresses, clocks, strict=True)]
+            return [
+                self._add_node(each, None, clock) for each, clock in zip(self.addresses, clocks, strict=True)
+            ]
         signatures, node = self._world.signatures, scenario.settings.node
-        words: list[tuple[Word, Identity]] = []
+        words: list[tuple[Record, Identity]] = []
         for address, clock in zip(self.addresses, clocks, strict=True):
-            secret, time_ms = signatures.new_secret(), int(1000 * clock.at(0.0).wall)
-            word = say(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
+            secret, time_ms = signatures.new_secret(), int(1000 * clock.read(0.0).wall)
+            word = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
             words.append((word, Identity(secret, time_ms - 1)))  # what it is about to say is known already
-        known = tuple(KeptMember(word.entry, word, "join") for word, _ in words)
+        known = tuple(PersistedMember(word.entry, word, "join") for word, _ in words)
         return [
-            self._add(word.address, Snapshot(word.address, identity, known, ()), clock)
+            self._add_node(word.address, Snapshot(word.address, identity, known, ()), clock)
             for (word, identity), clock in zip(words, clocks, strict=True)
         ]
 
-    def newcomer(self) -> Actor:
-        self._numbers += 1
-        return self._add(address_of(self._numbers), None, self._clock())
+    def add_newcomer(self) -> SimNode:
+        self._node_count += 1
+        return self._add_node(make_node_address(self._node_count), None, self._draw_clock())
 
-    def rack(self, number: int) -> list[Address]:
+    def list_rack(self, number: int) -> list[Address]:
         """Return the nodes in a rack. Racks are numbered from 1."""
         return self.addresses[number - 1 :: self._scenario.racks]
 
-    def _add(self, address: Address, kept: Snapshot | None, clock: Clock) -> Actor:
+    def _add_node(self, address: Address, snapshot: Snapshot | None, clock: NodeClock) -> SimNode:
         # It joins three nodes that are far apart, so that a lost rack rarely takes all three.
         third = max(1, len(self.addresses) // 3)
         known = [other for other in self.addresses[::third][:3] if other != address]
@@ -76,26 +78,26 @@ class Cast:
         # Liars alone could hide all others from it, and nobody could help it.
         if honest != address and self.liars.issuperset(known):
             known.append(honest)
-        common, data_dir = self._scenario.settings, _DATA_DIR if self._keeps else ""
+        common, data_dir = self._scenario.settings, _DATA_DIR if self._needs_snapshots else ""
         join = tuple(map(str, known))
         node = replace(common.node, listen=str(address), advertise="", join=join, data_dir=data_dir)
         # An attack on a member is aimed at an honest one.
-        is_besieging = STRATEGIES[self._scenario.attack].is_besieging
+        is_besieging = STRATEGIES[self._scenario.attack].is_eclipse
         victim = str(honest) if is_besieging else self._scenario.victim
         adversary = replace(common.adversary, on=False, victim=victim)
         # Nobody runs `explain` here, and its history takes a third of the time when many nodes lie.
         explain = replace(common.explain, history=0)
         settings = replace(common, node=node, adversary=adversary, explain=explain)
-        return self._world.add(settings, address, kept, clock)
+        return self._world.add_node(settings, address, snapshot, clock)
 
-    def _clock(self) -> Clock:
+    def _draw_clock(self) -> NodeClock:
         clocks = self._scenario.clocks
         offset_s = self._rng.uniform(-clocks.offset_s, clocks.offset_s)
-        return Clock(offset_s, self._rng.uniform(-clocks.drift, clocks.drift))
+        return NodeClock(offset_s, self._rng.uniform(-clocks.drift, clocks.drift))
 
-    def _drawn_evenly(self, count: int) -> list[Address]:
+    def _draw_across_racks(self, count: int) -> list[Address]:
         """Draw nodes at random, spread evenly over the racks."""
-        racks = [self.rack(number) for number in range(1, self._scenario.racks + 1)]
+        racks = [self.list_rack(number) for number in range(1, self._scenario.racks + 1)]
         for rack in racks:
             self._rng.shuffle(rack)
         return [rack[at] for at in range(len(racks[0])) for rack in racks if at < len(rack)][:count]

@@ -13,15 +13,15 @@ from typing import Annotated, Any, Literal, cast
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gossip.config.loader import ConfigError, flat, load_settings
-from gossip.config.setting_types import types_of
+from gossip.config.loader import ConfigError, flatten_tables, load_settings
+from gossip.config.setting_types import setting_types_of
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Range, Settings
-from gossip.core.text import clean, printable
+from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import Address, AddressError
 from gossip.util import program
-from gossip.util.formatting import any_of, cut, shown
-from gossip.util.text_file import Unreadable
+from gossip.util.formatting import abbreviate, format_choices, format_value
+from gossip.util.text_file import UnreadableError
 from gossip.util.toml_file import read_toml
 
 _Share = Annotated[float, Range(0, 1)]
@@ -52,7 +52,7 @@ class Fault(Struct, frozen=True, kw_only=True):
     at_round: _Rounds = 0.0
 
 
-class Chosen(Fault, frozen=True, kw_only=True):
+class TargetedFault(Fault, frozen=True, kw_only=True):
     """A fault that hits a number or a share of the nodes, chosen at random, or a whole rack."""
 
     count: Annotated[int, Range(0, NODES_MAX)] = 0
@@ -60,7 +60,7 @@ class Chosen(Fault, frozen=True, kw_only=True):
     rack: Annotated[int, Range(0, NODES_MAX)] = 0  # racks are numbered from 1
 
 
-class Stop(Chosen, frozen=True, kw_only=True):
+class Stop(TargetedFault, frozen=True, kw_only=True):
     """Nodes stop, one every `every_rounds`, and come back after `for_rounds`; with 0 they never do.
 
     After a "crash" a node refuses connections, a "silent" one swallows them, and one that does "leave" says
@@ -73,21 +73,21 @@ class Stop(Chosen, frozen=True, kw_only=True):
     keep: bool = True
 
 
-class Partition(Chosen, frozen=True, kw_only=True):
+class Partition(TargetedFault, frozen=True, kw_only=True):
     """These nodes are cut off from all others. With `one_way` they can still call others."""
 
     for_rounds: _Rounds = 10.0
     one_way: bool = False
 
 
-class Slow(Chosen, frozen=True, kw_only=True):
+class Slow(TargetedFault, frozen=True, kw_only=True):
     """Everything that these nodes send takes `delay_s` longer."""
 
     for_rounds: _Rounds = 10.0
     delay_s: Annotated[float, Range(0, 600)] = 1.0
 
 
-class Clog(Chosen, frozen=True, kw_only=True):
+class Clog(TargetedFault, frozen=True, kw_only=True):
     """Connections to and from these nodes carry only `bytes_per_s` each."""
 
     for_rounds: _Rounds = 10.0
@@ -102,13 +102,13 @@ class Storm(Fault, frozen=True, kw_only=True):
     truncated: _Share = 0.0
 
 
-class Freeze(Chosen, frozen=True, kw_only=True):
+class Freeze(TargetedFault, frozen=True, kw_only=True):
     """These nodes stand still for `for_s`: whatever reaches them waits."""
 
     for_s: Annotated[float, Range(0, 86_400)] = 5.0
 
 
-class ClockJump(Chosen, frozen=True, kw_only=True):
+class ClockJump(TargetedFault, frozen=True, kw_only=True):
     """The wall clocks of these nodes jump forward, or back if `jump_s` is negative."""
 
     jump_s: Annotated[float, Range(-1_000_000, 1_000_000)] = 3600.0
@@ -162,7 +162,7 @@ class Scenario(Struct, frozen=True):
     settings: Settings = field(default_factory=Settings)
 
     @property
-    def liars_count(self) -> int:
+    def liar_count(self) -> int:
         """How many nodes lie. At least one is always honest."""
         return min(self.nodes - 1, round(self.liars * self.nodes))
 
@@ -177,7 +177,7 @@ class Scenario(Struct, frozen=True):
             return self.converge_rounds
         settings = self.settings
         waits_s = 1.25 * settings.blacklist.blacklist_max_s + settings.attention.candidate_retry_s
-        members = self.nodes + self.liars_count * STRATEGIES[self.attack].aliases
+        members = self.nodes + self.liar_count * STRATEGIES[self.attack].aliases
         return 100 + 2 * members + waits_s / settings.gossip.interval_s
 
 
@@ -193,56 +193,60 @@ class ScenarioFile(Struct, frozen=True):
     settings: Mapping[str, tuple[str, object]]
 
 
-def shipped() -> dict[str, Path]:
-    return program.shipped("scenarios")
+def list_shipped_scenarios() -> dict[str, Path]:
+    return program.list_shipped_directory("scenarios")
 
 
-def find(name: str) -> Path:
+def find_scenario_file(name: str) -> Path:
     """Return the file for the name of a shipped scenario or for a path; raise ConfigError if unknown."""
-    path = shipped().get(name)
+    path = list_shipped_scenarios().get(name)
     if path is not None:
         return path
     if name.endswith(".toml") or "/" in name:
         return Path(name)
-    raise ConfigError(f"--scenario {cut(name)}: unknown; expected a file or one of {', '.join(shipped())}")
+    raise ConfigError(
+        f"--scenario {abbreviate(name)}: unknown; expected a file or one of {', '.join(list_shipped_scenarios())}"
+    )
 
 
-def read(path: Path) -> ScenarioFile:
+def read_scenario_file(path: Path) -> ScenarioFile:
     """Read a scenario file; raise ConfigError at the first mistake."""
     origin = printable(path.name)
     try:
         table = read_toml(path, may_be_empty=False)
-    except Unreadable as error:
+    except UnreadableError as error:
         raise ConfigError(f"{printable(str(path))}: {error}") from None
     faults = table.pop("fault", [])
     if not isinstance(faults, list):
-        raise ConfigError(f"{origin}: fault = {shown(faults)}: expected a list of tables, each [[fault]]")
-    links = _fields(Links, _section(table, "links", origin), f"{origin}: links.")
-    clocks = _fields(Clocks, _section(table, "clocks", origin), f"{origin}: clocks.")
-    settings = _section(table, "settings", origin)
-    read_faults = tuple(_fault(each, f"{origin}: fault {at}") for at, each in enumerate(faults, 1))
+        raise ConfigError(
+            f"{origin}: fault = {format_value(faults)}: expected a list of tables, each [[fault]]"
+        )
+    links = _parse_fields(Links, _pop_section(table, "links", origin), f"{origin}: links.")
+    clocks = _parse_fields(Clocks, _pop_section(table, "clocks", origin), f"{origin}: clocks.")
+    settings = _pop_section(table, "settings", origin)
+    read_faults = tuple(_parse_fault(each, f"{origin}: fault {at}") for at, each in enumerate(faults, 1))
     scenario = Scenario(
-        **_fields(Scenario, table, f"{origin}: "),
+        **_parse_fields(Scenario, table, f"{origin}: "),
         links=Links(**links),
         clocks=Clocks(**clocks),
         faults=read_faults,
     )
-    check(scenario, origin)
+    validate_scenario(scenario, origin)
     for at, fault in enumerate(read_faults, 1):  # but a run may be made shorter by --rounds
         if fault.at_round >= scenario.rounds:
             expected = f"expected less than rounds = {scenario.rounds:g}, when all faults end"
             raise ConfigError(f"{origin}: fault {at}: at_round = {fault.at_round:g}: {expected}")
-    return ScenarioFile(scenario, flat(settings, f"{origin}: settings"))
+    return ScenarioFile(scenario, flatten_tables(settings, f"{origin}: settings"))
 
 
-def with_settings(content: ScenarioFile, file: str | None, sets: Sequence[str]) -> Scenario:
+def apply_settings(content: ScenarioFile, file: str | None, overrides: Sequence[str]) -> Scenario:
     """Return the scenario with its settings. Its own replace those of the file, and `--set` replaces both."""
-    given = {text.partition("=")[0].strip() for text in sets}
+    given = {text.partition("=")[0].strip() for text in overrides}
     own = {key: value for key, value in content.settings.items() if key not in given}
-    return replace(content.scenario, settings=load_settings(file, sets, own))
+    return replace(content.scenario, settings=load_settings(file, overrides, own))
 
 
-def check(scenario: Scenario, origin: str) -> None:
+def validate_scenario(scenario: Scenario, origin: str) -> None:
     if scenario.links.delay_low_s > scenario.links.delay_high_s:
         low, high = scenario.links.delay_low_s, scenario.links.delay_high_s
         raise ConfigError(f"{origin}: links.delay_low_s = {low}: expected at most delay_high_s = {high}")
@@ -251,45 +255,50 @@ def check(scenario: Scenario, origin: str) -> None:
     try:
         Address.parse(scenario.victim)
     except AddressError as error:
-        raise ConfigError(f"{origin}: victim = {shown(scenario.victim)}: {error}") from None
+        raise ConfigError(f"{origin}: victim = {format_value(scenario.victim)}: {error}") from None
     for at, fault in enumerate(scenario.faults, 1):
-        if isinstance(fault, Chosen) and fault.rack > scenario.racks:
+        if isinstance(fault, TargetedFault) and fault.rack > scenario.racks:
             expected = f"expected at most racks = {scenario.racks}"
             raise ConfigError(f"{origin}: fault {at}: rack = {fault.rack}: {expected}")
 
 
-def value_of(kind: Any, key: str, value: object, where: str) -> Any:
+def parse_field(kind: Any, key: str, value: object, where: str) -> Any:
     """Read one value; raise ConfigError that says what was expected."""
     try:
-        return types_of(kind, but=_TABLES)[key].read(value)
+        return setting_types_of(kind, exclude=_TABLES)[key].parse(value)
     except (TypeError, ValueError) as error:
-        raise ConfigError(f"{where} = {shown(value)}: {error}") from None
+        raise ConfigError(f"{where} = {format_value(value)}: {error}") from None
 
 
-def _section(table: dict[str, Any], name: str, origin: str) -> dict[str, Any]:
+def _pop_section(table: dict[str, Any], name: str, origin: str) -> dict[str, Any]:
     section = table.pop(name, {})
     if not isinstance(section, dict):
-        raise ConfigError(f"{origin}: {name} = {shown(section)}: expected a section, as [{name}]")
+        raise ConfigError(f"{origin}: {name} = {format_value(section)}: expected a section, as [{name}]")
     return cast(dict[str, Any], section)
 
 
-def _fields(kind: Any, table: Mapping[str, object], where: str) -> dict[str, Any]:
-    known = types_of(kind, but=_TABLES)
+def _parse_fields(kind: Any, table: Mapping[str, object], where: str) -> dict[str, Any]:
+    known = setting_types_of(kind, exclude=_TABLES)
     for key in table:
         if key not in known:
-            raise ConfigError(f"{where}{cut(key)}: unknown; expected one of {', '.join(known)}")
-    return {key: value_of(kind, key, value, f"{where}{key}") for key, value in table.items()}
+            raise ConfigError(f"{where}{abbreviate(key)}: unknown; expected one of {', '.join(known)}")
+    return {key: parse_field(kind, key, value, f"{where}{key}") for key, value in table.items()}
 
 
-def _fault(table: object, where: str) -> Fault:
+def _parse_fault(table: object, where: str) -> Fault:
     if not isinstance(table, dict):
-        raise ConfigError(f"{where} = {shown(table)}: expected a table, as [[fault]]")
+        raise ConfigError(f"{where} = {format_value(table)}: expected a table, as [[fault]]")
     name = table.pop("kind", None)
-    name = clean(name).lower() if isinstance(name, str) else name
+    name = normalize_text(name).lower() if isinstance(name, str) else name
     if not isinstance(name, str) or name not in FAULTS:
-        raise ConfigError(f"{where}: kind = {shown(name or '')}: expected {any_of(FAULTS)}")
+        raise ConfigError(f"{where}: kind = {format_value(name or '')}: expected {format_choices(FAULTS)}")
     kind = FAULTS[name]
-    fault = kind(**_fields(kind, table, f"{where}: "))
-    if isinstance(fault, Chosen) and [fault.count > 0, fault.share > 0, fault.rack > 0].count(True) != 1:
-        raise ConfigError(f"{where}: kind = {shown(name)}: expected one of count, share and rack above 0")
+    fault = kind(**_parse_fields(kind, table, f"{where}: "))
+    if (
+        isinstance(fault, TargetedFault)
+        and [fault.count > 0, fault.share > 0, fault.rack > 0].count(True) != 1
+    ):
+        raise ConfigError(
+            f"{where}: kind = {format_value(name)}: expected one of count, share and rack above 0"
+        )
     return fault

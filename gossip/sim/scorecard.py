@@ -18,55 +18,57 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from gossip.config.arguments import Parser, whole
+from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import ConfigError
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.settings import Settings
 from gossip.sim import workers
-from gossip.sim.results import Result, Summary, quantile, rounded
+from gossip.sim.results import RunResult, RunSummary, quantile, round_for_json
 from gossip.sim.scenario import NODES_MAX, Scenario
-from gossip.sim.simulation import run
+from gossip.sim.simulation import run_scenario
 from gossip.util import terminal
-from gossip.util.formatting import any_of, shown
-from gossip.util.progress import painter
-from gossip.util.tables import figures
+from gossip.util.formatting import format_choices, format_value
+from gossip.util.progress import make_progress_callback
+from gossip.util.tables import format_numeric_row
 
-Trust = Literal["verify", "hearsay"]
-SHARES: Final = (0.05, 0.1, 0.2, 0.3, 0.5)
-TRUSTS: Final[tuple[Trust, ...]] = ("verify", "hearsay")
+TrustMode = Literal["verify", "hearsay"]
+LIAR_SHARES: Final = (0.05, 0.1, 0.2, 0.3, 0.5)
+TRUST_MODES: Final[tuple[TrustMode, ...]] = ("verify", "hearsay")
 # These take longest. They start first, so that no core idles at the end.
 _SLOW = ("endless", "flood", "sybil", "sybil_listening")
-CellKey = tuple[str, float, Trust]  # attack ("" for none), share of liars, trust
+CellKey = tuple[str, float, TrustMode]  # attack ("" for none), share of liars, trust
 
 
 def main(argv: Sequence[str]) -> int:
-    args = _parser().parse_args(argv)
+    args = _build_parser().parse_args(argv)
     names = [name for text in args.attack for name in text.split(",")]
     for name in names:
         if name not in STRATEGIES:
-            raise ConfigError(f"--attack {shown(name)}: expected {any_of(STRATEGIES)}")
+            raise ConfigError(f"--attack {format_value(name)}: expected {format_choices(STRATEGIES)}")
     attacks = [name for name in STRATEGIES if not names or name in names]
     if args.worst is not None and not (
-        os.path.isfile(args.worst) and has_rows(args.worst.read_text("utf-8"))
+        os.path.isfile(args.worst) and has_attack_table(args.worst.read_text("utf-8"))
     ):
-        raise ConfigError(f"--worst {shown(str(args.worst))}: expected a file with a table of the attacks")
-    pool = workers.executor(args.jobs, args.dask)
-    cells = play(attacks, args.nodes, range(args.seed, args.seed + args.trials), pool)
+        raise ConfigError(
+            f"--worst {format_value(str(args.worst))}: expected a file with a table of the attacks"
+        )
+    pool = workers.create_executor(args.jobs, args.dask)
+    cells = run_cells(attacks, args.nodes, range(args.seed, args.seed + args.trials), pool)
     if args.json:
-        terminal.put([json.dumps(as_json(cells), indent=1)])
+        terminal.print_lines([json.dumps(scorecard_to_json(cells), indent=1)])
     else:
         some = f" --attack {','.join(attacks)}" if len(attacks) < len(STRATEGIES) else ""
         again = f"{some} --nodes {args.nodes} --trials {args.trials} --seed {args.seed}"
-        terminal.put([f"python gossipd.py sim --scorecard{again}", *as_lines(cells)])
-    if any(cell.breaks for cell in cells):
+        terminal.print_lines([f"python gossipd.py sim --scorecard{again}", *format_scorecard(cells)])
+    if any(cell.is_unsafe for cell in cells):
         return 1
     if args.worst is not None:
-        args.worst.write_text(with_worst(args.worst.read_text("utf-8"), cells), "utf-8")
+        args.worst.write_text(fill_in_worst_results(args.worst.read_text("utf-8"), cells), "utf-8")
     return 0
 
 
-def _parser() -> Parser:
-    parser = Parser(
+def _build_parser() -> CommandLineParser:
+    parser = CommandLineParser(
         prog="gossipd.py sim --scorecard",
         description="Play every attack with 0, 5, 10, 20, 30 and 50 % liars, in both trust modes.",
         allow_abbrev=False,
@@ -75,9 +77,9 @@ def _parser() -> Parser:
     add("--scorecard", action="store_true", help=argparse.SUPPRESS)
     add("--attack", metavar="NAME,...", action="append", default=[], help=some)
     for name, kind, default, what in (
-        ("--nodes", whole(2, NODES_MAX), 100, "how many nodes"),
-        ("--trials", whole(1, 1_000_000), 1, "how many runs per cell, each with another seed"),
-        ("--seed", whole(0, 2**62), 1, "the first seed"),
+        ("--nodes", bounded_int(2, NODES_MAX), 100, "how many nodes"),
+        ("--trials", bounded_int(1, 1_000_000), 1, "how many runs per cell, each with another seed"),
+        ("--seed", bounded_int(0, 2**62), 1, "the first seed"),
     ):
         add(name, metavar="N", type=kind, default=default, help=f"{what} (default {default})")
     workers.add_arguments(parser)
@@ -87,29 +89,31 @@ def _parser() -> Parser:
     return parser
 
 
-def play(attacks: Sequence[str], nodes: int, seeds: Sequence[int], pool: Executor) -> list[Cell]:
+def run_cells(attacks: Sequence[str], nodes: int, seeds: Sequence[int], pool: Executor) -> list[Cell]:
     """Play all cells. Return them in the order of the table, in whatever order they are done."""
-    keys = list(cells_of(attacks))
+    keys = list(iter_cell_keys(attacks))
     tasks = [(key, seed) for key in keys for seed in seeds]
     tasks.sort(key=lambda task: (task[0][0] not in _SLOW, -task[0][1]))
-    paint = painter(len(tasks))
-    runs: dict[CellKey, list[Result]] = {key: [] for key in keys}
-    scenarios = [scenario_of(key, nodes, seed) for key, seed in tasks]
+    paint = make_progress_callback(len(tasks))
+    runs: dict[CellKey, list[RunResult]] = {key: [] for key in keys}
+    scenarios = [build_cell_scenario(key, nodes, seed) for key, seed in tasks]
     with pool:
-        for done, ((key, _), found) in enumerate(zip(tasks, pool.map(run, scenarios), strict=True), 1):
+        for done, ((key, _), found) in enumerate(
+            zip(tasks, pool.map(run_scenario, scenarios), strict=True), 1
+        ):
             runs[key].append(found)
             paint(done, 0.0)
-    return [cell_of(*key, runs[key], runs["", 0.0, key[2]]) for key in keys]
+    return [summarize_cell(*key, runs[key], runs["", 0.0, key[2]]) for key in keys]
 
 
-def cells_of(attacks: Sequence[str]) -> Iterator[CellKey]:
+def iter_cell_keys(attacks: Sequence[str]) -> Iterator[CellKey]:
     """Yield the cells to play. In each mode the one without an attack, the baseline, comes first."""
-    for trust in TRUSTS:
+    for trust in TRUST_MODES:
         yield "", 0.0, trust
-        yield from ((attack, share, trust) for attack in attacks for share in SHARES)
+        yield from ((attack, share, trust) for attack in attacks for share in LIAR_SHARES)
 
 
-def scenario_of(key: CellKey, nodes: int, seed: int) -> Scenario:
+def build_cell_scenario(key: CellKey, nodes: int, seed: int) -> Scenario:
     attack, share, trust = key
     usual = Settings()
     settings = replace(usual, gossip=replace(usual.gossip, trust=trust))
@@ -118,7 +122,7 @@ def scenario_of(key: CellKey, nodes: int, seed: int) -> Scenario:
 
 
 # The target for news: with this share of liars, at most this multiple of the time without liars.
-NEWS_AT, NEWS_MOST = 0.3, 2.0
+TARGET_LIAR_SHARE, TARGET_MAX_SLOWDOWN = 0.3, 2.0
 
 
 class Cell(NamedTuple):
@@ -150,17 +154,19 @@ class Cell(NamedTuple):
     violations: tuple[tuple[int, str], ...]
 
     @property
-    def breaks(self) -> bool:
+    def is_unsafe(self) -> bool:
         """Whether a safety check failed, or `verify` was poisoned."""
         return bool(self.violations) or (self.trust == "verify" and self.poisoned > 0)
 
 
-def cell_of(attack: str, share: float, trust: str, runs: Sequence[Result], calm: Sequence[Result]) -> Cell:
+def summarize_cell(
+    attack: str, share: float, trust: str, runs: Sequence[RunResult], baseline: Sequence[RunResult]
+) -> Cell:
     """Sum up the runs of a cell. `calm` are the runs without an attack that have the same seeds."""
-    both = [Summary(tuple(each)) for each in (runs, calm)]
+    both = [RunSummary(tuple(each)) for each in (runs, baseline)]
     all_runs = both[0]
-    (p50, calm_p50), (p99, calm_p99) = zip(*map(_times, both), strict=True)
-    pulls, calm_pulls = (each.each_round("connections") for each in both)
+    (p50, calm_p50), (p99, calm_p99) = zip(*map(_dissemination_quantiles, both), strict=True)
+    pulls, calm_pulls = (each.per_node_round("connections") for each in both)
     return Cell(
         attack=attack,
         share=share,
@@ -170,88 +176,92 @@ def cell_of(attack: str, share: float, trust: str, runs: Sequence[Result], calm:
         poisoned_last=sum(run.poisoned[-1] for run in runs if run.poisoned) / len(runs),
         news_p50=p50,
         news_p99=p99,
-        news_p50_x=_multiple(p50, calm_p50),
-        news_p99_x=_multiple(p99, calm_p99),
+        news_p50_x=_ratio(p50, calm_p50),
+        news_p99_x=_ratio(p99, calm_p99),
         news=sum(len(run.news) + run.unknown for run in runs),
         unknown=all_runs.total("unknown"),
         wrong=all_runs.total("wrong"),
-        victim=max(map(_victim, runs)),
+        victim=max(map(_victim_pull_rate, runs)),
         strikes=all_runs.total("strikes"),
         distrusted=all_runs.total("distrusted"),
         caught=all_runs.caught,
         pulls=pulls,
-        pulls_x=_multiple(pulls, calm_pulls),
+        pulls_x=_ratio(pulls, calm_pulls),
         violations=tuple((run.seed, run.violation) for run in runs if run.violation is not None),
     )
 
 
-def _times(summary: Summary) -> tuple[float, float]:
+def _dissemination_quantiles(summary: RunSummary) -> tuple[float, float]:
     """Return the median and p99 of the rounds until 99 % of the honest knew. Lost news took for ever."""
     lost = sum(len(run.news) + run.unknown - len(run.news_99) for run in summary.runs)
     ranked = [*sorted(took for run in summary.runs for took in run.news_99), *[math.inf] * lost]
     return (quantile(ranked, 0.5), quantile(ranked, 0.99)) if ranked else (0.0, 0.0)
 
 
-def _victim(run: Result) -> float:
+def _victim_pull_rate(run: RunResult) -> float:
     honest = run.nodes - run.liars
     hours = math.ceil(run.member_hours / honest)  # nodes try an address that refused again after an hour
     return run.victim / run.nodes / max(1, hours)
 
 
-def _multiple(value: float, of: float) -> float | None:
-    return value / of if 0 < of < math.inf else None
+def _ratio(value: float, baseline: float) -> float | None:
+    return value / baseline if 0 < baseline < math.inf else None
 
 
-class Verdict(NamedTuple):
+class TargetVerdict(NamedTuple):
     target: str
     met: bool
     found: str
 
 
-def verdicts(cells: Sequence[Cell]) -> list[Verdict]:
+def evaluate_targets(cells: Sequence[Cell]) -> list[TargetVerdict]:
     verify = [cell for cell in cells if cell.trust == "verify"]
-    at_share = [cell for cell in verify if cell.share == NEWS_AT]
+    at_share = [cell for cell in verify if cell.share == TARGET_LIAR_SHARE]
     slander = [cell for cell in verify if cell.attack == "slander"]
     targets: list[tuple[str, list[Cell], Callable[[Cell], float], float, str]] = [
         ("0 % poisoned, every attack and share", verify, lambda cell: cell.poisoned, 0.0, ".2%"),
         (
-            f"honest news at {NEWS_AT:.0%}, median: <= {NEWS_MOST} x",
+            f"honest news at {TARGET_LIAR_SHARE:.0%}, median: <= {TARGET_MAX_SLOWDOWN} x",
             at_share,
             lambda cell: cell.news_p50_x or 0.0,
-            NEWS_MOST,
+            TARGET_MAX_SLOWDOWN,
             ".2f",
         ),
         ("no live honest node blacklisted by slander", slander, lambda cell: cell.wrong, 0, "d"),
         ("a victim: <= 1 connection a node and hour", verify, lambda cell: cell.victim, 1.0, ".2f"),
     ]
-    return [_verdict(*one) for one in targets if one[1]]
+    return [_evaluate_target(*one) for one in targets if one[1]]
 
 
-def _verdict(
-    target: str, cells: Sequence[Cell], figure: Callable[[Cell], float], most: float, form: str
-) -> Verdict:
-    over = sorted((cell for cell in cells if figure(cell) > most), key=figure, reverse=True)
+def _evaluate_target(
+    target: str, cells: Sequence[Cell], metric: Callable[[Cell], float], limit: float, number_format: str
+) -> TargetVerdict:
+    over = sorted((cell for cell in cells if metric(cell) > limit), key=metric, reverse=True)
     if not over:
-        return Verdict(target, True, f"at most {max(map(figure, cells)):{form}}")
-    named = (f"{cell.attack or 'no attack'} at {cell.share:.0%} {figure(cell):{form}}" for cell in over)
-    return Verdict(target, False, f"{', '.join(named)}; the other {len(cells) - len(over)} cells meet it")
+        return TargetVerdict(target, True, f"at most {max(map(metric, cells)):{number_format}}")
+    named = (
+        f"{cell.attack or 'no attack'} at {cell.share:.0%} {metric(cell):{number_format}}" for cell in over
+    )
+    return TargetVerdict(
+        target, False, f"{', '.join(named)}; the other {len(cells) - len(over)} cells meet it"
+    )
 
 
 _COLUMNS: Final[tuple[tuple[str, Callable[[Cell], object]], ...]] = (
     ("attack", lambda cell: cell.attack or "none"),
     ("liars", lambda cell: f"{cell.share:.0%}"),
     ("runs", lambda cell: cell.trials),
-    ("poisoned", lambda cell: _share(cell.poisoned)),
-    ("at end", lambda cell: _share(cell.poisoned_last)),
-    ("news x", lambda cell: _multiple_of(cell.news_p50, cell.news_p50_x)),
-    ("p99 x", lambda cell: _multiple_of(cell.news_p99, cell.news_p99_x)),
+    ("poisoned", lambda cell: _format_share(cell.poisoned)),
+    ("at end", lambda cell: _format_share(cell.poisoned_last)),
+    ("news x", lambda cell: _format_ratio(cell.news_p50, cell.news_p50_x)),
+    ("p99 x", lambda cell: _format_ratio(cell.news_p99, cell.news_p99_x)),
     ("lost", lambda cell: f"{cell.unknown} of {cell.news}" if cell.unknown else 0),
     ("wrong", lambda cell: cell.wrong),
     ("victim", lambda cell: f"{cell.victim:.2f}" if cell.victim else 0),
     ("strikes", lambda cell: cell.strikes),
     ("distr.", lambda cell: cell.distrusted),
-    ("caught", lambda cell: _share(cell.caught)),
-    ("pulls x", lambda cell: _multiple_of(cell.pulls, cell.pulls_x)),
+    ("caught", lambda cell: _format_share(cell.caught)),
+    ("pulls x", lambda cell: _format_ratio(cell.pulls, cell.pulls_x)),
 )
 _WIDTHS: Final = (16, 6, 6, *[10] * (len(_COLUMNS) - 3))
 _TITLES: Final = {
@@ -260,14 +270,14 @@ _TITLES: Final = {
 }
 
 
-def as_lines(cells: Sequence[Cell]) -> list[str]:
+def format_scorecard(cells: Sequence[Cell]) -> list[str]:
     lines: list[str] = []
     for trust, heading in _TITLES.items():
         rows = [[title for title, _ in _COLUMNS]]
         rows += [[str(of(cell)) for _, of in _COLUMNS] for cell in cells if cell.trust == trust]
-        lines += ["", heading, *(figures(row, _WIDTHS) for row in rows)]
+        lines += ["", heading, *(format_numeric_row(row, _WIDTHS) for row in rows)]
     lines += ["", "targets, in verify:"]
-    for one in verdicts(cells):
+    for one in evaluate_targets(cells):
         lines.append(f"  {'met    ' if one.met else 'NOT MET'}  {one.target}: {one.found}")
     for cell in cells:
         where = f"{cell.attack or 'no attack'} at {cell.share:.0%}, {cell.trust}"
@@ -276,52 +286,58 @@ def as_lines(cells: Sequence[Cell]) -> list[str]:
 
 
 # A row of an attack in a written page. Its last cell is the worst that happened.
-_WRITTEN = re.compile(r"^(\| `(\w+)` \|.*\|) [^|\n]* \|$", re.MULTILINE)
-_MUCH = 1.1  # a tenth more is chance
+_ATTACK_ROW = re.compile(r"^(\| `(\w+)` \|.*\|) [^|\n]* \|$", re.MULTILINE)
+_SIGNIFICANT_RATIO = 1.1  # a tenth more is chance
 
 
-def has_rows(page: str) -> bool:
+def has_attack_table(page: str) -> bool:
     """Return whether a page has a table that `with_worst` can fill in."""
-    return _WRITTEN.search(page) is not None
+    return _ATTACK_ROW.search(page) is not None
 
 
-def with_worst(page: str, cells: Sequence[Cell]) -> str:
+def fill_in_worst_results(page: str, cells: Sequence[Cell]) -> str:
     """Return the page with the worst of each attack that was played, of all shares of liars."""
 
     def row(written: re.Match[str]) -> str:
         played = [cell for cell in cells if cell.attack == written[2]]
-        return f"{written[1]} {_worst(played)} |" if played else written[0]
+        return f"{written[1]} {_format_worst_result(played)} |" if played else written[0]
 
-    return _WRITTEN.sub(row, page)
+    return _ATTACK_ROW.sub(row, page)
 
 
-def _worst(played: Sequence[Cell]) -> str:
+def _format_worst_result(played: Sequence[Cell]) -> str:
     """Return what is false with `hearsay`, or what costs most with `verify`, where nothing is."""
     poisoned = max(cell.poisoned for cell in played if cell.trust == "hearsay")
     if poisoned:
-        return f"{_share(poisoned)} false"
+        return f"{_format_share(poisoned)} false"
     here = [cell for cell in played if cell.trust == "verify"]
     most, of = max(
         (max(cell.news_p50_x or 0.0 for cell in here), "time"),
         (max(cell.pulls_x or 0.0 for cell in here), "calls"),
     )
-    return "nothing" if most < _MUCH else f"{most:.1f} x {of}" if math.isfinite(most) else "news is lost"
+    return (
+        "nothing"
+        if most < _SIGNIFICANT_RATIO
+        else f"{most:.1f} x {of}"
+        if math.isfinite(most)
+        else "news is lost"
+    )
 
 
-def as_json(cells: Sequence[Cell]) -> dict[str, object]:
+def scorecard_to_json(cells: Sequence[Cell]) -> dict[str, object]:
     """Return cells and targets for JSON. The same cells give the same bytes on every machine."""
     return {
-        "cells": [rounded(cell._asdict()) for cell in cells],
-        "targets": [one._asdict() for one in verdicts(cells)],
+        "cells": [round_for_json(cell._asdict()) for cell in cells],
+        "targets": [one._asdict() for one in evaluate_targets(cells)],
     }
 
 
-def _share(share: float) -> str:
+def _format_share(share: float) -> str:
     """Return a percentage, which is 0 only if the share is exactly 0."""
     return "0 %" if not share else f"{100 * share:.2f} %" if share < 0.01 else f"{100 * share:.0f} %"
 
 
-def _multiple_of(value: float, multiple: float | None) -> str:
+def _format_ratio(value: float, multiple: float | None) -> str:
     if math.isinf(value):
         return "never"
     return f"{multiple:.2f}" if multiple is not None else "-"

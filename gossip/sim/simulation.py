@@ -12,43 +12,43 @@ from contextlib import contextmanager
 from random import Random
 
 from gossip.core.wire.address import Address
-from gossip.sim.fault_injector import Faults
-from gossip.sim.invariants import Checks, Violation
-from gossip.sim.meters import News, Verdicts
-from gossip.sim.node import Actor
-from gossip.sim.results import Result
-from gossip.sim.roster import Cast
+from gossip.sim.fault_injector import FaultInjector
+from gossip.sim.invariants import InvariantViolation, SafetyChecker
+from gossip.sim.meters import DetectionMeter, DisseminationMeter
+from gossip.sim.node import SimNode
+from gossip.sim.results import RunResult
+from gossip.sim.roster import Roster
 from gossip.sim.scenario import Scenario
 from gossip.sim.world import World
 
 _AUDIT_EVERY = 16  # rounds between two checks of the same table
 _COLLECT_EVERY = 200_000  # objects
-Progress = Callable[[float], None]
+ProgressCallback = Callable[[float], None]
 
 
-def run(
+def run_scenario(
     scenario: Scenario,
-    on_progress: Progress = lambda _: None,
-    attend: Callable[[World], object] = lambda _: None,
-) -> Result:
+    on_progress: ProgressCallback = lambda _: None,
+    on_setup: Callable[[World], object] = lambda _: None,
+) -> RunResult:
     """Run a scenario and return its result.
 
     `on_progress` gets the share that is done, and `attend` the world before its first node starts.
     """
-    with rare_collections():
-        simulation = _Simulation(scenario, attend)
+    with reduced_gc():
+        simulation = _Simulation(scenario, on_setup)
         gc.freeze()
         gc.enable()
         violation = None
         try:
-            simulation.play(on_progress)
-        except Violation as found:
+            simulation.run(on_progress)
+        except InvariantViolation as found:
             violation = f"{found} (round {simulation.world.now / simulation.interval_s:.2f})"
-        return simulation.result(violation)
+        return simulation.build_result(violation)
 
 
 @contextmanager
-def rare_collections() -> Iterator[None]:
+def reduced_gc() -> Iterator[None]:
     """Collect garbage rarely, and none of what is there at the start: tables are large and have no cycles."""
     before = gc.get_threshold()
     gc.set_threshold(_COLLECT_EVERY)
@@ -64,63 +64,72 @@ def rare_collections() -> Iterator[None]:
 class _Simulation:
     """A world with the nodes and faults of a scenario, its safety checks and its meters."""
 
-    def __init__(self, scenario: Scenario, attend: Callable[[World], object]) -> None:
+    def __init__(self, scenario: Scenario, on_setup: Callable[[World], object]) -> None:
         self._scenario = scenario
         self.interval_s = scenario.settings.gossip.interval_s
         self.world = world = World(scenario.seed, scenario.links)
-        attend(world)
+        on_setup(world)
         self._rng = Random(f"{scenario.seed} plot")
-        self._cast = Cast(world, scenario, Random(f"{scenario.seed} cast"))
+        self._roster = Roster(world, scenario, Random(f"{scenario.seed} cast"))
         # With liars, `hearsay` may be poisoned. How much is one of the results.
-        self._must_agree = scenario.settings.gossip.trust == "verify" or not self._cast.liars
-        self._checks = Checks(world, set(self._cast.liars), strict=self._must_agree)
-        truth = self._checks.truth
+        self._must_agree = scenario.settings.gossip.trust == "verify" or not self._roster.liars
+        self._safety = SafetyChecker(world, set(self._roster.liars), strict=self._must_agree)
+        truth = self._safety.truth
         world.on_aliases.append(truth.add_aliases)
         self._liars = truth.liars
-        self._news = News(world, truth)
-        self._verdicts = Verdicts(world, truth.liars)
+        self._dissemination = DisseminationMeter(world, truth)
+        self._detection = DetectionMeter(world, truth.liars)
         faults_rng = Random(f"{scenario.seed} faults")
-        self._faults = Faults(world, self._cast, scenario, faults_rng, self._verdicts, self._lie)
+        self._faults = FaultInjector(
+            world, self._roster, scenario, faults_rng, self._detection, self._start_attack
+        )
         self._lying = False
         self._poisoned: list[float] = []
         self._converged: float | None = None
         self._round = 0
-        self._first_to_ask: Actor | None = None
+        self._last_laggard: SimNode | None = None
         self._connections = self._bytes = 0
-        self._cast.start()
+        self._roster.start()
 
-    def play(self, on_progress: Progress) -> None:
+    def run(self, on_progress: ProgressCallback) -> None:
         scenario, world = self._scenario, self.world
         total_rounds = scenario.warm_up_rounds + scenario.rounds
-        for at in self._rounds_until(scenario.warm_up_rounds):
+        for at in self._run_rounds(scenario.warm_up_rounds):
             on_progress(at / total_rounds)
         self._lying = True
-        for liar in self._cast.addresses:
-            self._lie(liar)
+        for liar in self._roster.addresses:
+            self._start_attack(liar)
         for at in range(scenario.news):
-            world.at(world.now + at * scenario.news_every_rounds * self.interval_s, self._change)
-        self._faults.begin()
-        before, before_bytes = world.connections, world.bytes
-        for at in self._rounds_until(total_rounds):
+            world.call_at(
+                world.now + at * scenario.news_every_rounds * self.interval_s, self._change_random_state
+            )
+        self._faults.schedule_faults()
+        before, before_bytes = world.connections, world.bytes_read
+        for at in self._run_rounds(total_rounds):
             on_progress(at / total_rounds)
-        self._connections, self._bytes = world.connections - before, world.bytes - before_bytes
+        self._connections, self._bytes = world.connections - before, world.bytes_read - before_bytes
         self._faults.heal()
         if self._must_agree:
             self._converge()
-        self._verdicts.finish()
-        for actor in world.living():
-            self._checks.audit(actor)
+        self._detection.finish()
+        for actor in world.live_nodes():
+            self._safety.audit_table(actor)
 
-    def result(self, violation: str | None) -> Result:
-        world, scenario, items, verdicts = self.world, self._scenario, self._news.items, self._verdicts
-        liars, victim = scenario.liars_count, Address.parse(scenario.victim)
+    def build_result(self, violation: str | None) -> RunResult:
+        world, scenario, items, verdicts = (
+            self.world,
+            self._scenario,
+            self._dissemination.changes,
+            self._detection,
+        )
+        liars, victim = scenario.liar_count, Address.parse(scenario.victim)
         pairs = (scenario.nodes - liars) * liars
 
         def rounds(times: Iterable[float | None]) -> tuple[float, ...]:
             return tuple(took_s / self.interval_s for took_s in times if took_s is not None)
 
         known = rounds(item.took_s for item in items)
-        return Result(
+        return RunResult(
             seed=scenario.seed,
             nodes=scenario.nodes,
             liars=liars,
@@ -131,11 +140,11 @@ class _Simulation:
             news_98=rounds(item.share_s.get(0.98) for item in items),
             news_99=rounds(item.share_s.get(0.99) for item in items),
             unknown=len(items) - len(known),
-            heard=tuple(rounds(item.heard_s.values()) for item in items),
+            arrivals=tuple(rounds(item.received_s.values()) for item in items),
             deaths=rounds(verdicts.took_s),
             deaths_all=rounds(verdicts.until_all_s),
             missed=verdicts.missed,
-            wrong=verdicts.wrong,
+            wrong=verdicts.false_positives,
             strikes=verdicts.strikes,
             distrusted=verdicts.distrusted,
             caught=len(verdicts.liars_caught) / pairs if pairs else 0.0,
@@ -148,52 +157,52 @@ class _Simulation:
             violation=violation,
         )
 
-    def _rounds_until(self, rounds: float) -> Iterator[int]:
+    def _run_rounds(self, rounds: float) -> Iterator[int]:
         """Run round by round and yield the numbers. Each round is measured, and some tables are checked."""
         while self._round < rounds:
             self._round += 1
             self.world.run_until(min(self._round, rounds) * self.interval_s)
-            self._poisoned.append(self._checks.poisoned())
-            self._news.settle()
-            for at, actor in enumerate(self.world.actors.values()):
+            self._poisoned.append(self._safety.poisoned_share())
+            self._dissemination.complete_pending()
+            for at, actor in enumerate(self.world.nodes.values()):
                 if actor.alive and (at + self._round) % _AUDIT_EVERY == 0:
-                    self._checks.audit(actor)
+                    self._safety.audit_table(actor)
             yield self._round
 
-    def _lie(self, address: Address) -> None:
-        actor = self.world.actors[address]
-        if self._lying and address in self._cast.liars and actor.alive:
-            self.world.carry_out(actor, actor.node.adversary.set(self._scenario.attack))
+    def _start_attack(self, address: Address) -> None:
+        actor = self.world.nodes[address]
+        if self._lying and address in self._roster.liars and actor.alive:
+            self.world.apply_output(actor, actor.node.adversary.set_strategy(self._scenario.attack))
 
-    def _change(self) -> None:
-        world, honest = self.world, self.world.living(but=self._liars)
+    def _change_random_state(self) -> None:
+        world, honest = self.world, self.world.live_nodes(exclude=self._liars)
         if honest:
             origin = self._rng.choice(honest)
             # Another digit, because no event tells of the same one said again in the same second.
-            state = (origin.node.own.state + self._rng.randint(1, 9)) % 10
-            out = origin.node.set_state(state, world.instant(origin))
-            self._news.begin(origin)
-            world.carry_out(origin, out)
+            state = (origin.node.local_record.state + self._rng.randint(1, 9)) % 10
+            out = origin.node.set_state(state, world.read_clock(origin))
+            self._dissemination.track_change(origin)
+            world.apply_output(origin, out)
 
     def _converge(self) -> None:
         """Run until all live honest nodes agree; raise Violation if that takes too long."""
         healed, most = self._round, self._scenario.rounds_to_converge
-        while lacking := self._lacking():
+        while lacking := self._find_missing_record():
             if self._round - healed >= most:
                 after = self._round - healed
-                raise Violation(f"no agreement {after} rounds after the last fault: {lacking}")
-            for _ in self._rounds_until(self._round + 1):
+                raise InvariantViolation(f"no agreement {after} rounds after the last fault: {lacking}")
+            for _ in self._run_rounds(self._round + 1):
                 pass
         self._converged = float(self._round - healed)
 
-    def _lacking(self) -> str | None:
+    def _find_missing_record(self) -> str | None:
         """Return who lacks whose latest entry, or None if all agree."""
-        live = self.world.living(but=self._liars)
-        latest = {actor.node.own.line for actor in live}
+        live = self.world.live_nodes(exclude=self._liars)
+        latest = {actor.node.local_record.line for actor in live}
         # Ask the node that lacked something last time first: mostly it still does.
-        for actor in sorted(live, key=lambda actor: actor is not self._first_to_ask):
+        for actor in sorted(live, key=lambda actor: actor is not self._last_laggard):
             lacks = latest - actor.node.table.lines
             if lacks:
-                self._first_to_ask = actor
+                self._last_laggard = actor
                 return f"{actor.address} doesn't have {min(lacks).decode()}"
         return None

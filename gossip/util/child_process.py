@@ -19,62 +19,62 @@ from gevent.event import AsyncResult
 from gevent.monkey import get_original
 from gevent.os import nb_read
 
-from gossip.util.exhaustion import lacking
+from gossip.util.exhaustion import exhausted_resource
 
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
 _posix_spawnp = get_original("os", "posix_spawnp")  # gevent's own watches the child, too
 _close = get_original("os", "close")  # gevent closes late: programs would wait for the end of their input
 # Python ignores the first two, and a script's `&` the others.
-_NOT_IGNORED = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
+_RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
 
 
-class NotNow(Exception):
+class SpawnResourceError(Exception):
     """A program can't be started now, because something is missing."""
 
     def __init__(self, lacking: str) -> None:
         super().__init__(lacking)
-        self.lacking = lacking
+        self.resource = lacking
 
 
 def run_program(
     program: Sequence[str],
     environment: Mapping[str, str],
-    data: bytes,
+    stdin: bytes,
     timeout_s: float,
-    kept_bytes: int,
+    output_max: int,
     open_files: int,
     *,
-    is_end: bool = False,
+    keep_tail: bool = False,
 ) -> tuple[str, bytes]:
     """Run a program; return why it failed, or "", and the first (`is_end`: last) `kept_bytes` of its output.
 
     It has ended when its first process has: what that leaves behind lives on, but its output is lost. Raise
     NotNow if another try may work. `open_files` is the program's limit on descriptors.
     """
-    _inherit_nothing()
+    _disable_fd_inheritance()
     try:
         output, printing = os.pipe()
     except OSError:
-        raise NotNow("descriptors") from None
+        raise SpawnResourceError("descriptors") from None
     os.set_blocking(output, False)
     kept, pid = bytearray(), 0
-    part = slice(-kept_bytes, None) if is_end else slice(kept_bytes)
-    reader = gevent.spawn(_read, output, kept, part)
+    part = slice(-output_max, None) if keep_tail else slice(output_max)
+    reader = gevent.spawn(_drain_output, output, kept, part)
     try:
         with Timeout(timeout_s):
             get_hub().loop.install_sigchld()  # before the end of a quick program
-            with _limited(open_files):
-                pid = _spawn(program, environment, data, printing)
-            ended = _end_of(pid)
+            with _open_files_limit(open_files):
+                pid = _spawn(program, environment, stdin, printing)
+            ended = _watch_exit(pid)
             code = ended.get()
         problem = f"exit status {code}" if code > 0 else f"ended by signal {-code}" if code else ""
     except Timeout:
         problem = f"took longer than {timeout_s:g} s"
     except OSError as error:
-        missing = "processes" if error.errno == errno.EAGAIN else lacking(error)
+        missing = "processes" if error.errno == errno.EAGAIN else exhausted_resource(error)
         if missing and not pid:
-            raise NotNow(missing) from None
+            raise SpawnResourceError(missing) from None
         problem = f"{program[0]}: {error.strerror}"
     finally:
         if pid and not ended.ready():
@@ -90,7 +90,7 @@ def run_program(
 
 
 @cache
-def _inherit_nothing() -> None:
+def _disable_fd_inheritance() -> None:
     """Keep programs from inheriting what this process was started with, such as the lock of `flock`."""
     numbers = set(range(_USUAL_DESCRIPTORS))  # FreeBSD lists only the first three
     with suppress(OSError):  # a container may have no such folder
@@ -107,7 +107,7 @@ def reap_orphans() -> None:
 
 
 @contextmanager
-def _limited(open_files: int) -> Iterator[None]:
+def _open_files_limit(open_files: int) -> Iterator[None]:
     """Lower this process's limit on descriptors for a moment, as a child inherits it.
 
     Above 1,024 `select()` fails, and some programs close all descriptors that there may be, one by one.
@@ -138,7 +138,7 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], data: bytes, 
             environment,
             file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in streams],
             setsigmask=(),
-            setsigdef=_NOT_IGNORED,
+            setsigdef=_RESET_SIGNALS,
         )
         try:
             pid: int = start(setsid=True)
@@ -150,7 +150,7 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], data: bytes, 
         _close(giving)
 
 
-def _end_of(pid: int) -> AsyncResult[int]:
+def _watch_exit(pid: int) -> AsyncResult[int]:
     """Return what gets the exit status of a process that was just started, or a signal as a negative number.
 
     Only gevent's loop can tell it: once any part of this process has waited for a child by gevent, as for
@@ -168,7 +168,7 @@ def _end_of(pid: int) -> AsyncResult[int]:
     return ended
 
 
-def _read(output: int, kept: bytearray, part: slice) -> None:
+def _drain_output(output: int, kept: bytearray, part: slice) -> None:
     """Read all output, so that the program never waits, and keep a part."""
     while chunk := nb_read(output, _CHUNK_BYTES):
         kept[:] = (kept + chunk)[part]

@@ -12,11 +12,11 @@ from pathlib import Path
 # A table has its place between two marks in a page, such as <!-- race --> and <!-- end of race -->.
 
 
-def add_write(parser: ArgumentParser, name: str) -> None:
+def add_write_option(parser: ArgumentParser, name: str) -> None:
     """Add `--write FILE`, which takes only a page with the marks of this table."""
 
     def page(text: str) -> Path:
-        path, (begin, end) = Path(text), _marks(name)
+        path, (begin, end) = Path(text), _markers(name)
         if not os.path.isfile(path) or end not in path.read_text("utf-8").partition(begin)[2]:
             raise ArgumentTypeError(f"{text} needs a line {begin} and, after it, a line {end}")
         return path
@@ -24,19 +24,19 @@ def add_write(parser: ArgumentParser, name: str) -> None:
     parser.add_argument("--write", type=page, metavar="FILE", help=f"put the table into this file, at {name}")
 
 
-def write(path: Path | None, name: str, table: str) -> None:
+def write_table(path: Path | None, name: str, table: str) -> None:
     """Put a table between its marks in a page, if there is one."""
     if path is not None:
-        begin, end = _marks(name)
+        begin, end = _markers(name)
         before, _, rest = path.read_text("utf-8").partition(begin)
         path.write_text(f"{before}{begin}\n{table}\n{end}{rest.partition(end)[2]}", "utf-8")
 
 
-def _marks(name: str) -> tuple[str, str]:
+def _markers(name: str) -> tuple[str, str]:
     return f"<!-- {name} -->", f"<!-- end of {name} -->"
 
 
-def machine(took_s: float) -> str:
+def describe_host(took_s: float) -> str:
     """Describe this machine and how busy it is, for figures that took so long to measure."""
     load = " ".join(f"{average:.1f}" for average in os.getloadavg())
     processor = re.search(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text("utf-8"), re.MULTILINE)

@@ -8,8 +8,8 @@ from typing import Any, Final, TypeVar
 
 from gevent.util import wrap_errors
 
-AGAIN_S: Final = 0.5  # how long a part waits before it tries again
-_LACKING: Final = {
+EXHAUSTION_RETRY_S: Final = 0.5  # how long a part waits before it tries again
+_RESOURCE_BY_ERRNO: Final = {
     errno.EMFILE: "descriptors",
     errno.ENFILE: "descriptors",
     errno.ENOMEM: "memory",
@@ -21,11 +21,11 @@ _LACKING: Final = {
 _NO_THREAD: Final = "can't start new thread"  # the text of Python's RuntimeError
 
 
-def lacking(error: BaseException | None) -> str:
+def exhausted_resource(error: BaseException | None) -> str:
     """Return what was missing if an error or its cause says so, or else ""."""
     while error is not None:
-        if isinstance(error, OSError) and error.errno in _LACKING:
-            return _LACKING[error.errno]
+        if isinstance(error, OSError) and error.errno in _RESOURCE_BY_ERRNO:
+            return _RESOURCE_BY_ERRNO[error.errno]
         if isinstance(error, RuntimeError) and str(error) == _NO_THREAD:
             return "threads"
         error = error.__cause__
@@ -35,18 +35,18 @@ def lacking(error: BaseException | None) -> str:
 T = TypeVar("T")
 
 
-class NoThread(OSError):
+class ThreadUnavailableError(OSError):
     """The system starts no thread for now."""
 
 
-def in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
+def run_in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
     """Call a function in a thread of gevent's `pool`; raise its OSError or ValueError, or NoThread."""
     try:  # if an error were raised there, gevent would print it
         found = pool.apply(wrap_errors((OSError, ValueError), function), args)
     except RuntimeError as failure:
-        if not lacking(failure):
+        if not exhausted_resource(failure):
             raise
-        raise NoThread(errno.EAGAIN, "no thread can be started now") from failure
+        raise ThreadUnavailableError(errno.EAGAIN, "no thread can be started now") from failure
     if isinstance(found, OSError | ValueError):
         raise found
     return found  # type: ignore[no-any-return]

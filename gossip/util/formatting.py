@@ -5,34 +5,34 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from gossip.core.redaction import unsecret
+from gossip.core.redaction import redact_secrets
 from gossip.core.text import printable
 
-_SHOWN_HEAD, _SHOWN_TAIL = 50, 29  # the tail keeps the line number at the end of a TOML error
+_HEAD_CHARS, _TAIL_CHARS = 50, 29  # the tail keeps the line number at the end of a TOML error
 _TOO_LONG: Final = "(too long to show)"
 _REPR_MAX: Final = 4_300  # Python shows numbers up to this length, but not tables of any depth
 
 
-def shown(value: object) -> str:
+def format_value(value: object) -> str:
     """Return a value roughly as TOML writes it, in one short line."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):
-        return f'"{cut(value)}"'
+        return f'"{abbreviate(value)}"'
     try:
         text = repr(value)
     except (ValueError, RecursionError):  # too many digits, or nested too deeply for this Python
         return _TOO_LONG
-    return cut(text) if len(text) <= _REPR_MAX else _TOO_LONG
+    return abbreviate(text) if len(text) <= _REPR_MAX else _TOO_LONG
 
 
-def cut(text: str) -> str:
+def abbreviate(text: str) -> str:
     """Escape a text, and leave out secrets and, if it is long, the middle."""
-    text = unsecret(text)
-    if len(text) > _SHOWN_HEAD + _SHOWN_TAIL:
-        return f"{printable(text[:_SHOWN_HEAD])}…{printable(text[-_SHOWN_TAIL:])}"
+    text = redact_secrets(text)
+    if len(text) > _HEAD_CHARS + _TAIL_CHARS:
+        return f"{printable(text[:_HEAD_CHARS])}…{printable(text[-_TAIL_CHARS:])}"
     return printable(text)
 
 
-def any_of(choices: Iterable[str]) -> str:
+def format_choices(choices: Iterable[str]) -> str:
     return " or ".join(f'"{choice}"' for choice in choices)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from urllib.parse import unquote
 
-from gossip.core.redaction import unsecret
+from gossip.core.redaction import redact_secrets
 
 # What programs print, without passwords.
 
@@ -23,7 +23,7 @@ _IS = (
     r"(?:[:：是は]|(?<!\w)(?:is|was|ist|war|lautet|est|es|(?:(?:is|was|has been) )?(?:set|changed) to)(?!\w))"
 )
 # Words that tell something of a password. Any other in the same place may be one.
-_TOLD = (
+_NOT_STATUS_WORD = (
     r"(?!(?:yes|no|not|none|null|ok|to|too|in|for|from|on|of|the|an?|and|or|at|by|as|with|about|now|out|already"
     r"|(?:in)?correct|(?:in)?valid|wrong|missing|empty|blank|weak|short|long|(?:un)?set|unknown|(?:un)?available"
     r"|inactive|insecure|necessary|found|\w+ed|auth\w*|login|prompts?|file|hash\w*|policy|protection|encryption"
@@ -34,18 +34,18 @@ _TOLD = (
 )
 _VALUE = r"""(?:(?<=")[^"]+|(?<=')[^']+|(?:(?:basic|bearer)\s+)?[^\s"',;)]+)"""
 # Such as hunter2, S3cr!t or sEcret.
-_NO_WORD = r"""(?=[^\s"',;)]*(?:\d|[!#$%^&*?~]\w|[a-z][A-Z]))[^\s"',;)(<[{]{4,}"""
+_PASSWORD_LIKE = r"""(?=[^\s"',;)]*(?:\d|[!#$%^&*?~]\w|[a-z][A-Z]))[^\s"',;)(<[{]{4,}"""
 _PROGRAM = r"^\w*passwd: \S+ "  # begins what it prints with its name
 _CLIENTS = r"mysql|maria|mongo|sshpass|docker\s+login|check_mysql|check_pgsql"
-_PASSWORDS = (  # each match ends with one; they are compiled when a text needs them
+_PATTERNS = (  # each match ends with one; they are compiled when a text needs them
     rf"""(?i)((?<![\w-])(?:(?:pass|pwd)(?==[^/])|[\w-]{{0,40}}{_SECRET})["']?\s*=\s*["']?){_VALUE}""",
     r"(?i)((?<!\w)passphrase\s*(?::|is)\s+)(?!no |not |can)(?:[a-z]+[ -]){2,}[a-z]+",
-    rf"""(?i)((?<![\w-])(?!{_PROGRAM})[\w-]{{0,40}}{_SECRET}["']?\s*{_IS}\s*["']?){_TOLD}{_VALUE}""",
+    rf"""(?i)((?<![\w-])(?!{_PROGRAM})[\w-]{{0,40}}{_SECRET}["']?\s*{_IS}\s*["']?){_NOT_STATUS_WORD}{_VALUE}""",
     rf"""(?i)((?<![\w-]){_PASSWORD}\s+["'])[^"']+""",
-    rf"((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY})\s+)){_NO_WORD}",
-    rf"""((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY}))\s[^:"']{{1,60}}:\s+){_NO_WORD}""",
-    rf"(?i)((?<!\w)(?:with|using|used|tried|mit|avec|con)\s+(?:\w+\s+)?{_PASSWORD}\s+){_TOLD}{_VALUE}",
-    rf"""(?i)((?<!\w)(?:temporary|initial|default)\s(?:\w+\s)?{_PASSWORD}\s[^:"']{{1,60}}:\s+){_TOLD}\S+""",
+    rf"((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY})\s+)){_PASSWORD_LIKE}",
+    rf"""((?i:(?<![\w-])(?:{_PASSWORD}|{_KEY}))\s[^:"']{{1,60}}:\s+){_PASSWORD_LIKE}""",
+    rf"(?i)((?<!\w)(?:with|using|used|tried|mit|avec|con)\s+(?:\w+\s+)?{_PASSWORD}\s+){_NOT_STATUS_WORD}{_VALUE}",
+    rf"""(?i)((?<!\w)(?:temporary|initial|default)\s(?:\w+\s)?{_PASSWORD}\s[^:"']{{1,60}}:\s+){_NOT_STATUS_WORD}\S+""",
     r"((?<![\w/.-])[\w.+-]{1,40}:)[^\s/]{1,200}(?=@[\w\[])",
     r"(?i)((?<!\w)bearer\s+)(?=\S*\d)[\w.~+/=-]{8,}",
     # Tokens that show by their beginning what they are: of JSON, GitHub, GitLab, Slack and Amazon.
@@ -61,30 +61,30 @@ _PASSWORDS = (  # each match ends with one; they are compiled when a text needs 
     r"(\bredis-cli[^|;&]{0,200}?\s(?:-a|(?i:auth))\s+)\S+",
     r"(\bldap\w+[^|;&]{0,200}?\s-w\s?)[^\s-]\S*",
 )
-_GLUED = re.compile(r"(?<!\S)-p(?=\S)")  # MySQL takes the password so
-_WORD = re.compile(r"""[^\s"'=:@/?&,;]{4,}""")
+_ATTACHED_PASSWORD_OPTION = re.compile(r"(?<!\S)-p(?=\S)")  # MySQL takes the password so
+_TOKEN = re.compile(r"""[^\s"'=:@/?&,;]{4,}""")
 _READ_CHARS = 1000
 
 
-def without_passwords(printed: str, program: Sequence[str]) -> str:
+def redact_passwords(printed: str, program: Sequence[str]) -> str:
     """Return the beginning of what a program printed, with `…` for passwords, also for those it was given."""
     printed = printed[:_READ_CHARS]
     variables = (f"{name}={value}" for name, value in os.environ.items())
-    for secret in _secrets_of("\n".join([*program, *variables])):
+    for secret in _find_secrets("\n".join([*program, *variables])):
         printed = printed.replace(secret, "…")
-    return _shown(printed)
+    return _redact_patterns(printed)
 
 
 @lru_cache(maxsize=16)
-def _secrets_of(given: str) -> list[str]:
+def _find_secrets(given: str) -> list[str]:
     """Return the secrets in a program's arguments and variables, the longest first."""
-    given = _GLUED.sub("-p ", given)
-    secrets = {*_WORD.findall(given)} - {*_WORD.findall(_shown(given))}
+    given = _ATTACHED_PASSWORD_OPTION.sub("-p ", given)
+    secrets = {*_TOKEN.findall(given)} - {*_TOKEN.findall(_redact_patterns(given))}
     return sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True)
 
 
-def _shown(text: str) -> str:
-    text = unsecret(text)
-    for pattern in _PASSWORDS:
+def _redact_patterns(text: str) -> str:
+    text = redact_secrets(text)
+    for pattern in _PATTERNS:
         text = re.sub(pattern, r"\1…", text)
     return text

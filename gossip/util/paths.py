@@ -9,17 +9,17 @@ from typing import Final
 _HOME: Final = re.compile(r"^\$(?:HOME|\{HOME\})(?=/|$)")
 
 
-def with_tilde(path: str) -> str:
+def replace_home_variable(path: str) -> str:
     """Return a path with `~` at its beginning where it has `$HOME`, which only a shell knows."""
     return _HOME.sub("~", path)
 
 
-def place(path: str) -> str:
+def expand_path(path: str) -> str:
     """Return a path as the system takes it: `~` and `$HOME` at its beginning are the user's folder."""
-    return native(os.path.expanduser(with_tilde(path)))
+    return to_filesystem_text(os.path.expanduser(replace_home_variable(path)))
 
 
-def native(text: str) -> str:
+def to_filesystem_text(text: str) -> str:
     """Return a path or an argument that any locale can give to the system: in UTF-8, if it lacks a letter."""
     try:
         os.fsencode(text)

@@ -5,38 +5,42 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from gossip.util.terminal import fitting
+from gossip.util.terminal import make_encodable
 
-_WIDTH = 30
-_CLEAR = "\r\x1b[K"
+_BAR_WIDTH = 30
+_CLEAR_LINE = "\r\x1b[K"
 
 
 class ProgressLine:
     """One line on standard error, if that is a terminal; drawing it again replaces it."""
 
     def __init__(self) -> None:
-        self.is_watched = sys.stderr.isatty()
-        self._shown = ""
+        self.is_terminal = sys.stderr.isatty()
+        self._current_text = ""
 
     def draw(self, text: str) -> None:
         """Show this text. An empty one clears the line."""
-        if self.is_watched and text != self._shown:
-            self._shown = text
-            sys.stderr.write(_CLEAR + fitting(text, sys.stderr.encoding))
+        if self.is_terminal and text != self._current_text:
+            self._current_text = text
+            sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding))
             sys.stderr.flush()
 
 
-def bar(share: float, text: str) -> str:
+def format_progress_bar(share: float, text: str) -> str:
     share = min(1.0, share)
-    full = int(_WIDTH * share)
-    return f"{'█' * full}{'░' * (_WIDTH - full)} {share:4.0%}  {text}"
+    full = int(_BAR_WIDTH * share)
+    return f"{'█' * full}{'░' * (_BAR_WIDTH - full)} {share:4.0%}  {text}"
 
 
-def painter(runs: int) -> Callable[[int, float], None]:
+def make_progress_callback(runs: int) -> Callable[[int, float], None]:
     """Return a function that draws how many runs are done, and how far the next one is."""
     line = ProgressLine()
 
     def paint(done: int, share: float) -> None:
-        line.draw("" if done == runs else bar((done + min(1.0, share)) / runs, f"run {done + 1} of {runs}"))
+        line.draw(
+            ""
+            if done == runs
+            else format_progress_bar((done + min(1.0, share)) / runs, f"run {done + 1} of {runs}")
+        )
 
     return paint

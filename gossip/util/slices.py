@@ -15,34 +15,34 @@ from typing import Final, TypeVar
 T = TypeVar("T")
 _SLICE_S: Final = 0.004
 _PAUSE_S: Final = 1e-6  # not 0, or this greenlet could go on before the sockets have their turn
-_ITEMS: Final = 32  # so often it looks at the clock: a few items never pause
+_ITEMS_PER_CLOCK_CHECK: Final = 32  # so often it looks at the clock: a few items never pause
 
 
-_ends_at: ContextVar[float | None] = ContextVar("ends_at", default=None)  # each greenlet has its own
+_slice_deadline: ContextVar[float | None] = ContextVar("ends_at", default=None)  # each greenlet has its own
 
 
-def work_in_slices() -> None:
+def enable_time_slicing() -> None:
     """Let others have their turn, from now on, while this greenlet goes through `in_slices(...)`."""
-    _ends_at.set(0.0)
+    _slice_deadline.set(0.0)
 
 
 def in_slices(items: Iterable[T]) -> Iterable[T]:
     """Return the same items. What they come from may change while this greenlet pauses."""
-    return items if _ends_at.get() is None else _sliced(items)
+    return items if _slice_deadline.get() is None else _iterate_in_slices(items)
 
 
-def pause() -> None:
+def yield_if_due() -> None:
     """Let others have their turn now if this slice is over, as between two steps that can't be divided."""
-    ends_at = _ends_at.get()
+    ends_at = _slice_deadline.get()
     if ends_at is not None and monotonic() > ends_at:
         from gevent import sleep  # 25 ms and 4 MiB, for programs that only make tables
 
         sleep(_PAUSE_S)
-        _ends_at.set(monotonic() + _SLICE_S)
+        _slice_deadline.set(monotonic() + _SLICE_S)
 
 
-def _sliced(items: Iterable[T]) -> Iterator[T]:
+def _iterate_in_slices(items: Iterable[T]) -> Iterator[T]:
     for number, each in enumerate(items, 1):
         yield each
-        if not number % _ITEMS:
-            pause()
+        if not number % _ITEMS_PER_CLOCK_CHECK:
+            yield_if_due()

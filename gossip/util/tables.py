@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 
-def width(text: str) -> int:
+def display_width(text: str) -> int:
     """Return how many columns a terminal needs for a text: two for 東, none for a combining accent."""
     if text.isascii():
         return len(text)
@@ -14,27 +14,27 @@ def width(text: str) -> int:
     return max(0, wcswidth(text))
 
 
-def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
+def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
     """Align rows in columns, two spaces apart; all rows need the same number of cells."""
-    return list(each_aligned(rows))
+    return list(iter_aligned_rows(rows))
 
 
-def each_aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def iter_aligned_rows(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     columns = zip(*rows, strict=True)
-    widths = [max(map(len if "".join(column).isascii() else width, column)) for column in columns]
+    widths = [max(map(len if "".join(column).isascii() else display_width, column)) for column in columns]
     for row in rows:
-        yield "  ".join(map(_padded, row, widths)).rstrip()
+        yield "  ".join(map(_pad_cell, row, widths)).rstrip()
 
 
-def _padded(cell: str, columns: int) -> str:
-    return cell.ljust(columns) if cell.isascii() else cell + " " * (columns - width(cell))
+def _pad_cell(cell: str, columns: int) -> str:
+    return cell.ljust(columns) if cell.isascii() else cell + " " * (columns - display_width(cell))
 
 
-def figures(row: Iterable[str], widths: Sequence[int]) -> str:
+def format_numeric_row(row: Iterable[str], widths: Sequence[int]) -> str:
     """Return a row of a table whose columns have these widths: a name on the left, figures on the right."""
     name, *others = row
     return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:]))
 
 
-def markdown(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+def markdown_table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
     return [f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows)]

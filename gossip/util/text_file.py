@@ -17,19 +17,19 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
-from gossip.core.text import reason_of, size_text
-from gossip.util.paths import place
+from gossip.core.text import describe_error, format_size
+from gossip.util.paths import expand_path
 
 SETTINGS_MAX: Final = 4 << 20  # 50,000 addresses take 1 MiB
 SECRET_MAX: Final = 1 << 20  # a bundle of all public CAs has a quarter of that
 TEMPLATE_MAX: Final = 1 << 20
 LINE_MAX: Final = 1 << 20
 _CHUNK: Final = 1 << 18
-_MARK: Final = codecs.BOM_UTF8
+_UTF8_BOM: Final = codecs.BOM_UTF8
 _UTF16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _UTF32: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
-_PACKED: Final = {b"\x1f\x8b": "gzip", b"\xfd7zXZ\0": "lzma", b"BZh": "bz2"}  # by which module
-_FOREIGN: Final = {
+_COMPRESSION_MODULES: Final = {b"\x1f\x8b": "gzip", b"\xfd7zXZ\0": "lzma", b"BZh": "bz2"}  # by which module
+_UNSUPPORTED_FORMATS: Final = {
     b"PK\x03\x04": "a ZIP archive, or a document of Excel or Word",
     b"\x28\xb5\x2f\xfd": "packed by zstd: unpack it first",
     b"\x04\x22\x4d\x18": "packed by lz4: unpack it first",
@@ -38,16 +38,16 @@ _FOREIGN: Final = {
     b"{\\rtf": "RTF: save it as plain text",
     b"\xd0\xcf\x11\xe0": "a document of an old Excel or Word",
 }
-_BEGINNINGS: Final = (_MARK, *_UTF16, *_UTF32, *_FOREIGN)
+_MAGIC_NUMBERS: Final = (_UTF8_BOM, *_UTF16, *_UTF32, *_UNSUPPORTED_FORMATS)
 
 
-class Unreadable(Exception):
+class UnreadableError(Exception):
     """A text can't be read; the message says why, and where in the text."""
 
 
 def read_text(path: str | Path, limit: int) -> str:
     """Return the text of a file, or raise Unreadable. It may have `limit` bytes, also when it is unpacked."""
-    data = _data_of(path, limit)
+    data = _read_bytes(path, limit)
     try:
         text = data.decode("utf-8")
     except UnicodeDecodeError as error:
@@ -55,23 +55,23 @@ def read_text(path: str | Path, limit: int) -> str:
         byte = data[error.start]
         meant = bytes([byte]).decode("cp1252", "replace")
         seen = f", {meant} in Latin-1" if meant.isalpha() else ""
-        raise Unreadable(f"not UTF-8 at line {line} (byte {byte:02X}{seen})") from None
+        raise UnreadableError(f"not UTF-8 at line {line} (byte {byte:02X}{seen})") from None
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_pem(path: str | Path) -> bytes:
     """Return the content of a PEM file, or raise Unreadable. Any bytes may stand between its blocks."""
-    return _data_of(path, SECRET_MAX)
+    return _read_bytes(path, SECRET_MAX)
 
 
-def read_kept(path: str | Path, limit: int) -> str:
+def read_verbatim(path: str | Path, limit: int) -> str:
     """Return a file's text as it is, line ends and all; `surrogateescape` writes the same bytes again."""
     with open(path, "rb") as file:
-        data = b"".join(_limited(_chunks_of(file), limit))
+        data = b"".join(_limit_size(_chunks_of(file), limit))
     return data.decode("utf-8", "surrogateescape")
 
 
-def read_lines(path: str, limit: int, longest: int = LINE_MAX) -> Iterator[bytes | None]:
+def read_lines(path: str, limit: int, max_line_bytes: int = LINE_MAX) -> Iterator[bytes | None]:
     """Yield the lines of a file, or of standard input for `-`; None stands for one that is too long.
 
     Only a piece of the file is in memory. Raise Unreadable.
@@ -79,22 +79,22 @@ def read_lines(path: str, limit: int, longest: int = LINE_MAX) -> Iterator[bytes
     try:
         if path == "-" and sys.stdin is None:
             raise ValueError("standard input is closed")
-        with nullcontext(sys.stdin.buffer) if path == "-" else open(place(path), "rb") as file:
-            yield from lines(_limited(_unpacked(file), limit), longest)
+        with nullcontext(sys.stdin.buffer) if path == "-" else open(expand_path(path), "rb") as file:
+            yield from split_lines(_limit_size(_decompress(file), limit), max_line_bytes)
     except (OSError, ValueError) as error:
-        raise Unreadable(f"cannot be read ({_reason(error)})") from None
+        raise UnreadableError(f"cannot be read ({_reason(error)})") from None
 
 
-def lines(chunks: Iterable[bytes], longest: int) -> Iterator[bytes | None]:
+def split_lines(chunks: Iterable[bytes], max_line_bytes: int) -> Iterator[bytes | None]:
     """Yield each line of a stream as soon as it has come, or None if it is too long; raise Unreadable."""
     pending, is_skipping = b"", False
-    for chunk in _utf8(iter(chunks)):
+    for chunk in _to_utf8(iter(chunks)):
         # A log that was cut while its program wrote on begins with zero bytes.
         *ended, pending = (line.lstrip(b"\0") for line in (pending + chunk).split(b"\n"))
         for line in ended:
-            yield None if is_skipping or len(line) > longest else line.removesuffix(b"\r")
+            yield None if is_skipping or len(line) > max_line_bytes else line.removesuffix(b"\r")
             is_skipping = False
-        if len(pending) > longest:
+        if len(pending) > max_line_bytes:
             is_skipping = True
         if is_skipping:
             pending = b""
@@ -104,18 +104,18 @@ def lines(chunks: Iterable[bytes], longest: int) -> Iterator[bytes | None]:
 
 def _reason(error: Exception) -> str:
     """Return why a file can't be read; a service or a container may run as somebody else than its owner."""
-    reason = reason_of(error)
+    reason = describe_error(error)
     return f"{reason} for user {os.geteuid()}" if isinstance(error, PermissionError) else reason
 
 
-def _data_of(path: str | Path, limit: int) -> bytes:
+def _read_bytes(path: str | Path, limit: int) -> bytes:
     try:
-        with open(place(str(path)), "rb") as file:
-            data = b"".join(_utf8(_limited(_unpacked(file), limit)))
+        with open(expand_path(str(path)), "rb") as file:
+            data = b"".join(_to_utf8(_limit_size(_decompress(file), limit)))
     except (OSError, ValueError) as error:  # ValueError: a NUL in the path, or what the locale can't write
-        raise Unreadable(f"cannot be read ({_reason(error)})") from None
+        raise UnreadableError(f"cannot be read ({_reason(error)})") from None
     if data and not data.strip(b"\0"):
-        raise Unreadable("damaged: it has only zero bytes, as after a power cut")
+        raise UnreadableError("damaged: it has only zero bytes, as after a power cut")
     return data
 
 
@@ -124,10 +124,10 @@ def _chunks_of(file: Any) -> Iterator[bytes]:
         yield chunk
 
 
-def _unpacked(file: Any) -> Iterator[bytes]:
+def _decompress(file: Any) -> Iterator[bytes]:
     """Yield what is in a file, without what gzip, xz or bzip2 has made of it."""
     head = file.peek(1)
-    packer = next((name for begins, name in _PACKED.items() if head.startswith(begins)), "")
+    packer = next((name for begins, name in _COMPRESSION_MODULES.items() if head.startswith(begins)), "")
     if not packer:
         yield from _chunks_of(file)
         return
@@ -135,42 +135,42 @@ def _unpacked(file: Any) -> Iterator[bytes]:
     try:
         yield from _chunks_of(module.open(file))
     except (EOFError, OSError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
-        raise Unreadable(f"damaged ({error})") from None
+        raise UnreadableError(f"damaged ({error})") from None
 
 
-def _limited(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
+def _limit_size(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
     size = 0
     for chunk in chunks:
         size += len(chunk)
         if size > limit:
-            raise Unreadable(f"longer than {size_text(limit)}, the most that is read")
+            raise UnreadableError(f"longer than {format_size(limit)}, the most that is read")
         yield chunk
 
 
-def _begun(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
+def _peek_magic(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
     """Return enough of a stream to tell what it is, and all of it. Wait for no byte that isn't needed."""
     head = b""
     for chunk in chunks:
         head += chunk
-        if not any(len(head) < len(known) and known.startswith(head) for known in _BEGINNINGS):
+        if not any(len(head) < len(known) and known.startswith(head) for known in _MAGIC_NUMBERS):
             break
     return head, chain((head,), chunks)
 
 
-def _utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
+def _to_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
     """Take the byte-order mark off a stream, and turn UTF-16 into UTF-8."""
-    head, chunks = _begun(chunks)
-    for begins, what in _FOREIGN.items():
+    head, chunks = _peek_magic(chunks)
+    for begins, what in _UNSUPPORTED_FORMATS.items():
         if head.startswith(begins):
-            raise Unreadable(f"this is {what}")
+            raise UnreadableError(f"this is {what}")
     if head.startswith(_UTF32):
-        raise Unreadable("this is UTF-32; save it as UTF-8")
+        raise UnreadableError("this is UTF-32; save it as UTF-8")
     if head.startswith(_UTF16):
         yield from _from_utf16(chunks)
         return
     if 0 in head[:2] and 0 < max(head[:2]) < 128:
-        raise Unreadable("this is UTF-16 without a byte-order mark; save it as UTF-8")
-    yield next(chunks, b"").removeprefix(_MARK)
+        raise UnreadableError("this is UTF-16 without a byte-order mark; save it as UTF-8")
+    yield next(chunks, b"").removeprefix(_UTF8_BOM)
     yield from chunks
 
 
@@ -181,4 +181,6 @@ def _from_utf16(chunks: Iterator[bytes]) -> Iterator[bytes]:
             yield decoder.decode(chunk).encode()
         decoder.decode(b"", final=True)
     except UnicodeDecodeError as error:
-        raise Unreadable(f"damaged: this begins as UTF-16, but goes on otherwise ({error.reason})") from None
+        raise UnreadableError(
+            f"damaged: this begins as UTF-16, but goes on otherwise ({error.reason})"
+        ) from None

@@ -9,19 +9,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from gossip.util.formatting import cut
-from gossip.util.text_file import SETTINGS_MAX, Unreadable, read_text
-from gossip.util.typos import _QUOTES
+from gossip.util.formatting import abbreviate
+from gossip.util.text_file import SETTINGS_MAX, UnreadableError, read_text
+from gossip.util.typos import TYPOGRAPHIC_QUOTES
 
 # Reads TOML as people save it, and names the usual slips: another format, or a word processor's quotes.
 
-_PLACE: Final = re.compile(r"\(at line (\d+), column (\d+)\)")
+_ERROR_POSITION: Final = re.compile(r"\(at line (\d+), column (\d+)\)")
 # Python needs four times as long for a name with twice as many parts. No setting has three.
 _MANY_PARTS: Final = re.compile(r"(?<![\w-])(?:[\w-]++[ \t]*+\.[ \t]*+){100}")
 _STRING: Final = re.compile(r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'""")
 _FORMATS: Final = {"{": "JSON", "<": "XML or HTML", "---": "YAML"}
 # What is usually meant by what the parser says and, after a tab, the line with ‸ where it goes wrong.
-_SLIPS: Final = (
+_SYNTAX_HINTS: Final = (
     (r"Illegal character '\\n'.*\t", "a quote is missing at the end"),
     (r"Unclosed array.*\t", "a comma or ] is missing before"),
     (r"twice.*\t", "put the settings of a section together"),
@@ -45,45 +45,51 @@ def read_toml(
     """Return what a TOML file has, or raise Unreadable, which names the cause and the place."""
     try:
         text = read_text(path, SETTINGS_MAX)
-    except Unreadable as error:
-        raise Unreadable(f"{error}; expected a TOML file") from None
+    except UnreadableError as error:
+        raise UnreadableError(f"{error}; expected a TOML file") from None
     if not (may_be_empty or text.strip()):
-        raise Unreadable("is empty, as after a failed save; if it is to set nothing, write a comment into it")
+        raise UnreadableError(
+            "is empty, as after a failed save; if it is to set nothing, write a comment into it"
+        )
     return parse_toml(text, parse_float)
 
 
 def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str, Any]:
     if _MANY_PARTS.search(text):
-        raise Unreadable("not valid TOML: a name has more than 100 parts")
+        raise UnreadableError("not valid TOML: a name has more than 100 parts")
     try:
         return tomllib.loads(text, parse_float=parse_float)
     except (ValueError, RecursionError) as error:  # also for too long a number, or too deep nesting
         other = next((name for begins, name in _FORMATS.items() if text.lstrip().startswith(begins)), "")
-        why = f"this is {other}, not TOML" if other else f"not valid TOML: {_cause(text, str(error))}"
-        raise Unreadable(why) from None
+        why = (
+            f"this is {other}, not TOML"
+            if other
+            else f"not valid TOML: {_explain_syntax_error(text, str(error))}"
+        )
+        raise UnreadableError(why) from None
 
 
-def _cause(text: str, message: str) -> str:
+def _explain_syntax_error(text: str, message: str) -> str:
     """Say what the parser says, or better what is wrong at that place."""
-    found = _PLACE.search(message)
+    found = _ERROR_POSITION.search(message)
     number, column = (int(found[1]), int(found[2])) if found else (0, 1)
     lines = text.split("\n")
     # What isn't closed is only missed at the end of the file.
     for at, line in [(number, lines[number - 1])] if number else enumerate(lines, 1):
-        if stray := _stray(line, column - 1 if number else 0):
+        if stray := _describe_stray_character(line, column - 1 if number else 0):
             return f"line {at} has {stray}"
     line = lines[number - 1] if number else ""
     before, rest = line[: column - 1][-99:], line[column - 1 :].strip()[:99]
     place = f"{message}\t{before}‸{rest}"
-    hint = next((hint.format(rest[:1]) for slip, hint in _SLIPS if re.search(slip, place)), "")
-    return f"{cut(message)}; {hint}" if hint else cut(message)
+    hint = next((hint.format(rest[:1]) for slip, hint in _SYNTAX_HINTS if re.search(slip, place)), "")
+    return f"{abbreviate(message)}; {hint}" if hint else abbreviate(message)
 
 
-def _stray(line: str, column: int) -> str:
+def _describe_stray_character(line: str, column: int) -> str:
     """Name the character that a word processor or a web page has put into a line, or return nothing."""
     code = _STRING.sub("", line).partition("#")[0]
     for character in line[column : column + 1] + code:
-        if character in _QUOTES:
+        if character in TYPOGRAPHIC_QUOTES:
             return f"{character}, which is no quote in TOML"
         if not (character.isascii() or character.isalnum()):
             called = unicodedata.name(character, "character that nobody sees").lower()

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossip.core.text import printable, two_tags
+from gossip.core.text import printable, split_at_second_tag
 
-_QUOTES: Final = frozenset("“”„‟‘’‚‛«»‹›`´′″＂＇")  # of people, but of no shell and no format
+TYPOGRAPHIC_QUOTES: Final = frozenset("“”„‟‘’‚‛«»‹›`´′″＂＇")  # of people, but of no shell and no format
 
 
 # Slips in what people type: two tags in one, a colon for an equals sign, what word processors make of it.
 
 
-def slip_in_tag(tag: str) -> str:
+def find_tag_typo(tag: str) -> str:
     """Say why a tag that nobody has may be a slip, or return nothing."""
     name, equals, value = tag.partition("=")
     if (not equals and ":" in name) or value.startswith("="):
@@ -20,13 +20,13 @@ def slip_in_tag(tag: str) -> str:
     for text in (tag, name, value):
         if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
             return f"the quotes {text[0]} are a part of it; leave them out"
-    if two := two_tags(value):
+    if two := split_at_second_tag(value):
         both = f"--tag {name}={two[0]} --tag {two[1]}"
         return f"this is one tag; two are written {printable(both, 160)}"
-    return slip_in_text(name) or slip_in_text(value)
+    return find_quote_typo(name) or find_quote_typo(value)
 
 
-def slip_in_text(text: str) -> str:
+def find_quote_typo(text: str) -> str:
     """Name a quote that quotes nothing, because shells and formats know only straight ones."""
-    found = [word[at] for word in text.split() for at in (0, -1) if word[at] in _QUOTES]
+    found = [word[at] for word in text.split() for at in (0, -1) if word[at] in TYPOGRAPHIC_QUOTES]
     return f"{found[0]} is a part of it; quotes are written \" or '" if found else ""

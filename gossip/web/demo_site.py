@@ -10,23 +10,23 @@ from functools import partial
 from hmac import compare_digest
 from typing import Any, Protocol
 
-from gossip.api import Console, RunningNode
+from gossip.api import NodeApi, RunningNode
 from gossip.commands import as_text
-from gossip.commands.arguments import known
-from gossip.commands.completion import Candidate
-from gossip.commands.registry import CHANGE, ONE, Command, CommandError, Result, register
+from gossip.commands.arguments import resolve_node
+from gossip.commands.completion import Suggestion
+from gossip.commands.registry import CHANGE, ONE, Command, CommandError, CommandResult, register_command
 from gossip.core.text import printable
-from gossip.monitoring.http_pages import Page
-from gossip.web.event_feed import Feed
-from gossip.web.site import HEADERS, Environ, Refused, Site, given_in, json_page
+from gossip.monitoring.http_pages import HttpResponse
+from gossip.web.event_feed import EventFeed
+from gossip.web.site import HEADERS, Environ, RequestRefused, WebSite, json_page, parse_query_string
 
-_HEAD_ENDS = b"</title>\n"
+_TITLE_END = b"</title>\n"
 _BUTTONS = (
     b'<link rel="stylesheet" href="page/demo.css">\n<script type="module" src="page/demo.js"></script>\n'
 )
 
 
-class Stage(Protocol):
+class DemoControls(Protocol):
     """What can be done to the nodes of a demo. It calls `show` with the address of one that has changed.
 
     act: does something, or raises ValueError with a line for the user. props: what the pages' controls need.
@@ -38,42 +38,44 @@ class Stage(Protocol):
     def props(self) -> Mapping[str, Any]: ...
 
 
-class DemoSite(Site):
+class DemoSite(WebSite):
     """Answers browsers that look at the nodes of a demo, and lets those with the token act on its stage."""
 
-    def __init__(self, nodes: Sequence[RunningNode], stage: Stage, token: str, invitation: str = "") -> None:
+    def __init__(
+        self, nodes: Sequence[RunningNode], stage: DemoControls, token: str, invitation: str = ""
+    ) -> None:
         super().__init__(nodes, invitation)
-        self._stage, self._token = stage, token
-        self._feed = Feed(nodes, stage.props)
-        stage.show = self._feed.show_change
+        self._controls, self._token = stage, token
+        self._feed = EventFeed(nodes, stage.props)
+        stage.show = self._feed.publish_change
 
-    def _name(self, environ: Environ) -> str:
+    def _resource_name(self, environ: Environ) -> str:
         is_lesson = environ["PATH_INFO"] == "/" and environ["QUERY_STRING"] == "lesson"
-        return "lesson.html" if is_lesson else super()._name(environ)
+        return "lesson.html" if is_lesson else super()._resource_name(environ)
 
-    def _page(self, name: str, environ: Environ) -> Page:
+    def _serve(self, name: str, environ: Environ) -> HttpResponse:
         if name.startswith("do/"):
             return self._act(name.removeprefix("do/"), environ)
         if name == "stage":
-            return json_page(self._stage.props())
-        page = super()._page(name, environ)
+            return json_page(self._controls.props())
+        page = super()._serve(name, environ)
         if name == "machines.html":
-            return page._replace(body=page.body.replace(_HEAD_ENDS, _HEAD_ENDS + _BUTTONS, 1))
+            return page._replace(body=page.body.replace(_TITLE_END, _TITLE_END + _BUTTONS, 1))
         return page
 
-    def _act(self, name: str, environ: Environ) -> Page:
+    def _act(self, name: str, environ: Environ) -> HttpResponse:
         said = environ.get("HTTP_AUTHORIZATION", "")
         if not compare_digest(said.encode(), f"Bearer {self._token}".encode()):
-            raise Refused(
+            raise RequestRefused(
                 "403 Forbidden", "open the whole address that the demo has printed: it ends in a token"
             )
         if environ["REQUEST_METHOD"] != "POST":
-            raise Refused("405 Method Not Allowed", "expected POST")
+            raise RequestRefused("405 Method Not Allowed", "expected POST")
         try:
-            self._stage.act(name, given_in(environ))
+            self._controls.act(name, parse_query_string(environ))
         except ValueError as error:
-            raise Refused("409 Conflict", printable(str(error))) from None
-        return Page("200 OK", b"done\n", headers=HEADERS)
+            raise RequestRefused("409 Conflict", printable(str(error))) from None
+        return HttpResponse("200 OK", b"done\n", headers=HEADERS)
 
 
 # How each is typed, what it does, the act that the stage knows it by, and what follows.
@@ -87,26 +89,37 @@ _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
 )
 
 
-def offer_commands(stage: Stage) -> None:
+def register_demo_commands(stage: DemoControls) -> None:
     for usage, summary, act, given, done in _COMMANDS:
         name, _, what = usage.partition(" ")
         key, listed = ("rack", "racks") if what == "RACK" else ("node", "nodes")
-        handler, offers = partial(_run, stage, act, given, key, done), partial(_offers, stage, listed)
+        handler, offers = (
+            partial(_run_command, stage, act, given, key, done),
+            partial(_complete_target, stage, listed),
+        )
         is_rare = name not in ("kill", "cut")  # what these answer names the one that undoes it
-        register(Command(name, usage, summary, handler, offers, ONE, group=CHANGE, rare=is_rare))
+        register_command(Command(name, usage, summary, handler, offers, ONE, group=CHANGE, rare=is_rare))
 
 
-def _run(
-    stage: Stage, act: str, given: Mapping[str, str], key: str, done: str, console: Console, args: list[str]
-) -> Result:
-    whom = args[0] if key == "rack" else str(known(console, args[0]))
+def _run_command(
+    stage: DemoControls,
+    act: str,
+    given: Mapping[str, str],
+    key: str,
+    done: str,
+    console: NodeApi,
+    args: list[str],
+) -> CommandResult:
+    whom = args[0] if key == "rack" else str(resolve_node(console, args[0]))
     try:
         stage.act(act, {key: whom, **given})
     except ValueError as error:
-        raise CommandError(as_text.shown(str(error))) from None
+        raise CommandError(as_text.escape_text(str(error))) from None
     what = f"rack {args[0]}" if key == "rack" else args[0]
-    return Result((f"{what} {done.format(args[0])}",))
+    return CommandResult((f"{what} {done.format(args[0])}",))
 
 
-def _offers(stage: Stage, listed: str, console: Console, before: Sequence[str]) -> list[Candidate]:
-    return [] if before else [Candidate(each["name"], "") for each in stage.props()[listed]]
+def _complete_target(
+    stage: DemoControls, listed: str, console: NodeApi, before: Sequence[str]
+) -> list[Suggestion]:
+    return [] if before else [Suggestion(each["name"], "") for each in stage.props()[listed]]

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 
 from gossip.api import RunningNode
 from gossip.core.events import Event
-from gossip.core.views.models import ConvergenceView, former
-from gossip.core.views.timeline import lines_of
-from gossip.log.logger import EventLog, NodeLog, timestamp
+from gossip.core.views.models import ConvergenceView, filter_former_members
+from gossip.core.views.timeline import build_timeline
+from gossip.log.logger import EventLog, NodeLog, format_timestamp
 from gossip.util.slices import in_slices
 
 _BATCH_S = 0.05
-_SPREAD_S = 0.25  # how often the spread of a change is looked up
-_ALIVE_S = 5.0  # after so long without news, a sign of life finds out whether the browser is there
-_WAITING_MAX = 5000  # lines
-_PAST_MAX = 40  # things that happened before
-_DETAILS_MAX = 50  # events of level debug in _BATCH_S
+_CONVERGENCE_POLL_S = 0.25  # how often the spread of a change is looked up
+_HEARTBEAT_S = 5.0  # after so long without news, a sign of life finds out whether the browser is there
+_QUEUED_LINES_MAX = 5000  # lines
+_HISTORY_LINES_MAX = 40  # things that happened before
+_DEBUG_EVENTS_MAX = 50  # events of level debug in _BATCH_S
 
 
 class Viewer:
@@ -36,7 +36,7 @@ class Viewer:
 
     def __init__(self) -> None:
         self.lines: list[bytes] = []
-        self.has_news = Flag()
+        self.has_lines = Flag()
         self.is_behind = True  # it needs pictures
 
     def put(self, line: bytes) -> None:
@@ -44,19 +44,19 @@ class Viewer:
         if self.is_behind:
             return
         self.lines.append(line)
-        if len(self.lines) > _WAITING_MAX:
+        if len(self.lines) > _QUEUED_LINES_MAX:
             self.lines.clear()
             self.is_behind = True
-        self.has_news.set()
+        self.has_lines.set()
 
     def take(self) -> bytes:
         """Return the lines that wait, as one event."""
         lines, self.lines = self.lines, []
-        self.has_news.clear()
+        self.has_lines.clear()
         return b"data: [%s]\n\n" % b",".join(line.rstrip(b"\n") for line in lines) if lines else b""
 
 
-class Feed:
+class EventFeed:
     """Sends what happens at `nodes`; `props` returns what a demo's page needs for its controls."""
 
     def __init__(
@@ -65,19 +65,19 @@ class Feed:
         self._nodes, self._first = {str(node.address): node for node in nodes}, nodes[0]
         self._props = props
         self._viewers: set[Viewer] = set()
-        self._ends: list[Callable[[], None]] = []
-        self._details, self._details_since = 0, 0.0
+        self._unsubscribers: list[Callable[[], None]] = []
+        self._debug_count, self._debug_window_start = 0, 0.0
         self.render_dropped: Callable[[int], bytes] | None = None  # nothing is dropped on the way to `write`
         self._log = EventLog(self, "debug")
 
-    def _note(self, log: NodeLog, event: Event) -> None:
+    def _log_event(self, log: NodeLog, event: Event) -> None:
         """Log an event. Leave out most details if there are many: a liar can cause any number of them."""
         if event.level == "debug":
             now = time.monotonic()
-            if now > self._details_since + _BATCH_S:
-                self._details_since, self._details = now, 0
-            self._details += 1
-            if self._details > _DETAILS_MAX:
+            if now > self._debug_window_start + _BATCH_S:
+                self._debug_window_start, self._debug_count = now, 0
+            self._debug_count += 1
+            if self._debug_count > _DEBUG_EVENTS_MAX:
                 return
         log.emit(event)
 
@@ -86,19 +86,19 @@ class Feed:
         for viewer in self._viewers:
             viewer.put(line)
 
-    def show_change(self, address: str | None) -> None:
+    def publish_change(self, address: str | None) -> None:
         """Show what an act has changed that no line of a log tells: the controls, and whether a node runs."""
         if address in self._nodes:
-            self.write(_picture(self._nodes[address]))
+            self.write(_encode_picture(self._nodes[address]))
         if self._props is not None:
-            self.write(_line("stage", self._first, self._props()))
+            self.write(_encode_line("stage", self._first, self._props()))
 
-    def batches(self) -> Iterator[bytes]:
+    def stream(self) -> Iterator[bytes]:
         """Yield server-sent events until the browser leaves."""
         viewer = Viewer()
         if not self._viewers:
-            self._ends = [
-                node.watch(partial(self._note, self._log.bind(address)))
+            self._unsubscribers = [
+                node.watch(partial(self._log_event, self._log.bind(address)))
                 for address, node in self._nodes.items()
             ]
         self._viewers.add(viewer)
@@ -115,10 +115,10 @@ class Feed:
                 if spread is not None and spread != told:
                     fields = msgspec.to_builtins(spread)
                     del fields["since_s"]
-                    viewer.put(_line("spread", self._first, fields))
+                    viewer.put(_encode_line("spread", self._first, fields))
                     told = spread
                 is_open = spread is not None and spread.took_s is None
-                if viewer.has_news.wait(_SPREAD_S if is_open else _ALIVE_S):
+                if viewer.has_lines.wait(_CONVERGENCE_POLL_S if is_open else _HEARTBEAT_S):
                     gevent.sleep(_BATCH_S)
                     if said := viewer.take():
                         yield said
@@ -127,36 +127,36 @@ class Feed:
         finally:
             self._viewers.discard(viewer)
             if not self._viewers:
-                for end in self._ends:
+                for end in self._unsubscribers:
                     end()
 
     def _catch_up(self, viewer: Viewer) -> Iterator[bytes]:
         """Yield the past, a picture of each node, and what has happened since the first was made."""
         viewer.is_behind = False
-        past = lines_of(self._first.history.numbered())[-_PAST_MAX:]
+        past = build_timeline(self._first.history.entries_by_id())[-_HISTORY_LINES_MAX:]
         said = [{"at": each.at, "about": each.about[0], "text": f"{each.who} {each.what}"} for each in past]
         if said:
-            viewer.put(_line("past", self._first, {"lines": said}))
+            viewer.put(_encode_line("past", self._first, {"lines": said}))
         for node in list(self._nodes.values()):
-            viewer.put(_picture(node))
+            viewer.put(_encode_picture(node))
             gevent.sleep(0)
         if self._props is not None:
-            viewer.put(_line("stage", self._first, self._props()))
+            viewer.put(_encode_line("stage", self._first, self._props()))
         yield viewer.take()
 
 
-def _picture(node: RunningNode) -> bytes:
+def _encode_picture(node: RunningNode) -> bytes:
     status, members = node.status(), node.members()
-    seen = [*members, *former(node.blacklist())] if node.is_up else members[:1]
+    seen = [*members, *filter_former_members(node.blacklist())] if node.is_up else members[:1]
     rows = [
         (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags)
         for view in in_slices(seen)
     ]
     strategy = status.strategy if node.is_up else None
     runs = {"runs": node.is_up, "strategy": strategy, "trust": status.trust}
-    return _line("picture", node, {**runs, "rows": rows})
+    return _encode_line("picture", node, {**runs, "rows": rows})
 
 
-def _line(event: str, node: RunningNode, fields: Mapping[str, object]) -> bytes:
-    head = {"ts": timestamp(time.time_ns()), "event": event, "node": str(node.address)}
+def _encode_line(event: str, node: RunningNode, fields: Mapping[str, object]) -> bytes:
+    head = {"ts": format_timestamp(time.time_ns()), "event": event, "node": str(node.address)}
     return msgspec.json.encode({**head, **fields})

@@ -22,36 +22,36 @@ import gevent
 from gevent import subprocess
 from gevent.event import AsyncResult
 
-from gossip.config.arguments import whole
+from gossip.config.arguments import bounded_int
 from gossip.config.loader import ConfigError
 from gossip.core.settings import HttpSettings
-from gossip.monitoring.cross_site import refusal
-from gossip.monitoring.http_pages import Page
+from gossip.monitoring.cross_site import reject_cross_site
+from gossip.monitoring.http_pages import HttpResponse
 from gossip.monitoring.http_server import HttpServer
-from gossip.util.paths import place
-from gossip.util.terminal import discard, put
+from gossip.util.paths import expand_path
+from gossip.util.terminal import print_lines, redirect_to_null
 from gossip.web.site import Environ
 
 STATIC = Path(__file__).with_name("static")
 _SCRIPT = re.compile(r'<script type="module" src="page/(\w+)\.js"></script>\n')
 _STYLE = re.compile(r'<link rel="stylesheet" href="page/(\w+)\.css">\n')
 _ICON = re.compile(r'href="page/(\w+)\.svg"')
-_NO_WAY_OUT = "base-uri 'none'; form-action 'none'"
+_NO_NAVIGATION = "base-uri 'none'; form-action 'none'"
 _IMPORT = re.compile(r'^import \{([^}]*)\} from "\./(\w+)\.js";$', re.MULTILINE)
 _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const|let) (\w+))", re.MULTILINE)
 
 
-def bundle(name: str, data: Mapping[str, bytes]) -> bytes:
+def bundle_page(name: str, data: Mapping[str, bytes]) -> bytes:
     """Return the page `static/NAME.html` as one file; a script finds `data` compressed, in elements by id."""
     page = (STATIC / f"{name}.html").read_text("utf-8")
     styles = "".join((STATIC / f"{style}.css").read_text("utf-8") for style in _STYLE.findall(page))
     modules: dict[str, str] = {}
     for script in _SCRIPT.findall(page):
-        _add(script, modules)
+        _add_module(script, modules)
     code = "\n".join(modules.values())
     assert "</script" not in code and "</style" not in styles, "that would end the element"
     script, style = (f"'sha256-{_base64(sha256(text.encode()).digest())}'" for text in (code, styles))
-    policy = f"default-src 'none'; script-src {script}; style-src {style}; img-src data:; {_NO_WAY_OUT}"
+    policy = f"default-src 'none'; script-src {script}; style-src {style}; img-src data:; {_NO_NAVIGATION}"
     head = (
         f'<meta http-equiv="Content-Security-Policy" content="{policy}">\n'
         f'<style>{styles}</style>\n<script type="module">{code}</script>\n'
@@ -66,12 +66,12 @@ def bundle(name: str, data: Mapping[str, bytes]) -> bytes:
     return (page + "".join(held)).encode()
 
 
-def _add(name: str, modules: dict[str, str]) -> None:
+def _add_module(name: str, modules: dict[str, str]) -> None:
     """Add a module after all that it imports."""
     source = (STATIC / f"{name}.js").read_text("utf-8")
     for _, other in _IMPORT.findall(source):
         if other not in modules:
-            _add(other, modules)
+            _add_module(other, modules)
     exports = ", ".join(exported for _, exported in _EXPORT.findall(source))
     source = _IMPORT.sub(lambda found: f"const {{{found[1].replace(' as ', ': ')}}} = {found[2]}_js;", source)
     source = _EXPORT.sub(r"\1", source)
@@ -86,7 +86,7 @@ def _base64(data: bytes) -> str:
 
 
 _HOST = "127.0.0.1"
-_UNKNOWN = Page("404 Not Found", b"open the whole address that gossipd has printed\n")
+_NOT_FOUND = HttpResponse("404 Not Found", b"open the whole address that gossipd has printed\n")
 _HEADERS = (("Content-Security-Policy", "frame-ancestors 'none'"), ("X-Content-Type-Options", "nosniff"))
 
 
@@ -94,15 +94,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--html",
         metavar="FILE",
-        type=lambda text: Path(place(text)),
+        type=lambda text: Path(expand_path(text)),
         help="write the page to one file, to send it on; - is standard output",
     )
     parser.add_argument(
-        "--port", metavar="N", type=whole(0, 65_535), default=0, help="serve it at this port (default any)"
+        "--port",
+        metavar="N",
+        type=bounded_int(0, 65_535),
+        default=0,
+        help="serve it at this port (default any)",
     )
 
 
-def show(
+def write_or_serve(
     page: bytes, args: argparse.Namespace, others: Mapping[str, Callable[[], bytes]] | None = None
 ) -> int:
     """Write the page to `--html`, or serve it until Ctrl-C; raise ConfigError if that fails.
@@ -114,7 +118,7 @@ def show(
             sys.stdout.buffer.write(page)
             sys.stdout.buffer.flush()
         except BrokenPipeError:  # such as by `head`
-            discard(sys.stdout)
+            redirect_to_null(sys.stdout)
         return 0
     if args.html is not None:
         try:
@@ -122,23 +126,23 @@ def show(
         except OSError as error:
             raise ConfigError(f"--html {args.html}: can't be written ({error.strerror})") from None
         size = f"{len(page) / 1e6:.1f} MB" if len(page) > 1e5 else f"{len(page) / 1e3:.0f} kB"
-        put([f"{args.html}: {size}; any browser opens it"])
+        print_lines([f"{args.html}: {size}; any browser opens it"])
         return 0
 
-    private = Private(page, others or {})
+    private = PrivatePage(page, others or {})
     ended: AsyncResult[int] = AsyncResult()
     try:
         listen = HttpSettings(listen=f"{_HOST}:{args.port}")
-        server = HttpServer(lambda *_: _UNKNOWN, listen, lambda _: ended.set(1), private.answer)
+        server = HttpServer(lambda *_: _NOT_FOUND, listen, lambda _: ended.set(1), private.answer)
     except OSError as error:
         raise ConfigError(f"--port {args.port}: {error.strerror}") from None
     server.start(lambda _: None)
     url = f"http://{server.address}/"
-    put([f"see it:  {url}{private.token}", "Ctrl-C ends it"])
+    print_lines([f"see it:  {url}{private.token}", "Ctrl-C ends it"])
     if sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
         # In a process of its own: the module would hold up the server.
         none = subprocess.DEVNULL
-        browser = [sys.executable, "-m", "webbrowser", url + private.once]
+        browser = [sys.executable, "-m", "webbrowser", url + private.one_time_token]
         subprocess.Popen(browser, stdin=none, stdout=none, stderr=none)
     for number in (signal.SIGINT, signal.SIGTERM):
         gevent.signal_handler(number, ended.set, 0)
@@ -147,7 +151,7 @@ def show(
     return status
 
 
-class Private:
+class PrivatePage:
     """A page for those who know its address: other users of this machine can call the port, too.
 
     They can also see the address that a browser is started with. So that one works only once, and leads to
@@ -155,19 +159,19 @@ class Private:
     """
 
     def __init__(self, page: bytes, others: Mapping[str, Callable[[], bytes]]) -> None:
-        self.token, self.once = token_urlsafe(9), token_urlsafe(9)
+        self.token, self.one_time_token = token_urlsafe(9), token_urlsafe(9)
         self._page, self._others = page, others
         self._is_opened = False
 
-    def answer(self, environ: Environ) -> Page:
-        if refused := refusal(environ, ()):
+    def answer(self, environ: Environ) -> HttpResponse:
+        if refused := reject_cross_site(environ, ()):
             return refused
         asked = environ["PATH_INFO"].removeprefix("/").encode()
-        if not self._is_opened and compare_digest(asked, self.once.encode()):
+        if not self._is_opened and compare_digest(asked, self.one_time_token.encode()):
             self._is_opened = True
-            return Page("303 See Other", b"", headers=(("Location", f"/{self.token}"), *_HEADERS))
+            return HttpResponse("303 See Other", b"", headers=(("Location", f"/{self.token}"), *_HEADERS))
         if not compare_digest(asked, self.token.encode()):
-            return _UNKNOWN
+            return _NOT_FOUND
         other = self._others.get(environ.get("QUERY_STRING", ""))
         page = self._page if other is None else other()
-        return Page("200 OK", page, "text/html; charset=utf-8", _HEADERS)
+        return HttpResponse("200 OK", page, "text/html; charset=utf-8", _HEADERS)

@@ -36,10 +36,10 @@ from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
     HOST,
-    PATIENT,
+    LONG_TIMEOUTS,
     ROOT,
     RUNTIME,
-    LoudNode,
+    HeadlessNode,
     Node,
     environment,
     free_ports,
@@ -47,7 +47,7 @@ from tests.support.processes import (
     starting,
     wait_until,
 )
-from tests.support.tls import written
+from tests.support.tls import write_tls_files
 
 Offer = dict[str, Any]
 
@@ -291,7 +291,7 @@ def running() -> Offer:
         port, http, dns, other, nobody = free_ports(5)
         tell = f"exec:sh -c 'cat >{folder}/told; echo $GOSSIPD_JSON >{folder}/told.json'"
         hook = f"sh -c 'cat >{folder}/$GOSSIPD_EVENT.stdin; env -0 >{folder}/$GOSSIPD_EVENT.env'"
-        tls = written(Path(folder), mode="prefer")
+        tls = write_tls_files(Path(folder), mode="prefer")
         own = settings(
             hooks__run=json.dumps([f"{on}={hook}" for on in ON]),
             notify__urls=json.dumps([tell]),
@@ -304,7 +304,7 @@ def running() -> Offer:
             log__spool_dir=folder,
             **{f"tls__{key}": getattr(tls, key) for key in ("mode", "cert", "key", "ca")},
         )
-        node: Node = spawn(LoudNode, port, "--name", "one", "--tag", "role=lb", "--log-file", "-", *own)
+        node: Node = spawn(HeadlessNode, port, "--name", "one", "--tag", "role=lb", "--log-file", "-", *own)
         node.wait_event("control_opened")
         client = ending.enter_context(closing(Client(node.address)))
         client.ask(do="follow", json=True)
@@ -357,8 +357,8 @@ def operations() -> Offer:
             hooks__accept_from=HOST,
             notify__urls="exec:true",
         )
-        node: Node = spawn(LoudNode, port, "--name", "one", *own, *PATIENT)
-        peer: Node = spawn(Node, peer_port, "--name", "two", *TAGS, "--join", node.address, *PATIENT)
+        node: Node = spawn(HeadlessNode, port, "--name", "one", *own, *LONG_TIMEOUTS)
+        peer: Node = spawn(Node, peer_port, "--name", "two", *TAGS, "--join", node.address, *LONG_TIMEOUTS)
         node.wait_event("member_added", member=peer.address)
         for each in (node, peer):
             each.wait_event("control_opened")

@@ -7,7 +7,7 @@ import tomllib
 
 import pytest
 
-from gossip.config.loader import load_settings, value_of
+from gossip.config.loader import get_setting_value, load_settings
 from tests.compat.promises import Offer, broken, offered
 from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, unpack
 
@@ -41,7 +41,7 @@ def test_each_setting_is_accepted_and_has_its_value() -> None:
     settings = load_settings(path)
     for section, values in tomllib.loads(path.read_text()).items():
         for name, value in values.items():
-            found = value_of(settings, f"{section}.{name}")
+            found = get_setting_value(settings, f"{section}.{name}")
             meant = tuple(value) if isinstance(value, list) else value
             assert found == meant, f"{section}.{name} = {value} was a valid setting; now it means {found}"
 

@@ -10,7 +10,7 @@ import pytest
 from gossip.sim import scenario
 from tests.compat.released_version import Version051, unpack
 from tests.support import fork_server
-from tests.support.processes import HOST, PATIENT, Node, environment, free_ports, wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
 
 both_directions = pytest.mark.parametrize(
     ("tool_version", "node_version"),
@@ -51,7 +51,7 @@ def wait_for_states(nodes, expected):
 
 def start_web_nodes(spawn, version):
     ports = free_ports(2)
-    options = ["--tag", "role=web", "--tag", "http=8080", "--join", f"{HOST}:{ports[0]}", *PATIENT]
+    options = ["--tag", "role=web", "--tag", "http=8080", "--join", f"{HOST}:{ports[0]}", *LONG_TIMEOUTS]
     nodes = [
         spawn(version, port, "--name", f"web-{number}", *options) for number, port in enumerate(ports, 1)
     ]
@@ -73,7 +73,17 @@ def test_secrets_and_passes_work_across_versions_and_can_be_rotated(
     ports = free_ports(3)
     members = {"a": (tool_version, secret), "b": (node_version, secret), "c": (node_version, node_pass)}
     nodes = [
-        spawn(version, port, "--name", name, "--secret", str(file), "--join", f"{HOST}:{ports[0]}", *PATIENT)
+        spawn(
+            version,
+            port,
+            "--name",
+            name,
+            "--secret",
+            str(file),
+            "--join",
+            f"{HOST}:{ports[0]}",
+            *LONG_TIMEOUTS,
+        )
         for port, (name, (version, file)) in zip(ports, members.items(), strict=True)
     ]
     wait_for_states(nodes, dict.fromkeys(members, 0))
@@ -127,5 +137,5 @@ def test_the_scenarios_of_the_release_are_accepted_and_still_shipped(release):
     files = sorted((release / "config" / "scenarios").iterdir())
     assert len(files) == 15
     for file in files:
-        assert scenario.read(file).scenario.nodes > 1
-        assert file.stem in scenario.shipped()
+        assert scenario.read_scenario_file(file).scenario.nodes > 1
+        assert file.stem in scenario.list_shipped_scenarios()

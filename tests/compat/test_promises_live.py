@@ -19,7 +19,7 @@ from tests.compat.released_version import (
     Version051,
     run_there,
 )
-from tests.support.processes import HOST, LoudNode, Node, Spawn, free_ports, settings, wait_until
+from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings, wait_until
 
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
@@ -120,7 +120,7 @@ def test_a_node_of_the_released_version_serves_todays_programs(
 def test_a_data_folder_of_the_released_version_opens_whole(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:
-    peer: Node = spawn(LoudNode, free_ports(1)[0], "--name", "peer")
+    peer: Node = spawn(HeadlessNode, free_ports(1)[0], "--name", "peer")
     port, sink, blocked = free_ports(3)
     own = settings(node__data_dir=tmp_path / "data", log__sinks=f"tcp://{HOST}:{sink}", log__retry_max_s=0.5)
     old: Node = spawn(released, port, "--name", "web-1", *own, "--join", peer.address)

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 import gossip.commands  # noqa: F401  registers the commands
-from gossip.cli.main import _as_meant, main
+from gossip.cli.main import _normalize_argv, main
 from gossip.commands import registry
-from gossip.config.arguments import Parser
-from gossip.config.loader import load_rereadable
+from gossip.config.arguments import CommandLineParser
+from gossip.config.loader import load_reloadable_settings
 from tests.support import fork_server
 from tests.support.doc_sessions import follow_in, needs, typed_steps
 from tests.support.processes import GOSSIPD, HOST, ROOT, Node, free_ports, starting
@@ -53,26 +53,26 @@ class Parsed(Exception):
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_every_command_is_taken(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def parse(parser: Parser, argv: Any) -> None:
+    def parse(parser: CommandLineParser, argv: Any) -> None:
         parse_args(parser, argv)
         raise Parsed
 
-    parse_args = Parser.parse_args
-    monkeypatch.setattr(Parser, "parse_args", parse)
+    parse_args = CommandLineParser.parse_args
+    monkeypatch.setattr(CommandLineParser, "parse_args", parse)
     for words in shown_commands(page):
         if words == ["call"]:  # in a sentence about it
             continue
-        words = [*_as_meant(words)]
+        words = [*_normalize_argv(words)]
         if words[:1] == ["call"]:
             command, *rest = words[1:]
             if rest[-2:-1] == ["--socket"]:
                 del rest[-2:]
-            registry._parse(registry.find(command), rest)
+            registry._parse_arguments(registry.find_command(command), rest)
             continue
         with pytest.raises(Parsed):
             main(words)
         given = [after for word, after in pairwise(words) if word == "--set"]
-        load_rereadable(None, given, {})
+        load_reloadable_settings(None, given, {})
 
 
 def part(page: str, heading: str) -> str:

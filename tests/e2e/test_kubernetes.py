@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import kubernetes_validate
 import pytest
 
-from tests.support.hosts.network import why_not
+from tests.support.hosts.network import find_skip_reason
 from tests.support.pods import USER, Pod, Pods, container, documents, pods
 from tests.support.processes import wait_until
 
 
 @pytest.fixture
 def cluster() -> Iterator[Pods]:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     with pods() as made:
         yield made

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 # What was fetched once stays there: Debians, and programs of conda-forge.
-KEPT = Path(os.environ.get("GOSSIPD_OUTSIDE", "/var/tmp/gossipd-outside"))
+CACHE_DIR = Path(os.environ.get("GOSSIPD_OUTSIDE", "/var/tmp/gossipd-outside"))
 _PATH = f"{os.environ['PATH']}:/usr/local/bin:/usr/sbin:/sbin"
 
 
@@ -26,17 +26,17 @@ def debian(program: str, package: str = "") -> str:
 
 def conda(package: str, program: str) -> Path:
     """Return the path of a program of conda-forge."""
-    home = KEPT / package
+    home = CACHE_DIR / package
     if not (home / "bin" / program).exists() and shutil.which("micromamba", path=_PATH) is None:
         pytest.skip(f"{program} is missing, and so is micromamba, which would fetch it from conda-forge")
     create = ["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", package]
-    return fetched(home / "bin" / program, create)
+    return fetch_once(home / "bin" / program, create)
 
 
-def fetched(path: Path, *commands: Sequence[str | Path]) -> Path:
+def fetch_once(path: Path, *commands: Sequence[str | Path]) -> Path:
     """Return a path that is kept for later runs; if it isn't there yet, these commands make it."""
-    KEPT.mkdir(parents=True, exist_ok=True)
-    with (KEPT / f"{path.relative_to(KEPT).parts[0]}.lock").open("w") as lock:
+    CACHE_DIR.mkdir(parents=True, exist_ok=True)
+    with (CACHE_DIR / f"{path.relative_to(CACHE_DIR).parts[0]}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # another run may be at it
         if not path.exists():
             print(f"fetching {path.name} ...", file=sys.stderr, flush=True)
@@ -49,7 +49,7 @@ def fetched(path: Path, *commands: Sequence[str | Path]) -> Path:
     return path
 
 
-def as_root() -> None:
+def require_root() -> None:
     """Skip the test for all but root."""
     if os.geteuid():
         pytest.skip("needs root")

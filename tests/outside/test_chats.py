@@ -19,14 +19,14 @@ from tests.outside.programs import conda, debian
 from tests.support.processes import (
     GOSSIPD,
     HOST,
-    LoudNode,
+    HeadlessNode,
     Spawn,
     environment,
     free_ports,
     settings,
     wait_until,
 )
-from tests.support.tls import authority
+from tests.support.tls import named_ca
 
 TEXT_BYTES = 4096  # longer messages become files, where these are allowed
 MACHINES, SERVICES = 7, 6
@@ -39,8 +39,8 @@ class Ntfy:
         port, secure = free_ports(2)
         self.url, self.secure_url = f"http://{HOST}:{port}", f"https://localhost:{secure}"
         self.ca, pem, config = folder / "ca.pem", folder / "site.pem", folder / "server.yml"
-        authority("Ours").cert_pem.write_to_path(self.ca)
-        authority("Ours").issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(pem)
+        named_ca("Ours").cert_pem.write_to_path(self.ca)
+        named_ca("Ours").issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(pem)
         config.write_text(
             f'listen-http: "{HOST}:{port}"\nlisten-https: "{HOST}:{secure}"\n'
             f'key-file: "{pem}"\ncert-file: "{pem}"\n'
@@ -97,12 +97,12 @@ def test_a_death_and_dozens_of_failing_services_reach_phones(
     ports = free_ports(MACHINES + 2)
     broken = tmp_path / "broken"
     check = f"exec:sh -c 'test ! -e {broken} || {{ echo x; exit 1; }}'"
-    nodes = [spawn(LoudNode, ports[0], "--name", "watcher", *phone)]
+    nodes = [spawn(HeadlessNode, ports[0], "--name", "watcher", *phone)]
     for nth, port in enumerate(ports[1:]):
         services = range(SERVICES if nth < MACHINES else 0)
         more = settings(**{f"checks__{nth}{service}": check for service in services}, health__every_s=2)
         name = f"web-{nth}-{'ü' * 50}"
-        nodes.append(spawn(LoudNode, port, "--join", f"{HOST}:{ports[0]}", "--name", name, *more))
+        nodes.append(spawn(HeadlessNode, port, "--join", f"{HOST}:{ports[0]}", "--name", name, *more))
     for node in nodes[1:]:
         nodes[0].wait_event("member_added", member=node.address)
     heard = ntfy.listen("topic")

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import KEPT, as_root, conda, debian, fetched
+from tests.outside.programs import CACHE_DIR, conda, debian, fetch_once, require_root
 from tests.support.processes import ROOT, wait_until
 
 NETWORK = f"gossipd-docker-{os.getpid()}"
@@ -80,9 +80,9 @@ class Docker:
 
     def _make_base(self) -> None:
         packages = "--include=python3,python3-pip,python-is-python3"
-        image = KEPT / "python-image.tar"
-        new = KEPT / "new-python-image.tar"
-        fetched(
+        image = CACHE_DIR / "python-image.tar"
+        new = CACHE_DIR / "new-python-image.tar"
+        fetch_once(
             image,
             ["mmdebstrap", "--quiet", "--variant=minbase", packages, "bookworm", new],
             ["mv", new, image],
@@ -115,7 +115,7 @@ class Docker:
 
 @pytest.fixture(scope="module")
 def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Docker]:
-    as_root()
+    require_root()
     with ExitStack() as end:
         home = tmp_path_factory.mktemp("docker")
         end.callback(shutil.rmtree, home)

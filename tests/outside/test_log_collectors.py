@@ -18,19 +18,26 @@ from typing import Any
 
 import pytest
 
-from tests.outside.programs import KEPT, conda
-from tests.support.log.collectors import SAMPLES, Ship, as_lines, every_event, send_all, shipping
+from tests.outside.programs import CACHE_DIR, conda
+from tests.support.log.collectors import (
+    SAMPLES,
+    ShippingLogFactory,
+    as_lines,
+    sample_events,
+    send_all,
+    shipping_logs,
+)
 from tests.support.peers import until
 from tests.support.processes import HOST, free_ports, wait_until
 
-EVENTS = {event["id"]: event for event in every_event()}
+EVENTS = {event["id"]: event for event in sample_events()}
 # Elasticsearch can't have a tag or check `app` beside `app.a` until somebody chooses another type for them.
 TAGGED = {name: {"type": "flat_object"} for name in ("tags", "previous_tags", "failing")}
 
 
 @pytest.fixture
-def ship() -> Iterator[Ship]:
-    with shipping() as start:
+def ship() -> Iterator[ShippingLogFactory]:
+    with shipping_logs() as start:
         yield start
 
 
@@ -77,7 +84,7 @@ class Search:
 def search() -> Iterator[Search]:
     """Run one as an ordinary user: it refuses to be root's."""
     opensearch = conda("opensearch", "opensearch")
-    home = KEPT / "opensearch" / "libexec" / "opensearch"
+    home = CACHE_DIR / "opensearch" / "libexec" / "opensearch"
     (home / "plugins").mkdir(exist_ok=True)
     port, other = free_ports(2)
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
@@ -98,7 +105,7 @@ def search() -> Iterator[Search]:
             "PATH": os.environ["PATH"],
             "HOME": folder,
             "OPENSEARCH_TMPDIR": folder,
-            "OPENSEARCH_JAVA_HOME": str(KEPT / "opensearch" / "lib" / "jvm"),
+            "OPENSEARCH_JAVA_HOME": str(CACHE_DIR / "opensearch" / "lib" / "jvm"),
             "OPENSEARCH_PATH_CONF": str(config),
             "OPENSEARCH_JAVA_OPTS": "-Xms512m -Xmx512m",
         }
@@ -184,7 +191,7 @@ class FluentBit:
         self._running.wait(60)
 
 
-def test_fluent_bit_writes_each_event_as_it_was(ship: Ship, tmp_path: Path) -> None:
+def test_fluent_bit_writes_each_event_as_it_was(ship: ShippingLogFactory, tmp_path: Path) -> None:
     collector = FluentBit(tmp_path)
     try:
         send_all(ship(tmp_path / "spool", collector.url), EVENTS.values())
@@ -196,7 +203,9 @@ def test_fluent_bit_writes_each_event_as_it_was(ship: Ship, tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_fluent_bit_brings_each_event_to_elasticsearch(ship: Ship, tmp_path: Path, search: Search) -> None:
+def test_fluent_bit_brings_each_event_to_elasticsearch(
+    ship: ShippingLogFactory, tmp_path: Path, search: Search
+) -> None:
     search.install(**TAGGED)
     options = {"name": "opensearch", "match": "*", "host": HOST, "port": search.port, "index": "gossipd"}
     options |= {"id_key": "id", "suppress_type_name": "on"}
@@ -230,7 +239,7 @@ def victoria_logs(tmp_path: Path) -> Iterator[int]:
     ],
 )
 def test_victoria_logs_finds_each_event_in_either_format(
-    url: str, ship: Ship, tmp_path: Path, victoria_logs: int
+    url: str, ship: ShippingLogFactory, tmp_path: Path, victoria_logs: int
 ) -> None:
     where = f"{HOST}:{victoria_logs}"
     send_all(ship(tmp_path / "spool", url.format(where)), EVENTS.values())

@@ -16,9 +16,9 @@ from packaging.requirements import Requirement
 from tests.support.processes import (
     DEADLINE_S,
     HOST,
-    PATIENT,
+    LONG_TIMEOUTS,
     ROOT,
-    LoudNode,
+    HeadlessNode,
     Process,
     environment,
     free_ports,
@@ -68,11 +68,11 @@ def programs(tmp_path_factory):
 
 @pytest.fixture
 def start_node(programs, spawn):
-    class InstalledNode(LoudNode):
+    class InstalledNode(HeadlessNode):
         program = (str(programs / "gossipd"),)
 
     def start(*options):
-        node = spawn(InstalledNode, free_ports(1)[0], *options, *PATIENT)
+        node = spawn(InstalledNode, free_ports(1)[0], *options, *LONG_TIMEOUTS)
         node.wait_event("control_opened")
         return node
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from gossip.deploy.layout import COPIED
-from gossip.deploy.program_files import own_files
-from tests.support.deploy.containers import Machine, Site, machines
+from gossip.deploy.layout import MANUAL_INSTALL_GLOBS
+from gossip.deploy.program_files import source_files
+from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.processes import ROOT, wait_until
 
 DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
@@ -47,7 +47,7 @@ def built(source: Path) -> Path:
 def package() -> Path:
     """Give today's package: the one in dist/, if nothing has changed since."""
     sources = [
-        *own_files().values(),
+        *source_files().values(),
         *(ROOT / "deb").iterdir(),
         *ROOT.glob("requirements*.txt"),
         *ROOT.glob("requirements/*.txt"),
@@ -58,46 +58,46 @@ def package() -> Path:
 
 
 @pytest.fixture
-def site() -> Iterator[Site]:
-    with machines() as site:
+def site() -> Iterator[ContainerSite]:
+    with container_hosts() as site:
         yield site
 
 
 @pytest.fixture
-def machine(site: Site) -> Machine:
+def machine(site: ContainerSite) -> ContainerHost:
     (machine,) = site
     return machine
 
 
 @pytest.fixture(scope="module")
-def packaged(package: Path) -> Iterator[Machine]:
+def packaged(package: Path) -> Iterator[ContainerHost]:
     """Give a machine that has the package. Tests of one process share it."""
-    with machines() as site:
+    with container_hosts() as site:
         (machine,) = site
-        machine.run(f"{INSTALL} {machine.put(package)}")
+        machine.run(f"{INSTALL} {machine.upload(package)}")
         yield machine
 
 
 @pytest.fixture
-def serving(packaged: Machine) -> Machine:
+def serving(packaged: ContainerHost) -> ContainerHost:
     """Give a machine with a new service, whose node has state 7."""
     packaged.run(f"gossipd uninstall --purge; gossipd install --listen {packaged.ip}; gossipd call state 7")
     return packaged
 
 
-def state_of(machine: Machine) -> str:
+def state_of(machine: ContainerHost) -> str:
     """Return the state that the node tells of itself, or nothing."""
     row = machine.run("gossipd call members", status=None).splitlines()[-1].split()
     return row[row.index(f"{machine.ip}:5001") + 1] if f"{machine.ip}:5001" in row else ""
 
 
-def has_restarted(machine: Machine, before: str) -> bool:
+def has_restarted(machine: ContainerHost, before: str) -> bool:
     """Return whether the service has another process than before, and is up."""
     shown = machine.run("systemctl show --property=MainPID gossipd")
     return shown != before and machine.run("systemctl is-active gossipd", status=None) == "active\n"
 
 
-def assert_kept(machine: Machine, key: str) -> None:
+def assert_kept(machine: ContainerHost, key: str) -> None:
     """Hold a node against what it was before another version took over."""
     wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
     assert "10.9.0.77:5001" in machine.run("gossipd call blacklist")
@@ -105,12 +105,12 @@ def assert_kept(machine: Machine, key: str) -> None:
     assert state_of(machine) == "7" and machine.run(KEY) == key
 
 
-def nobody_is_left(machine: Machine) -> bool:
+def nobody_is_left(machine: ContainerHost) -> bool:
     """Return whether there is neither a user nor a group, nor a program that a hook has started."""
     return "gossipd" not in machine.run("getent passwd; getent group") and "sleep" not in machine.run("ps -e")
 
 
-def edit(machine: Machine, *lines: str) -> None:
+def edit(machine: ContainerHost, *lines: str) -> None:
     """Change the unit as `systemctl edit gossipd` does."""
     text = "\n".join(["[Service]", *lines, ""])
     machine.run(
@@ -119,10 +119,10 @@ def edit(machine: Machine, *lines: str) -> None:
     machine.run("systemctl daemon-reload")
 
 
-def test_a_package_is_installed_set_up_reloaded_and_purged(machine: Machine, package: Path) -> None:
+def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHost, package: Path) -> None:
     before = machine.run(FIND)
     machine.run("groupadd gossipd")  # for those who may read
-    machine.run(f"{INSTALL} {machine.put(package)}")
+    machine.run(f"{INSTALL} {machine.upload(package)}")
     assert (
         machine.run("systemctl is-enabled gossipd; systemctl is-active gossipd", 3) == "enabled\ninactive\n"
     )
@@ -157,20 +157,22 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: Machine, pac
     assert machine.run(FIND) == before and nobody_is_left(machine)
 
 
-def test_by_ssh_the_same_is_gone_after_a_purge(site: Site, machine: Machine) -> None:
+def test_by_ssh_the_same_is_gone_after_a_purge(site: ContainerSite, machine: ContainerHost) -> None:
     machine.run("mkdir /var/lib/gossipd; mount -t tmpfs tmpfs /var/lib/gossipd")  # a disk of its own
     before = machine.run(FIND)
     machine.run("cat >/usr/local/bin/hook; chmod +x /usr/local/bin/hook", text=LEAVES_A_PROGRAM)
     hook = "hooks.run=member-join=/usr/local/bin/hook"
-    assert "1 of 1 failed" not in site.type(f"gossipd install --set {hook} root@{machine.ip}")
-    site.type(f"timeout 60 gossipd --no-shell --listen {site.ip}:5001 --join {machine.ip} >/dev/null 2>&1 &")
+    assert "1 of 1 failed" not in site.run_as_operator(f"gossipd install --set {hook} root@{machine.ip}")
+    site.run_as_operator(
+        f"timeout 60 gossipd --no-shell --listen {site.ip}:5001 --join {machine.ip} >/dev/null 2>&1 &"
+    )
     wait_until(lambda: "sleep" in machine.run("ps -e"), "the hook didn't run")
     edit(machine, "Environment=LANG=C.UTF-8")
-    site.type(f"gossipd uninstall --purge root@{machine.ip}")
+    site.run_as_operator(f"gossipd uninstall --purge root@{machine.ip}")
     assert machine.run(f"{FIND}; ls /var/lib/gossipd") == before and nobody_is_left(machine)
 
 
-def test_a_node_comes_back_with_its_state_whatever_ends_it(serving: Machine) -> None:
+def test_a_node_comes_back_with_its_state_whatever_ends_it(serving: ContainerHost) -> None:
     edit(serving, "WatchdogSec=2", "RestartSec=0")
     serving.run("systemctl restart gossipd")  # which also saves it
     for signal in ("KILL", "STOP"):
@@ -183,25 +185,25 @@ def test_a_node_comes_back_with_its_state_whatever_ends_it(serving: Machine) -> 
     assert state_of(serving) == "7"
 
 
-def test_the_umask_of_a_machine_neither_hides_the_program_nor_opens_it(site: Site) -> None:
+def test_the_umask_of_a_machine_neither_hides_the_program_nor_opens_it(site: ContainerSite) -> None:
     private, open_to_all = both = [*site, *site.add(1)]
     for machine, umask in ((private, "077"), (open_to_all, "000")):
         machine.run(f"sed -i 's/^UMASK.*/UMASK {umask}/' /etc/login.defs")
         machine.run("echo 'session optional pam_umask.so' >>/etc/pam.d/common-session")
-        assert site.type(f"ssh root@{machine.ip} umask").split()[0] == f"0{umask}"
-    site.type(f"gossipd install {' '.join(f'root@{machine.ip}' for machine in both)}")
+        assert site.run_as_operator(f"ssh root@{machine.ip} umask").split()[0] == f"0{umask}"
+    site.run_as_operator(f"gossipd install {' '.join(f'root@{machine.ip}' for machine in both)}")
     for machine in both:
         assert machine.run("runuser -u www-data -- gossipd --version").startswith("gossipd ")
         assert machine.run("find /opt /etc/gossipd /usr/local /var/lib/gossipd -perm -o+w -not -type l") == ""
 
 
-def test_a_full_disk_stops_an_upgrade_but_not_the_node(serving: Machine, package: Path) -> None:
+def test_a_full_disk_stops_an_upgrade_but_not_the_node(serving: ContainerHost, package: Path) -> None:
     settings = serving.run("cat /etc/gossipd/gossipd.toml")
     serving.run("systemctl restart gossipd; fallocate --length $(df --output=avail -B1 / | tail -1) /full")
     assert "the disk is full" in serving.run("gossipd install --name web-1", status=1)
     upgrade = f"{INSTALL} --reinstall /root/{package.name}"
     assert "No space left" in serving.run(upgrade, status=100)
-    assert "the disk is full" in serving.site.type(f"gossipd install root@{serving.ip}", status=1)
+    assert "the disk is full" in serving.site.run_as_operator(f"gossipd install root@{serving.ip}", status=1)
     serving.run("systemctl restart gossipd")
     assert serving.run("cat /etc/gossipd/gossipd.toml") == settings and state_of(serving) == "7"
     serving.run(f"rm /full; {upgrade}; gossipd install --name web-1")
@@ -210,17 +212,17 @@ def test_a_full_disk_stops_an_upgrade_but_not_the_node(serving: Machine, package
 
 @pytest.mark.long
 def test_a_package_takes_over_from_an_installation_without_one(
-    site: Site, machine: Machine, package: Path
+    site: ContainerSite, machine: ContainerHost, package: Path
 ) -> None:
-    site.type(f"gossipd install --name web-1 root@{machine.ip}")
+    site.run_as_operator(f"gossipd install --name web-1 root@{machine.ip}")
     machine.run("gossipd call state 7")
-    machine.run(f"{INSTALL} {machine.put(package)}")
+    machine.run(f"{INSTALL} {machine.upload(package)}")
     assert "ExecStart=/usr/lib/gossipd/" in machine.run("systemctl cat gossipd")
     assert machine.run("command -v gossipd; ls /opt") == "/usr/bin/gossipd\n"
     wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
 
 
-def test_settings_stay_where_a_link_leads_and_close_to_others(serving: Machine) -> None:
+def test_settings_stay_where_a_link_leads_and_close_to_others(serving: ContainerHost) -> None:
     serving.run(
         "cd /etc/gossipd; mv gossipd.toml /srv; chmod 644 /srv/gossipd.toml; ln -s /srv/gossipd.toml ."
     )
@@ -231,7 +233,7 @@ def test_settings_stay_where_a_link_leads_and_close_to_others(serving: Machine) 
     assert "changed" not in serving.run("gossipd install")
 
 
-def test_a_failed_start_tells_its_own_reason(serving: Machine) -> None:
+def test_a_failed_start_tells_its_own_reason(serving: ContainerHost) -> None:
     edit(serving, "ExecStart=", "ExecStart=/usr/bin/python3 /opt/gossipd/lib/gossipd.py")
     said = serving.run("gossipd install --name web-1", status=1)
     assert "can't open file '/opt/gossipd/lib/gossipd.py'" in said and "override.conf" in said
@@ -253,25 +255,25 @@ def source_of(commit: str, home: Path) -> Path:
     return folder
 
 
-def copy_by_hand(machine: Machine, source: Path) -> None:
+def copy_by_hand(machine: ContainerHost, source: Path) -> None:
     """Put a version into /opt/gossipd as the first manual said, with a Python that has what it needs."""
     packed = source.parent / "copied.tar"
-    names = [path.name for name in COPIED if name != ".venv" for path in source.glob(name)]
+    names = [path.name for name in MANUAL_INSTALL_GLOBS if name != ".venv" for path in source.glob(name)]
     subprocess.run(["tar", "-C", source, "-cf", packed, *names], check=True)
     subprocess.run(["tar", "-C", DEB, "-rf", packed, "--transform=s,^lib,.venv/lib,", "lib"], check=True)
-    machine.run(f"mkdir -p /opt/gossipd && tar -C /opt/gossipd -xf {machine.put(packed)}")
+    machine.run(f"mkdir -p /opt/gossipd && tar -C /opt/gossipd -xf {machine.upload(packed)}")
     machine.run("python3 -m venv --without-pip /opt/gossipd/.venv")
 
 
 @pytest.mark.long
 def test_the_last_release_is_upgraded_and_taken_back_by_packages(
-    machine: Machine, package: Path, tmp_path: Path
+    machine: ContainerHost, package: Path, tmp_path: Path
 ) -> None:
-    older = machine.put(built(source_of(SECOND, tmp_path)), "gossipd_older.deb")
+    older = machine.upload(built(source_of(SECOND, tmp_path)), "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
-    for each in (machine.put(package), older):
+    for each in (machine.upload(package), older):
         machine.run(f"{INSTALL} {each}")
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
@@ -280,7 +282,7 @@ def test_the_last_release_is_upgraded_and_taken_back_by_packages(
 
 @pytest.mark.long
 def test_the_first_release_is_upgraded_by_ssh_taken_back_and_upgraded_by_a_package(
-    site: Site, machine: Machine, package: Path, tmp_path: Path
+    site: ContainerSite, machine: ContainerHost, package: Path, tmp_path: Path
 ) -> None:
     first = source_of(FIRST, tmp_path)
     copy_by_hand(machine, first)
@@ -299,35 +301,35 @@ def test_the_first_release_is_upgraded_by_ssh_taken_back_and_upgraded_by_a_packa
         machine.run(f"{call} {command} --socket /run/gossipd/control.sock")
     machine.run("systemctl restart gossipd")
     key = machine.run(KEY)
-    site.type(f"gossipd install root@{machine.ip}")
+    site.run_as_operator(f"gossipd install root@{machine.ip}")
     assert_kept(machine, key)
     machine.run(f"{call} members --socket /run/gossipd/control.sock")  # scripts go on
     machine.run(f"{start} systemctl restart gossipd")
     assert_kept(machine, key)
-    machine.run(f"{INSTALL} {machine.put(package)}")
+    machine.run(f"{INSTALL} {machine.upload(package)}")
     assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
     assert machine.run(FIND) == "" and nobody_is_left(machine)
 
 
 @pytest.mark.long
-def test_a_machine_is_replaced_by_one_with_its_data(site: Site, machine: Machine) -> None:
+def test_a_machine_is_replaced_by_one_with_its_data(site: ContainerSite, machine: ContainerHost) -> None:
     (newer,) = site.add(1)
-    site.type(f"gossipd install --name web-1 root@{machine.ip}")
+    site.run_as_operator(f"gossipd install --name web-1 root@{machine.ip}")
     machine.run("gossipd call state 7; systemctl stop gossipd")
     key = machine.run(KEY).partition(":")[2]
     newer.run("useradd --system somebody")  # so the users have other numbers
     packed = site.home / "data.tar"
-    site.type(f"ssh root@{machine.ip} tar -C /var/lib -c gossipd >{packed}")
-    newer.run(f"tar -C /var/lib -xf {newer.put(packed)}")
-    site.type(f"gossipd install --name web-1 root@{newer.ip}")
+    site.run_as_operator(f"ssh root@{machine.ip} tar -C /var/lib -c gossipd >{packed}")
+    newer.run(f"tar -C /var/lib -xf {newer.upload(packed)}")
+    site.run_as_operator(f"gossipd install --name web-1 root@{newer.ip}")
     assert state_of(newer) == "7"
     newer.run("systemctl restart gossipd")
     assert newer.run(KEY).partition(":")[2] == key
 
 
 @pytest.mark.long
-def test_the_unit_names_the_program_where_it_is(machine: Machine, package: Path) -> None:
+def test_the_unit_names_the_program_where_it_is(machine: ContainerHost, package: Path) -> None:
     """As after `make install` in a clone, unless only root could read it there."""
     copy_by_hand(machine, ROOT)
     install = f"/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install --listen {machine.ip}"

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import KEPT, debian, fetched
-from tests.support.deploy.containers import Machine, Site, machines
+from tests.outside.programs import CACHE_DIR, debian, fetch_once
+from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.doc_samples import shipped
 from tests.support.processes import wait_until
 
@@ -63,9 +63,9 @@ RELEASE = "'echo {} | sudo tee /srv/release; sudo systemctl restart shop'"
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[ContainerSite]:
     """Six machines, of which the first balances the load of the next three."""
-    with machines(6, "400m") as site:
+    with container_hosts(6, "400m") as site:
         one, *webs, five, six = site
         for web in webs[:3]:
             web.run("cat >/srv/shop.py; echo old >/srv/release", text=SHOP)
@@ -77,17 +77,19 @@ def site() -> Iterator[Site]:
             machine.add_user("ada")
         (site.home / "machines").write_text("\n".join(rows))
         (site.home / "customers.py").write_text(CUSTOMERS)
-        site.type("gossipd secret >secret; gossipd install --secret secret --machines machines")
+        site.run_as_operator("gossipd secret >secret; gossipd install --secret secret --machines machines")
         yield site
 
 
 @contextmanager
-def balanced(site: Site) -> Iterator[None]:
+def balanced(site: ContainerSite) -> Iterator[None]:
     """Run HAProxy on the first machine, as docs/DISCOVERY.md shows it."""
     haproxy, config = debian("haproxy"), site.home / "haproxy.cfg"
     config.write_text(shipped("haproxy-dns.cfg").replace("bind 127.0.0.1:8080", "bind :8080"))
     with (site.home / "haproxy.log").open("wb") as log:
-        process = subprocess.Popen([*site.at(1), haproxy, "-db", "-f", config], stdout=log, stderr=log)
+        process = subprocess.Popen(
+            [*site.netns_prefix(1), haproxy, "-db", "-f", config], stdout=log, stderr=log
+        )
     try:
         all_serve = {f"200 m{number} old" for number in (2, 3, 4)}
         wait_until(lambda: {*served(site, "true")} == all_serve, (site.home / "haproxy.log").read_text)
@@ -97,21 +99,26 @@ def balanced(site: Site) -> Iterator[None]:
         process.wait()
 
 
-def served(site: Site, line: str, status: int = 0) -> dict[str, int]:
+def served(site: ContainerSite, line: str, status: int = 0) -> dict[str, int]:
     """Return the answers that customers get while the operator types a line."""
-    command = [*site.at(site.number), sys.executable, site.home / "customers.py", next(iter(site)).ip]
+    command = [
+        *site.netns_prefix(site.number),
+        sys.executable,
+        site.home / "customers.py",
+        next(iter(site)).ip,
+    ]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as customers:
-        said = site.type(f"sleep 1; {line}; status=$?; sleep 1; exit $status", status)
+        said = site.run_as_operator(f"sleep 1; {line}; status=$?; sleep 1; exit $status", status)
         answers: dict[str, int] = json.loads(customers.communicate()[0])
     (site.home / "said").write_text(said)
     return answers
 
 
-def releases(webs: list[Machine]) -> list[str]:
+def releases(webs: list[ContainerHost]) -> list[str]:
     return [web.run("cat /srv/release").strip() for web in webs]
 
 
-def test_no_request_fails_and_a_broken_release_is_at_one_machine(site: Site) -> None:
+def test_no_request_fails_and_a_broken_release_is_at_one_machine(site: ContainerSite) -> None:
     _, *webs = list(site)[:4]
     roll = f"gossipd roll role=web --at ada@{webs[1].ip}"
     with balanced(site):
@@ -127,7 +134,7 @@ def test_no_request_fails_and_a_broken_release_is_at_one_machine(site: Site) -> 
         assert "web-1 stays drained; web-2 and web-3 still run as before. Go on with --from web-1." in said
 
         webs[0].run("echo new >/srv/release")
-        webs[0].press()  # once it is off
+        webs[0].press_power_button()  # once it is off
         answers = served(site, f"{roll.replace('role=web', 'web-1')} -- sudo systemctl reboot")
         webs[0].wait_booted()
         assert {answer.split()[0] for answer in answers} == {"200"}, answers
@@ -135,17 +142,17 @@ def test_no_request_fails_and_a_broken_release_is_at_one_machine(site: Site) -> 
         assert "drained" not in webs[0].run("gossipd members")
 
 
-def test_ansible_reaches_all_and_ssh_knows_their_names(site: Site) -> None:
+def test_ansible_reaches_all_and_ssh_knows_their_names(site: ContainerSite) -> None:
     first = next(iter(site))
-    home = KEPT / "ansible"
+    home = CACHE_DIR / "ansible"
     install = [home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", ANSIBLE]
-    fetched(home / "ready", [sys.executable, "-m", "venv", home], install, ["touch", home / "ready"])
+    fetch_once(home / "ready", [sys.executable, "-m", "venv", home], install, ["touch", home / "ready"])
     inventory = Path(site.home, "members")
     inventory.write_text(f'#!/bin/sh\nexec gossipd inventory --at ada@{first.ip} "$@"\n')
     inventory.chmod(0o755)
-    assert site.type(f"{home}/bin/ansible -i members all -m ping").count("SUCCESS") == 6
-    assert site.type(f"{home}/bin/ansible -i members role_web -m ping").count("SUCCESS") == 3
+    assert site.run_as_operator(f"{home}/bin/ansible -i members all -m ping").count("SUCCESS") == 6
+    assert site.run_as_operator(f"{home}/bin/ansible -i members role_web -m ping").count("SUCCESS") == 3
 
-    site.type(f"ssh root@{first.ip} gossipd follow --template ssh_config --output - >names")
-    site.type(f"cat ssh_config >all; echo 'Match all\n Include {site.home}/names' >>all")
-    assert site.type("ssh -F all ada@web-2 uname -n") == "m3\n"
+    site.run_as_operator(f"ssh root@{first.ip} gossipd follow --template ssh_config --output - >names")
+    site.run_as_operator(f"cat ssh_config >all; echo 'Match all\n Include {site.home}/names' >>all")
+    assert site.run_as_operator("ssh -F all ada@web-2 uname -n") == "m3\n"

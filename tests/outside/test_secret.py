@@ -2,42 +2,44 @@
 
 from __future__ import annotations
 
-from tests.support.deploy.containers import machines
+from tests.support.deploy.containers import container_hosts
 from tests.support.processes import wait_until
 
 
 def test_a_cluster_is_closed_and_its_secret_replaced_though_a_machine_fails() -> None:
-    with machines(3) as site:
+    with container_hosts(3) as site:
         one, two, guest = site
         hosts = " ".join(f"root@{machine.ip}" for machine in site)
         replace = f"gossipd secret --replace secret {hosts}"
-        site.type(f"gossipd install {hosts}")
-        site.type("gossipd secret >secret; cp secret stolen")
-        said = one.run(f"gossipd install --secret {one.put(site.home / 'secret')}", status=1)
+        site.run_as_operator(f"gossipd install {hosts}")
+        site.run_as_operator("gossipd secret >secret; cp secret stolen")
+        said = one.run(f"gossipd install --secret {one.upload(site.home / 'secret')}", status=1)
         assert "this cluster is open, and this node would lose m2, m3" in said
-        said = site.type(f"gossipd install --secret secret root@{one.ip} root@{two.ip}", status=1)
+        said = site.run_as_operator(f"gossipd install --secret secret root@{one.ip} root@{two.ip}", status=1)
         assert "still open to all: 10.9.0.3:5001 can't speak TLS with it" in said
-        site.type(f"gossipd install --secret secret {hosts}")
+        site.run_as_operator(f"gossipd install --secret secret {hosts}")
         assert one.run("gossipd members").count(" ok") == 3
         log = one.run("journalctl --output=cat -u gossipd")
         assert '"level":"warning","event":"member_blacklisted"' not in log
 
-        site.type(
+        site.run_as_operator(
             f"gossipd pass {guest.ip} --secret secret >pass; gossipd install --secret pass root@{guest.ip}"
         )
         two.cut_power()
-        assert "Nothing has been changed." in site.type(replace, status=1)
+        assert "Nothing has been changed." in site.run_as_operator(replace, status=1)
         two.switch_on()
         two.run("cp /etc/gossipd/gossipd.toml . && echo '[nonsense]' >>/etc/gossipd/gossipd.toml")
-        assert f"step 1 of 3 is missing on root@{two.ip}." in site.type(replace, status=1)
+        assert f"step 1 of 3 is missing on root@{two.ip}." in site.run_as_operator(replace, status=1)
         assert "half replaced: this node accepts 1 (" in one.run("gossipd doctor", status=1)
         two.run("cp gossipd.toml /etc/gossipd/")
         two.cut_power()
-        assert f"step 1 of 3 is missing on root@{two.ip}." in site.type(replace, status=1)
+        assert f"step 1 of 3 is missing on root@{two.ip}." in site.run_as_operator(replace, status=1)
         two.switch_on()
-        assert site.type(replace).count("accepts only secret 2 (") == 3
+        assert site.run_as_operator(replace).count("accepts only secret 2 (") == 3
         wait_until(lambda: one.run("gossipd members").count(" ok") == 3, lambda: one.run("gossipd members"))
 
         seeds = " ".join(f"--join {machine.ip}" for machine in site)
-        told = site.type(f"gossipd doctor --secret stolen --listen {site.ip}:5001 {seeds}", status=1)
+        told = site.run_as_operator(
+            f"gossipd doctor --secret stolen --listen {site.ip}:5001 {seeds}", status=1
+        )
         assert told.count("tls_other_secret: another secret: that node has 2 (") == 3

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from gossip import Cluster, MemberDead, MemberLeft
-from tests.outside.programs import KEPT, fetched
+from tests.outside.programs import CACHE_DIR, fetch_once
 from tests.support.library import warm_nodes
 from tests.support.processes import DEADLINE_S, ROOT, RUNTIME, free_ports, wait_until
 
@@ -66,9 +66,9 @@ SERVERS = {
 @pytest.fixture(scope="module")
 def programs() -> Path:
     """Return the folder with the servers, which are installed the first time for this Python."""
-    home = KEPT / f"servers-{zlib.crc32(f'{sys.base_prefix} {PACKAGES}'.encode()):08x}"
+    home = CACHE_DIR / f"servers-{zlib.crc32(f'{sys.base_prefix} {PACKAGES}'.encode()):08x}"
     install = [home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", *PACKAGES]
-    fetched(
+    fetch_once(
         home / "ready", [sys.executable, "-m", "venv", "--clear", home], install, ["touch", home / "ready"]
     )
     return home / "bin"

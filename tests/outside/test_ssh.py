@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.outside.test_machines import built
-from tests.support.deploy.containers import Site, machines
+from tests.support.deploy.containers import ContainerSite, container_hosts
 from tests.support.processes import ROOT, wait_until
 from tests.support.terminal.emulator import Terminal
 
@@ -39,27 +39,29 @@ while not os.path.exists("/done"):
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
-    with machines(3) as site:
+def site() -> Iterator[ContainerSite]:
+    with container_hosts(3) as site:
         ways = site.home / "ssh_config"
         ways.write_text(WAYS + ways.read_text())
         for machine in site:
-            site.type(f"ssh root@{machine.ip} true")  # whose keys are known from now on
-        site.type("gossipd secret > secret")
+            site.run_as_operator(f"ssh root@{machine.ip} true")  # whose keys are known from now on
+        site.run_as_operator("gossipd secret > secret")
         yield site
 
 
 @contextmanager
-def typed(site: Site, home: Path, line: str) -> Iterator[Terminal]:
+def typed(site: ContainerSite, home: Path, line: str) -> Iterator[Terminal]:
     """Run a line at a terminal."""
-    terminal = Terminal(home, site.desk(line))
+    terminal = Terminal(home, site.operator_command(line))
     try:
         yield terminal
     finally:
         terminal.close()
 
 
-def test_unlike_machines_become_a_cluster_and_each_password_is_typed_once(site: Site, tmp_path: Path) -> None:
+def test_unlike_machines_become_a_cluster_and_each_password_is_typed_once(
+    site: ContainerSite, tmp_path: Path
+) -> None:
     bash, fish, tcsh = site
     bash.add_user("ada", "one")
     bash.run("printf 'printf \"Welcome, \"\\n' >~ada/.bashrc")
@@ -100,7 +102,7 @@ def test_unlike_machines_become_a_cluster_and_each_password_is_typed_once(site: 
         ),
     ],
 )
-def test_what_cannot_work_says_what_to_do(site: Site, where: str, advice: str) -> None:
+def test_what_cannot_work_says_what_to_do(site: ContainerSite, where: str, advice: str) -> None:
     *_, last = site
     if where.startswith("nobody"):
         last.run("mkdir /var/nobody && cp -r .ssh /var/nobody && chown -R nobody /var/nobody")
@@ -110,11 +112,11 @@ def test_what_cannot_work_says_what_to_do(site: Site, where: str, advice: str) -
         last.run("echo 'Defaults:rita requiretty' >/etc/sudoers.d/tty")
     elif where.startswith("carl"):
         last.add_user("carl", "three")
-    said = site.type(f"gossipd install --dry-run {where}", status=1).splitlines()
+    said = site.run_as_operator(f"gossipd install --dry-run {where}", status=1).splitlines()
     assert said[0].startswith(f"{where}  {advice}") and len(said) == 2
 
 
-def test_who_may_not_use_sudo_is_told_so(site: Site, tmp_path: Path) -> None:
+def test_who_may_not_use_sudo_is_told_so(site: ContainerSite, tmp_path: Path) -> None:
     *_, last = site
     last.add_user("eve", "four")
     last.run("gpasswd --delete eve sudo")
@@ -127,7 +129,7 @@ def test_who_may_not_use_sudo_is_told_so(site: Site, tmp_path: Path) -> None:
         )
 
 
-def test_a_jump_host_may_ask_for_longer_than_it_waits(site: Site, tmp_path: Path) -> None:
+def test_a_jump_host_may_ask_for_longer_than_it_waits(site: ContainerSite, tmp_path: Path) -> None:
     _, jump, _ = site
     jump.add_user("bob", "five")
     jump.run("cat >/etc/ssh/sshd_config.d/bob.conf && systemctl restart ssh", text=SLOW_TO_TYPE)
@@ -140,19 +142,21 @@ def test_a_jump_host_may_ask_for_longer_than_it_waits(site: Site, tmp_path: Path
 
 
 @pytest.mark.long
-def test_what_is_removed_from_a_folder_there_stays_on_the_machine(site: Site) -> None:
+def test_what_is_removed_from_a_folder_there_stays_on_the_machine(site: ContainerSite) -> None:
     first, *_ = site
-    site.type(f"gossipd install --secret secret root@{first.ip}")
+    site.run_as_operator(f"gossipd install --secret secret root@{first.ip}")
     first.run("mkdir -p /srv/image/etc /srv/image/usr/bin && cp /etc/passwd /etc/group /srv/image/etc")
     first.run("cp -P /usr/bin/python3* /srv/image/usr/bin")
-    site.type(f"gossipd install --root /srv/image --secret secret root@{first.ip}")
+    site.run_as_operator(f"gossipd install --root /srv/image --secret secret root@{first.ip}")
     first.run("test -e /srv/image/etc/gossipd/gossipd.toml")
-    site.type(f"gossipd uninstall --purge --root /srv/image root@{first.ip}")
+    site.run_as_operator(f"gossipd uninstall --purge --root /srv/image root@{first.ip}")
     first.run("test ! -e /srv/image/etc/gossipd && systemctl is-active gossipd")
 
 
 @pytest.mark.long
-def test_a_package_comes_along_and_waits_for_the_updates_of_a_new_machine(site: Site, tmp_path: Path) -> None:
+def test_a_package_comes_along_and_waits_for_the_updates_of_a_new_machine(
+    site: ContainerSite, tmp_path: Path
+) -> None:
     first, *_ = site
     package = built(ROOT)
     first.run(f"setsid python3 -c '{UPDATES}' >/dev/null 2>&1 & until [ -e /begun ]; do :; done")

@@ -14,10 +14,10 @@ from gossip.cli import main as cli
 from gossip.cli.main import main
 from gossip.commands.registry import REGISTRY
 from gossip.config.loader import SETTINGS
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.control.sockets import LINE_MAX_BYTES
 from gossip.core import user_messages
-from gossip.core.text import size_text
+from gossip.core.text import format_size
 from gossip.core.wire import messages
 from gossip.discovery import dns
 from gossip.log.catalogue import CATALOGUE
@@ -61,7 +61,7 @@ def test_every_command_for_a_node_is_taken(capsys: pytest.CaptureFixture[str], t
 
 
 def test_every_command_that_installs_here_is_taken(tmp_path: Path) -> None:
-    (tmp_path / "cluster.secret").write_text(written([new_secret()]))
+    (tmp_path / "cluster.secret").write_text(format_secrets([generate_secret()]))
     (tmp_path / "usr" / "bin").mkdir(parents=True)
     (tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}").touch()
     commands = [shlex.split(line) for line in TYPED if "gossipd install" in line and "@" not in line]
@@ -80,12 +80,12 @@ def test_every_command_of_the_shell_exists() -> None:
 @pytest.mark.parametrize(
     ("door", "size"),
     [
-        ("`node.listen`", messages.REQUEST_BYTES),
+        ("`node.listen`", messages.MAX_REQUEST_BYTES),
         ("`node.listen`", connection.HANDSHAKE_BYTES_MAX),
         ("`http.listen`", http_server.HEAD_MAX),
         ("`dns.listen`", dns.QUERY_MAX),
         ("`control.socket`", LINE_MAX_BYTES),
-        ("programs of hooks", user_messages.ANSWER_BYTES),
+        ("programs of hooks", user_messages.MAX_ANSWER_BYTES),
         ("HTTP servers", bounded_response.RESPONSE_BYTES_MAX),
         ("slow clients of `node.listen`", reply_memory.REPLY_BYTES_MAX),
         ("files", text_file.SETTINGS_MAX),
@@ -94,7 +94,7 @@ def test_every_command_of_the_shell_exists() -> None:
 )
 def test_the_limits_are_as_in_the_table(door: str, size: int) -> None:
     (row,) = re.findall(rf"^- {door}: .*$", TEXT.partition("## Limits")[2], re.MULTILINE)
-    assert size_text(size) in row
+    assert format_size(size) in row
 
 
 def test_every_alert_has_something_to_do() -> None:

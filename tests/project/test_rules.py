@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 SOURCES = sorted([*(ROOT / "gossip").rglob("*.py"), ROOT / "gossipd.py"])
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 FUNCTION_LINES_MAX = 70

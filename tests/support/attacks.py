@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from random import Random
 
-from gossip.core.adversary.attacks import STRATEGIES, Scene, Step
+from gossip.core.adversary.attacks import STRATEGIES, AttackContext, ReplyStep
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word, say
-from gossip.core.wire.reply import End, Failure, Pulled, TableReader
+from gossip.core.wire.record import Record, sign_record
+from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader, RequestFailure
 from tests.support.core.harness import OWN, WALL, A, B, C, CachedEd25519, D, secret_of
 
 LIAR = Address("10.0.9.9", 5001)
@@ -21,18 +21,18 @@ OTHERS = tuple(Entry(peer, WALL - 50, at) for at, peer in enumerate(HONEST))
 SIGNATURES = CachedEd25519()
 
 
-def word_of(entry: Entry, secret: bytes, later_ms: int = 0) -> Word:
+def sign_entry(entry: Entry, secret: bytes, later_ms: int = 0) -> Record:
     """Sign a word for an entry."""
     time_ms = 1000 * entry.timestamp + later_ms
-    return say(entry.address, time_ms, entry.state, "", {}, "", secret, SIGNATURES)
+    return sign_record(entry.address, time_ms, entry.state, "", {}, "", secret, SIGNATURES)
 
 
 def forge(entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
     """Sign a word as the liar does."""
-    return word_of(entry, secret_of(LIAR, sum(key.encode())), later_ms).line
+    return sign_entry(entry, secret_of(LIAR, sum(key.encode())), later_ms).line
 
 
-def scene(seed: int = 1, **changes: object) -> Scene:
+def make_attack_context(seed: int = 1, **changes: object) -> AttackContext:
     """Return what a liar with four honest members knows."""
     own = changes.get("own", Entry(LIAR, WALL - 9, 3))
     assert isinstance(own, Entry)
@@ -40,8 +40,8 @@ def scene(seed: int = 1, **changes: object) -> Scene:
     fields: dict[str, object] = {
         "own": own,
         "others": OTHERS,
-        "words": [word_of(entry, secret_of(entry.address)) for entry in OTHERS],
-        "former": [word_of(OTHERS[0], secret_of(A, 1), 9000)],
+        "words": [sign_entry(entry, secret_of(entry.address)) for entry in OTHERS],
+        "former": [sign_entry(OTHERS[0], secret_of(A, 1), 9000)],
         "table": b"\n".join([own.line, word, *(entry.line for entry in OTHERS), b""]),
         "before": (own, *OTHERS[:2]),
         "dead": (Entry(DEAD, WALL - 500, 7),),
@@ -57,26 +57,28 @@ def scene(seed: int = 1, **changes: object) -> Scene:
         "forge": forge,
         "rng": Random(seed),
     }
-    return Scene(**{**fields, **changes})  # type: ignore[arg-type]
+    return AttackContext(**{**fields, **changes})  # type: ignore[arg-type]
 
 
-def answer_of(name: str, shown: Scene, limits: PullSettings | None = None) -> Pulled | Failure:
+def read_attack_reply(
+    name: str, context: AttackContext, limits: PullSettings | None = None
+) -> RawReply | RequestFailure:
     """Return what a puller reads of an attack's answer."""
-    return read_over_time(STRATEGIES[name].answer(shown), limits or PullSettings())
+    return read_over_time(STRATEGIES[name].build_reply(context), limits or PullSettings())
 
 
-def read_over_time(steps: Iterable[Step], limits: PullSettings) -> Pulled | Failure:
+def read_over_time(steps: Iterable[ReplyStep], limits: PullSettings) -> RawReply | RequestFailure:
     """Read as a puller does, in virtual time."""
-    reader, left_s = TableReader(limits.max_bytes, limits.max_lines), limits.pull_timeout_s
+    reader, left_s = ReplyReader(limits.max_bytes, limits.max_lines), limits.pull_timeout_s
     for step in steps:
         if isinstance(step, bytes):
             end = reader.feed(step)
             if end is not None:
-                return reader.pulled(end)
+                return reader.to_reply(end)
         elif reader.size and step > limits.quiet_s:
-            return reader.pulled(End.QUIET)
+            return reader.to_reply(ReplyEnd.QUIET)
         else:
             left_s -= step
             if left_s <= 0:
-                return reader.pulled(End.TIMEOUT) if reader.has_line else Failure("timeout")
-    return reader.pulled(End.CLOSED)
+                return reader.to_reply(ReplyEnd.TIMEOUT) if reader.has_line else RequestFailure("timeout")
+    return reader.to_reply(ReplyEnd.CLOSED)

@@ -13,34 +13,36 @@ import gevent
 from gevent import Greenlet, Timeout, socket
 from gevent.event import Event as Flag
 
-from gossip.control.client import Link
+from gossip.control.client import ControlClient
 from gossip.control.server import ControlServer
 from gossip.control.sockets import connect, listen_at
 from gossip.core.settings import ControlSettings, LiveSettings, Settings
 from gossip.shell.remote import RemoteShell
-from tests.support.fake_node import FakeConsole
-from tests.support.peers import no_descriptor_left
+from tests.support.fake_node import FakeNodeApi
+from tests.support.peers import no_descriptor_leak
 from tests.support.processes import DEADLINE_S
 
 
-class Served:
+class ControlFixture:
     """A control socket on a node, and the ends of it that a test opened."""
 
     def __init__(self, path: Path, console: Any, **settings: Any) -> None:
         self.path, self.console = path, console
         self.crashes: list[Greenlet] = []
-        sock = on_hub(listen_at(path, is_default=False))
+        sock = to_gevent_socket(listen_at(path, is_default=False))
         self.settings = LiveSettings(Settings(control=ControlSettings(**settings)))
         self.server = ControlServer(sock, path, console, self.settings, self.crashes.append)
         self.server.start()
         self._opened: list[Any] = []
 
-    def dial(self) -> Client:
-        self._opened.append(Client(on_hub(connect(self.path))))
+    def connect_raw(self) -> RawControlClient:
+        self._opened.append(RawControlClient(to_gevent_socket(connect(self.path))))
         return self._opened[-1]
 
-    def shell(self) -> RemoteShell:
-        self._opened.append(RemoteShell(GreenLink(on_hub(connect(self.path)), where=str(self.path))))
+    def connect_shell(self) -> RemoteShell:
+        self._opened.append(
+            RemoteShell(GeventControlClient(to_gevent_socket(connect(self.path)), target=str(self.path)))
+        )
         return self._opened[-1]
 
     def close(self) -> None:
@@ -49,7 +51,7 @@ class Served:
         self.server.close()
 
 
-class Client:
+class RawControlClient:
     """One who writes bytes and reads lines."""
 
     def __init__(self, sock: socket.socket) -> None:
@@ -66,42 +68,42 @@ class Client:
             return None
         return json.loads(line) if line else None
 
-    def ask(self, raw: bytes) -> Any:
+    def request(self, raw: bytes) -> Any:
         self.sock.sendall(raw)
         return self.read()
 
     def run(self, line: str) -> Any:
-        return self.ask(json.dumps({"do": "run", "id": 1, "line": line}).encode() + b"\n")
+        return self.request(json.dumps({"do": "run", "id": 1, "line": line}).encode() + b"\n")
 
     def close(self) -> None:
         self._file.close()
         self.sock.close()
 
 
-class GreenLink(Link):
+class GeventControlClient(ControlClient):
     """A link on which greenlets wait, as they do after the patch of `gossipd.py`."""
 
-    flag = staticmethod(Flag)
+    make_event = staticmethod(Flag)
 
 
-def on_hub(sock: native.socket) -> socket.socket:
+def to_gevent_socket(sock: native.socket) -> socket.socket:
     """Let greenlets wait for a socket, as the patch of `gossipd.py` would; the tests patch nothing."""
     return socket.socket(fileno=sock.detach())
 
 
-Serve = Callable[..., Served]
+ControlFactory = Callable[..., ControlFixture]
 
 
 @contextmanager
-def serving(path: Path) -> Iterator[Serve]:
+def control_sockets(path: Path) -> Iterator[ControlFactory]:
     """Give what opens control sockets at a path; fail when a greenlet died, or a descriptor is left."""
-    opened: list[Served] = []
+    opened: list[ControlFixture] = []
 
-    def start(console: Any = None, **settings: Any) -> Served:
-        opened.append(Served(path, console or FakeConsole(), **settings))
+    def start(console: Any = None, **settings: Any) -> ControlFixture:
+        opened.append(ControlFixture(path, console or FakeNodeApi(), **settings))
         return opened[-1]
 
-    with no_descriptor_left():
+    with no_descriptor_leak():
         yield start
         for one in opened:
             one.close()

@@ -13,7 +13,7 @@ import gevent
 import pytest
 from gevent import Greenlet
 
-from gossip.agent.daemon import Daemon, listener_for
+from gossip.agent.daemon import Daemon, listener_factory
 from gossip.core import events as ev
 from gossip.core.settings import (
     AttentionSettings,
@@ -25,23 +25,23 @@ from gossip.core.settings import (
     Settings,
 )
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import Failure, Pulled
+from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.log import daemon_events
 from gossip.log.logger import EventLog
-from gossip.net.client import call
-from gossip.net.listener import Answer
-from gossip.net.server import listening_socket
-from gossip.net.tls.policy import Tls
+from gossip.net.client import send_request
+from gossip.net.listener import ListenerReply
+from gossip.net.server import open_listening_socket
+from gossip.net.tls.policy import TlsPolicy
 
-QUICK = ListenerSettings(answer_timeout_s=0.5)
+QUICK_LISTENER = ListenerSettings(answer_timeout_s=0.5)
 
 
-class Facts:
+class RecordingLog:
     """Replaces `NodeLog` and keeps every event; the daemon's events are rendered, too."""
 
     def __init__(self) -> None:
         self.events: list[ev.Event] = []
-        self.facts: list[tuple[str, dict[str, object]]] = []
+        self.rendered: list[tuple[str, dict[str, object]]] = []
         self.render_dropped = None
         self._log = EventLog(self, "debug").bind("127.0.0.1:1")
 
@@ -59,16 +59,16 @@ class Facts:
         if type(self.events[-1]).__module__ == daemon_events.__name__:
             fields = json.loads(line)
             _, _, name, _, _ = (fields.pop(key) for key in ("ts", "level", "event", "node", "id"))
-            self.facts.append((name, fields))
+            self.rendered.append((name, fields))
 
-    def of(self, kind: type[ev.Event]) -> list[Any]:
+    def of_type(self, kind: type[ev.Event]) -> list[Any]:
         return [event for event in self.events if isinstance(event, kind)]
 
     def named(self, name: str) -> list[dict[str, object]]:
-        return [fields for found, fields in self.facts if found == name]
+        return [fields for found, fields in self.rendered if found == name]
 
 
-class Running:
+class RunningDaemon:
     """A daemon and its log."""
 
     def __init__(
@@ -94,7 +94,7 @@ class Running:
             ),
             pull=PullSettings(pull_timeout_s=pull_timeout_s, quiet_s=quiet_s),
         )
-        self.log = Facts()
+        self.log = RecordingLog()
         self.may_crash = False
         self.daemon = Daemon(settings, self.log, Random(address.port))  # type: ignore[arg-type]
         self.address = self.daemon.address
@@ -108,13 +108,13 @@ class Running:
         daemon = self.daemon
         daemon._is_down = True
         daemon.stopping.set()
-        greenlets = [*daemon._timers.values(), *daemon._calls._last.values(), daemon._joining]
-        if daemon._keeper is not None:
-            greenlets.append(daemon._keeper._saver)
-            daemon._keeper.abandon()
+        greenlets = [*daemon._timers.values(), *daemon._requests._latest.values(), daemon._joining]
+        if daemon._snapshot_writer is not None:
+            greenlets.append(daemon._snapshot_writer._saver)
+            daemon._snapshot_writer.abandon()
         for listener in daemon._listeners.values():
             listener.stop()
-            listener.close_callers()
+            listener.close_clients()
         for number in list(daemon._streams):
             daemon._close_stream(number)
         gevent.killall([greenlet for greenlet in greenlets if greenlet is not None])
@@ -128,20 +128,20 @@ class Running:
     def learned_from(self) -> dict[Address, str]:
         return {view.entry.address: view.learned_from for view in self.daemon.members()}
 
-    def pulled(self, peer: Address) -> int:
-        return sum(event.peer == peer for event in self.log.of(ev.PullFinished))
+    def pull_count(self, peer: Address) -> int:
+        return sum(event.peer == peer for event in self.log.of_type(ev.PullFinished))
 
 
-Start = Callable[..., Running]
+StartDaemon = Callable[..., RunningDaemon]
 
 
 @contextmanager
-def running() -> Iterator[Start]:
+def running_daemons() -> Iterator[StartDaemon]:
     """Yield a function that starts daemons. Stop them at the end; fail if a greenlet crashed."""
-    started: list[Running] = []
+    started: list[RunningDaemon] = []
 
-    def start(address: Address, *join: object, **settings: Any) -> Running:
-        started.append(Running(address, *join, **settings))
+    def start(address: Address, *join: object, **settings: Any) -> RunningDaemon:
+        started.append(RunningDaemon(address, *join, **settings))
         return started[-1]
 
     yield start
@@ -151,29 +151,29 @@ def running() -> Iterator[Start]:
 
 
 @contextmanager
-def served(
-    answer: Callable[[str, bytes], Answer | None],
-    settings: ListenerSettings = QUICK,
+def running_listener(
+    answer: Callable[[str, bytes], ListenerReply | None],
+    settings: ListenerSettings = QUICK_LISTENER,
     host: str = "127.0.0.1",
     *,
     on_stream: Callable[..., None] = pytest.fail,
     crashes: list[Greenlet] | None = None,
-    tls: Tls | None = None,
+    tls: TlsPolicy | None = None,
 ) -> Iterator[Address]:
     """Run a listener, one of TLS if so wanted.
 
     Fail when a caller's greenlet dies of a bug, unless `crashes` collects these.
     """
     found = crashes if crashes is not None else []
-    sock = listening_socket(host, 0, settings.backlog)
-    listener = listener_for(tls)(sock, settings, answer, on_stream, found.append, pytest.fail)
+    sock = open_listening_socket(host, 0, settings.backlog)
+    listener = listener_factory(tls)(sock, settings, answer, on_stream, found.append, pytest.fail)
     listener.start()
     try:
         yield Address(host, listener.server_port)
     finally:
         gevent.sleep(0)  # let connections that were just accepted start
         listener.stop()
-        listener.close_callers()
+        listener.close_clients()
     assert crashes is not None or not found
 
 
@@ -182,8 +182,8 @@ def pull_once(
     limits: PullSettings,
     source: str | None,
     request: bytes = b"",
-    tls: Tls | None = None,
+    tls: TlsPolicy | None = None,
     enough: bytes = b"",
-) -> Pulled | Failure:
+) -> RawReply | RequestFailure:
     """Make one call, with all the time that the limits allow."""
-    return call(peer, request, enough, limits, limits.pull_timeout_s, source, tls)
+    return send_request(peer, request, enough, limits, limits.pull_timeout_s, source, tls)

@@ -9,18 +9,18 @@ from typing import Any
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.agent.reload import Tuning
-from gossip.api import Answer, JoinReport, Reading
+from gossip.agent.reload import ConfigReloader
+from gossip.api import JoinReport, QueryResponse, TableReadResult
 from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.views.history import History
-from gossip.core.views.inspection import inspect
-from gossip.core.views.models import ConvergenceView, Figures, MemberView, Status, Story
+from gossip.core.views.inspection import inspect_table
+from gossip.core.views.models import ConvergenceView, MemberReport, MemberView, NodeStats, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import Rules
-from gossip.core.wire.record import with_tags
-from gossip.core.wire.reply import End, Pulled
+from gossip.core.wire.legacy_table import EntryRules
+from gossip.core.wire.record import merge_tags
+from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.log.logger import EventLog
 
 OWN = Address("127.0.0.1", 5001)
@@ -28,7 +28,7 @@ PEER = Address("128.84.213.13", 5678)
 BAD = Address("127.0.0.1", 5009)
 
 
-def gone(
+def tombstone_view(
     address: Address,
     why: str,
     gone_s: float,
@@ -42,7 +42,7 @@ def gone(
     return replace(row, blacklisted=why, gone_s=gone_s, retry_in_s=retry_in_s, retries=retries, status=status)
 
 
-class FakeConsole:
+class FakeNodeApi:
     """A console with one peer and one blacklisted address; a join finds what `reports` says."""
 
     def __init__(self) -> None:
@@ -51,24 +51,24 @@ class FakeConsole:
         self.own_tags: dict[str, str] = {}
         self.drained: str | None = None
         self.others = [MemberView(str(PEER), 1, 1_630_281_124, 125.0, 3.2, 0.012, "10.0.0.2:7000")]
-        self.blocked = [gone(BAD, "refused", 65.0, 7.5, 2)]
+        self.blocked = [tombstone_view(BAD, "refused", 65.0, 7.5, 2)]
         self.resolved: dict[str, Address] = {}
         self.reports: dict[Address, JoinReport] = {}
         self.strategy: str | None = None
         self.failing_sinks: dict[str, str] = {}
         self.secrets: list[str] = []
-        self.unsaved = ""
-        self.in_plain_text = lambda: None
-        self.names = {"rubbish": "send rubbish", "replay": "repeat the past"}
-        self.refuses: str | None = None  # what would permit a strategy
+        self.save_error = ""
+        self.plaintext_members = lambda: None
+        self.strategy_summaries = {"rubbish": "send rubbish", "replay": "repeat the past"}
+        self.adversary_refusal: str | None = None  # what would permit a strategy
         self.last_change: ConvergenceView | None = None
         self.is_stopped = False
-        self.used: list[Settings] = []
+        self.applied_settings: list[Settings] = []
         log = EventLog(None, "info").bind(str(OWN))
-        self.tuning = Tuning(Settings(), None, self.used.append, self.status, log)
+        self.config = ConfigReloader(Settings(), None, self.applied_settings.append, self.status, log)
         self.on_join: Callable[[Address], None] = lambda address: None
         self.sent: list[tuple[Any, ...]] = []  # events and questions
-        self.answers: list[Answer] = []
+        self.answers: list[QueryResponse] = []
         self.on_answer: Callable[[], None] = lambda: None
         self.tables: dict[Address, bytes] = {}
         self.watchers: list[Callable[[Event], None]] = []
@@ -82,22 +82,22 @@ class FakeConsole:
         self.is_called = True
         self.is_first = False
         self.refused: str | None = None
-        self.counted = Figures(1, 3, 8, 4, 500, 6, 700)
+        self.fake_stats = NodeStats(1, 3, 8, 4, 500, 6, 700)
 
-    def status(self) -> Status:
+    def status(self) -> NodeStatus:
         count = 1 + len(self.others)
         gone = Counter(row.status for row in self.blocked)
         own = (self.own, self.round, count, gone, self.strategy, "verify")
-        return Status(*own, is_called=self.is_called, is_first=self.is_first)
+        return NodeStatus(*own, is_reachable=self.is_called, is_bootstrap=self.is_first)
 
-    def why_refused(self) -> str | None:
+    def certificate_problem(self) -> str | None:
         return self.refused
 
     def dead(self) -> list[MemberView]:
         return [row for row in self.blocked if row.status in ("dead", "unreachable")]
 
-    def figures(self) -> Figures:
-        return self.counted
+    def stats(self) -> NodeStats:
+        return self.fake_stats
 
     def members(self) -> Sequence[MemberView]:
         said = (self.own_name, self.own_tags, self.drained)
@@ -133,26 +133,26 @@ class FakeConsole:
         return self.own
 
     def save(self) -> str:
-        return self.unsaved
+        return self.save_error
 
     def drain(self, why: str | None) -> None:
         self.drained = why
 
-    def try_checks(self) -> Mapping[str, str | None]:
+    def run_health_checks(self) -> Mapping[str, str | None]:
         return {}
 
     def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
-        self.own_tags = with_tags(self.own_tags, changes)
+        self.own_tags = merge_tags(self.own_tags, changes)
         return self.own_tags
 
     def set_adversary(self, strategy: str | None) -> str | None:
-        if strategy is not None and self.refuses is not None:
-            return self.refuses
+        if strategy is not None and self.adversary_refusal is not None:
+            return self.adversary_refusal
         self.strategy = strategy
         return None
 
     def strategies(self) -> Mapping[str, str]:
-        return self.names
+        return self.strategy_summaries
 
     def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
         if name == "!":
@@ -165,7 +165,7 @@ class FakeConsole:
         text: str,
         tags: Mapping[str, str],
         timeout_s: float,
-        tell: Callable[[Answer], None],
+        tell: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
         self.sent.append((name, text, tags, timeout_s, *filter(None, [only])))
@@ -176,7 +176,7 @@ class FakeConsole:
     def block(self, address: Address) -> bool:
         if any(row.address == str(address) for row in self.blocked):
             return False
-        self.blocked = [*self.blocked, gone(address, "blocked", 0.0, None, status="blocked")]
+        self.blocked = [*self.blocked, tombstone_view(address, "blocked", 0.0, None, status="blocked")]
         return True
 
     def unblock(self, address: Address) -> bool:
@@ -185,17 +185,19 @@ class FakeConsole:
         self.blocked = kept
         return was_blocked
 
-    def explain(self, address: Address) -> Story:
+    def explain(self, address: Address) -> MemberReport:
         rows = (row for row in (*self.members(), *self.blocked) if row.address == str(address))
-        return Story(address, next(rows, None), (), 1_630_284_847.0)
+        return MemberReport(address, next(rows, None), (), 1_630_284_847.0)
 
-    def read(self, address: Address) -> Reading:
+    def read_table(self, address: Address) -> TableReadResult:
         if address not in self.tables:
-            return Reading(address, 0.2, 0, "refused")
+            return TableReadResult(address, 0.2, 0, "refused")
         data, held = self.tables[address], {view.entry.line for view in self.members()}
-        rules = Rules(128, 1_630_284_847 + 60, loopback_ok=True)
-        found = inspect(Pulled(data, End.CLOSED), address, OWN, held, rules, 20_000, lambda word: True)
-        return Reading(address, 1.25, len(data), None, End.CLOSED, found)
+        rules = EntryRules(128, 1_630_284_847 + 60, loopback_ok=True)
+        found = inspect_table(
+            RawReply(data, ReplyEnd.CLOSED), address, OWN, held, rules, 20_000, lambda word: True
+        )
+        return TableReadResult(address, 1.25, len(data), None, ReplyEnd.CLOSED, found)
 
     def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
         self.watchers.append(watcher)

@@ -1,6 +1,6 @@
 """Starts nodes from a process that has gossipd's modules in memory: 30 ms of work each instead of 300.
 
-`nursery_host.py` is that process. What it forks runs its file, such as `gossipd.py`, from the first line on.
+`fork_server_main.py` is that process. What it forks runs its file, such as `gossipd.py`, from the first line on.
 Tests of the start itself, as those of the command line, run `GOSSIPD` by themselves: that is a new Python.
 """
 
@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-_HOST = Path(__file__).with_name("nursery_host.py")
+_SERVER_SCRIPT = Path(__file__).with_name("fork_server_main.py")
 _PR_SET_CHILD_SUBREAPER = 36
 # These patch nothing or more than the nursery has.
 _PATCHED_OTHERWISE = {"load", "sim", "secret", "install", "uninstall", "roll", "inventory"}
@@ -74,12 +74,12 @@ class Forked(subprocess.Popen[bytes]):
             "env": dict(os.environ if env is None else env),
             "owns_terminal": pipes_and_more[11],
         }
-        self.pid = _nursery.bear(request, theirs)
+        self.pid = _fork_server.fork(request, theirs)
         self._child_created = True
         self._close_pipe_fds(*pipes)  # type: ignore[attr-defined]
 
 
-class _Nursery:
+class _ForkServer:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._popen: subprocess.Popen[bytes] | None = None
@@ -90,13 +90,13 @@ class _Nursery:
     def _open(self) -> None:
         env = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
         self._popen = subprocess.Popen(
-            [sys.executable, _HOST],
+            [sys.executable, _SERVER_SCRIPT],
             env=env | {"LC_ALL": "C.UTF-8"} | PORTABLE,
             stdin=self._theirs,
         )
         self._theirs.close()
 
-    def bear(self, request: Mapping[str, object], descriptors: Sequence[int]) -> int:
+    def fork(self, request: Mapping[str, object], descriptors: Sequence[int]) -> int:
         """Return the new child's pid. Its parent has ended by then, and this process took it over."""
         prctl = ctypes.CDLL(None).prctl
         with self._lock:
@@ -115,4 +115,4 @@ class _Nursery:
             self._popen.wait()
 
 
-_nursery = _Nursery()
+_fork_server = _ForkServer()

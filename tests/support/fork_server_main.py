@@ -16,7 +16,7 @@ from typing import Any
 
 from gevent import monkey
 
-sys.path[0] = str(Path(__file__).parents[1])
+sys.path[0] = str(Path(__file__).parents[2])
 
 import gossipd
 
@@ -56,7 +56,7 @@ def serve() -> tuple[dict[str, Any], Sequence[int]]:
                 os.close(descriptor)
 
 
-def become(request: dict[str, Any], descriptors: Sequence[int]) -> None:
+def run_child(request: dict[str, Any], descriptors: Sequence[int]) -> None:
     """Run a file as `python FILE` does, with these standard streams."""
     for usual, descriptor in enumerate(descriptors):
         os.dup2(descriptor, usual)
@@ -78,4 +78,4 @@ monkey.patch_subprocess()  # `follow` waits for programs; by itself it is not pa
 for name in IMPORTED:
     importlib.import_module(name)
 gc.freeze()
-become(*serve())
+run_child(*serve())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import HealthCheck, settings
 
 
-def same_each_time() -> None:
+def load_profiles() -> None:
     """Try the same examples each time, so that only a change can make a property fail.
 
     `--hypothesis-profile search` looks for new examples. A slow machine fails none.

@@ -20,13 +20,13 @@ from tests.support import fork_server
 from tests.support.processes import DEADLINE_S
 
 # A node with these soon finds a silent one suspect, and a killed one dead.
-NERVOUS = {
+FAST_DETECTION = {
     "gossip": {"interval_s": 0.2},
     "streams": {"silent_s": 0.3},
     "suspicion": {"first_answer_s": 0.1, "refused_s": 0.2},
 }
 T = TypeVar("T")
-Told = TypeVar("Told", MemberJoined, MemberUpdated, MemberLeft, MemberDead)
+MemberEvent = TypeVar("MemberEvent", MemberJoined, MemberUpdated, MemberLeft, MemberDead)
 
 
 @contextmanager
@@ -45,17 +45,19 @@ def warm_nodes() -> Iterator[None]:
         yield
 
 
-def apart(function: Callable[..., T], *args: Any, **more: Any) -> T:
+def call_in_thread(function: Callable[..., T], *args: Any, **more: Any) -> T:
     """Call what uses asyncio in a thread of its own: tests with a browser leave a loop running in theirs."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(function, *args, **more).result()
 
 
-def run_apart(main: Coroutine[Any, Any, None]) -> None:
-    apart(asyncio.run, main)
+def run_async_in_thread(main: Coroutine[Any, Any, None]) -> None:
+    call_in_thread(asyncio.run, main)
 
 
-def about(events: Events, address: str, kind: type[Told], timeout_s: float = DEADLINE_S) -> Told | None:
+def next_event_about(
+    events: Events, address: str, kind: type[MemberEvent], timeout_s: float = DEADLINE_S
+) -> MemberEvent | None:
     """Return the next event of this kind about a member, or None if there is none within this time."""
     deadline = time.monotonic() + timeout_s
     while event := events.take(max(0.0, deadline - time.monotonic())):

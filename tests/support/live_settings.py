@@ -24,7 +24,7 @@ _NEEDS_RESTART = {
 }
 NEEDS_RESTART = [f"{section}.{name}" for section, names in _NEEDS_RESTART.items() for name in names.split()]
 LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART]  # their parts read them from `LiveSettings`
-NAMES = {
+OTHER_VALUES = {
     "adversary.strategy": "forge",
     "adversary.victim": "127.0.0.1:10",
     "node.join": ("10.0.1.9:5001",),
@@ -37,10 +37,10 @@ NAMES = {
 }
 
 
-def other(key: str) -> Any:
+def other_value(key: str) -> Any:
     """Return a valid value other than the default."""
-    if key in NAMES:
-        return NAMES[key]
+    if key in OTHER_VALUES:
+        return OTHER_VALUES[key]
     value = attrgetter(key)(Settings())
     choices = SETTINGS[key].choices
     if isinstance(value, bool):
@@ -53,5 +53,5 @@ def other(key: str) -> Any:
     return value + step if value + step <= bounds.high else value - step
 
 
-def with_other(settings: Settings, key: str) -> Settings:
-    return with_values(settings, [(key, other(key))])
+def with_other_value(settings: Settings, key: str) -> Settings:
+    return with_values(settings, [(key, other_value(key))])

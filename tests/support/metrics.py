@@ -7,8 +7,8 @@ from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
-from gossip.monitoring.metrics import Counters, Sources, registry_of
-from tests.support.fake_node import FakeConsole
+from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
+from tests.support.fake_node import FakeNodeApi
 
 
 class FakeShipping:
@@ -16,23 +16,23 @@ class FakeShipping:
     sent, retries, dropped, refused = 40, 5, 6, 7
 
 
-def joins(*names: str, interval_s: float = 3.0) -> LiveSettings:
+def settings_with_seeds(*names: str, interval_s: float = 3.0) -> LiveSettings:
     settings = Settings(node=NodeSettings(join=names))
     return LiveSettings(replace(settings, gossip=replace(settings.gossip, interval_s=interval_s)))
 
 
-def sources_of(
-    node: FakeConsole, *shipping: FakeShipping, is_ready: bool = True, dropped: int = 0
-) -> Sources:
-    return Sources(node, Settings, lambda: is_ready, lambda: dropped, lambda: shipping, lambda: 1.5e9)
+def make_state_metrics(
+    node: FakeNodeApi, *shipping: FakeShipping, is_ready: bool = True, dropped: int = 0
+) -> StateMetrics:
+    return StateMetrics(node, Settings, lambda: is_ready, lambda: dropped, lambda: shipping, lambda: 1.5e9)
 
 
-def scraped(counters: Counters, sources: Sources) -> dict[str, float]:
+def scrape(counters: EventMetrics, sources: StateMetrics) -> dict[str, float]:
     """Return what a scrape would find, by series: `name{label="value"}`, labels in alphabetical order."""
-    return samples_of(generate_latest(registry_of(counters, sources)).decode())
+    return parse_samples(generate_latest(build_registry(counters, sources)).decode())
 
 
-def samples_of(text: str) -> dict[str, float]:
+def parse_samples(text: str) -> dict[str, float]:
     found: dict[str, float] = {}
     for family in text_string_to_metric_families(text):
         for sample in family.samples:
@@ -43,7 +43,7 @@ def samples_of(text: str) -> dict[str, float]:
     return found
 
 
-def changed(after: dict[str, float], before: dict[str, float]) -> dict[str, float]:
+def metric_deltas(after: dict[str, float], before: dict[str, float]) -> dict[str, float]:
     """Return what the series grew by, without those of the process; none may have come or gone.
 
     When somebody died is left out, too: the fake node says how long ago that was, and always the same.

@@ -17,36 +17,44 @@ import msgspec
 from nacl.exceptions import CryptoError
 
 from gossip.alerts import claims
-from gossip.commands.registry import run
+from gossip.commands.registry import run_command
 from gossip.config import secret_file
-from gossip.config.hooks import read_hook
-from gossip.config.loader import ConfigError, checked
-from gossip.config.receivers import read_recipient
-from gossip.config.setting_types import Number
+from gossip.config.hooks import parse_hook
+from gossip.config.loader import ConfigError, validate_setting
+from gossip.config.receivers import parse_receiver
+from gossip.config.setting_types import VerbatimFloat
 from gossip.control import protocol
 from gossip.core.text import printable
-from gossip.core.user_messages import read_message
+from gossip.core.user_messages import parse_user_message
 from gossip.core.wire import messages
-from gossip.core.wire.address import Address, parse_cached, tidy, tidy_ip
+from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_port, try_parse_address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import Decoded, Rules, decode, parse_line
-from gossip.core.wire.record import NAME_MAX, TAGS_BYTES, read_tags, read_word, say, tags_problem, tags_text
-from gossip.core.wire.reply import End, TableReader
-from gossip.deploy.settings_file import with_values
-from gossip.discovery.templates import without_own_blocks
+from gossip.core.wire.legacy_table import DecodedReply, EntryRules, decode_reply, parse_entry
+from gossip.core.wire.record import (
+    MAX_NAME_CHARS,
+    MAX_TAGS_BYTES,
+    check_tags_size,
+    encode_tags,
+    parse_record,
+    parse_tags,
+    sign_record,
+)
+from gossip.core.wire.reply import ReplyEnd, ReplyReader
+from gossip.deploy.settings_file import set_toml_values
+from gossip.discovery.templates import strip_managed_blocks
 from gossip.log.ship.transports import retry_after_s
 from gossip.net.signatures import Ed25519
 from gossip.net.tls import sealed
-from gossip.util.text_file import LINE_MAX, Unreadable, lines
+from gossip.util.text_file import LINE_MAX, UnreadableError, split_lines
 from gossip.util.toml_file import parse_toml
-from gossip.web.log_parser import Found, events_in
-from tests.support.fake_node import FakeConsole
+from gossip.web.log_parser import LogEvent, parse_log_events
+from tests.support.fake_node import FakeNodeApi
 from tests.unit.discovery.test_dns import zone_of
 from tests.unit.monitoring.test_http_pages import PATHS, Site
 
 A, B = Address("10.0.0.1", 5001), Address("2001:db8::7", 65_535)
 ED, SECRET = Ed25519(), bytes(32)
-RULES = Rules(max_line_bytes=1024, latest=2e9, loopback_ok=True)
+RULES = EntryRules(max_line_bytes=1024, max_timestamp=2e9, loopback_ok=True)
 
 
 class Parser(NamedTuple):
@@ -58,41 +66,43 @@ class Parser(NamedTuple):
 
 def _table(data: bytes) -> None:
     """However a table is split into chunks, it is the same; each entry is what its line says."""
-    whole, split = (TableReader(5000, 50, b"#end") for _ in range(2))
+    whole, split = (ReplyReader(5000, 50, b"#end") for _ in range(2))
     end = whole.feed(data)
     for at in range(0, len(data), 7):
         if ended := split.feed(data[at : at + 7]):
             assert ended == end
             break
-    assert split.pulled(End.CLOSED) == whole.pulled(End.CLOSED)
-    decoded: Decoded = decode(whole.pulled(End.CLOSED), set(), RULES, 50, 20, A)
+    assert split.to_reply(ReplyEnd.CLOSED) == whole.to_reply(ReplyEnd.CLOSED)
+    decoded: DecodedReply = decode_reply(whole.to_reply(ReplyEnd.CLOSED), set(), RULES, 50, 20, A)
     assert len(decoded.entries) + sum(decoded.rejected.values()) <= decoded.lines <= 50
-    assert all(parse_line(entry.line, RULES) == entry for entry in decoded.entries)
+    assert all(parse_entry(entry.line, RULES) == entry for entry in decoded.entries)
 
 
 def _word(data: bytes) -> None:
-    word = read_word(data)
+    word = parse_record(data)
     if word is None:
         return
     assert word.name.isprintable() and "\n" not in "".join([*word.tags, *word.tags.values()])
-    if len(word.name) <= NAME_MAX and not tags_problem(word.tags, word.name):
-        again = say(word.address, word.time_ms, word.state, word.name, word.tags, "", SECRET, ED)
-        assert read_word(again.line) == again
+    if len(word.name) <= MAX_NAME_CHARS and not check_tags_size(word.tags, word.name):
+        again = sign_record(
+            word.address, word.incarnation_ms, word.state, word.name, word.tags, "", SECRET, ED
+        )
+        assert parse_record(again.line) == again
 
 
 def _request(data: bytes) -> None:
-    held, hello, suspect = messages.read_pull(data), messages.read_hello(data), messages.read_suspect(data)
+    held, hello, suspect = messages.parse_pull(data), messages.parse_hello(data), messages.parse_suspect(data)
     if held is not None:
-        assert messages.read_pull(messages.pull_line(*held)) == held
+        assert messages.parse_pull(messages.encode_pull(*held)) == held
     if hello is not None:
-        hello.is_signed("", ED)
+        hello.verify("", ED)
     if suspect is not None:
-        numbers = messages.read_numbers(data)
-        line = messages.suspect_line(suspect, numbers)
-        assert (messages.read_suspect(line), messages.read_numbers(line)) == (suspect, numbers)
-    message = read_message(data)
+        numbers = messages.parse_nonces(data)
+        line = messages.encode_suspect(suspect, numbers)
+        assert (messages.parse_suspect(line), messages.parse_nonces(line)) == (suspect, numbers)
+    message = parse_user_message(data)
     assert message is None or message.line == data
-    assert messages.cluster_of(data).isprintable()
+    assert messages.parse_cluster_name(data).isprintable()
 
 
 def _dns(data: bytes) -> None:
@@ -122,127 +132,129 @@ def _http(data: bytes) -> None:
 
 
 def _control(data: bytes) -> None:
-    for read in (protocol.read_request, partial(msgspec.json.decode, type=protocol.Answer)):
+    for read in (protocol.parse_request, partial(msgspec.json.decode, type=protocol.ServerMessage)):
         try:
             message: Any = read(data)
         except (msgspec.MsgspecError, ValueError, RecursionError):
             continue
-        assert read(protocol.encode(message)) == message
+        assert read(protocol.encode_message(message)) == message
 
 
 def _command(data: bytes) -> None:
     """What is typed has an answer, and none can control the terminal."""
-    result = run(FakeConsole(), data.decode("utf-8", "replace"))
+    result = run_command(FakeNodeApi(), data.decode("utf-8", "replace"))
     assert all("\x1b" not in line and "\n" not in line for line in result.lines)
 
 
 def _log(data: bytes) -> None:
     """Lines are the same however they come, and an event that was found is found again as it is."""
     try:
-        whole = list(lines([data], LINE_MAX))
-    except Unreadable:
+        whole = list(split_lines([data], LINE_MAX))
+    except UnreadableError:
         return
-    assert list(lines([data[at : at + 7] for at in range(0, len(data), 7)], LINE_MAX)) == whole
-    for found in events_in(whole):
-        if isinstance(found, Found):
-            assert list(events_in([found.line])) == [found]
+    assert list(split_lines([data[at : at + 7] for at in range(0, len(data), 7)], LINE_MAX)) == whole
+    for found in parse_log_events(whole):
+        if isinstance(found, LogEvent):
+            assert list(parse_log_events([found.line])) == [found]
 
 
 def _tags(data: bytes) -> None:
-    tags = read_tags(data.decode("ascii", "ignore"))
-    if len(tags_text(tags)) <= TAGS_BYTES:
-        assert read_tags(tags_text(tags)) == {printable(name): printable(text) for name, text in tags.items()}
+    tags = parse_tags(data.decode("ascii", "ignore"))
+    if len(encode_tags(tags)) <= MAX_TAGS_BYTES:
+        assert parse_tags(encode_tags(tags)) == {
+            printable(name): printable(text) for name, text in tags.items()
+        }
 
 
 def _address(data: bytes) -> None:
     """What is meant is meant again, and what is an address is written as one."""
     text = data.decode("utf-8", "replace")
-    for mend in (tidy, tidy_ip):
+    for mend in (normalize_host_port, normalize_ip_port):
         assert mend(mend(text)) == mend(text)
-    address = parse_cached(text)
+    address = try_parse_address(text)
     if address is not None:
         assert str(address) == text or ":" in address.host
-        assert parse_cached(str(address)) == address
+        assert try_parse_address(str(address)) == address
 
 
 def _settings(data: bytes) -> None:
     """A value that was read is read again as the same."""
     try:
-        tables = parse_toml(data.decode("utf-8", "replace"), Number)
-    except Unreadable:
+        tables = parse_toml(data.decode("utf-8", "replace"), VerbatimFloat)
+    except UnreadableError:
         return
     for section, table in tables.items():
         for name, value in table.items() if isinstance(table, dict) else ():
             key = f"{section}.{name}"
             try:
-                read = checked(key, value)
+                read = validate_setting(key, value)
             except ConfigError as error:
                 assert str(error).isprintable()
                 continue
-            assert checked(key, read) == read
+            assert validate_setting(key, read) == read
 
 
 def _edited(data: bytes) -> None:
     """A program changes what it was asked to, or nothing."""
     text = data.decode("utf-8", "replace")
     try:
-        changed = with_values(text, {"log.sinks": ["stderr"]})
-    except Unreadable:
+        changed = set_toml_values(text, {"log.sinks": ["stderr"]})
+    except UnreadableError:
         return
     assert parse_toml(changed)["log"]["sinks"] == ["stderr"]
-    assert with_values(changed, {"log.sinks": ["stderr"]}) == changed
+    assert set_toml_values(changed, {"log.sinks": ["stderr"]}) == changed
 
 
 def _hook(data: bytes) -> None:
     text = data.decode("utf-8", "replace")
     try:
-        hook = read_hook(text)
+        hook = parse_hook(text)
     except ValueError:
         return
-    assert read_hook(f"{','.join(hook.events) or '*'}={shlex.join(hook.program)}").program == hook.program
+    assert parse_hook(f"{','.join(hook.events) or '*'}={shlex.join(hook.program)}").program == hook.program
 
 
 def _recipient(data: bytes) -> None:
     text = data.decode("utf-8", "replace")
     try:
-        recipient = read_recipient(text)
+        recipient = parse_receiver(text)
     except ValueError:
         return
     assert recipient.url.isascii() and recipient.url.isprintable()
 
 
 def _claim(data: bytes) -> None:
-    found = claims.read("lost", data.decode("utf-8", "replace"))
+    found = claims.parse_claim("lost", data.decode("utf-8", "replace"))
     if found is not None:
-        (text,) = claims.written(*found)
-        assert claims.read("lost", text) == found
+        (text,) = claims.encode_claim(*found)
+        assert claims.parse_claim("lost", text) == found
 
 
 def _secret(data: bytes) -> None:
     try:
-        secrets = secret_file.read_secrets(data.decode("utf-8", "replace"))
+        secrets = secret_file.parse_secrets(data.decode("utf-8", "replace"))
     except ValueError:
         return
-    assert secret_file.read_secrets(secret_file.written(secrets)) == secrets
+    assert secret_file.parse_secrets(secret_file.format_secrets(secrets)) == secrets
 
 
 def _hosts(data: bytes) -> None:
     text = data.decode("utf-8", "surrogateescape")
-    rest = without_own_blocks(text)
-    assert len(rest) <= len(text) and without_own_blocks(rest) == rest
+    rest = strip_managed_blocks(text)
+    assert len(rest) <= len(text) and strip_managed_blocks(rest) == rest
 
 
-_CALLS = sealed.key_of(SECRET)
-_SEALED = sealed.seal(_CALLS, b"#ask 17")
+_CALLS = sealed.derive_sealing_key(SECRET)
+_SEALED = sealed.seal_request(_CALLS, b"#ask 17")
 
 
 def _sealed(data: bytes) -> None:
     """Only what the secret has encrypted is a request, and only that one's answer can be read."""
     requests: list[bytes] = []
-    answer = sealed.answer_to(_CALLS, data, lambda request: requests.append(request) or b"yes")
+    answer = sealed.answer_sealed_request(_CALLS, data, lambda request: requests.append(request) or b"yes")
     assert bool(answer) == bool(requests) and (not requests or _SEALED.text in data)
     with suppress(CryptoError):
-        _SEALED.read(data)
+        _SEALED.decrypt_reply(data)
         raise AssertionError("somebody else answered")
 
 
@@ -259,17 +271,19 @@ PARSERS = {
     "word": Parser(
         _word,
         (
-            say(A, 1_795_400_821_123, 8, "web-1", {"role": "db", "ä": "="}, "", SECRET, ED, since=1).line,
-            say(B, 1, 0, "東京" * 20, {}, "", SECRET, ED, is_leaving=True).line,
+            sign_record(
+                A, 1_795_400_821_123, 8, "web-1", {"role": "db", "ä": "="}, "", SECRET, ED, started_at=1
+            ).line,
+            sign_record(B, 1, 0, "東京" * 20, {}, "", SECRET, ED, is_leaving=True).line,
         ),
     ),
     "request": Parser(
         _request,
         (
-            messages.pull_line(range(64), range(64)),
-            messages.hello(A, B, 1_795_400_821_123, "", SECRET, ED),
-            messages.suspect_line(B),
-            messages.cluster_line("prod"),
+            messages.encode_pull(range(64), range(64)),
+            messages.encode_hello(A, B, 1_795_400_821_123, "", SECRET, ED),
+            messages.encode_suspect(B),
+            messages.encode_cluster_header("prod"),
             b"#event 10.0.0.1:5001 1795400821123 deploy role=db Y8O2 " + b"A" * 43 + b" " + b"A" * 86,
         ),
     ),
@@ -278,7 +292,7 @@ PARSERS = {
         (
             _SEALED.line,
             b"\0\0\x50" + (_SEALED.name or b"") + b"\0",
-            sealed.answer_to(_CALLS, sealed.seal(_CALLS, b"#ask").line, lambda _: b"yes"),
+            sealed.answer_sealed_request(_CALLS, sealed.seal_request(_CALLS, b"#ask").line, lambda _: b"yes"),
         ),
     ),
     "dns": Parser(
@@ -296,9 +310,9 @@ PARSERS = {
     "control": Parser(
         _control,
         (
-            protocol.encode(protocol.Run(1, ("members", "--json"), live=True)),
-            protocol.encode(protocol.Outcome(1, True, ("a", "ä"), kinds={1: "x"})),
-            protocol.encode(protocol.Happened(msgspec.Raw(b'{"event":"x"}'), lost=2)),
+            protocol.encode_message(protocol.RunRequest(1, ("members", "--json"), live=True)),
+            protocol.encode_message(protocol.ResultMessage(1, True, ("a", "ä"), kinds={1: "x"})),
+            protocol.encode_message(protocol.EventMessage(msgspec.Raw(b'{"event":"x"}'), lost=2)),
         ),
     ),
     "command": Parser(
@@ -347,7 +361,7 @@ PARSERS = {
         _recipient, (b"https://me:pw@hooks.example.org/services/T0?a=b", b"exec:/bin/sms 'a b'")
     ),
     "claim": Parser(_claim, (b"1f2e3d 1795400821123 sure 0a1b2c 3d4e5f",)),
-    "secret": Parser(_secret, (secret_file.written([secret_file.new_secret()]).encode(),)),
+    "secret": Parser(_secret, (secret_file.format_secrets([secret_file.generate_secret()]).encode(),)),
     "hosts": Parser(_hosts, (b"127.0.0.1 x\n# gossipd: begin\n10.0.0.1 y\n# gossipd: end\nz\n",)),
 }
 # What `make fuzz` once found.

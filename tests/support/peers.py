@@ -24,11 +24,11 @@ import gevent
 import pytest
 
 from gossip.core.wire.address import Address
-from tests.support.ports import take
+from tests.support.ports import reserve_ports
 from tests.support.processes import DEADLINE_S
 
-PATIENCE_S = DEADLINE_S
-Behaviour = Callable[[socket.socket, "Peer"], None]
+WAIT_TIMEOUT_S = DEADLINE_S
+Behaviour = Callable[[socket.socket, "FakePeer"], None]
 
 # For every module whose tests open sockets.
 ON_LOOPBACK = [
@@ -37,7 +37,7 @@ ON_LOOPBACK = [
 ]
 
 
-def effort(fresh: Callable[[], Callable[..., object]], *args: object) -> float:
+def relative_cpu_cost(fresh: Callable[[], Callable[..., object]], *args: object) -> float:
     """Return how many times longer a call takes than writing a thousand lines of JSON, which takes some 5 ms.
 
     `fresh` returns what is called: a new one each time if it remembers its answers.
@@ -55,7 +55,9 @@ def effort(fresh: Callable[[], Callable[..., object]], *args: object) -> float:
     return min(took_s(partial(fresh(), *args)) / took_s(write) for _ in range(20))
 
 
-def until(holds: Callable[[], object], what: str = "the condition", timeout_s: float = PATIENCE_S) -> None:
+def until(
+    holds: Callable[[], object], what: str = "the condition", timeout_s: float = WAIT_TIMEOUT_S
+) -> None:
     """Let gevent run until `holds()`; fail after `timeout_s`."""
     deadline = time.monotonic() + timeout_s
     while not holds():
@@ -75,7 +77,7 @@ def in_thread(function: Callable[..., Any], *args: object) -> Any:
 
     thread = threading.Thread(target=call, daemon=True)
     thread.start()
-    until(lambda: results, str(function), 2 * PATIENCE_S)
+    until(lambda: results, str(function), 2 * WAIT_TIMEOUT_S)
     thread.join()
     value, error = results[0]
     if error is not None:
@@ -84,7 +86,7 @@ def in_thread(function: Callable[..., Any], *args: object) -> Any:
 
 
 @contextlib.contextmanager
-def no_descriptor_left() -> Iterator[None]:
+def no_descriptor_leak() -> Iterator[None]:
     """Fail when there are more open descriptors at the end than at the start."""
     gevent.get_hub().threadpool.apply(int)  # what gevent opens once and keeps
     gevent.sleep(0)
@@ -99,7 +101,7 @@ def _descriptors() -> int:
     return len(os.listdir("/dev/fd"))
 
 
-class Peer:
+class FakePeer:
     """A server that runs `behave` in a new thread for each connection.
 
     `faults` are the socket errors that `behave` met; its connections close when it returns. `over`
@@ -112,16 +114,16 @@ class Peer:
         self._socket = socket.create_server((host, port), family=self._family, backlog=128)
         self._threads = [threading.Thread(target=self._accept, daemon=True)]
         self.address = Address(host, self._socket.getsockname()[1])
-        self.callers: list[str] = []
-        self.faults: list[OSError] = []
-        self.over = threading.Event()
+        self.client_ips: list[str] = []
+        self.errors: list[OSError] = []
+        self.finished = threading.Event()
 
-    def __enter__(self) -> Peer:
+    def __enter__(self) -> FakePeer:
         self._threads[0].start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:
-        self.over.set()
+        self.finished.set()
         self._socket.shutdown(socket.SHUT_RDWR)  # wakes accept()
         # Not by join(): a thread may wait for a node that runs in this one.
         until(lambda: not any(thread.is_alive() for thread in self._threads), "the end of a peer's threads")
@@ -129,46 +131,46 @@ class Peer:
 
     def hold(self) -> None:
         """Wait for the end of the test."""
-        self.over.wait(2 * PATIENCE_S)
+        self.finished.wait(2 * WAIT_TIMEOUT_S)
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
                 conn, caller = self._socket.accept()
-                self.callers.append(caller[0])
+                self.client_ips.append(caller[0])
                 thread = threading.Thread(target=self._handle, args=(conn,), daemon=True)
                 self._threads.append(thread)
                 thread.start()
 
     def _handle(self, conn: socket.socket) -> None:
         with conn:
-            conn.settimeout(PATIENCE_S)
+            conn.settimeout(WAIT_TIMEOUT_S)
             try:
                 self._behave(conn, self)
             except OSError as error:
-                self.faults.append(error)
+                self.errors.append(error)
 
 
 def sends(*parts: bytes | float, keep_open: bool = False) -> Behaviour:
     """Return a behaviour: send each part (a number is a pause in seconds), then end or hold on."""
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         for part in parts:
             if isinstance(part, bytes):
                 conn.sendall(part)
             else:
-                peer.over.wait(part)
+                peer.finished.wait(part)
         if keep_open:
             peer.hold()
 
     return behave
 
 
-def sends_for_ever(part: bytes, every_s: float = 0.0) -> Behaviour:
+def sends_forever(part: bytes, every_s: float = 0.0) -> Behaviour:
     """Return a behaviour: send `part` again and again until the puller hangs up."""
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
-        while not peer.over.wait(every_s):
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
+        while not peer.finished.wait(every_s):
             conn.sendall(part)
 
     return behave
@@ -184,7 +186,7 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
     """Find addresses to listen on."""
     found: list[Address] = []
     while len(found) < count:
-        (port,) = take()
+        (port,) = reserve_ports()
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             try:
                 probe.bind((host, port))
@@ -195,12 +197,12 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
     return found
 
 
-def call(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:
+def connect_client(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:
     """Connect as a caller and send `data`, if any. On loopback this never blocks."""
     sock = socket.socket(socket.AF_INET6 if address.is_ipv6 else socket.AF_INET)
     if receive_buffer is not None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
-    sock.settimeout(PATIENCE_S)
+    sock.settimeout(WAIT_TIMEOUT_S)
     try:
         sock.connect((address.host, address.port))
         if first:
@@ -219,19 +221,19 @@ def read_to_end(sock: socket.socket) -> bytes:
     return b"".join(parts)
 
 
-def read_away(sock: socket.socket) -> None:
+def discard_until_closed(sock: socket.socket) -> None:
     """Read to the end, however it comes, and drop the data."""
     with contextlib.suppress(ConnectionResetError):
         while sock.recv(65_536):
             pass
 
 
-def say(address: Address, behave: Behaviour, source: str = "127.0.0.1") -> None:
+def send_after_table(address: Address, behave: Behaviour, source: str = "127.0.0.1") -> None:
     """Read the table as a caller from `source`, then behave like that, and end the side."""
-    server, nobody = (address.host, address.port), cast(Peer, SimpleNamespace(over=threading.Event()))
+    server, nobody = (address.host, address.port), cast(FakePeer, SimpleNamespace(over=threading.Event()))
 
     def dialogue() -> None:
-        with socket.create_connection(server, PATIENCE_S, source_address=(source, 0)) as sock:
+        with socket.create_connection(server, WAIT_TIMEOUT_S, source_address=(source, 0)) as sock:
             read_to_end(sock)
             with contextlib.suppress(OSError):
                 behave(sock, nobody)
@@ -258,7 +260,7 @@ def is_connected(sock: socket.socket) -> bool:
     return True
 
 
-class Crowd:
+class ClientCrowd:
     """Many callers of one address, all held open; a thread makes each of them `act` in turn, for ever."""
 
     def __init__(self, sockets: Sequence[socket.socket], act: Callable[[socket.socket], object]) -> None:
@@ -267,7 +269,7 @@ class Crowd:
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
-    def __enter__(self) -> Crowd:
+    def __enter__(self) -> ClientCrowd:
         for sock in self._sockets:
             sock.setblocking(False)
         self._thread.start()
@@ -275,7 +277,7 @@ class Crowd:
 
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: TracebackType | None) -> None:
         self._over.set()
-        self._thread.join(PATIENCE_S)
+        self._thread.join(WAIT_TIMEOUT_S)
         assert not self._thread.is_alive(), "a crowd's thread hangs"
         for sock in self._sockets:
             sock.close()

@@ -17,8 +17,8 @@ from typing import Any
 
 import yaml
 
-from gossip.config.secret_file import new_secret, written
-from tests.support.hosts.network import Host, Network, network
+from gossip.config.secret_file import format_secrets, generate_secret
+from tests.support.hosts.network import Host, HostNetwork, create_network
 from tests.support.processes import ROOT, environment
 
 FILE = ROOT / "config" / "kubernetes.yaml"
@@ -101,12 +101,12 @@ class Pod:
 class Pods:
     """A cluster of Kubernetes with a name server. Its first host is none of the pods."""
 
-    def __init__(self, lan: Network) -> None:
+    def __init__(self, lan: HostNetwork) -> None:
         self.lan = lan
         (self.server,) = lan.add(1)
         self._names = lan.home / "names"
         self._names.touch()
-        (lan.home / "cluster.secret").write_text(written([new_secret()]))
+        (lan.home / "cluster.secret").write_text(format_secrets([generate_secret()]))
         program = ("setpriv", "--pdeathsig", "KILL", sys.executable, str(_NAME_SERVER))
         command = (*self.inside(self.server), *program, self.server.ip, str(self._names))
         self.server.node = subprocess.Popen(command, stdout=subprocess.PIPE)
@@ -130,5 +130,5 @@ class Pods:
 @contextmanager
 def pods() -> Iterator[Pods]:
     """Make a cluster without pods; all of it ends with the block."""
-    with network() as lan:
+    with create_network() as lan:
         yield Pods(lan)

@@ -19,7 +19,7 @@ _APART = 16  # a liar also answers at the next ones
 _next = random.choice(_PORTS)  # a test may start a process that has the same ones
 
 
-def take(count: int = 1) -> range:
+def reserve_ports(count: int = 1) -> range:
     """Return the next ports in a row, which somebody may use all the same."""
     global _next
     first = _next if _next + count <= _PORTS.stop else _PORTS.start

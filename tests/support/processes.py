@@ -21,10 +21,10 @@ from typing import IO, Any, Protocol, TypeVar
 
 from tests.support import fork_server
 from tests.support.isolation import RUNTIME as RUNTIME
-from tests.support.log.line_schema import problem_of
-from tests.support.ports import take
+from tests.support.log.line_schema import schema_violation
+from tests.support.ports import reserve_ports
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 GOSSIPD = [sys.executable, str(ROOT / "gossipd.py")]
 HOST = "127.0.0.1"
 DEADLINE_S = 240.0  # how long anything may take on a busy machine before a test gives up on it
@@ -51,14 +51,16 @@ QUICK = settings(
     blacklist__blacklist_max_s=0.6,
     log__repeat_window_s=0.7,
 )
-PATIENT = settings(suspicion__first_answer_s=10)  # for a test in which nobody may be suspected of being late
+LONG_TIMEOUTS = settings(
+    suspicion__first_answer_s=10
+)  # for a test in which nobody may be suspected of being late
 
 
 def wait_until(
-    is_so: Callable[[], bool], what: Callable[[], str] | str, deadline_s: float = DEADLINE_S
+    condition: Callable[[], bool], what: Callable[[], str] | str, deadline_s: float = DEADLINE_S
 ) -> None:
     deadline = time.monotonic() + deadline_s
-    while not is_so():
+    while not condition():
         assert time.monotonic() < deadline, f"waited in vain: {what if isinstance(what, str) else what()}"
         time.sleep(0.02)
 
@@ -66,7 +68,7 @@ def wait_until(
 def free_ports(count: int) -> list[int]:
     """Find consecutive free ports of those that this process may use."""
     while True:
-        ports = take(count)
+        ports = reserve_ports(count)
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             for port in ports:
                 stack.enter_context(socket.socket()).bind((HOST, port))
@@ -160,7 +162,9 @@ class Node(Process):
         """End it, and hold what it wrote against the schema."""
         super().kill()
         lines = self.log_file.read_bytes().split(b"\n")[:-1]
-        assert not [problem for line in lines if line.startswith(b"{") and (problem := problem_of(line))]
+        assert not [
+            problem for line in lines if line.startswith(b"{") and (problem := schema_violation(line))
+        ]
 
     def events(self, name: str = "", **fields: object) -> list[Event]:
         """Return the events so far with this name and these fields; each line is parsed once."""
@@ -184,11 +188,11 @@ class Node(Process):
 
 def _event(line: bytes) -> Event:
     event: Event = json.loads(line)
-    assert (problem := problem_of(line)) is None, problem
+    assert (problem := schema_violation(line)) is None, problem
     return event
 
 
-class LoudNode(Node):
+class HeadlessNode(Node):
     """A quick node without a shell: its events are on standard output."""
 
     def __init__(self, home: Path, port: int, *args: str, **popen: Any) -> None:
@@ -242,7 +246,7 @@ class Peer:
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.port = free_ports(1)[0]
         self.address = f"{HOST}:{self.port}"
-        self.callers = 0
+        self.connection_count = 0
         self._rude = rude
         self._sock.bind((HOST, self.port))
         self._sock.listen(64)
@@ -260,14 +264,14 @@ class Peer:
                 if self._is_closing:
                     return
                 continue
-            self.callers += 1
+            self.connection_count += 1
             yield sock
 
     def _serve(self) -> None:
         line = f"{self.address},{int(time.time())},4\n".encode()
         for sock in self._calls():
             with contextlib.suppress(OSError), sock:
-                if self._rude and self.callers % 2 == 0:
+                if self._rude and self.connection_count % 2 == 0:
                     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                     continue
                 sock.sendall(line)

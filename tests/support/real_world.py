@@ -11,9 +11,9 @@ from itertools import permutations
 from typing import Any
 
 from gossip import Cluster, Member, NodeGone
-from gossip.util.program import PYTHON
-from tests.support.hosts.network import Host, Network
-from tests.support.library import NERVOUS
+from gossip.util.program import FROM_PYTHON_OPTION
+from tests.support.hosts.network import Host, HostNetwork
+from tests.support.library import FAST_DETECTION
 from tests.support.processes import wait_until
 
 
@@ -54,7 +54,7 @@ class RealWorld:
 
     def _wait_for_all(self) -> None:
         pairs = [*permutations(self._living, 2)]
-        self._wait(lambda: all(is_well(*pair) for pair in pairs))
+        self._wait(lambda: all(is_healthy(*pair) for pair in pairs))
 
     def _signal(self, program: Cluster, number: signal.Signals) -> None:
         assert program._process is not None
@@ -67,14 +67,14 @@ class RealWorld:
 class WorldOfHosts(RealWorld):
     """Each node runs on a host of its own, so that the network between them can be cut."""
 
-    def __init__(self, end: ExitStack, lan: Network) -> None:
+    def __init__(self, end: ExitStack, lan: HostNetwork) -> None:
         super().__init__(end)
         self._lan = lan
         self._hosts: dict[str, Host] = {}
 
     def join(self, name: str = "", **_: object) -> Cluster:
         (host,) = self._lan.add(1)
-        host.run(self._lan.hosts[0], "--name", name, f"{PYTHON}={json.dumps(NERVOUS)}")
+        host.run(self._lan.hosts[0], "--name", name, f"{FROM_PYTHON_OPTION}={json.dumps(FAST_DETECTION)}")
         attached = list[Cluster]()
 
         def is_attached() -> bool:
@@ -90,8 +90,8 @@ class WorldOfHosts(RealWorld):
         return made
 
     def cut(self, one: Cluster, other: Cluster) -> None:
-        self._lan.cut([self._hosts[one.address]], [self._hosts[other.address]])
-        self._wait(lambda: all(has_noticed(*pair) for pair in permutations((one, other))))
+        self._lan.partition([self._hosts[one.address]], [self._hosts[other.address]])
+        self._wait(lambda: all(has_detected_unreachable(*pair) for pair in permutations((one, other))))
 
     def heal(self) -> None:
         self._lan.heal()
@@ -103,17 +103,17 @@ def health_seen_by(program: Cluster) -> dict[str, str]:
     return {member.address: member.health for member in program.members()}
 
 
-def found_by(program: Cluster, other: Cluster) -> Member | None:
+def member_seen_by(program: Cluster, other: Cluster) -> Member | None:
     """Return another program's member, as this one knows it."""
     return next((member for member in program.members() if member.address == other.address), None)
 
 
-def is_well(program: Cluster, other: Cluster) -> bool:
-    found = found_by(program, other)
+def is_healthy(program: Cluster, other: Cluster) -> bool:
+    found = member_seen_by(program, other)
     return found is not None and found.health == "ok" and found.unreachable_s is None
 
 
-def has_noticed(program: Cluster, other: Cluster) -> bool:
+def has_detected_unreachable(program: Cluster, other: Cluster) -> bool:
     """Tell whether a program's node has found out that it can't call another one."""
-    found = found_by(program, other)
+    found = member_seen_by(program, other)
     return found is None or found.unreachable_s is not None

@@ -21,11 +21,11 @@ from msgspec.structs import replace
 from gossip.core.events import Event
 from gossip.core.settings import ListenerSettings, PullSettings, TlsSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import Failure, Pulled
-from gossip.net.listener import Answer
+from gossip.core.wire.reply import RawReply, RequestFailure
+from gossip.net.listener import ListenerReply
 from gossip.net.tls.events import TlsRefused
-from gossip.net.tls.policy import Tls
-from tests.support.daemons import pull_once, served
+from gossip.net.tls.policy import TlsPolicy
+from tests.support.daemons import pull_once, running_listener
 
 HOST = "127.0.0.1"
 NOW = datetime.now(UTC)
@@ -33,50 +33,55 @@ PAST, FUTURE = NOW - timedelta(days=30), NOW + timedelta(days=30)
 LIMITS = PullSettings(pull_timeout_s=5.0)
 
 # By reason: how a certificate is issued that is refused for it, and what is said of it.
-CLOCK = r"; this clock says \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
-WHOSE = r"the certificate of CN=n2,.*, issued by .*O=Ours,"
-WRONG: dict[str, tuple[dict[str, Any], str]] = {
+CLOCK_PATTERN = r"; this clock says \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
+SUBJECT_PATTERN = r"the certificate of CN=n2,.*, issued by .*O=Ours,"
+INVALID_CERTIFICATES: dict[str, tuple[dict[str, Any], str]] = {
     "tls_wrong_ca": (
         {"of": "Theirs"},
         r"the certificate of CN=n2,.* issued by .*O=Theirs, is not from our CA; tls.ca holds .*O=Ours",
     ),
     "tls_expired": (
         {"not_before": PAST, "not_after": PAST},
-        rf"{WHOSE} expired on {PAST:%Y-%m-%dT%H:%M:%SZ}{CLOCK}",
+        rf"{SUBJECT_PATTERN} expired on {PAST:%Y-%m-%dT%H:%M:%SZ}{CLOCK_PATTERN}",
     ),
     "tls_not_yet_valid": (
         {"not_before": FUTURE, "not_after": FUTURE},
-        rf"{WHOSE} is valid from {FUTURE:%Y-%m-%dT%H:%M:%SZ} on{CLOCK}",
+        rf"{SUBJECT_PATTERN} is valid from {FUTURE:%Y-%m-%dT%H:%M:%SZ} on{CLOCK_PATTERN}",
     ),
 }
 
 
 @cache
-def authority(name: str) -> trustme.CA:
+def named_ca(name: str) -> trustme.CA:
     return trustme.CA(organization_name=name)
 
 
-def written(
-    folder: Path, *names: str, of: str = "Ours", trusts: str = "Ours", mode: Any = "require", **issued: Any
+def write_tls_files(
+    directory: Path,
+    *names: str,
+    issuer: str = "Ours",
+    trusts: str = "Ours",
+    mode: Any = "require",
+    **issued: Any,
 ) -> TlsSettings:
     """Issue a certificate for names (by default for loopback), and write the three files."""
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     settings = TlsSettings(
         mode=mode,
-        cert=str(folder / "cert.pem"),
-        key=str(folder / "key.pem"),
-        ca=str(folder / "ca.pem"),
+        cert=str(directory / "cert.pem"),
+        key=str(directory / "key.pem"),
+        ca=str(directory / "ca.pem"),
         handshake_timeout_s=5.0,
         hello_wait_s=0.1,
     )
-    leaf = authority(of).issue_cert(*(names or (HOST,)), common_name=folder.name, **issued)
+    leaf = named_ca(issuer).issue_cert(*(names or (HOST,)), common_name=directory.name, **issued)
     Path(settings.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
     Path(settings.key).write_bytes(leaf.private_key_pem.bytes())
-    Path(settings.ca).write_bytes(authority(trusts).cert_pem.bytes())
+    Path(settings.ca).write_bytes(named_ca(trusts).cert_pem.bytes())
     return settings
 
 
-def standard(settings: TlsSettings, purpose: ssl.Purpose) -> ssl.SSLContext:
+def stdlib_context(settings: TlsSettings, purpose: ssl.Purpose) -> ssl.SSLContext:
     """Return a context of the standard library, whose verification is its own; names are not looked at."""
     context = ssl.create_default_context(purpose, cafile=settings.ca)
     context.check_hostname = False
@@ -85,29 +90,32 @@ def standard(settings: TlsSettings, purpose: ssl.Purpose) -> ssl.SSLContext:
     return context
 
 
-def hasty(settings: TlsSettings) -> TlsSettings:
+def with_short_handshake(settings: TlsSettings) -> TlsSettings:
     return replace(settings, handshake_timeout_s=0.3)
 
 
-class Party:
+class TlsParty:
     """A Tls, and what it told its log."""
 
     def __init__(self, settings: TlsSettings, own: str = HOST, **others: Any) -> None:
-        self.told: list[Event] = []
-        self.tls = Tls(settings, Address(own, 5001), self.told.append, **others)
+        self.events: list[Event] = []
+        self.tls = TlsPolicy(settings, Address(own, 5001), self.events.append, **others)
 
-    def refused(self) -> list[TlsRefused]:
-        return [event for event in self.told if isinstance(event, TlsRefused)]
+    def refusals(self) -> list[TlsRefused]:
+        return [event for event in self.events if isinstance(event, TlsRefused)]
 
-    def pull(self, peer: Address, request: bytes = b"") -> Pulled | Failure:
+    def pull(self, peer: Address, request: bytes = b"") -> RawReply | RequestFailure:
         return pull_once(peer, LIMITS, None, request, self.tls)
 
 
-def serving(
-    party: Party, answer: Callable[[str, bytes], Answer | None], *settings: ListenerSettings, **others: Any
+def running_tls_listener(
+    party: TlsParty,
+    answer: Callable[[str, bytes], ListenerReply | None],
+    *settings: ListenerSettings,
+    **others: Any,
 ) -> AbstractContextManager[Address]:
     """Run a listener of a party's, as `served` does."""
-    return served(answer, *settings, tls=party.tls, **others)
+    return running_listener(answer, *settings, tls=party.tls, **others)
 
 
 def reissue(settings: TlsSettings, old: bytes, new: bytes) -> None:
@@ -117,7 +125,7 @@ def reissue(settings: TlsSettings, old: bytes, new: bytes) -> None:
     tbs, whole = cert.tbs_certificate_bytes, cert.public_bytes(Encoding.DER)
     assert len(old) == len(new) and tbs.count(old) == 1
     algorithm = whole[whole.index(tbs) + len(tbs) :][:12]  # ecdsa-with-SHA256
-    signer = load_pem_private_key(authority("Ours").private_key_pem.bytes(), None)
+    signer = load_pem_private_key(named_ca("Ours").private_key_pem.bytes(), None)
     assert isinstance(signer, EllipticCurvePrivateKey)
     changed = tbs.replace(old, new)
     signature = signer.sign(changed, ECDSA(hashes.SHA256()))
@@ -125,11 +133,11 @@ def reissue(settings: TlsSettings, old: bytes, new: bytes) -> None:
     file.write_text(ssl.DER_cert_to_PEM_cert(b"\x30\x82" + len(inner).to_bytes(2, "big") + inner))
 
 
-def for_servers_only(folder: Path) -> TlsSettings:
+def write_server_only_files(folder: Path) -> TlsSettings:
     """Issue a certificate that may answer calls and not make them."""
-    settings = written(folder)
-    ca = x509.load_pem_x509_certificate(authority("Ours").cert_pem.bytes())
-    signer = load_pem_private_key(authority("Ours").private_key_pem.bytes(), None)
+    settings = write_tls_files(folder)
+    ca = x509.load_pem_x509_certificate(named_ca("Ours").cert_pem.bytes())
+    signer = load_pem_private_key(named_ca("Ours").private_key_pem.bytes(), None)
     own = load_pem_private_key(Path(settings.key).read_bytes(), None)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, folder.name)])
     leaf = (

@@ -16,47 +16,47 @@ from time import monotonic
 from gossip.load.target import TargetError
 from gossip.util import doc_tables, terminal
 from tools.bench import events, fleet, large_table, library, listener
-from tools.bench.rows import Row, as_markdown, for_page
-from tools.bench.servers import BenchError, build
+from tools.bench.rows import BenchRow, format_manual_table, format_table
+from tools.bench.servers import BenchError, compile_program
 
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tools.bench", description=__doc__)
-    doc_tables.add_write(parser, "bench")
+    doc_tables.add_write_option(parser, "bench")
     page = parser.parse_args(argv).write
     if not Path("/proc/self/schedstat").exists():
-        terminal.note("bench: it reads /proc, which this system doesn't have: run it on Linux")
+        terminal.print_note("bench: it reads /proc, which this system doesn't have: run it on Linux")
         return 1
     try:
         began = monotonic()
         rows = _measure_all()
-        where = doc_tables.machine(monotonic() - began)
+        where = doc_tables.describe_host(monotonic() - began)
     except (BenchError, TargetError, OSError, subprocess.CalledProcessError) as error:
-        terminal.note(f"bench: {error}")
+        terminal.print_note(f"bench: {error}")
         return 1
-    terminal.put([where, "", as_markdown(rows)])
-    doc_tables.write(page, "bench", f"{where}\n\n{for_page(rows)}")
+    terminal.print_lines([where, "", format_table(rows)])
+    doc_tables.write_table(page, "bench", f"{where}\n\n{format_manual_table(rows)}")
     return 0
 
 
-def _measure_all() -> list[Row]:
+def _measure_all() -> list[BenchRow]:
     with tempfile.TemporaryDirectory(prefix="gossipd-bench-") as name:
         folder = Path(name)
-        minimal, client = build("minimal", folder), build("client", folder)
-        parts: dict[str, Callable[[], Sequence[Row]]] = {
+        minimal, client = compile_program("minimal", folder), compile_program("client", folder)
+        parts: dict[str, Callable[[], Sequence[BenchRow]]] = {
             "a pulled table": large_table.measure,
             "the log": events.measure,
             "the listener": lambda: listener.measure(minimal, folder),
-            "held callers": listener.held,
-            "the clients of load": lambda: [listener.clients_of_load(client)],
-            "shipping events": lambda: events.shipping(folder),
+            "held callers": listener.measure_stalled_clients,
+            "the clients of load": lambda: [listener.measure_load_generator(client)],
+            "shipping events": lambda: events.measure_shipping(folder),
             "the library": library.measure,
-            "a node whose many members are read": fleet.standstills,
+            "a node whose many members are read": fleet.measure_stalls,
             "a node at rest, and one that is told news": fleet.measure,
         }
-        rows: list[Row] = []
+        rows: list[BenchRow] = []
         for what, measure in parts.items():
-            terminal.note(f"bench: {what} ...")
+            terminal.print_note(f"bench: {what} ...")
             rows += measure()
     return rows
 

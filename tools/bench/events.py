@@ -21,58 +21,68 @@ from gossip.config.loader import load_settings
 from gossip.core import events as ev
 from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.legacy_table import Reason
-from gossip.core.wire.reply import End
+from gossip.core.wire.legacy_table import RejectReason
+from gossip.core.wire.reply import ReplyEnd
 from gossip.load.target import HOST, free_ports
-from gossip.log.logger import EventLog, NodeLog, event_log
-from gossip.log.router import open_outlet
-from gossip.monitoring.metrics import Counters
-from tools.bench.rows import Row, bounded, compared, of_a_core, us
-from tools.bench.servers import BenchError, alone, begun
+from gossip.log.logger import EventLog, NodeLog, create_event_log
+from gossip.log.router import open_log_router
+from gossip.monitoring.metrics import EventMetrics
+from tools.bench.rows import BenchRow, format_core_share, format_us, row_with_baseline, row_with_limit
+from tools.bench.servers import BenchError, run_helper_process, run_in_new_process
 
 _ROUNDS, _WRITTEN, _FILTERED = 15, 2_000, 50_000
 _WRITTEN_MAX_S, _FILTERED_MAX_S = 20e-6, 0.3e-6
 _COUNTED_SHARE = 0.25  # of what it costs to log the event
 _PEER = Address("10.0.0.2", 7000)
-_FINISHED = ev.PullFinished(_PEER, ev.Purpose.ROUND, 1.031, 56_000, 1000, 1, {Reason.FUTURE: 1}, End.CLOSED)
-_FAILED = ev.PullFailed(_PEER, ev.Purpose.CHECK, 0.321, 0, "refused", 1)
-_RESTAMPED = ev.EntryRestamped(_PEER, 1, 1_700_000_000, "pull")
-_KINDS: tuple[ev.Event, ...] = (
+_FINISHED = ev.PullFinished(
+    _PEER, ev.RequestPurpose.ROUND, 1.031, 56_000, 1000, 1, {RejectReason.FUTURE: 1}, ReplyEnd.CLOSED
+)
+_FAILED = ev.PullFailed(_PEER, ev.RequestPurpose.PROBE, 0.321, 0, "refused", 1)
+_RESTAMPED = ev.EntryRefreshed(_PEER, 1, 1_700_000_000, "pull")
+_SAMPLE_EVENTS: tuple[ev.Event, ...] = (
     _FINISHED,
     _FAILED,
     ev.StateChanged(_PEER, 1, 2, 1_700_000_000, "first-hand"),
-    ev.HintHeard(_PEER, str(_PEER), 1_700_000_000, 2),
+    ev.HintReceived(_PEER, str(_PEER), 1_700_000_000, 2),
 )
 
 
-class _Nowhere:
+class _NullOutput:
     render_dropped: Callable[[int], bytes] | None = None
 
     def write(self, line: bytes) -> None:
         pass
 
 
-def measure() -> list[Row]:
-    logs = event_log(_Nowhere(), LogSettings())
+def measure() -> list[BenchRow]:
+    logs = create_event_log(_NullOutput(), LogSettings())
     log = logs.bind("127.0.0.1:5001").emit
-    written, repeated = _rounds(log, _FINISHED, _WRITTEN), _rounds(log, _FAILED, _WRITTEN)
-    filtered = _rounds(log, _RESTAMPED, _FILTERED)
+    written, repeated = _time_rounds(log, _FINISHED, _WRITTEN), _time_rounds(log, _FAILED, _WRITTEN)
+    filtered = _time_rounds(log, _RESTAMPED, _FILTERED)
     logs.close()
-    count, log_all = Counters(lambda: 1_700_000_003.5).take, EventLog(_Nowhere(), "debug").bind("bench").emit
+    count, log_all = (
+        EventMetrics(lambda: 1_700_000_003.5).handle_event,
+        EventLog(_NullOutput(), "debug").bind("bench").emit,
+    )
     counted, logged = (
-        [spent / len(_KINDS) for spent in _rounds(lambda take: [*map(take, _KINDS)], take, _WRITTEN)]
+        [
+            spent / len(_SAMPLE_EVENTS)
+            for spent in _time_rounds(lambda take: [*map(take, _SAMPLE_EVENTS)], take, _WRITTEN)
+        ]
         for take in (count, log_all)
     )
-    what = f"counting an event for /metrics, {len(_KINDS)} kinds"
+    what = f"counting an event for /metrics, {len(_SAMPLE_EVENTS)} kinds"
     return [
-        bounded("an event that is written", written, _WRITTEN_MAX_S, us),
-        compared("an event that repeats others", repeated, written, us, "one that is written"),
-        bounded("an event below its level", filtered, _FILTERED_MAX_S, us),
-        compared(what, counted, logged, us, "to log it", _COUNTED_SHARE),
+        row_with_limit("an event that is written", written, _WRITTEN_MAX_S, format_us),
+        row_with_baseline(
+            "an event that repeats others", repeated, written, format_us, "one that is written"
+        ),
+        row_with_limit("an event below its level", filtered, _FILTERED_MAX_S, format_us),
+        row_with_baseline(what, counted, logged, format_us, "to log it", _COUNTED_SHARE),
     ]
 
 
-def _rounds(call: Callable[[Any], object], argument: object, number: int) -> list[float]:
+def _time_rounds(call: Callable[[Any], object], argument: object, number: int) -> list[float]:
     """Return the mean CPU seconds of a call, round by round."""
     spent = []
     for _ in range(_ROUNDS):
@@ -87,53 +97,55 @@ def _rounds(call: Callable[[Any], object], argument: object, number: int) -> lis
 
 _RATE, _FOR_S = 1000, 10.0
 _SHIPPED_MAX = 0.1  # of a core
-_STEP_S, _PATIENCE_S, _LOOK_S = 0.01, 10.0, 0.05
+_STEP_S, _DRAIN_TIMEOUT_S, _POLL_S = 0.01, 10.0, 0.05
 
 
-def shipping(folder: Path) -> list[Row]:
+def measure_shipping(folder: Path) -> list[BenchRow]:
     """Compare the share of a core with each sink, with a log file, and with no log."""
     what = f"CPU of a node, {_RATE:,} events a second"
-    with collector() as (tcp, http):
-        nowhere = share_of()
-        into_file = share_of(f"log.file={folder / 'events.jsonl'}")
-        rows = [compared(f"{what} into a file", [into_file], [nowhere], of_a_core, "with no log")]
+    with run_collector() as (tcp, http):
+        nowhere = measure_cpu_share()
+        into_file = measure_cpu_share(f"log.file={folder / 'events.jsonl'}")
+        rows = [
+            row_with_baseline(f"{what} into a file", [into_file], [nowhere], format_core_share, "with no log")
+        ]
         for sink in (f"syslog+tcp://{HOST}:{tcp}", f"http://{HOST}:{http}/in"):
             kind = sink.partition(":")[0]
-            shipped = [share_of(f"log.sinks={sink}", f"log.spool_dir={folder / kind}")]
-            rows.append(bounded(f"{what} shipped by {kind}", shipped, _SHIPPED_MAX, of_a_core))
+            shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={folder / kind}")]
+            rows.append(row_with_limit(f"{what} shipped by {kind}", shipped, _SHIPPED_MAX, format_core_share))
     return rows
 
 
-def share_of(*sets: str, for_s: float = 0.0) -> float:
+def measure_cpu_share(*sets: str, for_s: float = 0.0) -> float:
     """Return the share of a core while it logs; raise BenchError if it didn't ship every event."""
     for_s = for_s or _FOR_S
     settings = (f"node.listen={HOST}:{free_ports(1)[0]}", "control.socket=", *sets)
-    logged, used_s, sent = alone(_emit, for_s, settings)
+    logged, used_s, sent = run_in_new_process(_run_logging_node, for_s, settings)
     if not 0 < logged <= sent:
         raise BenchError(f"{sets}: shipped {sent} of {logged} events")
     return used_s / for_s
 
 
-def _emit(for_s: float, sets: Sequence[str]) -> tuple[int, float, int]:
+def _run_logging_node(for_s: float, sets: Sequence[str]) -> tuple[int, float, int]:
     """Run a node that logs events for a while.
 
     Return how many, how many seconds of CPU time that took in all threads, and how many were shipped.
     """
     settings = load_settings(sets=sets)
-    outlet = open_outlet(settings, no_shell=False, at_terminal=True, above_prompt=None)
-    log = event_log(outlet, settings.log).bind(settings.node.listen)
+    outlet = open_log_router(settings, no_shell=False, at_terminal=True, above_prompt=None)
+    log = create_event_log(outlet, settings.log).bind(settings.node.listen)
     daemon = Daemon(settings, log)
     daemon.start()
     if outlet is not None:
-        outlet.ship(log.emit, daemon.crashed)
+        outlet.start_shipping(log.emit, daemon.report_crash)
     before_s = process_time()
     logged = _log_events(log, for_s)
-    used_s, until = process_time() - before_s, time.monotonic() + _PATIENCE_S
+    used_s, until = process_time() - before_s, time.monotonic() + _DRAIN_TIMEOUT_S
     while True:
-        sent = min((view.sent for view in outlet.shippers()), default=logged) if outlet else logged
+        sent = min((view.sent for view in outlet.shipper_views()), default=logged) if outlet else logged
         if sent >= logged or time.monotonic() > until:
             break
-        gevent.sleep(_LOOK_S)
+        gevent.sleep(_POLL_S)
     daemon.shut_down()
     if outlet is not None:
         outlet.close(1.0)
@@ -152,14 +164,14 @@ def _log_events(log: NodeLog, for_s: float) -> int:
 
 
 @contextmanager
-def collector() -> Iterator[tuple[int, int]]:
+def run_collector() -> Iterator[tuple[int, int]]:
     """Run a collector that accepts everything; yield its ports for TCP and for HTTP."""
     tcp, http = free_ports(2)
-    with begun(sys.executable, "-m", __name__, str(tcp), str(http)):
+    with run_helper_process(sys.executable, "-m", __name__, str(tcp), str(http)):
         yield tcp, http
 
 
-def _collect(tcp: int, http: int) -> None:
+def _serve_collector(tcp: int, http: int) -> None:
     def read(sock: socket.socket, _: object) -> None:
         while sock.recv(65_536):
             pass
@@ -178,4 +190,4 @@ def _collect(tcp: int, http: int) -> None:
 
 
 if __name__ == "__main__":
-    _collect(*map(int, sys.argv[1:]))
+    _serve_collector(*map(int, sys.argv[1:]))

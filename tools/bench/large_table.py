@@ -13,18 +13,18 @@ from time import process_time
 
 from msgspec.structs import replace
 
-from gossip.core.effects import Call, Instant, Output, Timer
+from gossip.core.effects import Instant, Output, SendRequest, Timer
 from gossip.core.membership.local_node import Identity
 from gossip.core.node import Node
 from gossip.core.settings import Settings, StreamSettings
-from gossip.core.snapshot import KeptMember, Snapshot
+from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import End, Pulled, TableReader
-from gossip.load.target import invented_members, word_of
-from gossip.load.usage import usage_of
+from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
+from gossip.load.target import synthetic_members, synthetic_record
+from gossip.load.usage import read_usage
 from gossip.net.signatures import Ed25519
-from tools.bench.rows import Row, bounded, ms
-from tools.bench.servers import BenchError, alone
+from tools.bench.rows import BenchRow, format_ms, row_with_limit
+from tools.bench.servers import BenchError, run_in_new_process
 
 _MEMBERS, _PULLS, _CHANGED, _CHUNK = 10_000, 40, 10, 65_536
 _DIFFERENCES = 3
@@ -34,24 +34,26 @@ _HELD, _HELD_BYTES = 20_000, 2048
 _TOLD, _ROUNDS_MAX = 500, 2000  # strangers of whom a member tells in one answer
 
 
-def measure() -> list[Row]:
-    node = _node(_OWN, [KeptMember(entry, None, "bench") for entry in invented_members(_MEMBERS, _NOW)])
+def measure() -> list[BenchRow]:
+    node = _make_node(
+        _OWN, [PersistedMember(entry, None, "bench") for entry in synthetic_members(_MEMBERS, _NOW)]
+    )
     rows = []
     for what, changed, most_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} new lines", _CHANGED, 0.005)):
-        spent = [_pull(node, changed, number) for number in range(_PULLS)]
-        rows.append(bounded(f"classic pull of {_MEMBERS:,} members, {what}", spent, most_s, ms))
+        spent = [_time_legacy_pull(node, changed, number) for number in range(_PULLS)]
+        rows.append(row_with_limit(f"classic pull of {_MEMBERS:,} members, {what}", spent, most_s, format_ms))
     what = f"RSS of a member with its word and story, {_HELD:,} members"
-    each = bounded(what, [alone(_rss_per_member)], _HELD_BYTES, "{:,.0f} bytes".format)
-    return [*rows, _difference(), each]
+    each = row_with_limit(what, [run_in_new_process(_rss_per_member)], _HELD_BYTES, "{:,.0f} bytes".format)
+    return [*rows, _measure_anti_entropy(), each]
 
 
-def _node(address: Address, members: Sequence[KeptMember]) -> Node:
+def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
     kept = Snapshot(address, Identity(Ed25519().new_secret(), 1000 * _NOW), tuple(members), ())
     settings = Settings(streams=StreamSettings(dialled=0))  # so that it pulls at once
     return Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), kept)
 
 
-def _pull(node: Node, changed: int, number: int) -> float:
+def _time_legacy_pull(node: Node, changed: int, number: int) -> float:
     """Let the node pull its own table, with some lines made newer, from a member; return CPU seconds."""
     now = Instant(_NOW + 200.0 + number, 1000.0 + 3.0 * number)
     lines = node.table.render().split(b"\n")
@@ -62,39 +64,43 @@ def _pull(node: Node, changed: int, number: int) -> float:
     node.connect(peer, now)
     limits = Settings().pull
     began = process_time()
-    reader = TableReader(limits.max_bytes, limits.max_lines)
+    reader = ReplyReader(limits.max_bytes, limits.max_lines)
     end = None
     for at in range(0, len(data), _CHUNK):
         end = reader.feed(data[at : at + _CHUNK])
         if end is not None:
             break
-    node.handle_answer(peer, reader.pulled(end or End.CLOSED), now)
+    node.handle_reply(peer, reader.to_reply(end or ReplyEnd.CLOSED), now)
     return process_time() - began
 
 
-def _difference() -> Row:
+def _measure_anti_entropy() -> BenchRow:
     """Let one of our nodes pull another that holds a few newer words, both sides included."""
-    members = invented_members(_MEMBERS, _NOW)
-    held = [KeptMember(entry, word_of(entry), "bench") for entry in members]
+    members = synthetic_members(_MEMBERS, _NOW)
+    held = [PersistedMember(entry, synthetic_record(entry), "bench") for entry in members]
     spent, size, whole = [], 0, 1
     for number in range(_DIFFERENCES):
         newer = [entry._replace(timestamp=_NOW + 1) for entry in members[number :: _MEMBERS // _CHANGED]]
         peer = members[-1].address
-        asked = _node(peer, [*held[:-1], *(KeptMember(entry, word_of(entry), "bench") for entry in newer)])
-        asking = _node(_OWN, held)
+        asked = _make_node(
+            peer, [*held[:-1], *(PersistedMember(entry, synthetic_record(entry), "bench") for entry in newer)]
+        )
+        asking = _make_node(_OWN, held)
         now = Instant(_NOW + 60.0, 60.0)
         asking.connect(peer, now)
-        (call,) = _calls_of(asking.handle_answer(peer, Pulled(asked.table.render(), End.CLOSED), now))[:1]
+        (call,) = _requests_in(
+            asking.handle_reply(peer, RawReply(asked.table.render(), ReplyEnd.CLOSED), now)
+        )[:1]
         began = process_time()
-        said = asked.answer(_OWN.host, call.request, now) or b""
+        said = asked.reply_to(_OWN.host, call.payload, now) or b""
         steps = [said] if isinstance(said, bytes) else said
         answer = b"".join(step for step in steps if isinstance(step, bytes))
-        asking.handle_answer(peer, Pulled(answer, End.CLOSED), now)
+        asking.handle_reply(peer, RawReply(answer, ReplyEnd.CLOSED), now)
         spent.append(process_time() - began)
         size, whole = len(answer), len(asked.table.render())
-    return Row(
+    return BenchRow(
         f"pull among our nodes, {_MEMBERS:,} members, {_CHANGED} new words",
-        f"{size / 1000:.0f} kB, {ms(median(spent))} at both ends",
+        f"{size / 1000:.0f} kB, {format_ms(median(spent))} at both ends",
         f"{whole / 1000:.0f} kB for the classic table",
         (size / whole,),
     )
@@ -105,33 +111,33 @@ def _rss_per_member() -> float:
     usual = Settings()
     settings = replace(usual, gossip=replace(usual.gossip, max_members=2 * _HELD))
     node = Node(settings, _OWN, Random(1), Ed25519(), Instant(_NOW, 0.0))
-    members = {entry.address: word_of(entry).line for entry in invented_members(_HELD, _NOW)}
+    members = {entry.address: synthetic_record(entry).line for entry in synthetic_members(_HELD, _NOW)}
     lines = iter(members.values())
     mono = 0.0
     out = node.connect(next(iter(members)), Instant(_NOW, mono))
     before = _rss()
     for _ in range(_ROUNDS_MAX):
         now = Instant(_NOW + mono, mono)
-        waiting = deque(_calls_of(out))
+        waiting = deque(_requests_in(out))
         while waiting:
             call = waiting.popleft()
-            told = islice(lines, _TOLD) if call.request.startswith(b"#pull ") else ()
+            told = islice(lines, _TOLD) if call.payload.startswith(b"#pull ") else ()
             # Copies, as an answer from a socket has: what the node keeps is to be counted.
             answer = b"\n".join([members[call.peer], *told, b""])
-            waiting += _calls_of(node.handle_answer(call.peer, Pulled(answer, End.CLOSED), now))
-        if node.shown.status().members > _HELD:
+            waiting += _requests_in(node.handle_reply(call.peer, RawReply(answer, ReplyEnd.CLOSED), now))
+        if node.views.status().members > _HELD:
             return (_rss() - before) / _HELD
         mono += settings.gossip.interval_s
         out = node.handle_timer(Timer.ROUND, Instant(_NOW + mono, mono))
-    raise BenchError(f"only {node.shown.status().members:,} of {_HELD:,} members were met")
+    raise BenchError(f"only {node.views.status().members:,} of {_HELD:,} members were met")
 
 
-def _calls_of(out: Output) -> list[Call]:
-    return [effect for effect in out.effects if isinstance(effect, Call)]
+def _requests_in(out: Output) -> list[SendRequest]:
+    return [effect for effect in out.effects if isinstance(effect, SendRequest)]
 
 
 def _rss() -> int:
     gc.collect()
-    usage = usage_of(os.getpid())
+    usage = read_usage(os.getpid())
     assert usage is not None
     return usage.rss_bytes

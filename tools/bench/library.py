@@ -17,9 +17,9 @@ from typing import Any, cast
 from gossip.client.cluster import Cluster
 from gossip.client.members import Member, Tags
 from gossip.client.session import Session
-from gossip.client.snapshot import Known
+from gossip.client.snapshot import MemberSnapshot
 from gossip.util import terminal
-from tools.bench.rows import Row, as_markdown, bounded, compared, ms, us
+from tools.bench.rows import BenchRow, format_ms, format_table, format_us, row_with_baseline, row_with_limit
 from tools.bench.servers import BenchError
 from tools.race.systems import KINSHIP_PROGRAMS, KINSHIP_PYTHON
 
@@ -27,27 +27,29 @@ _STARTS, _MEMBERS, _KEYS, _ROUNDS = 5, 1000, 100, 9
 _START_S, _MEMBERS_S, _OWNER_S = 0.2, 0.000_01, 0.000_1
 
 
-def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[Row]:
+def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
     """Start nodes as programs do, and ask a copy of many members. `python` is one that has kinship."""
-    theirs = _kinship(python, starts)
+    theirs = _measure_kinship(python, starts)
     name = f"kinship {theirs['version']}"
-    usable = [_start() for _ in range(starts)]
-    begun = median(_begin() for _ in range(starts))
-    cluster = _large()
+    usable = [_time_start() for _ in range(starts)]
+    begun = median(_time_start_without_waiting() for _ in range(starts))
+    cluster = _make_large_cluster()
     cluster.members(role="cache")  # finds out who has the tag
-    listed = _mean(lambda _: cluster.members(role="cache"))
-    new, known = _mean(cluster.owner, name=""), _mean(cluster.owner)
+    listed = _time_calls(lambda _: cluster.members(role="cache"))
+    new, known = _time_calls(cluster.owner, name=""), _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
     return [
-        bounded("a `Cluster`, until it can be used", usable, _START_S, ms),
-        compared("`Cluster(wait=False)`", [begun], [median(theirs["start"])], ms, name),
-        bounded(f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_S, us),
-        bounded(f"{among}, asked before", [known], _OWNER_S, us),
-        compared(f"{among}, a new key", [new], [theirs["owner"]], us, name),
+        row_with_limit("a `Cluster`, until it can be used", usable, _START_S, format_ms),
+        row_with_baseline("`Cluster(wait=False)`", [begun], [median(theirs["start"])], format_ms, name),
+        row_with_limit(
+            f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_S, format_us
+        ),
+        row_with_limit(f"{among}, asked before", [known], _OWNER_S, format_us),
+        row_with_baseline(f"{among}, a new key", [new], [theirs["owner"]], format_us, name),
     ]
 
 
-def _kinship(python: Path, starts: int) -> dict[str, Any]:
+def _measure_kinship(python: Path, starts: int) -> dict[str, Any]:
     command = [*map(str, (python, "-P", KINSHIP_PROGRAMS, "library", starts, _MEMBERS, _KEYS))]
     try:
         told: dict[str, Any] = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
@@ -56,7 +58,7 @@ def _kinship(python: Path, starts: int) -> dict[str, Any]:
     return told
 
 
-def _start() -> float:
+def _time_start() -> float:
     """Return how long a program waits for its node, without the time in which that had to wait for a core."""
     began = perf_counter()
     with Cluster() as cluster:
@@ -66,22 +68,22 @@ def _start() -> float:
         return took_s - waited_ns / 1e9
 
 
-def _begin() -> float:
+def _time_start_without_waiting() -> float:
     began = perf_counter()
     with Cluster(wait=False):
         return perf_counter() - began
 
 
-def _large() -> Cluster:
+def _make_large_cluster() -> Cluster:
     """Return a Cluster without a node that knows many members."""
     addresses = [f"10.0.{number >> 8}.{number & 255}:5001" for number in range(_MEMBERS)]
-    known = Known({address: Member(address, tags=Tags(role="cache")) for address in addresses})
+    known = MemberSnapshot({address: Member(address, tags=Tags(role="cache")) for address in addresses})
     cluster = Cluster.__new__(Cluster)
-    cluster._stand_on(cast(Session, SimpleNamespace(known=known)))
+    cluster._bind_session(cast(Session, SimpleNamespace(known=known)))
     return cluster
 
 
-def _mean(ask: Callable[[str], object], name: str = "user") -> float:
+def _time_calls(ask: Callable[[str], object], name: str = "user") -> float:
     """Return the mean seconds of a call with each of some keys, as it is in most rounds."""
     spent = []
     for turn in range(_ROUNDS):
@@ -93,4 +95,4 @@ def _mean(ask: Callable[[str], object], name: str = "user") -> float:
 
 
 if __name__ == "__main__":
-    terminal.put([as_markdown(measure())])
+    terminal.print_lines([format_table(measure())])

@@ -10,17 +10,17 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Literal
 
-from gossip.util.tables import markdown
+from gossip.util.tables import markdown_table
 
 _HEAD = ("what", "measured", "baseline of the same run", "ratio: median (range)", "target", "")
-Text = Callable[[float], str]
+Formatter = Callable[[float], str]
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class BenchRow:
     """One figure. `ratios` has one value per round, and their median counts. `sign` belongs to `target`."""
 
-    what: str
+    label: str
     measured: str
     baseline: str
     ratios: tuple[float, ...]
@@ -43,49 +43,58 @@ class Row:
         spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
         target = "" if self.target is None else f"{self.sign.replace('=', '')}= {self.target:g}"
         verdict = {None: "", True: "met", False: "**not met**"}[self.is_met]
-        return (self.what, self.measured, self.baseline, f"{self.ratio:.3g}{spread}", target, verdict)
+        return (self.label, self.measured, self.baseline, f"{self.ratio:.3g}{spread}", target, verdict)
 
 
-def bounded(what: str, found: Sequence[float], most: float, text: Text) -> Row:
-    return Row(what, text(median(found)), text(most), tuple(each / most for each in found), 1.0)
+def row_with_limit(label: str, samples: Sequence[float], limit: float, formatter: Formatter) -> BenchRow:
+    return BenchRow(
+        label, formatter(median(samples)), formatter(limit), tuple(each / limit for each in samples), 1.0
+    )
 
 
-def compared(
-    what: str,
-    ours: Sequence[float],
-    theirs: Sequence[float],
-    text: Text,
-    name: str,
+def row_with_baseline(
+    label: str,
+    samples: Sequence[float],
+    baseline: Sequence[float],
+    formatter: Formatter,
+    baseline_name: str,
     target: float | None = None,
     sign: Literal["<=", ">="] = "<=",
-) -> Row:
+) -> BenchRow:
     """Return a row for a figure that was measured in turns with its baseline, which has this name."""
-    ratios = tuple(one / other for one, other in zip(ours, theirs, strict=True))
-    return Row(what, text(median(ours)), f"{text(median(theirs))} {name}", ratios, target, sign)
+    ratios = tuple(one / other for one, other in zip(samples, baseline, strict=True))
+    return BenchRow(
+        label,
+        formatter(median(samples)),
+        f"{formatter(median(baseline))} {baseline_name}",
+        ratios,
+        target,
+        sign,
+    )
 
 
-def as_markdown(rows: Sequence[Row]) -> str:
-    return "\n".join(markdown(_HEAD, (row.cells for row in rows)))
+def format_table(rows: Sequence[BenchRow]) -> str:
+    return "\n".join(markdown_table(_HEAD, (row.cells for row in rows)))
 
 
-def for_page(rows: Sequence[Row]) -> str:
+def format_manual_table(rows: Sequence[BenchRow]) -> str:
     """Return the figures above half of what they may be, each with that; bold if it is more."""
     table: list[tuple[str, str, str]] = []
     for row in rows:
         if row.target is not None and row.sign == "<=" and row.ratio > row.target / 2:
             measured = row.measured if row.is_met else f"**{row.measured}**"
             times = "" if row.target == 1 else f"{row.target:g} x "
-            table.append((row.what, measured, f"{times}{row.baseline}"))
-    return "\n".join(markdown(("what", "measured", "at most"), table))
+            table.append((row.label, measured, f"{times}{row.baseline}"))
+    return "\n".join(markdown_table(("what", "measured", "at most"), table))
 
 
-def ms(seconds: float) -> str:
+def format_ms(seconds: float) -> str:
     return f"{1000 * seconds:.2f} ms"
 
 
-def us(seconds: float) -> str:
+def format_us(seconds: float) -> str:
     return f"{1_000_000 * seconds:.1f} µs"
 
 
-def of_a_core(share: float) -> str:
+def format_core_share(share: float) -> str:
     return f"{share:.2%} of a core"

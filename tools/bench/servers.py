@@ -15,9 +15,9 @@ from time import perf_counter
 from typing import NamedTuple, TypeVar
 
 from gossip.core.wire.address import Address
-from gossip.load.target import HOST, free_ports, process_group, spawned
-from gossip.load.usage import cpu_s
-from gossip.sim.workers import begin
+from gossip.load.target import HOST, free_ports, process_group, spawn_node
+from gossip.load.usage import read_cpu_s
+from gossip.sim.workers import init_worker
 
 _CORES = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
 _CHUNK = 1 << 20
@@ -29,7 +29,7 @@ class BenchError(Exception):
     """The benchmark can't go on; the text is one line for the user."""
 
 
-class Server(NamedTuple):
+class BenchServer(NamedTuple):
     name: str
     address: Address
     pid: int
@@ -37,16 +37,16 @@ class Server(NamedTuple):
     @property
     def cpu_s(self) -> float:
         """The CPU seconds that it has used so far, exact to the nanosecond."""
-        return cpu_s(self.pid)
+        return read_cpu_s(self.pid)
 
 
-def alone(function: Callable[..., T], *arguments: object) -> T:
+def run_in_new_process(function: Callable[..., T], *arguments: object) -> T:
     """Call a function in a new process, which holds and does nothing else."""
-    with ProcessPoolExecutor(1, get_context("spawn"), begin) as pool:
+    with ProcessPoolExecutor(1, get_context("spawn"), init_worker) as pool:
         return pool.submit(function, *arguments).result()
 
 
-def build(name: str, folder: Path) -> Path:
+def compile_program(name: str, folder: Path) -> Path:
     """Compile `minimal`, a server, or `client`, and return the program."""
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
@@ -57,28 +57,30 @@ def build(name: str, folder: Path) -> Path:
 
 
 @contextmanager
-def node(members: int, *settings: str, now: int | None = None, signed: bool = False) -> Iterator[Server]:
+def run_node(
+    members: int, *settings: str, now: int | None = None, signed: bool = False
+) -> Iterator[BenchServer]:
     """Run a node with this many members, itself included; `now` and `signed` are those of `spawned`."""
     with (
-        spawned(members, 1, settings, now, signed=signed) as (address, pid),
-        _on_separate_cores(Server("node", address, pid)) as server,
+        spawn_node(members, 1, settings, now, signed=signed) as (address, pid),
+        _on_separate_cores(BenchServer("node", address, pid)) as server,
     ):
         yield server
 
 
 @contextmanager
-def other(program: Path, table: Path) -> Iterator[Server]:
+def run_c_server(program: Path, table: Path) -> Iterator[BenchServer]:
     """Run `program PORT FILE`, which prints a line when it listens and serves the bytes of the file."""
     address = Address(HOST, *free_ports(1))
     with (
-        begun(str(program), str(address.port), str(table)) as pid,
-        _on_separate_cores(Server("C", address, pid)) as server,
+        run_helper_process(str(program), str(address.port), str(table)) as pid,
+        _on_separate_cores(BenchServer("C", address, pid)) as server,
     ):
         yield server
 
 
 @contextmanager
-def begun(*command: str) -> Iterator[int]:
+def run_helper_process(*command: str) -> Iterator[int]:
     """Run a program that prints a line when it is ready; yield its process id then."""
     process = subprocess.Popen(command, stdout=subprocess.PIPE, process_group=process_group().pid)
     try:
@@ -92,7 +94,7 @@ def begun(*command: str) -> Iterator[int]:
 
 
 @contextmanager
-def _on_separate_cores(server: Server) -> Iterator[Server]:
+def _on_separate_cores(server: BenchServer) -> Iterator[BenchServer]:
     """Give the server one core and this process another, if there are two."""
     if len(_CORES) < 2:
         yield server
@@ -107,32 +109,32 @@ def _on_separate_cores(server: Server) -> Iterator[Server]:
         os.sched_setaffinity(0, before)
 
 
-def table_of(server: Server) -> bytes:
+def fetch_table(server: BenchServer) -> bytes:
     with socket.create_connection((server.address.host, server.address.port), _TIMEOUT_S) as sock:
         return b"".join(iter(lambda: sock.recv(_CHUNK), b""))
 
 
-def cpu_s_per_call(server: Server, size: int, calls: int, burst: int) -> float:
+def cpu_s_per_request(server: BenchServer, size: int, requests: int, burst: int) -> float:
     """Call in bursts, reading every answer to its end; return the server's CPU seconds per call."""
-    for _ in range(max(1, calls // 20 // burst)):
+    for _ in range(max(1, requests // 20 // burst)):
         _burst(server, size, burst)
-    before, bursts = server.cpu_s, max(1, calls // burst)
+    before, bursts = server.cpu_s, max(1, requests // burst)
     for _ in range(bursts):
         _burst(server, size, burst)
     return (server.cpu_s - before) / (bursts * burst)
 
 
-def latencies_s(server: Server, size: int, calls: int) -> list[float]:
+def measure_latencies_s(server: BenchServer, size: int, requests: int) -> list[float]:
     """Make one call after the other and return how long they took, sorted."""
     times = []
-    for _ in range(calls):
+    for _ in range(requests):
         began = perf_counter()
         _burst(server, size, 1)
         times.append(perf_counter() - began)
     return sorted(times)
 
 
-def _burst(server: Server, size: int, burst: int) -> None:
+def _burst(server: BenchServer, size: int, burst: int) -> None:
     sockets = []
     try:
         for _ in range(burst):

@@ -19,18 +19,18 @@ import kinship
 from kinship import rendezvous
 
 
-def _tell(event: str, member: str, state: str = "0") -> None:
+def _log_event(event: str, member: str, state: str = "0") -> None:
     now = datetime.now(UTC).isoformat()
     print(json.dumps({"ts": now, "event": event, "member": member, "state": int(state)}), flush=True)
 
 
-async def node(address: str, seed: str, key: str, socket: str) -> None:
+async def run_node(address: str, seed: str, key: str, socket: str) -> None:
     config = kinship.Config(name=address, bind=address, seeds=[seed], keys=[key], meta={"state": "0"})
-    _tell("listener_started", address)  # the next line binds, and then joins
+    _log_event("listener_started", address)  # the next line binds, and then joins
     async with kinship.Cluster(config) as cluster:
         events = cluster.events()
         for member in cluster.members():
-            _tell("member_added", member.name)
+            _log_event("member_added", member.name)
 
         async def obey(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             command = json.loads(await reader.readline())["line"]
@@ -41,16 +41,16 @@ async def node(address: str, seed: str, key: str, socket: str) -> None:
             async for event in events:
                 match event:
                     case kinship.MemberJoined(member=member):
-                        _tell("member_added", member.name)
+                        _log_event("member_added", member.name)
                     case kinship.MemberUpdated(member=member):
-                        _tell("state_changed", member.name, member.meta["state"])
+                        _log_event("state_changed", member.name, member.meta["state"])
                     case kinship.MemberSuspect(member=member):
-                        _tell("member_suspected", member.name)
+                        _log_event("member_suspected", member.name)
                     case kinship.MemberDead(member=member):
-                        _tell("member_blacklisted", member.name)
+                        _log_event("member_blacklisted", member.name)
 
 
-async def library(starts: str, count: str, keys: str) -> None:
+async def time_library(starts: str, count: str, keys: str) -> None:
     took, key = [], b64encode(bytes(32)).decode()
     for _ in range(int(starts)):
         began = perf_counter()
@@ -67,4 +67,4 @@ async def library(starts: str, count: str, keys: str) -> None:
 
 if __name__ == "__main__":
     name, *arguments = sys.argv[1:]
-    asyncio.run(node(*arguments) if name == "node" else library(*arguments))
+    asyncio.run(run_node(*arguments) if name == "node" else time_library(*arguments))

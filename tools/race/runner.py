@@ -28,54 +28,58 @@ from statistics import fmean
 from time import monotonic, sleep, time
 
 from gossip.client.subprocesses import last_line
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.load.target import HOST, free_ports, process_group
-from gossip.load.usage import Usage, usage_of
+from gossip.load.usage import ProcessUsage, read_usage
 from gossip.util import doc_tables
 from gossip.util import terminal as screen
 from tools.race.systems import (
-    DEAD,
+    DEAD_EVENTS,
     KINSHIP_PYTHON,
-    LISTENS,
-    SUSPECT,
-    Fact,
+    LISTENING_EVENT,
+    SUSPECT_EVENTS,
+    Observation,
     RaceError,
-    System,
+    SystemUnderTest,
     alive_to_all_since,
-    gossipd,
-    kinship,
-    known_to_all_at,
-    serf,
+    gossipd_system,
+    kinship_system,
+    observed_by_all_at,
+    serf_system,
 )
-from tools.race.table import Figures, Result, as_markdown, publish, summary_as_markdown
+from tools.race.table import Measurements, RaceResult, format_summary, format_table, publish
 
 _WAIT_S = 90.0
-_LOOK_EVERY_S = 0.05  # what is seen in the logs only then may be so much late
+_POLL_S = 0.05  # what is seen in the logs only then may be so much late
 _SETTLE_S = 10.0
 _CROWD_WITHIN_S, _LOOK_AT_CROWD_S = 50.0, 0.5
-_CROWD_WAIT_S = 150.0
+_MASS_START_TIMEOUT_S = 150.0
 _LATE_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # each node may run in one of so many turns
-_BEHIND = ("nice", "-n", "5")  # so that this process can start the next one though all keep the machine busy
+_LOW_PRIORITY = (
+    "nice",
+    "-n",
+    "5",
+)  # so that this process can start the next one though all keep the machine busy
 
 
 def main(argv: Sequence[str]) -> int:
-    args = _arguments(argv)
+    args = _parse_arguments(argv)
     began = monotonic()
     try:
         with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
-            results = list(_run(args, Path(folder, "secret")))
+            results = list(_measure_systems(args, Path(folder, "secret")))
     except (RaceError, OSError, subprocess.CalledProcessError) as error:
-        screen.note(f"race: {error}")
+        screen.print_note(f"race: {error}")
         return 1
     note = "Times are medians, with the slowest trial in parentheses. Bold figures miss their target."
-    text = f"{doc_tables.machine(monotonic() - began)}\n\n{as_markdown(results, args.start)}\n\n{note}"
-    screen.put([text])
+    text = f"{doc_tables.describe_host(monotonic() - began)}\n\n{format_table(results, args.start)}\n\n{note}"
+    screen.print_lines([text])
     if args.write is not None:
-        publish(args.write, text, summary_as_markdown(results, args.start))
+        publish(args.write, text, format_summary(results, args.start))
     return 0
 
 
-def _arguments(argv: Sequence[str]) -> argparse.Namespace:
+def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tools.race.runner", description=__doc__)
     add = parser.add_argument
     sizes = "the sizes of gossipd's clusters; all others have the first (default 20 100)"
@@ -85,7 +89,7 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--rest-s", type=float, default=20.0, metavar="S", help="time at rest (default 20)")
     start = "how many nodes start within 50 s; they need 50 MiB each, and two minutes for each system"
     add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
-    doc_tables.add_write(parser, "race")
+    doc_tables.add_write_option(parser, "race")
     args = parser.parse_args(argv)
     if min(args.nodes) < 2 * args.deaths + 2:
         parser.error(f"--nodes is at least {2 * args.deaths + 2}, because two must survive all --deaths")
@@ -94,47 +98,47 @@ def _arguments(argv: Sequence[str]) -> argparse.Namespace:
     return args
 
 
-def _run(args: argparse.Namespace, secret: Path) -> Iterator[Result]:
+def _measure_systems(args: argparse.Namespace, secret: Path) -> Iterator[RaceResult]:
     """Measure one after the other; make a secret in this file."""
-    secret.write_text(written([new_secret()]), "utf-8")
+    secret.write_text(format_secrets([generate_secret()]), "utf-8")
     secret.chmod(0o600)
     first, *others = args.nodes
-    ours, rival = gossipd(), serf()
-    racers = [ours, gossipd(secret), kinship(KINSHIP_PYTHON), *([rival] if rival else [])]
+    ours, rival = gossipd_system(), serf_system()
+    racers = [ours, gossipd_system(secret), kinship_system(KINSHIP_PYTHON), *([rival] if rival else [])]
     if rival is None:
-        screen.note("race: there is no `serf` here, so it has no column")
+        screen.print_note("race: there is no `serf` here, so it has no column")
     clusters = [*((system, first) for system in racers), *((ours, size) for size in others)]
     for nth, (system, size) in enumerate(clusters):
-        screen.note(f"race: {system.name}, {size} nodes ...")
-        figures = measure_lives(system, size, args.changes, args.deaths, args.rest_s, Random())
+        screen.print_note(f"race: {system.name}, {size} nodes ...")
+        figures = measure_lifecycle(system, size, args.changes, args.deaths, args.rest_s, Random())
         if system.shell_command is not None and nth < len(racers):
             figures = {**figures, "shell_rss_mib": [measure_shell_memory(system.shell_command) / 2**20]}
         if args.start and nth < len(racers):
-            screen.note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
-            crowd = measure_crowd(system, args.start)
+            screen.print_note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
+            crowd = measure_mass_start(system, args.start)
             mistakes = [sum((*figures["mistakes"], *crowd["mistakes"]))]
             figures = {**figures, **crowd, "mistakes": mistakes}
-        yield Result(system, size, figures)
+        yield RaceResult(system, size, figures)
 
 
 # What is measured: a cluster that lives and loses members, and a crowd that starts.
 
 
-def measure_lives(
-    system: System, size: int, changes: int, deaths: int, rest_s: float, rng: Random
-) -> Figures:
-    with cluster_of(system, size) as (cluster, addresses):
-        start_cpu_s = _start(cluster, addresses)
-        joined_s = cluster.wait(cluster.all_know_all_since) - cluster.all_listen_at()
+def measure_lifecycle(
+    system: SystemUnderTest, size: int, changes: int, deaths: int, rest_s: float, rng: Random
+) -> Measurements:
+    with temporary_cluster(system, size) as (cluster, addresses):
+        start_cpu_s = _start_nodes(cluster, addresses)
+        joined_s = cluster.wait(cluster.converged_since) - cluster.all_listen_at()
         sleep(_SETTLE_S)
-        cpu, wake_ups, rss_bytes = _at_rest(cluster, rest_s)
-        changes_s = [_change(cluster, nth, rng) for nth in range(changes)]
-        killed = [_strike(cluster, signal.SIGKILL, rng) for _ in range(deaths)]
-        stopped = [_strike(cluster, signal.SIGSTOP, rng) for _ in range(deaths)]
+        cpu, wake_ups, rss_bytes = _measure_idle(cluster, rest_s)
+        changes_s = [_time_state_change(cluster, nth, rng) for nth in range(changes)]
+        killed = [_time_failure_detection(cluster, signal.SIGKILL, rng) for _ in range(deaths)]
+        stopped = [_time_failure_detection(cluster, signal.SIGSTOP, rng) for _ in range(deaths)]
         return {
             "joined": [joined_s],
             "changed": changes_s,
-            "suspected": [suspected_s for suspected_s, _ in killed if system.tells_suspicions],
+            "suspected": [suspected_s for suspected_s, _ in killed if system.logs_suspicions],
             "killed": [dead_s for _, dead_s in killed],
             "stopped": [dead_s for _, dead_s in stopped],
             "cpu": [cpu],
@@ -142,7 +146,7 @@ def measure_lives(
             "rss_mib": [rss_bytes / 2**20],
             "start_cpu": [start_cpu_s],
             "disk_mb": [system.disk_bytes / 1e6],
-            "mistakes": [cluster.mistakes()],
+            "mistakes": [cluster.count_false_positives()],
         }
 
 
@@ -166,7 +170,7 @@ def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
         try:
             _wait_for_prompt(screen_output, f"{address}>".encode())
             _discard_output(screen_output, _SETTLE_S)
-            usage = usage_of(node.pid)
+            usage = read_usage(node.pid)
         finally:
             node.kill()
     if usage is None:
@@ -190,22 +194,22 @@ def _discard_output(terminal: RawIOBase, duration_s: float) -> None:
             terminal.read(4096)
 
 
-def measure_crowd(system: System, size: int) -> Figures:
+def measure_mass_start(system: SystemUnderTest, size: int) -> Measurements:
     """Start many nodes in 50 seconds, more than the machine can easily start, and wait until all know all.
 
     Then let all be late for a while.
     """
-    with cluster_of(system, size) as (cluster, addresses):
+    with temporary_cluster(system, size) as (cluster, addresses):
         began = monotonic()
         for nth, address in enumerate(addresses):
             sleep(max(0.0, began + nth * _CROWD_WITHIN_S / size - monotonic()))
-            cluster.start(address, addresses[0], by=_BEHIND)
+            cluster.start(address, addresses[0], wrapper=_LOW_PRIORITY)
         started = time()
-        joined_s = cluster.wait(cluster.all_know_all_since, _CROWD_WAIT_S, _LOOK_AT_CROWD_S) - started
-        cpu_s, mistakes = sum(used.cpu_s for used in cluster.usages()), cluster.mistakes()
-        ended = _be_late(cluster)
+        joined_s = cluster.wait(cluster.converged_since, _MASS_START_TIMEOUT_S, _LOOK_AT_CROWD_S) - started
+        cpu_s, mistakes = sum(used.cpu_s for used in cluster.usages()), cluster.count_false_positives()
+        ended = _simulate_overload(cluster)
         sleep(_SETTLE_S)  # a node that was late may be called dead only now
-        recovered_s = cluster.wait(cluster.all_know_all_since, every_s=_LOOK_AT_CROWD_S) - ended
+        recovered_s = cluster.wait(cluster.converged_since, every_s=_LOOK_AT_CROWD_S) - ended
         return {
             "crowd_joined": [max(0.0, joined_s)],
             "crowd_cpu": [cpu_s],
@@ -214,7 +218,7 @@ def measure_crowd(system: System, size: int) -> Figures:
         }
 
 
-def _be_late(cluster: Cluster) -> float:
+def _simulate_overload(cluster: RaceCluster) -> float:
     """Give each node a tenth of the time for a while, as on a busy machine; return when that ended."""
     nodes, began = [*cluster.nodes.values()], monotonic()
 
@@ -234,7 +238,7 @@ def _be_late(cluster: Cluster) -> float:
     return time()
 
 
-def _start(cluster: Cluster, addresses: Sequence[str]) -> float:
+def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
     """Start a node, then all others at once, which join it; return the CPU time that the first one needed."""
     seed, *others = addresses
     cpu_s = 0.0
@@ -247,12 +251,12 @@ def _start(cluster: Cluster, addresses: Sequence[str]) -> float:
     return cpu_s
 
 
-def _at_rest(cluster: Cluster, rest_s: float) -> tuple[float, float, float]:
+def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, float]:
     """Return what a node uses on average: its share of a core, its wake-ups a second, and bytes of memory."""
 
     def usage() -> tuple[float, float, float]:
         used = cluster.usages()
-        woken = fmean(_wake_ups(node.pid) for node in cluster.nodes.values())
+        woken = fmean(_count_wake_ups(node.pid) for node in cluster.nodes.values())
         return fmean(each.cpu_s for each in used), woken, fmean(each.rss_bytes for each in used)
 
     began, (cpu_s, woken, _) = monotonic(), usage()
@@ -262,7 +266,7 @@ def _at_rest(cluster: Cluster, rest_s: float) -> tuple[float, float, float]:
     return (after_s - cpu_s) / took_s, (woken_after - woken) / took_s, rss_bytes
 
 
-def _wake_ups(pid: int) -> int:
+def _count_wake_ups(pid: int) -> int:
     """Return how often the threads of a process have waited for something."""
     woken = 0
     for thread in Path(f"/proc/{pid}/task").iterdir():
@@ -272,54 +276,54 @@ def _wake_ups(pid: int) -> int:
     return woken
 
 
-def _change(cluster: Cluster, nth: int, rng: Random) -> float:
+def _time_state_change(cluster: RaceCluster, nth: int, rng: Random) -> float:
     """Give a node a state that it hasn't had, and return how long it takes until all others know it."""
     sleep(rng.random())  # so that no system's rounds are in step with the changes
     nodes = list(cluster.nodes)
     address, state = nodes[nth % len(nodes)], 1 + nth // len(nodes) % 9
     since = time()
     cluster.set_state(address, state)
-    others, facts = cluster.nodes.keys() - {address}, cluster.facts[address]
-    return cluster.wait(lambda: known_to_all_at(facts, others, ["state_changed"], since, state)) - since
+    others, facts = cluster.nodes.keys() - {address}, cluster.observations[address]
+    return cluster.wait(lambda: observed_by_all_at(facts, others, ["state_changed"], since, state)) - since
 
 
-def _strike(cluster: Cluster, how: signal.Signals, rng: Random) -> tuple[float, float]:
+def _time_failure_detection(cluster: RaceCluster, how: signal.Signals, rng: Random) -> tuple[float, float]:
     """Hit a random node; return after how long all others suspect it, and know it as dead."""
     sleep(1 + rng.random())
     address = rng.choice(list(cluster.nodes))
-    facts = cluster.facts[address]
+    facts = cluster.observations[address]
     victim = cluster.nodes.pop(address)
     try:
         since = time()
         victim.send_signal(how)
-        dead_at = cluster.wait(lambda: known_to_all_at(facts, cluster.nodes, DEAD, since))
+        dead_at = cluster.wait(lambda: observed_by_all_at(facts, cluster.nodes, DEAD_EVENTS, since))
     finally:
         victim.kill()
         victim.wait()
-    return known_to_all_at(facts, cluster.nodes, SUSPECT, since) - since, dead_at - since
+    return observed_by_all_at(facts, cluster.nodes, SUSPECT_EVENTS, since) - since, dead_at - since
 
 
-class Cluster:
+class RaceCluster:
     """Running nodes of one system, and what they have noticed so far."""
 
-    def __init__(self, system: System, folder: Path) -> None:
+    def __init__(self, system: SystemUnderTest, folder: Path) -> None:
         self._system = system
         self._folder = folder
         self._read_to: dict[str, int] = defaultdict(int)
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
-        self.facts: dict[str, list[Fact]] = defaultdict(list)  # by the member that they are about
+        self.observations: dict[str, list[Observation]] = defaultdict(
+            list
+        )  # by the member that they are about
 
-    def start(self, address: str, seed: str, by: Sequence[str] = ()) -> None:
+    def start(self, address: str, seed: str, wrapper: Sequence[str] = ()) -> None:
         """Start a node that joins another one; `by` is a program that runs it."""
-        command = (*by, *self._system.command(address, seed, self._file(address, "sock")))
+        command = (*wrapper, *self._system.command(address, seed, self._file(address, "sock")))
         with self._file(address, "log").open("wb") as log, self._file(address, "err").open("wb") as err:
             self.nodes[address] = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=err, process_group=process_group().pid
             )
 
-    def wait(
-        self, find: Callable[[], float], within_s: float = _WAIT_S, every_s: float = _LOOK_EVERY_S
-    ) -> float:
+    def wait(self, find: Callable[[], float], within_s: float = _WAIT_S, every_s: float = _POLL_S) -> float:
         """Return the time that `find` finds in the facts; infinity if it finds none in time."""
         deadline = monotonic() + within_s
         while True:
@@ -341,37 +345,39 @@ class Cluster:
                     whole = log.read().rpartition(b"\n")[0]  # the last line may be unfinished
                 if whole:
                     self._read_to[address] += len(whole) + 1
-                    for fact in self._system.read(address, whole.split(b"\n"), time()):
-                        self.facts[fact.member].append(fact)
+                    for fact in self._system.parse_log(address, whole.split(b"\n"), time()):
+                        self.observations[fact.member].append(fact)
 
     def all_listen_at(self) -> float:
         """Return when the last node began to listen; infinity if one doesn't yet."""
-        return max(known_to_all_at(self.facts[each], [each], [LISTENS]) for each in self.nodes)
+        return max(
+            observed_by_all_at(self.observations[each], [each], [LISTENING_EVENT]) for each in self.nodes
+        )
 
-    def all_know_all_since(self) -> float:
+    def converged_since(self) -> float:
         """Return since when each node takes each other one for alive; infinity if one doesn't now."""
         nodes = self.nodes.keys()
-        return max(alive_to_all_since(self.facts[each], nodes - {each}) for each in nodes)
+        return max(alive_to_all_since(self.observations[each], nodes - {each}) for each in nodes)
 
-    def mistakes(self) -> int:
+    def count_false_positives(self) -> int:
         """Count how often a node called a live one dead."""
-        return sum(fact.event in DEAD for address in self.nodes for fact in self.facts[address])
+        return sum(fact.event in DEAD_EVENTS for address in self.nodes for fact in self.observations[address])
 
     def set_state(self, address: str, state: int) -> None:
         self._system.set_state(address, self._file(address, "sock"), state)
 
-    def usages(self) -> list[Usage]:
-        return [usage for node in self.nodes.values() if (usage := usage_of(node.pid))]
+    def usages(self) -> list[ProcessUsage]:
+        return [usage for node in self.nodes.values() if (usage := read_usage(node.pid))]
 
     def _file(self, address: str, kind: str) -> Path:
         return self._folder / f"{address.replace(':', '_')}.{kind}"
 
 
 @contextmanager
-def cluster_of(system: System, size: int) -> Iterator[tuple[Cluster, list[str]]]:
+def temporary_cluster(system: SystemUnderTest, size: int) -> Iterator[tuple[RaceCluster, list[str]]]:
     """Yield a cluster and addresses for its nodes, of which none runs yet. Kill them at the end."""
     with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
-        cluster = Cluster(system, Path(folder))
+        cluster = RaceCluster(system, Path(folder))
         try:
             yield cluster, [f"{HOST}:{port}" for port in free_ports(size)]
         finally:

@@ -31,19 +31,19 @@ import gevent
 from gevent import subprocess
 from gevent.event import Event
 
-from gossip.client.subprocesses import command_of, last_line, wait_or_kill
-from gossip.config.arguments import Parser, whole
+from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
+from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.legacy_table import decode
-from gossip.core.wire.reply import Failure
-from gossip.load.options import above_0
-from gossip.load.replies import RULES
+from gossip.core.wire.legacy_table import decode_reply
+from gossip.core.wire.reply import RequestFailure
+from gossip.load.options import positive_number
+from gossip.load.replies import DECODE_RULES
 from gossip.load.target import HOST, TargetError, free_ports, process_group
-from gossip.load.usage import usage_of
-from gossip.net.client import call
-from gossip.util.terminal import complain, note, put
-from tools.soak.verdict import Level, Story, Verdict
+from gossip.load.usage import read_usage
+from gossip.net.client import send_request
+from gossip.util.terminal import print_error, print_lines, print_note
+from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 _CLIENTS, _RATE = 40, 200  # per node; misbehaving clients come on top of the rate
 _MIX = "honest=11,ask=10,pull=10,never_read=3,slow=3,rubbish=2,flood=1"
@@ -56,32 +56,32 @@ _TICK_S, _CHANGE_EVERY_S = 0.1, 2 * _INTERVAL_S
 _UP_S, _AGREED_S, _STOP_S, _CALL_S = 60.0, 60 * _INTERVAL_S, 15.0, 5.0
 
 
-class Plan(NamedTuple):
+class SoakOptions(NamedTuple):
     duration_s: float
     nodes: int
     as_json: bool
 
-    def part_s(self, least: float, most: float) -> float:
+    def phase_s(self, least: float, most: float) -> float:
         return min(max(self.duration_s * _SHARE, least), most)
 
 
-def parse(argv: Sequence[str]) -> Plan:
+def parse_options(argv: Sequence[str]) -> SoakOptions:
     """Read the arguments. A mistake prints one line and ends the process with status 2."""
-    parser = Parser(prog="soak", description="Load a cluster of real nodes for a long time.")
+    parser = CommandLineParser(prog="soak", description="Load a cluster of real nodes for a long time.")
     add = parser.add_argument
-    add("--duration-s", type=above_0, default=600.0, metavar="S", help="how long (default 600)")
-    add("--nodes", type=whole(2, 50), default=5, metavar="N", help="how many, 2 to 50 (default 5)")
+    add("--duration-s", type=positive_number, default=600.0, metavar="S", help="how long (default 600)")
+    add("--nodes", type=bounded_int(2, 50), default=5, metavar="N", help="how many, 2 to 50 (default 5)")
     add("--json", action="store_true", help="print the figures as one JSON object")
     args = parser.parse_args(argv)
-    return Plan(args.duration_s, args.nodes, args.json)
+    return SoakOptions(args.duration_s, args.nodes, args.json)
 
 
-class Node:
+class SoakNode:
     """One node as a process. Its shell reads a pipe, so that the soak can change its state."""
 
     def __init__(self, folder: Path, port: int, state: int, join: str) -> None:
         self.address, self.state = f"{HOST}:{port}", state
-        self.story = Story(self.address)
+        self.report = SoakNodeReport(self.address)
         self._port = port
         self._log, self._stderr = folder / f"{port}.jsonl", folder / f"{port}.stderr"
         arguments = ["--listen", self.address, "--state", str(state), "--log-file", str(self._log)]
@@ -89,7 +89,7 @@ class Node:
             arguments += ["--set", setting]
         with self._stderr.open("wb") as stderr:
             self.process = subprocess.Popen(
-                command_of(*arguments, *(("--join", join) if join else ())),
+                gossipd_command(*arguments, *(("--join", join) if join else ())),
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
@@ -99,42 +99,42 @@ class Node:
 
     def is_up(self) -> bool:
         """Return whether it still runs. If not, its story tells the exit status."""
-        self.story.ended_early = self.process.poll()
-        return self.story.ended_early is None
+        self.report.ended_early = self.process.poll()
+        return self.report.ended_early is None
 
     def set_state(self, digit: int) -> None:
         self.state = digit
         with suppress(OSError):  # it has ended, which is_up() reports
             self.process.stdin.write(b"%d\n" % digit)
 
-    def level(self) -> Level | None:
-        usage = usage_of(self.process.pid)
+    def sample_resources(self) -> ResourceLevel | None:
+        usage = read_usage(self.process.pid)
         with suppress(OSError):
             if usage is not None:
-                return Level(usage.rss_bytes, len(os.listdir(f"/proc/{self.process.pid}/fd")))
+                return ResourceLevel(usage.rss_bytes, len(os.listdir(f"/proc/{self.process.pid}/fd")))
         return None
 
-    def wrong(self, wanted: Mapping[str, int]) -> str | None:
+    def find_table_error(self, wanted: Mapping[str, int]) -> str | None:
         """Pull its table, and say how that differs from the wanted one."""
         if not self.is_up():
             return last_line(self._stderr.read_bytes()) or "it has ended"
-        pulled = call(Address(HOST, self._port), b"", b"", PullSettings(), _CALL_S, None)
-        if isinstance(pulled, Failure):
+        pulled = send_request(Address(HOST, self._port), b"", b"", PullSettings(), _CALL_S, None)
+        if isinstance(pulled, RequestFailure):
             return f"can't pull its table ({pulled.reason})"
-        decoded = decode(pulled, frozenset(), RULES, len(pulled.data))
-        return difference({str(entry.address): entry.state for entry in decoded.entries}, wanted)
+        decoded = decode_reply(pulled, frozenset(), DECODE_RULES, len(pulled.data))
+        return describe_difference({str(entry.address): entry.state for entry in decoded.entries}, wanted)
 
     def stop(self) -> None:
         """Wait for its end after SIGTERM, and read its log. A line that can't be read counts as an error."""
-        self.story.exit_status = wait_or_kill(self.process, _STOP_S)
+        self.report.exit_status = wait_or_kill(self.process, _STOP_S)
         with self._log.open("ab+") as log:  # there is none if it ended at once
             log.seek(0)
             for line in log:
                 try:
                     event = json.loads(line)
-                    self.story.events[event["level"], event["event"]] += int(event.get("repeated", 1))
+                    self.report.events[event["level"], event["event"]] += int(event.get("repeated", 1))
                 except (ValueError, KeyError, TypeError):
-                    self.story.events["error", "unreadable_line"] += 1
+                    self.report.events["error", "unreadable_line"] += 1
 
     def kill(self) -> None:
         if self.process.poll() is None:
@@ -144,7 +144,7 @@ class Node:
             self.process.stdin.close()
 
 
-def difference(table: Mapping[str, int], wanted: Mapping[str, int]) -> str | None:
+def describe_difference(table: Mapping[str, int], wanted: Mapping[str, int]) -> str | None:
     """Say how a table differs from the wanted one, or return None."""
     said = [f"lacks {address}" for address in sorted(wanted.keys() - table.keys())]
     said += [f"lists {address}, which isn't one of these nodes" for address in sorted(table.keys() - wanted)]
@@ -157,38 +157,38 @@ def difference(table: Mapping[str, int], wanted: Mapping[str, int]) -> str | Non
 
 
 class Soak:
-    def __init__(self, plan: Plan, nodes: Sequence[Node], interrupted: Event) -> None:
-        self._plan = plan
+    def __init__(self, plan: SoakOptions, nodes: Sequence[SoakNode], interrupted: Event) -> None:
+        self._options = plan
         self._nodes = nodes
         self._interrupted = interrupted
         self._rng = Random()
-        self._turns = cycle(nodes)
+        self._next_to_change = cycle(nodes)
         self._change_due = 0.0
         self._loads = self._changes = 0
 
-    def run(self) -> Verdict:
+    def run(self) -> SoakVerdict:
         """Alternate loads and rests until the time is up, a node ends or the user interrupts."""
-        for node, wrong in self._disagreeing(_UP_S, self._interrupted.is_set).items():
+        for node, wrong in self._wait_for_convergence(_UP_S, self._interrupted.is_set).items():
             raise TargetError(f"the cluster did not come up: {node.address}: {wrong}")
-        stories, began = [node.story for node in self._nodes], monotonic()
+        stories, began = [node.report for node in self._nodes], monotonic()
         self._rest()
         while not self._is_over() and (
-            self._loads < _LOADS_MIN or monotonic() < began + self._plan.duration_s
+            self._loads < _LOADS_MIN or monotonic() < began + self._options.duration_s
         ):
-            self._load()
+            self._run_loads()
             self._rest()
-            note(
+            print_note(
                 f"{monotonic() - began:4.0f} s: {sum(story.pulls for story in stories):,} pulls answered, "
                 f"{sum(story.lost.total() for story in stories):,} failed; {self._changes} changes of state"
             )
-        for node, wrong in self._disagreeing(_AGREED_S).items() if self._are_up() else ():
-            node.story.wrong = wrong
+        for node, wrong in self._wait_for_convergence(_AGREED_S).items() if self._are_up() else ():
+            node.report.table_error = wrong
         elapsed_s = monotonic() - began
         for node in self._nodes:
             node.process.terminate()
         for node in self._nodes:
             node.stop()
-        return Verdict(stories, self._loads, self._changes, elapsed_s, self._interrupted.is_set())
+        return SoakVerdict(stories, self._loads, self._changes, elapsed_s, self._interrupted.is_set())
 
     def _is_over(self) -> bool:
         return not self._are_up() or self._interrupted.is_set()
@@ -197,10 +197,14 @@ class Soak:
         are_up = [node.is_up() for node in self._nodes]  # a list, so that every node is asked
         return all(are_up)
 
-    def _disagreeing(self, within_s: float, is_over: Callable[[], bool] = lambda: False) -> dict[Node, str]:
+    def _wait_for_convergence(
+        self, within_s: float, is_over: Callable[[], bool] = lambda: False
+    ) -> dict[SoakNode, str]:
         """Wait until every node lists all others with their latest states; return what is wrong."""
         deadline, wanted = monotonic() + within_s, {node.address: node.state for node in self._nodes}
-        while wrong := {node: said for node in self._nodes if (said := node.wrong(wanted)) is not None}:
+        while wrong := {
+            node: said for node in self._nodes if (said := node.find_table_error(wanted)) is not None
+        }:
             if monotonic() > deadline or is_over() or not self._are_up():
                 return wrong
             gevent.sleep(_TICK_S)
@@ -211,7 +215,7 @@ class Soak:
         ends = monotonic() + for_s
         while not self._is_over() and (now := monotonic()) < ends:
             if now >= self._change_due:
-                node = next(self._turns)
+                node = next(self._next_to_change)
                 node.set_state((node.state + self._rng.randint(1, 9)) % 10)
                 self._changes += 1
                 self._change_due = now + _CHANGE_EVERY_S
@@ -220,23 +224,23 @@ class Soak:
 
     def _rest(self) -> None:
         """Let the nodes rest, and note the medians of their memory and descriptors in the second half."""
-        rest_s = self._plan.part_s(*_REST_S)
+        rest_s = self._options.phase_s(*_REST_S)
         settled = monotonic() + rest_s / 2
-        samples: dict[Node, list[Level]] = {node: [] for node in self._nodes}
+        samples: dict[SoakNode, list[ResourceLevel]] = {node: [] for node in self._nodes}
         for now in self._ticks(rest_s):
             for node, levels in samples.items() if now >= settled else ():
-                if (level := node.level()) is not None:
+                if (level := node.sample_resources()) is not None:
                     levels.append(level)
         for node, levels in samples.items():
             if levels:
-                node.story.levels.append(Level(*map(median, zip(*levels, strict=True))))
+                node.report.levels.append(ResourceLevel(*map(median, zip(*levels, strict=True))))
 
-    def _load(self) -> None:
-        burst_s = self._plan.part_s(*_BURST_S)
-        loads: dict[Node, subprocess.Popen] = {}
+    def _run_loads(self) -> None:
+        burst_s = self._options.phase_s(*_BURST_S)
+        loads: dict[SoakNode, subprocess.Popen] = {}
         try:
             for node in self._nodes:
-                loads[node] = _start(node, burst_s)
+                loads[node] = _start_load(node, burst_s)
             for _ in self._ticks(burst_s + _LOAD_EXTRA_S):
                 if all(load.poll() is not None for load in loads.values()):
                     break
@@ -245,9 +249,9 @@ class Soak:
                     load.send_signal(signal.SIGINT if self._is_over() else signal.SIGKILL)
             self._loads += 1
             for node, load in loads.items():
-                problem = _add_figures(node.story, load)
+                problem = _collect_load_report(node.report, load)
                 if problem and not self._is_over():  # one that was interrupted at its start has no figures
-                    node.story.problems.append(problem)
+                    node.report.problems.append(problem)
         finally:
             for load in loads.values():
                 if load.poll() is None:
@@ -255,11 +259,11 @@ class Soak:
                     load.wait()
 
 
-def _start(node: Node, burst_s: float) -> subprocess.Popen:
+def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
     """Start a mixed load against a node; Ctrl-C doesn't reach it."""
     arguments = ["--mix", _MIX, "--clients", str(_CLIENTS), "--rate", str(_RATE)]
     return subprocess.Popen(
-        command_of("load", node.address, *arguments, "--duration-s", str(burst_s), "--json"),
+        gossipd_command("load", node.address, *arguments, "--duration-s", str(burst_s), "--json"),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -267,50 +271,50 @@ def _start(node: Node, burst_s: float) -> subprocess.Popen:
     )
 
 
-def _add_figures(story: Story, load: subprocess.Popen) -> str | None:
+def _collect_load_report(story: SoakNodeReport, load: subprocess.Popen) -> str | None:
     """Wait until a load ends, and add its figures; return why there are none."""
     try:
         out, err = load.communicate(timeout=_LOAD_EXTRA_S)
     except subprocess.TimeoutExpired:
         return "it didn't end in time"
     try:
-        story.add(json.loads(out))
+        story.add_load_report(json.loads(out))
     except ValueError:
         return last_line(err) or f"it ended with status {load.returncode}"
     return None
 
 
 def main(argv: Sequence[str]) -> int:
-    plan = parse(argv)
-    if usage_of(os.getpid()) is None:
-        return _refuse("a soak reads memory from /proc, which this system doesn't have: run it on Linux")
+    plan = parse_options(argv)
+    if read_usage(os.getpid()) is None:
+        return _fail("a soak reads memory from /proc, which this system doesn't have: run it on Linux")
     interrupted = Event()
     ending = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     handlers = [gevent.signal_handler(number, interrupted.set) for number in ending]
-    folder, nodes = Path(tempfile.mkdtemp(prefix="gossipd-soak-")), list[Node]()
+    folder, nodes = Path(tempfile.mkdtemp(prefix="gossipd-soak-")), list[SoakNode]()
     try:
         for number, port in enumerate(free_ports(plan.nodes)):
-            nodes.append(Node(folder, port, number % 10, nodes[0].address if nodes else ""))
-        note("nodes: " + ", ".join(f"{node.address} (pid {node.process.pid})" for node in nodes))
+            nodes.append(SoakNode(folder, port, number % 10, nodes[0].address if nodes else ""))
+        print_note("nodes: " + ", ".join(f"{node.address} (pid {node.process.pid})" for node in nodes))
         verdict = Soak(plan, nodes, interrupted).run()
     except TargetError as error:
         shutil.rmtree(folder)
-        return _refuse("interrupted before the first load" if interrupted.is_set() else str(error))
+        return _fail("interrupted before the first load" if interrupted.is_set() else str(error))
     finally:
         for node in nodes:
             node.kill()
         for handler in handlers:
             handler.cancel()
     if verdict.failures:
-        note(f"logs: {folder}")
+        print_note(f"logs: {folder}")
     else:
         shutil.rmtree(folder)
-    put([json.dumps(verdict.as_json())] if plan.as_json else verdict.as_lines())
+    print_lines([json.dumps(verdict.as_json())] if plan.as_json else verdict.as_lines())
     return 0 if verdict.has_passed else 1
 
 
-def _refuse(line: str) -> int:
-    complain(line)
+def _fail(line: str) -> int:
+    print_error(line)
     return 1
 
 

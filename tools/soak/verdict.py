@@ -19,40 +19,40 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import Any, NamedTuple
 
-from gossip.load.clients import PULLING
-from gossip.util.tables import aligned
+from gossip.load.clients import PULLING_CLIENTS
+from gossip.util.tables import align_columns
 
 _RSS_SHARE, _RSS_SPARE_BYTES = 0.10, 4 * 1024 * 1024
 _DESCRIPTORS_SPARE = 8
 _WARM_UP_SHARE, _WARM_UP_MIN = 0.25, 2  # at least the rests before and after the first load
 _MIB = 1024 * 1024
-_HEADS = ("node", "pulls", "lost", "p99 ms", "CPU µs", "RSS MiB", "descriptors", "warnings")
+_COLUMNS = ("node", "pulls", "lost", "p99 ms", "CPU µs", "RSS MiB", "descriptors", "warnings")
 
 
-class Level(NamedTuple):
+class ResourceLevel(NamedTuple):
     """The memory and the open descriptors of a process at rest."""
 
     rss_bytes: float
     descriptors: float
 
 
-class Growth(NamedTuple):
+class ResourceGrowth(NamedTuple):
     """A quantity at rest, at the beginning and at the end, and the most that it may be at the end."""
 
     first: float
     last: float
-    most: float
+    limit: float
 
     @property
-    def is_too_much(self) -> bool:
-        return self.last > self.most
+    def exceeds_limit(self) -> bool:
+        return self.last > self.limit
 
     def to_json(self) -> dict[str, float]:
-        return {"first": self.first, "last": self.last, "most": self.most}
+        return {"first": self.first, "last": self.last, "most": self.limit}
 
 
 @dataclass(slots=True)
-class Story:
+class SoakNodeReport:
     """Everything that the soak knows about one node.
 
     `levels` begins with the rest before any load. `events` counts the log's events by level and name.
@@ -67,17 +67,17 @@ class Story:
     connections: int = 0
     cpu_us: float = 0.0  # under load, that for misbehaving clients included
     problems: list[str] = field(default_factory=list)  # of loads that gave no figures
-    levels: list[Level] = field(default_factory=list)
+    levels: list[ResourceLevel] = field(default_factory=list)
     events: Counter[tuple[str, str]] = field(default_factory=Counter)
     ended_early: int | None = None
     exit_status: int | None = None
-    wrong: str | None = None
+    table_error: str | None = None
 
-    def add(self, told: Mapping[str, Any]) -> None:
+    def add_load_report(self, told: Mapping[str, Any]) -> None:
         connections = sum(told["connections"].values())
         self.pulls += told["pulls"]
         for kind, reasons in told["errors"].items():
-            if kind in PULLING:
+            if kind in PULLING_CLIENTS:
                 self.lost.update({f"{kind} {reason}": count for reason, count in reasons.items()})
         self.p99_ms = max(self.p99_ms, told["latency_ms"]["p99"])
         self.connections += connections
@@ -85,7 +85,7 @@ class Story:
             self.cpu_us += told["server"]["cpu_us_per_pull"] * connections
 
     @property
-    def rss(self) -> Growth | None:
+    def rss(self) -> ResourceGrowth | None:
         """Compare the memory after the warm-up with that at the end; None if there are too few levels."""
         warm_up = max(_WARM_UP_MIN, int(_WARM_UP_SHARE * len(self.levels)))
         settled = [level.rss_bytes for level in self.levels][warm_up:]
@@ -93,15 +93,15 @@ class Story:
             return None
         third = max(1, len(settled) // 3)
         first = median(settled[:third])
-        return Growth(first, median(settled[-third:]), first * (1 + _RSS_SHARE) + _RSS_SPARE_BYTES)
+        return ResourceGrowth(first, median(settled[-third:]), first * (1 + _RSS_SHARE) + _RSS_SPARE_BYTES)
 
     @property
-    def descriptors(self) -> Growth | None:
+    def descriptors(self) -> ResourceGrowth | None:
         """Compare the descriptors before any load with those at the end; None if there are too few levels."""
         if len(self.levels) < 2:
             return None
         first, *loaded = [level.descriptors for level in self.levels]
-        return Growth(first, median(loaded[-max(1, len(loaded) // 3) :]), first + _DESCRIPTORS_SPARE)
+        return ResourceGrowth(first, median(loaded[-max(1, len(loaded) // 3) :]), first + _DESCRIPTORS_SPARE)
 
     def failures(self) -> Iterator[str]:
         yield from (f"a load gave no figures: {problem}" for problem in self.problems)
@@ -114,7 +114,7 @@ class Story:
             ("RSS", self.rss, " MiB", ".1f"),
             ("descriptors", self.descriptors, "", "g"),
         ):
-            if growth is not None and growth.is_too_much:
+            if growth is not None and growth.exceeds_limit:
                 first, last, most = (f"{each / (_MIB if unit else 1):{form}}" for each in growth)
                 yield f"{what} at rest grew from {first} to {last}{unit}; the limit is {most}"
         if self.ended_early is not None:
@@ -125,8 +125,8 @@ class Story:
         if self.ended_early is None:
             if (starts := self.events["info", "listener_started"]) != 1:
                 yield f"its log has {starts} starts, not one"
-            if self.wrong:
-                yield self.wrong
+            if self.table_error:
+                yield self.table_error
             if self.exit_status is None:
                 yield "it didn't end on SIGTERM and was killed"
             elif self.exit_status != 0:
@@ -146,10 +146,10 @@ class Story:
         }
 
 
-class Verdict(NamedTuple):
+class SoakVerdict(NamedTuple):
     """One soak. An interrupted soak never passes, but too few loads are then no failure."""
 
-    stories: Sequence[Story]
+    reports: Sequence[SoakNodeReport]
     loads: int
     changes: int
     elapsed_s: float
@@ -157,11 +157,11 @@ class Verdict(NamedTuple):
 
     @property
     def failures(self) -> list[str]:
-        said = [f"{story.address}: {line}" for story in self.stories for line in story.failures()]
+        said = [f"{story.address}: {line}" for story in self.reports for line in story.failures()]
         if not self.interrupted:
             said += [
                 f"{story.address}: can't judge growth after only {len(story.levels)} rests"
-                for story in self.stories
+                for story in self.reports
                 if story.ended_early is None and story.rss is None
             ]
         return said
@@ -178,13 +178,13 @@ class Verdict(NamedTuple):
             "elapsed_s": round(self.elapsed_s, 3),
             "loads": self.loads,
             "changes": self.changes,
-            "nodes": [story.as_json() for story in self.stories],
+            "nodes": [story.as_json() for story in self.reports],
         }
 
     def as_lines(self) -> list[str]:
-        table = aligned([_HEADS, *(_row(story.as_json()) for story in self.stories)])
+        table = align_columns([_COLUMNS, *(_format_row(story.as_json()) for story in self.reports)])
         after = (
-            f"{self.loads} loads on {len(self.stories)} nodes, {self.changes} changes of state, "
+            f"{self.loads} loads on {len(self.reports)} nodes, {self.changes} changes of state, "
             f"{self.elapsed_s:.0f} s"
         )
         if self.has_passed:
@@ -195,7 +195,7 @@ class Verdict(NamedTuple):
         return [*table, *said]
 
 
-def _row(told: Mapping[str, Any]) -> Sequence[str]:
+def _format_row(told: Mapping[str, Any]) -> Sequence[str]:
     rss, descriptors = told["rss_bytes"], told["descriptors"]
     return (
         told["address"],

@@ -14,29 +14,29 @@ from random import Random
 from msgspec import Struct
 
 from gossip.core import events as ev
-from gossip.core.adversary.attacks import STRATEGIES, Attack, Scene
-from gossip.core.effects import AnswerAt, Effect, Instant, Output, Step
+from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext
+from gossip.core.effects import Effect, Instant, ListenOnAliases, Output, ReplyStep
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.local_node import OwnWord
+from gossip.core.membership.local_node import LocalNode
 from gossip.core.settings import AdversarySettings, LiveSettings, Settings
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK
-from gossip.core.wire.record import Word, say
-from gossip.core.wire.signing import Signatures
+from gossip.core.wire.record import Record, sign_record
+from gossip.core.wire.signing import SignatureScheme
 
-HARMLESS = "garbage"  # the original program's attack, which needs no permission
-_NEWS_LINES = 64  # each is signed
-_FIRST_PORT, _PORTS = 1024, 65_536 - 1024  # those that need no privilege
+HARMLESS_STRATEGY = "garbage"  # the original program's attack, which needs no permission
+_MAX_UPDATE_LINES = 64  # each is signed
+_FIRST_PORT, _PORT_COUNT = 1024, 65_536 - 1024  # those that need no privilege
 
 
-def refusal(settings: Settings, strategy: str) -> str | None:
+def find_unmet_requirement(settings: Settings, strategy: str) -> str | None:
     """Return what must change before this strategy may run, or None.
 
     Attacks are for experiments on one machine. Only the harmless one, which the original program has, too,
     may reach other machines without `adversary.allow_remote`.
     """
-    if strategy == HARMLESS or settings.adversary.allow_remote:
+    if strategy == HARMLESS_STRATEGY or settings.adversary.allow_remote:
         return None
     for key, address in (("listen", settings.node.listen), ("advertise", settings.node.advertise)):
         if address and not Address(split_host_port(address)[0].strip("[]"), 1).is_loopback:
@@ -47,7 +47,7 @@ def refusal(settings: Settings, strategy: str) -> str | None:
     return None
 
 
-def summaries(settings: AdversarySettings) -> Mapping[str, str]:
+def list_strategies(settings: AdversarySettings) -> Mapping[str, str]:
     """Return what each strategy does, by name. The configured one comes first."""
     return {name: STRATEGIES[name].summary for name in dict.fromkeys([settings.strategy, *STRATEGIES])}
 
@@ -57,105 +57,112 @@ class Adversary(Struct, eq=False):
 
     _settings: LiveSettings
     _membership: Membership
-    _own: OwnWord
-    _signatures: Signatures
+    _local_node: LocalNode
+    _signatures: SignatureScheme
     _rng: Random
     strategy: str | None = None
     aliases: tuple[Address, ...] = ()
     _attack: Attack | None = None
-    _before: tuple[Entry, ...] = ()  # the table when the attack began
+    _initial_entries: tuple[Entry, ...] = ()  # the table when the attack began
     _others: list[Entry] = []
-    _words: list[Word] = []
-    _former: dict[tuple[Address, bytes], Word] = {}
+    _records: list[Record] = []
+    _seen_records: dict[tuple[Address, bytes], Record] = {}
     _others_version: int = -1  # the table's version that `_others` was taken from
 
     def __post_init__(self) -> None:
-        if self._settings.now.adversary.on:
-            self._switch(self._settings.now.adversary.strategy)
+        if self._settings.current.adversary.on:
+            self._activate(self._settings.current.adversary.strategy)
 
-    def set(self, strategy: str | None) -> Output:
+    def set_strategy(self, strategy: str | None) -> Output:
         if strategy is not None and strategy not in STRATEGIES:
             raise ValueError(f"no such strategy: {strategy}")
         if strategy == self.strategy:
             return Output()
         aliases = self.aliases
-        self._switch(strategy)
-        orders: list[Effect] = [AnswerAt(self.aliases)] if self.aliases != aliases else []
+        self._activate(strategy)
+        orders: list[Effect] = [ListenOnAliases(self.aliases)] if self.aliases != aliases else []
         return Output(orders, [ev.AdversarySet(strategy)])
 
-    def answer(self, caller: str, request: bytes, now: Instant) -> Iterator[Step] | None:
+    def build_reply(self, client_ip: str, request: bytes, now: Instant) -> Iterator[ReplyStep] | None:
         """Return a lie for a caller (its IP), or None for the truth: most liars answer `#ask` honestly."""
-        if self._attack is None or (request == ASK and self._attack.is_sociable):
+        if self._attack is None or (request == ASK and self._attack.answers_ask_honestly):
             return None
-        return self._attack.answer(self._scene(caller, request, now))
+        return self._attack.build_reply(self._build_context(client_ip, request, now))
 
-    def news(self, now: Instant) -> bytes:
-        say = self._attack.news if self._attack is not None else None
-        return say(self._scene("", b"", now)) if say is not None else b""
+    def build_updates(self, now: Instant) -> bytes:
+        say = self._attack.build_updates if self._attack is not None else None
+        return say(self._build_context("", b"", now)) if say is not None else b""
 
-    def besieged(self) -> Address | None:
+    def eclipse_target(self) -> Address | None:
         """Return the member to which the attack keeps a stream: the victim, or the same one for all liars."""
         members = self._membership.table.members
-        if self._attack is None or not self._attack.is_besieging or not members:
+        if self._attack is None or not self._attack.is_eclipse or not members:
             return None
-        victim = Address.parse(self._settings.now.adversary.victim)
+        victim = Address.parse(self._settings.current.adversary.victim)
         return victim if victim in members else min(members)
 
-    def withholds(self, line: bytes) -> bool:
+    def should_withhold(self, line: bytes) -> bool:
         """Tell whether the attack keeps a line to itself, that an honest node would send."""
         is_mute = self._attack is not None and self._attack.is_mute
-        return is_mute and line != self._own.word.line
+        return is_mute and line != self._local_node.record.line
 
-    def _switch(self, strategy: str | None) -> None:
+    def _activate(self, strategy: str | None) -> None:
         self.strategy = strategy
         self._attack = STRATEGIES[strategy] if strategy is not None else None
         table = self._membership.table
-        self._before = (table.own.entry, *(member.entry for member in table.members.values()))
-        self._former = {}
-        self.aliases = self._next_free(self._attack.aliases) if self._attack is not None else ()
+        self._initial_entries = (
+            table.local_record.entry,
+            *(member.entry for member in table.members.values()),
+        )
+        self._seen_records = {}
+        self.aliases = self._find_free_addresses(self._attack.aliases) if self._attack is not None else ()
         self._others_version = -1
 
-    def _next_free(self, number: int) -> tuple[Address, ...]:
+    def _find_free_addresses(self, number: int) -> tuple[Address, ...]:
         """Return addresses on the next ports of this IP where this node knows of no other node."""
-        own = self._membership.table.own.address
-        ports = (_FIRST_PORT + (own.port - _FIRST_PORT + step) % _PORTS for step in range(1, _PORTS))
-        free = (each for each in map(partial(Address, own.host), ports) if not self._membership.known(each))
+        own = self._membership.table.local_record.address
+        ports = (
+            _FIRST_PORT + (own.port - _FIRST_PORT + step) % _PORT_COUNT for step in range(1, _PORT_COUNT)
+        )
+        free = (each for each in map(partial(Address, own.host), ports) if not self._membership.lookup(each))
         return tuple(islice(free, number))
 
-    def _scene(self, caller: str, request: bytes, now: Instant) -> Scene:
-        table, settings = self._membership.table, self._settings.now
+    def _build_context(self, client_ip: str, request: bytes, now: Instant) -> AttackContext:
+        table, settings = self._membership.table, self._settings.current
         if table.version != self._others_version:
             others = [each for each in table.members.values() if each.entry.address not in self.aliases]
             self._others = [member.entry for member in others]
-            self._words = [member.word for member in others if member.word is not None]
-            self._former |= {(word.address, word.key): word for word in self._words}
-            while len(self._former) > 2 * settings.gossip.max_members:
-                del self._former[next(iter(self._former))]
+            self._records = [member.record for member in others if member.record is not None]
+            self._seen_records |= {(word.address, word.key): word for word in self._records}
+            while len(self._seen_records) > 2 * settings.gossip.max_members:
+                del self._seen_records[next(iter(self._seen_records))]
             self._others_version = table.version
-        return Scene(
-            own=table.own.entry,
+        return AttackContext(
+            own=table.local_record.entry,
             others=self._others,
-            words=self._words,
-            former=[word for word in self._former.values() if word.line not in table.lines],
+            records=self._records,
+            superseded_records=[word for word in self._seen_records.values() if word.line not in table.lines],
             table=table.render(),
-            before=self._before,
-            dead=[record.entry for record in self._membership.gone if record.entry is not None],
+            initial_entries=self._initial_entries,
+            dead=[record.entry for record in self._membership.tombstones if record.entry is not None],
             aliases=self.aliases,
             victim=Address.parse(settings.adversary.victim),
             cluster=settings.node.cluster,
-            caller=caller,
+            client_ip=client_ip,
             request=request,
             wall=now.wall,
-            latest=int(now.wall + settings.gossip.max_clock_skew_s),
-            news_lines=_NEWS_LINES,
-            word=table.own.line,
+            max_timestamp=int(now.wall + settings.gossip.max_clock_skew_s),
+            max_update_lines=_MAX_UPDATE_LINES,
+            own_record_line=table.local_record.line,
             forge=self._forge,
             rng=self._rng,
         )
 
     def _forge(self, entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
-        cluster, secret = self._settings.now.node.cluster, self._own.secret
+        cluster, secret = self._settings.current.node.cluster, self._local_node.secret
         if key:
             secret = blake2b(key.encode("ascii"), key=secret, digest_size=32).digest()
         time_ms = 1000 * max(1, entry.timestamp) + later_ms
-        return say(entry.address, time_ms, entry.state, "", {}, cluster, secret, self._signatures).line
+        return sign_record(
+            entry.address, time_ms, entry.state, "", {}, cluster, secret, self._signatures
+        ).line

@@ -7,8 +7,8 @@ from random import Random
 
 from msgspec import Struct
 
-from gossip.core.dissemination.streams import Streams
-from gossip.core.membership.table import Table
+from gossip.core.dissemination.streams import StreamOverlay
+from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import COMPARED
@@ -23,66 +23,69 @@ from gossip.core.wire.messages import COMPARED
 # are called. So is somebody in each round while a member speaks only the classic table, as its news comes by
 # calls.
 
-_CALL_EVERY_ROUNDS = 4
+_PULL_EVERY_ROUNDS = 4
 _SAME = b"same"
 
 
-class Comparisons(Struct, eq=False):
+class StreamComparisons(Struct, eq=False):
     """Knows on which streams this node has asked, and who answers there."""
 
     _settings: LiveSettings
-    _streams: Streams
-    _table: Table
+    _streams: StreamOverlay
+    _table: MemberTable
     _rng: Random
-    _asked: set[int] = set()  # an answer is due
-    _silent: set[int] = set()  # none came
-    _able: set[Address] = set()  # these peers have answered
+    _pending: set[int] = set()  # an answer is due
+    _unresponsive: set[int] = set()  # none came
+    _capable_peers: set[Address] = set()  # these peers have answered
 
     def begin_round(self, nth: int, is_free: Callable[[Address], bool]) -> int | None:
         """Return the stream on which to ask in this round, or None if somebody should be called."""
-        if self._settings.now.tls.mode == "off":
+        if self._settings.current.tls.mode == "off":
             return None
-        was_in_vain = bool(self._asked)
-        self._silent = (self._silent | self._asked) & set(self._streams)
-        self._able &= self._table.speakers - {self._peer_of(number) for number in self._asked}
-        self._asked.clear()
-        has_classic = len(self._table.speakers) < len(self._table.members)
-        if was_in_vain or has_classic or nth % _CALL_EVERY_ROUNDS == 0:
+        was_in_vain = bool(self._pending)
+        self._unresponsive = (self._unresponsive | self._pending) & set(self._streams)
+        self._capable_peers &= self._table.native_peers - {self._peer_of(number) for number in self._pending}
+        self._pending.clear()
+        has_classic = len(self._table.native_peers) < len(self._table.members)
+        if was_in_vain or has_classic or nth % _PULL_EVERY_ROUNDS == 0:
             return None
-        free = [number for number in self._streams if self._may_ask(number, is_free)]
+        free = [number for number in self._streams if self._may_compare(number, is_free)]
         if not free:
             return None
         number = self._rng.choice(free)
-        self._asked.add(number)
+        self._pending.add(number)
         return number
 
     def begin_stream(self, number: int) -> bool:
         """Return whether to ask on a stream that was just dialled, instead of calling its peer."""
-        is_able = self._peer_of(number) in self._able
+        is_able = self._peer_of(number) in self._capable_peers
         if is_able:
-            self._asked.add(number)
+            self._pending.add(number)
         return is_able
 
-    def differs(self, line: bytes, number: int) -> bool | None:
+    def handle_compared(self, line: bytes, number: int) -> bool | None:
         """Return whether a peer says that it holds something else; None if it wasn't asked."""
         stream = self._streams.get(number)
-        if stream is None or number not in self._asked:
+        if stream is None or number not in self._pending:
             return None
-        self._asked.remove(number)
-        self._able.add(stream.peer)
+        self._pending.remove(number)
+        self._capable_peers.add(stream.peer)
         return line.removeprefix(COMPARED).split(b" ")[0] != _SAME
 
     def _peer_of(self, number: int) -> Address | None:
         stream = self._streams.get(number)
         return None if stream is None else stream.peer
 
-    def _may_ask(self, number: int, is_free: Callable[[Address], bool]) -> bool:
+    def _may_compare(self, number: int, is_free: Callable[[Address], bool]) -> bool:
         stream = self._streams.get(number)
         return (
-            stream is not None and stream.is_dialled and number not in self._silent and is_free(stream.peer)
+            stream is not None
+            and stream.is_outbound
+            and number not in self._unresponsive
+            and is_free(stream.peer)
         )
 
 
-def compared(*, is_same: bool) -> bytes:
+def encode_compared(*, is_same: bool) -> bytes:
     """Return the answer on a stream, with its newline."""
     return COMPARED + (_SAME if is_same else b"other") + b"\n"

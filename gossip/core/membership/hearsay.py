@@ -18,170 +18,180 @@ from random import Random
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.local_node import OwnWord
-from gossip.core.membership.probe_queue import Kind, Mention
+from gossip.core.membership.local_node import LocalNode
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.reputation import Reputation
 from gossip.core.membership.tombstones import MISBEHAVING
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word
+from gossip.core.wire.record import Record
 
 
-class Hearsay:
+class HearsayVerifier:
     """Leads from what peers say to calls, and judges the peers by what comes of it."""
 
-    def __init__(self, settings: LiveSettings, membership: Membership, own: OwnWord, rng: Random) -> None:
+    def __init__(self, settings: LiveSettings, membership: Membership, own: LocalNode, rng: Random) -> None:
         self._settings = settings
         self._membership = membership
-        self._own = own
+        self._local = own
         self._rng = rng
-        self._new_keys: dict[Address, tuple[float, float]] = {}  # how long others wait, and since when
-        self._asked: set[Address] = set()  # strangers that are being asked because of hearsay
-        self._asked_on: Counter[str] = Counter()  # by network
-        self.queue = membership.queue
+        self._key_changes: dict[Address, tuple[float, float]] = {}  # how long others wait, and since when
+        self._probing: set[Address] = set()  # strangers that are being asked because of hearsay
+        self._probing_by_network: Counter[str] = Counter()  # by network
+        self.queue = membership.probe_queue
         self.reputation = Reputation(settings)
 
     # What is said.
 
-    def hear(
-        self, said: Entry | Word, source: Address, kind: Kind, now: Instant, after: float = -inf
+    def queue_probe(
+        self, said: Entry | Record, source: Address, kind: ProbeReason, now: Instant, after: float = -inf
     ) -> list[ev.Event]:
         """Have its subject asked `after` a time, unless what the source says of it isn't worth that."""
         subject, membership = said.address, self._membership
         if not membership.allows(subject):
             return []
-        if kind is Kind.STRANGER and not self.queue.may_ask(subject, now.mono):
+        if kind is ProbeReason.CANDIDATE and not self.queue.may_probe_candidate(subject, now.mono):
             return []
-        reason = self.reputation.ignores(source, subject, now.mono)
+        reason = self.reputation.reason_to_ignore(source, subject, now.mono)
         if reason is not None:
-            return [ev.HintIgnored(subject, source, reason)] if kind is Kind.HINT else []
-        known = membership.known(subject)
-        is_classic = known is not None and known.word is None
-        entry, word = (None, said) if isinstance(said, Word) else (said, None)
-        mention = Mention(subject, source, kind, max(now.mono, after), entry, word, is_classic)
-        if mention.is_fragile:  # it can't bear that many call at once
-            settings = self._settings.now
+            return [ev.HintIgnored(subject, source, reason)] if kind is ProbeReason.HINT else []
+        known = membership.lookup(subject)
+        is_classic = known is not None and known.record is None
+        entry, word = (None, said) if isinstance(said, Record) else (said, None)
+        mention = PendingProbe(subject, source, kind, max(now.mono, after), entry, word, is_classic)
+        if mention.may_be_legacy:  # it can't bear that many call at once
+            settings = self._settings.current
             mention.due += self._rng.uniform(0, settings.attention.jitter_rounds * settings.gossip.interval_s)
         if not self.queue.add(mention):
             return []
-        if kind is Kind.STRANGER:
-            return [ev.CandidateHeard(subject, str(source))]
-        if kind is Kind.RETRY:
+        if kind is ProbeReason.CANDIDATE:
+            return [ev.CandidateDiscovered(subject, str(source))]
+        if kind is ProbeReason.RETRY:
             return []
-        shown = said.entry if isinstance(said, Word) else said
-        return [ev.HintHeard(subject, str(source), shown.timestamp, shown.state)]
+        shown = said.entry if isinstance(said, Record) else said
+        return [ev.HintReceived(subject, str(source), shown.timestamp, shown.state)]
 
-    def called_from(self, host: str, now: Instant) -> None:
+    def handle_inbound_connection(self, host: str, now: Instant) -> None:
         """Note that a machine calls this node: what was not there may have come back.
 
         Only the machine itself can do that, so liars can't make this node call a victim again.
         """
         membership = self._membership
-        if not (membership.gone or self.queue.misled):  # the most frequent call of all: 2 µs count
+        if not (
+            membership.tombstones or self.queue.network_misses
+        ):  # the most frequent call of all: 2 µs count
             return
         caller = Address(host, 1)
-        if not membership.table.count_near(caller):
-            membership.retry_soon(membership.gone.lost_near(caller), now)
-            self.queue.called_from(caller.network)
+        if not membership.table.count_on_network(caller):
+            membership.retry_soon(membership.tombstones.lost_on_network(caller), now)
+            self.queue.clear_network_backoff(caller.network)
 
-    def key_changed(self, member: Address, now: Instant) -> None:
+    def throttle_key_changes(self, member: Address, now: Instant) -> None:
         """Let new keys of a member lead to fewer and fewer calls, if it changes them all the time."""
-        longest_s = self._settings.now.attention.distrust_s
-        waited_s, since = self._new_keys.get(member, (0.0, -inf))
+        longest_s = self._settings.current.attention.distrust_s
+        waited_s, since = self._key_changes.get(member, (0.0, -inf))
         is_calm = now.mono - since >= longest_s
-        wait_s = 0.0 if is_calm else min(longest_s, max(2 * waited_s, self._settings.now.gossip.interval_s))
-        self._new_keys[member] = (wait_s, now.mono)
-        self.queue.cool(member, now.mono + wait_s)
+        wait_s = (
+            0.0 if is_calm else min(longest_s, max(2 * waited_s, self._settings.current.gossip.interval_s))
+        )
+        self._key_changes[member] = (wait_s, now.mono)
+        self.queue.start_cooldown(member, now.mono + wait_s)
 
-    def admitted(self, member: Address, now: Instant) -> None:
+    def handle_admission(self, member: Address, now: Instant) -> None:
         """Ask a new member again if peers said something else of it while it was being asked."""
-        for said in self.queue.admit(member):
-            if said.source is not None and self._is_worth_asking([said], now.mono):
+        for said in self.queue.clear_backoff(member):
+            if said.source is not None and self._is_worth_probing([said], now.mono):
                 self.queue.add(said)
 
     def expire(self, now: Instant) -> None:
         self.queue.expire(now.mono)
         self.reputation.expire(now.mono)
-        self._asked_on = +self._asked_on
-        calm = now.mono - self._settings.now.attention.distrust_s
-        self._new_keys = {subject: each for subject, each in self._new_keys.items() if each[1] > calm}
+        self._probing_by_network = +self._probing_by_network
+        calm = now.mono - self._settings.current.attention.distrust_s
+        self._key_changes = {subject: each for subject, each in self._key_changes.items() if each[1] > calm}
 
     # Whom to ask.
 
-    def next(
-        self, now: Instant, busy: Container[Address], *, fragile: bool
-    ) -> tuple[list[Mention], list[ev.Event]]:
+    def take_next(
+        self, now: Instant, busy: Container[Address], *, allow_legacy: bool
+    ) -> tuple[list[PendingProbe], list[ev.Event]]:
         """Take all mentions of the next node that is worth a call; `fragile` as in `CheckQueue.take`."""
         events: list[ev.Event] = []
 
         def is_free(subject: Address) -> bool:
-            return subject not in busy and not self._is_crowded(subject)
+            return subject not in busy and not self._is_network_saturated(subject)
 
-        while mentions := self.queue.take(now.mono, is_free, fragile=fragile):
-            if self._is_worth_asking(mentions, now.mono):
-                genuine = self._genuine(mentions, now, events)
-                if genuine == mentions or (genuine and self._is_worth_asking(genuine, now.mono)):
+        while mentions := self.queue.take_next(now.mono, is_free, allow_legacy=allow_legacy):
+            if self._is_worth_probing(mentions, now.mono):
+                genuine = self._drop_forged(mentions, now, events)
+                if genuine == mentions or (genuine and self._is_worth_probing(genuine, now.mono)):
                     break
-            self.queue.done(mentions, now.mono, answered=None)
+            self.queue.complete(mentions, now.mono, answered=None)
         if mentions:
-            subject, settings = mentions[0].subject, self._settings.now
+            subject, settings = mentions[0].subject, self._settings.current
             cooldown_s = settings.attention.cooldown_rounds * settings.gossip.interval_s
-            self.queue.cool(subject, now.mono + cooldown_s)
+            self.queue.start_cooldown(subject, now.mono + cooldown_s)
             is_hearsay = all(mention.source is not None for mention in mentions)
-            if is_hearsay and not self._membership.known(subject):
-                self._asked.add(subject)
-                self._asked_on[subject.network] += 1
+            if is_hearsay and not self._membership.lookup(subject):
+                self._probing.add(subject)
+                self._probing_by_network[subject.network] += 1
         return mentions, events
 
-    def done(self, mentions: Sequence[Mention], now: Instant, *, answered: bool | None) -> None:
+    def complete(self, mentions: Sequence[PendingProbe], now: Instant, *, answered: bool | None) -> None:
         """Note how the call ended that answered these mentions. `answered` is None if nobody is to blame."""
-        if mentions and mentions[0].subject in self._asked:
-            self._asked.remove(mentions[0].subject)
-            self._asked_on[mentions[0].subject.network] -= 1
-        self.queue.done(mentions, now.mono, answered=answered)
+        if mentions and mentions[0].subject in self._probing:
+            self._probing.remove(mentions[0].subject)
+            self._probing_by_network[mentions[0].subject.network] -= 1
+        self.queue.complete(mentions, now.mono, answered=answered)
 
-    def _is_crowded(self, subject: Address) -> bool:
-        asked = self._asked_on.get(subject.network, 0)
-        return asked > 0 and not self._membership.known(subject) and asked > self.queue.room_for(subject)
+    def _is_network_saturated(self, subject: Address) -> bool:
+        asked = self._probing_by_network.get(subject.network, 0)
+        return (
+            asked > 0 and not self._membership.lookup(subject) and asked > self.queue.miss_allowance(subject)
+        )
 
-    def _is_worth_asking(self, mentions: Sequence[Mention], mono: float) -> bool:
+    def _is_worth_probing(self, mentions: Sequence[PendingProbe], mono: float) -> bool:
         """Tell whether a call would still answer a question that these mentions of one node raise."""
         subject, membership = mentions[0].subject, self._membership
         if not membership.allows(subject):  # since it was mentioned
             return False
-        if subject in membership.gone:
-            return not membership.gone.is_blocked(subject)
+        if subject in membership.tombstones:
+            return not membership.tombstones.is_blocked(subject)
         member = membership.table.get(subject)
         if member is None:
-            return any(mention.source is None for mention in mentions) or self.queue.may_ask(subject, mono)
+            return any(mention.source is None for mention in mentions) or self.queue.may_probe_candidate(
+                subject, mono
+            )
         for mention in mentions:
-            word = mention.word
-            if word is not None and member.word is None and word.entry.beats(member.entry):
+            word = mention.record
+            if word is not None and member.record is None and word.entry.supersedes(member.entry):
                 return True
-            if word is not None and member.word is not None and word.key != member.word.key:
+            if word is not None and member.record is not None and word.key != member.record.key:
                 return True
-            if mention.entry is not None and mention.entry.beats(member.entry):
+            if mention.entry is not None and mention.entry.supersedes(member.entry):
                 return True
-        return any(mention.kind is Kind.CALLER for mention in mentions)
+        return any(mention.reason is ProbeReason.INBOUND for mention in mentions)
 
-    def _genuine(self, mentions: Sequence[Mention], now: Instant, events: list[ev.Event]) -> list[Mention]:
+    def _drop_forged(
+        self, mentions: Sequence[PendingProbe], now: Instant, events: list[ev.Event]
+    ) -> list[PendingProbe]:
         """Leave out mentions with a word that nobody signed, and strike the peers that delivered them.
 
         That is checked only now, because most words are never worth a call.
         """
-        worded = [(each, each.word) for each in mentions if each.word is not None]
-        forged = [each for each, word in worded if not self._own.is_signed(word.line, word.key)]
+        worded = [(each, each.record) for each in mentions if each.record is not None]
+        forged = [each for each, word in worded if not self._local.verify(word.line, word.key)]
         for mention in forged:
             if mention.source is not None:
                 events += self.strike(mention.source, "forged_word", now)
-                self.queue.drop(mention.source, mention.kind)  # the others are not worth a check each
+                self.queue.drop_flow(mention.source, mention.reason)  # the others are not worth a check each
         return [mention for mention in mentions if mention not in forged]
 
     # What came of it.
 
-    def judge(
-        self, claims: Sequence[Mention], entry: Entry, word: Word | None, now: Instant
+    def check_claims(
+        self, claims: Sequence[PendingProbe], entry: Entry, word: Record | None, now: Instant
     ) -> list[ev.Event]:
         """Hold what peers had said of a node, before it was asked, against what it says itself."""
         events: list[ev.Event] = []
@@ -189,26 +199,26 @@ class Hearsay:
             source, said = claim.source, claim.entry
             if source is None:
                 continue
-            if claim.word is not None:
+            if claim.record is not None:
                 # Whether the source lied, or the subject under another key, nobody can tell.
-                if word is None or claim.word.key != word.key:
-                    claim.is_vain = True
-                    self.reputation.note_vain(source, entry.address, now.mono)
-            elif said is not None and said.beats(entry):
+                if word is None or claim.record.key != word.key:
+                    claim.is_disproved = True
+                    self.reputation.note_unconfirmed_hint(source, entry.address, now.mono)
+            elif said is not None and said.supersedes(entry):
                 events.append(ev.HintDisproved(entry.address, source, said.timestamp, said.state))
-                if self.reputation.disprove(source, entry.address, now.mono):
-                    self.queue.drop(source)
-                    events.append(ev.PeerDistrusted(source, self._settings.now.attention.distrust_s))
+                if self.reputation.note_false_hint(source, entry.address, now.mono):
+                    self.queue.drop_flow(source)
+                    events.append(ev.PeerDistrusted(source, self._settings.current.attention.distrust_s))
                     events += self.strike(source, "false_hints", now)
         return events
 
-    def strike(self, peer: Address, reason: ev.Misdeed, now: Instant) -> list[ev.Event]:
+    def strike(self, peer: Address, reason: ev.StrikeReason, now: Instant) -> list[ev.Event]:
         """Give a strike to a member; the last one blacklists it as misbehaving."""
         if peer not in self._membership.table:
             return []
         strikes = self.reputation.strike(peer, now.mono)
         events: list[ev.Event] = [ev.StrikeGiven(peer, reason, strikes)]
-        if strikes >= self._settings.now.blacklist.strikes_to_blacklist:
+        if strikes >= self._settings.current.blacklist.strikes_to_blacklist:
             self.reputation.clear(peer)
-            events += self._membership.take_off(peer, MISBEHAVING, now)
+            events += self._membership.add_tombstone(peer, MISBEHAVING, now)
         return events

@@ -9,14 +9,14 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from gossip.core.membership.tombstones import LEFT, Fate
-from gossip.core.text import count, printable
-from gossip.core.views.history import DAY_S, Happening, Kind
-from gossip.core.views.models import MemberView, Story
-from gossip.core.wire.health_tags import Service
+from gossip.core.membership.tombstones import LEFT, TombstoneStatus
+from gossip.core.text import format_count, printable
+from gossip.core.views.history import DAY_S, HistoryEntry, HistoryKind
+from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.wire.health_tags import FailingCheck
 
-A_SERVICE: Final = "a service"  # that fails, if its machine has no room for names
-When = Callable[[float, float], str]  # says when something was, given the time now
+UNNAMED_SERVICE: Final = "a service"  # that fails, if its machine has no room for names
+TimeFormatter = Callable[[float, float], str]  # says when something was, given the time now
 _REASON_MAX = 200
 _MINUTE_S, _HOUR_S = 60, 3600
 
@@ -29,17 +29,26 @@ class Condition(NamedTuple):
     meaning: what somebody who has just been woken should make of it, in a sentence.
     """
 
-    word: str
+    label: str
     note: str = ""
     meaning: str = ""
 
 
-WELL: Final = Condition("well")
+HEALTHY: Final = Condition("well")
 # All that a member can be, the worst first.
-LOST: Final = ("dead", "cut off", "silent", "shut out")  # it does no work that others see
-ILL: Final = (*LOST, "failing", "unsteady")  # somebody should look after it
-IDLE: Final = (*ILL, "drained", "blocked")  # others should not rely on it
-ORDER: Final = (*ILL, "drained", "distrusted", "out of reach", "in doubt", "blocked", "away", "well")
+DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # it does no work that others see
+PROBLEM_LABELS: Final = (*DOWN_LABELS, "failing", "unsteady")  # somebody should look after it
+OUT_OF_SERVICE_LABELS: Final = (*PROBLEM_LABELS, "drained", "blocked")  # others should not rely on it
+LABELS_BY_SEVERITY: Final = (
+    *PROBLEM_LABELS,
+    "drained",
+    "distrusted",
+    "out of reach",
+    "in doubt",
+    "blocked",
+    "away",
+    "well",
+)
 # Why a call failed: of one, of several, and what to make of it.
 _CAUSES: Final = {
     "refused": ("refuses connections", "refuse connections"),
@@ -53,16 +62,14 @@ _MEANINGS: Final = {
     "unreachable": "There is no way to it: the machine is down, or the network to it.",
     "reset": "It takes connections and breaks them off: something else may listen there.",
 }
-_OUT_OF_REACH = (
-    "Others reach it, but this node doesn't: look for a firewall or a broken link between the two."
-)
-_SHUT_OUT = "It spread lies, so nobody listens to it: perhaps another program or an attacker has its address."
+_UNREACHABLE = "Others reach it, but this node doesn't: look for a firewall or a broken link between the two."
+_BANNED = "It spread lies, so nobody listens to it: perhaps another program or an attacker has its address."
 _DISTRUSTED = (
     "It said something false: it may lie, or its clock may be wrong. Nobody believes it about others."
 )
-_IN_DOUBT = "It doesn't answer just now: within seconds it is well or dead."
-_UNSTEADY = "It dies and comes back all the time: look for a crash loop, a bad cable or too much work."
-_HAPPENED: Final = {
+_SUSPECT = "It doesn't answer just now: within seconds it is well or dead."
+_FLAPPING = "It dies and comes back all the time: look for a crash loop, a bad cable or too much work."
+_HISTORY_TEMPLATES: Final = {
     "started": "started",
     "joined": "joined",
     "misbehaving": "spread lies, and {is} shut out",
@@ -81,184 +88,198 @@ _HAPPENED: Final = {
     "cut off": "lost {detail} machines at once: probably it is cut off itself",
     "in touch": "{is} back in touch after {lasted}",
 }
-_ONE: Final = {word: word for word in ("is", "has", "was", "comes", "goes", "it")}
-_SEVERAL: Final = {"is": "are", "has": "have", "was": "were", "comes": "come", "goes": "go", "it": "them"}
+_SINGULAR: Final = {word: word for word in ("is", "has", "was", "comes", "goes", "it")}
+_PLURAL: Final = {"is": "are", "has": "have", "was": "were", "comes": "come", "goes": "go", "it": "them"}
 _TIMES: Final = {1: "once", 2: "twice"}
-_TROUBLES: Final[Mapping[Kind, str]] = {"restarted": "was restarted", "dead": "died", "left": "left"}
+_DISRUPTIONS: Final[Mapping[HistoryKind, str]] = {
+    "restarted": "was restarted",
+    "dead": "died",
+    "left": "left",
+}
 
 
-def fate(became: Fate, reason: str) -> Condition:
-    if became == "misbehaving":
-        return Condition("shut out", "spread lies", _SHUT_OUT)
-    if became == "blocked":
+def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
+    if status == "misbehaving":
+        return Condition("shut out", "spread lies", _BANNED)
+    if status == "blocked":
         return Condition("blocked", "by hand", "Somebody blocked it by hand.")
     why = printable(reason, _REASON_MAX)
-    if became == "left" and reason not in ("", LEFT):
+    if status == "left" and reason not in ("", LEFT):
         return Condition("away", f"was {why}", f"It is dead, and was {why}: that machine has its name now.")
-    if became == "left":
+    if status == "left":
         return Condition("away", "left", "It said that it leaves, as in an orderly stop.")
     note = _CAUSES[reason][0] if reason in _CAUSES else f"can't be called: {why}"
-    return Condition("dead", note, _MEANINGS.get(reason, stopped(f"It {note}")))
+    return Condition("dead", note, _MEANINGS.get(reason, end_sentence(f"It {note}")))
 
 
-def cause(reason: str, *, is_many: bool = False) -> str:
+def format_failure_cause(reason: str, *, plural: bool = False) -> str:
     """Say why a call failed, as in "it refuses connections"."""
     if reason not in _CAUSES:
         return printable(reason, _REASON_MAX)
-    return f"{'they' if is_many else 'it'} {_CAUSES[reason][is_many]}"
+    return f"{'they' if plural else 'it'} {_CAUSES[reason][plural]}"
 
 
-def condition(view: MemberView) -> Condition:
-    why = _what_fails(view)
-    if view.drained is not None and view.fate in (None, "dead"):
-        off = fate("dead", view.blacklisted or "").note if view.fate else ""
+def describe_condition(view: MemberView) -> Condition:
+    why = _format_member_failures(view)
+    if view.drained is not None and view.tombstone_status in (None, "dead"):
+        off = describe_tombstone("dead", view.blacklisted or "").note if view.tombstone_status else ""
         note = "; ".join(filter(None, [view.drained or "by hand", why, off]))
         return Condition(
-            "drained", note, stopped(": ".join(filter(None, ["Somebody drained it", view.drained])))
+            "drained", note, end_sentence(": ".join(filter(None, ["Somebody drained it", view.drained])))
         )
-    if view.fate is not None:
-        return fate(view.fate, view.blacklisted or "")
+    if view.tombstone_status is not None:
+        return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     if view.ill is not None:
-        return Condition("failing", why, stopped(f"The machine lives, but it says that {why}"))
+        return Condition("failing", why, end_sentence(f"The machine lives, but it says that {why}"))
     if view.unsteady_s is not None:
-        return Condition("unsteady", "comes and goes", _UNSTEADY)
+        return Condition("unsteady", "comes and goes", _FLAPPING)
     if view.distrusted_s is not None or view.strikes or view.contradicts:
         return Condition("distrusted", "said something false", _DISTRUSTED)
     if view.unreachable_s is not None:
-        return Condition("out of reach", "can't be called from here", _OUT_OF_REACH)
-    return Condition("in doubt", "doesn't answer just now", _IN_DOUBT) if view.failures else WELL
+        return Condition("out of reach", "can't be called from here", _UNREACHABLE)
+    return Condition("in doubt", "doesn't answer just now", _SUSPECT) if view.failures else HEALTHY
 
 
-def failing(view: MemberView) -> Sequence[Service]:
+def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
     """Return the services that fail. If none has a name, one stands for all, with what the member says."""
     if view.failing or not view.more_failing:
         return view.failing
-    return [Service(A_SERVICE, view.ill_since or 0, view.ill or "")]
+    return [FailingCheck(UNNAMED_SERVICE, view.ill_since or 0, view.ill or "")]
 
 
-def services(view: MemberView) -> dict[str, str]:
-    return {each.name: each.why for each in failing(view)}
+def get_failure_reasons(view: MemberView) -> dict[str, str]:
+    return {each.name: each.why for each in list_failing_checks(view)}
 
 
-def _what_fails(view: MemberView) -> str:
-    return wrong(services(view), max(0, view.more_failing - (not view.failing)))
+def _format_member_failures(view: MemberView) -> str:
+    return format_failing_checks(get_failure_reasons(view), max(0, view.more_failing - (not view.failing)))
 
 
-def out_of_use(view: MemberView) -> str:
+def format_unhealthy_reason(view: MemberView) -> str:
     """Say why a member's machine should not be used: "drained: new disk", "web fails: HTTP 503"."""
     drained = "" if view.drained is None else f"drained{view.drained and f': {view.drained}'}"
-    return "; ".join(filter(None, [drained, _what_fails(view)])) or view.ill or ""
+    return "; ".join(filter(None, [drained, _format_member_failures(view)])) or view.ill or ""
 
 
-def wrong(failing: Mapping[str, str], more: int = 0) -> str:
+def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
     """Say which services fail, and why: "web fails: HTTP 503", "web (HTTP 503), db and 3 others fail"."""
     if not failing:
-        return count(more, "service fails", "services fail") if more else ""
+        return format_count(more, "service fails", "services fail") if more else ""
     if len(failing) == 1 and not more:
         return "".join(f"{name} fails{why and f': {why}'}" for name, why in failing.items())
     named = [f"{name} ({why})" if why else name for name, why in failing.items()]
-    return f"{listed([*named, *([count(more, 'other service', 'others')] if more else [])])} fail"
+    return (
+        f"{join_with_and([*named, *([format_count(more, 'other service', 'others')] if more else [])])} fail"
+    )
 
 
-def listed(names: Sequence[str]) -> str:
+def join_with_and(names: Sequence[str]) -> str:
     return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
 
 
-def unfit(failing: Mapping[str, str], more: int, drained: str | None, *, is_many: bool = False) -> str:
+def format_health_change(
+    failing: Mapping[str, str], more: int, drained: str | None, *, plural: bool = False
+) -> str:
     """Say why a machine should not be used: "is drained: new disk", "says that web fails: HTTP 503"."""
     said = [] if drained is None else [f"is drained{drained and f': {drained}'}"]
     if failing or more:
-        said.append(f"{'say' if is_many else 'says'} that {wrong(failing, more)}")
+        said.append(f"{'say' if plural else 'says'} that {format_failing_checks(failing, more)}")
     return "; ".join(said)
 
 
-def since(view: MemberView, well_since: float | None, wall: float) -> float | None:
+def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
     """Return when a node's condition began, in Unix seconds; None if nobody knows."""
     if view.ill_since is not None and (view.gone_s is None or view.drained is not None):
         return view.ill_since
     for lasts_s in (view.gone_s, view.unsteady_s, view.unreachable_s):
         if lasts_s is not None:
             return wall - lasts_s
-    if condition(view) is not WELL:
+    if describe_condition(view) is not HEALTHY:
         return None
-    return max(filter(None, (view.started, well_since)), default=None)
+    return max(filter(None, (view.started, healthy_since)), default=None)
 
 
-def when(at: float, wall: float) -> str:
+def format_recent_time(at: float, wall: float) -> str:
     """Say when something was within the last day: "at 14:03 UTC" or "yesterday at 14:03 UTC"."""
-    return f"{'yesterday ' if at // DAY_S < wall // DAY_S else ''}at {clock(at)} UTC"
+    return f"{'yesterday ' if at // DAY_S < wall // DAY_S else ''}at {format_utc_clock(at)} UTC"
 
 
-def story(found: Story, when: When = when, among: Condition | None = None) -> list[str]:
+def format_member_report(
+    report: MemberReport, format_time: TimeFormatter = format_recent_time, inferred: Condition | None = None
+) -> list[str]:
     """Tell in sentences how a node is, since when and why, and what it did before; nothing of strangers.
 
     `when` says a time as people have it on their clocks; by default in UTC. `among` is how the node is in
     the light of the others (`outage.conditions`), if they tell more.
     """
-    view = found.row
+    view = report.row
     if view is None:
         return []
-    how, lasts_s = condition(view), view.gone_s
-    if view.fate is not None:
-        how = among or how
-        if view.state is None and how.word == "dead":  # a mistyped address, for example
-            return [f"{found.address} has never been a member.", how.meaning]
-    elif (at := since(view, found.well_since, found.wall)) is not None:
-        lasts_s = found.wall - at
+    how, lasts_s = describe_condition(view), view.gone_s
+    if view.tombstone_status is not None:
+        how = inferred or how
+        if view.state is None and how.label == "dead":  # a mistyped address, for example
+            return [f"{report.address} has never been a member.", how.meaning]
+    elif (at := find_condition_start(view, report.healthy_since, report.wall)) is not None:
+        lasts_s = report.wall - at
     name = printable(view.name or "")
-    who = f"{name} ({found.address})" if name else str(found.address)
+    who = f"{name} ({report.address})" if name else str(report.address)
     who += ", this node itself," if view.is_own else ""
-    lasts = f"is {how.word}" if lasts_s is None else f"has been {how.word} for {duration(lasts_s)}"
-    kinds = Counter(each.kind for each in found.happened)
-    kinds["dead"] -= how.word in LOST
-    kinds["left"] -= how.word == "away"
-    before = [f"joined {when(each.at, found.wall)}" for each in found.happened if each.kind == "joined"][:1]
-    for kind, did in _TROUBLES.items():
+    lasts = (
+        f"is {how.label}" if lasts_s is None else f"has been {how.label} for {format_rough_duration(lasts_s)}"
+    )
+    kinds = Counter(each.kind for each in report.history)
+    kinds["dead"] -= how.label in DOWN_LABELS
+    kinds["left"] -= how.label == "away"
+    before = [
+        f"joined {format_time(each.at, report.wall)}" for each in report.history if each.kind == "joined"
+    ][:1]
+    for kind, did in _DISRUPTIONS.items():
         if (number := kinds[kind]) > 0:
             before.append(f"{did} {_TIMES.get(number, f'{number} times')}")
-    day = [f"Within the last day it {listed(before)}."] if before else []
+    day = [f"Within the last day it {join_with_and(before)}."] if before else []
     return [f"{who} {lasts}.", *filter(None, [how.meaning]), *day]
 
 
-def what(happening: Happening, *, is_many: bool = False) -> str:
+def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
     """Say what happened, as it follows the member's name, or "3 machines" if it happened to several."""
-    kind, detail, words = happening.kind, happening.detail, _SEVERAL if is_many else _ONE
-    lasted = "" if happening.after_s is None else duration(happening.after_s)
+    kind, detail, words = entry.kind, entry.detail, _PLURAL if plural else _SINGULAR
+    lasted = "" if entry.after_s is None else format_rough_duration(entry.after_s)
     if kind == "dead":
-        return f"{words['is']} dead: {cause(detail, is_many=is_many)}"
+        return f"{words['is']} dead: {format_failure_cause(detail, plural=plural)}"
     if kind == "ill":
-        return unfit(happening.failing, happening.more_failing, happening.drained, is_many=is_many)
+        return format_health_change(entry.failing, entry.more_failing, entry.drained, plural=plural)
     if kind == "restarted":
         return f"restarted, away for {lasted}" if lasted else "restarted"
     if kind == "unblocked" and detail:
         return f"{words['was']} forgotten by hand"
-    said = "{is} called {detail}" if happening.is_renamed else _HAPPENED[kind]
+    said = "{is} called {detail}" if entry.is_renamed else _HISTORY_TEMPLATES[kind]
     return said.format(**words, detail=detail, lasted=lasted)
 
 
-def duration(seconds: float) -> str:
+def format_rough_duration(seconds: float) -> str:
     """Say a time span as people do: "a few seconds", "40 seconds", "4 minutes"."""
     if seconds < 10:
         return "a few seconds"
     if seconds < _MINUTE_S:
         return f"{seconds // 10 * 10:.0f} seconds"
     if seconds < 100 * _MINUTE_S:
-        return count(int(seconds // _MINUTE_S), "minute", "minutes")
+        return format_count(int(seconds // _MINUTE_S), "minute", "minutes")
     if seconds < 2 * DAY_S:
-        return count(round(seconds / _HOUR_S), "hour", "hours")
-    return count(round(seconds / DAY_S), "day", "days")
+        return format_count(round(seconds / _HOUR_S), "hour", "hours")
+    return format_count(round(seconds / DAY_S), "day", "days")
 
 
-def stopped(sentence: str) -> str:
+def end_sentence(sentence: str) -> str:
     """Return a sentence with a full stop, unless what a check printed ends with one."""
     return sentence if sentence.endswith((".", "!", "?", "\uff01", "\u2026")) else f"{sentence}."
 
 
-def moment(at: float, wall: float) -> str:
+def format_time_with_age(at: float, wall: float) -> str:
     """Return the time of day. Alone it would soon mislead: "14:03 UTC, 20 hours ago"."""
-    return f"{clock(at)} UTC{f', {duration(wall - at)} ago' if wall - at >= DAY_S / 2 else ''}"
+    return f"{format_utc_clock(at)} UTC{f', {format_rough_duration(wall - at)} ago' if wall - at >= DAY_S / 2 else ''}"
 
 
-def clock(at: float) -> str:
+def format_utc_clock(at: float) -> str:
     minutes = int(at % DAY_S) // _MINUTE_S
     return f"{minutes // 60:02}:{minutes % 60:02}"

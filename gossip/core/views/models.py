@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, cast
 
 from msgspec import Struct
 
-from gossip.core.membership.tombstones import Fate
-from gossip.core.views.history import Happening
-from gossip.core.views.provenance import Record
+from gossip.core.membership.tombstones import TombstoneStatus
+from gossip.core.views.history import HistoryEntry
+from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import Service
+from gossip.core.wire.health_tags import FailingCheck
 
 if TYPE_CHECKING:  # programs that only read what nodes show do without the rest
     pass
@@ -53,7 +53,7 @@ class MemberView(Struct, frozen=True, dict=True):
     ill_since: int | None = None  # and since when, in Unix seconds
     usable: bool = True  # whether other programs should be led to it
     notifies: bool = False  # whether it has `notify.urls`, and can tell people of an outage
-    failing: tuple[Service, ...] = ()  # its services that fail,
+    failing: tuple[FailingCheck, ...] = ()  # its services that fail,
     more_failing: int = 0  # and how many others do
     drained: str | None = None  # why its user keeps it out of use, perhaps ""; None if nobody does
 
@@ -62,31 +62,31 @@ class MemberView(Struct, frozen=True, dict=True):
         return Entry(Address.parse(self.address), self.timestamp or 0, self.state or 0)
 
     @property
-    def fate(self) -> Fate | None:
+    def tombstone_status(self) -> TombstoneStatus | None:
         """What became of it, or None for a member."""
-        return None if self.status in ("ok", "suspect") else cast(Fate, self.status)
+        return None if self.status in ("ok", "suspect") else cast(TombstoneStatus, self.status)
 
 
-class Status(Struct, frozen=True):
+class NodeStatus(Struct, frozen=True):
     """The node in one line."""
 
     own: Entry
     round: int
     members: int  # the node itself included
-    gone: Mapping[Fate, int]  # how many members are off the table, by what became of them
+    tombstones: Mapping[TombstoneStatus, int]  # how many members are off the table, by what became of them
     strategy: str | None  # None for an honest node
     trust: str
     version: int = 0  # another number whenever a member comes or goes, or says something new
-    is_called: bool = True  # False while no member has called for so long that perhaps none can reach it
-    is_cut_off: bool = False  # whether it lost so many members at once that it is probably cut off itself
+    is_reachable: bool = True  # False while no member has called for so long that perhaps none can reach it
+    is_partitioned: bool = False  # whether it lost so many members at once that it is probably cut off itself
     clock_ahead_s: float | None = None  # of the others' clocks, if they refuse its words for that
-    is_first: bool = False  # whether the names in `node.join` lead only to this node
-    ill: str | None = None  # why it says that its machine should not be used
-    strangers: int = 0  # how many are listed that never were members, such as a mistyped address
+    is_bootstrap: bool = False  # whether the names in `node.join` lead only to this node
+    unhealthy_reason: str | None = None  # why it says that its machine should not be used
+    failed_candidates: int = 0  # how many are listed that never were members, such as a mistyped address
 
     @property
     def blacklisted(self) -> int:
-        return sum(self.gone.values()) + self.strangers
+        return sum(self.tombstones.values()) + self.failed_candidates
 
 
 class ConvergenceView(Struct, frozen=True):
@@ -101,39 +101,39 @@ class ConvergenceView(Struct, frozen=True):
     took_s: float | None = None  # until all had it; None while some don't
 
 
-class Figures(Struct, frozen=True):
+class NodeStats(Struct, frozen=True):
     """Counts and sizes that `Status` leaves out."""
 
     suspects: int
     open_pulls: int
     streams: int
-    checks_waiting: int
+    pending_probes: int
     table_bytes: int  # as last rendered
-    callers: int  # whose connections are open now
+    clients: int  # whose connections are open now
     accepted: int  # connections since the start
     unreachable: int = 0  # members that live, but can't be called from here
-    unsteady: int = 0  # nodes that come and go all the time
+    flapping: int = 0  # nodes that come and go all the time
 
 
-class Story(Struct, frozen=True):
+class MemberReport(Struct, frozen=True):
     """What `explain` shows: everything that this node knows about an address."""
 
     address: Address
     row: MemberView | None  # in `members` or in `blacklist`
-    records: tuple[Record, ...]  # what this node heard and found out, oldest first
+    provenance: tuple[ProvenanceEntry, ...]  # what this node heard and found out, oldest first
     wall: float  # now, in Unix seconds
-    happened: tuple[Happening, ...] = ()  # to it within a day, oldest first
-    well_since: float | None = None  # when it came or came back; None if it was there before this node
+    history: tuple[HistoryEntry, ...] = ()  # to it within a day, oldest first
+    healthy_since: float | None = None  # when it came or came back; None if it was there before this node
 
 
-def seconds(value: float | None) -> float | None:
+def round_seconds(value: float | None) -> float | None:
     """Round to milliseconds; None if the value is unknown or infinite."""
     if value is None or not isfinite(value):
         return None
     return round(1000 * value) / 1000  # in half the time of round(value, 3)
 
 
-def usable(members: Sequence[MemberView]) -> list[MemberView]:
+def filter_usable(members: Sequence[MemberView]) -> list[MemberView]:
     """Return the members that this node's own clients can rely on.
 
     It can call them, they are steady, and their machines are in use.
@@ -142,12 +142,12 @@ def usable(members: Sequence[MemberView]) -> list[MemberView]:
     return [view for view in members if view.usable] or list(members)
 
 
-def former(rows: Iterable[MemberView]) -> list[MemberView]:
+def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:
     """Leave out the blacklisted that never were members, such as a mistyped address."""
     return [row for row in rows if row.state is not None]
 
 
-def prometheus_labels(
+def build_prometheus_labels(
     address: str, name: str, state: int | None, status: str, tags: Mapping[str, str]
 ) -> dict[str, str]:
     """Return what Prometheus can use to relabel a member, from `/sd` and templates."""

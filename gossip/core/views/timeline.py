@@ -8,18 +8,24 @@ from typing import Final
 from msgspec import Struct
 
 from gossip.core.views import member_text
-from gossip.core.views.history import Happening
-from gossip.core.views.outage import SILENT_REASONS, Machines, _namesakes, _whole, shared
-from gossip.core.views.outage_text import upper
+from gossip.core.views.history import HistoryEntry
+from gossip.core.views.outage import (
+    NO_RESPONSE_REASONS,
+    HostViews,
+    find_ambiguous_names,
+    find_covering_domain,
+    find_failure_domains,
+)
+from gossip.core.views.outage_text import capitalize_first
 
-_SAME_S: Final = 10.0  # what happens to several within this time is one line
-_LISTED_MAX: Final = 3  # so many are named in a line
+_MERGE_WINDOW_S: Final = 10.0  # what happens to several within this time is one line
+_MAX_NAMED_PER_LINE: Final = 3  # so many are named in a line
 
 
 # What happened.
 
 
-class Line(Struct, frozen=True):
+class TimelineLine(Struct, frozen=True):
     """Something that happened to the machines `about`; `who` says which these are, `what` follows that."""
 
     number: int
@@ -30,17 +36,17 @@ class Line(Struct, frozen=True):
     kind: str
 
 
-def lines_of(happened: Mapping[int, Happening], machines: Machines = ()) -> list[Line]:
+def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -> list[TimelineLine]:
     """Return what happened, oldest first; what happened to several at once is one line.
 
     `machines` are all that are known now: they tell what those that died together have in common.
     """
-    by_address = {view.address: view for view in machines}
-    called = [(each.name, str(each.member)) for each in happened.values()]
-    namesakes = _namesakes([*called, *((view.name, view.address) for view in machines)])
-    groups: list[list[tuple[int, Happening]]] = []
-    for number, each in happened.items():
-        if groups and _is_one(groups[-1][-1][1], each):
+    by_address = {view.address: view for view in hosts}
+    called = [(each.name, str(each.member)) for each in history.values()]
+    namesakes = find_ambiguous_names([*called, *((view.name, view.address) for view in hosts)])
+    groups: list[list[tuple[int, HistoryEntry]]] = []
+    for number, each in history.items():
+        if groups and _can_merge(groups[-1][-1][1], each):
             groups[-1].append((number, each))
         else:
             groups.append([(number, each)])
@@ -50,20 +56,29 @@ def lines_of(happened: Mapping[int, Happening], machines: Machines = ()) -> list
         for each in together:
             address = str(each.member)
             named[address] = f"{each.name} ({address})" if each.name in namesakes else each.name or address
-        is_many, what = len(named) > 1, member_text.what(first, is_many=len(named) > 1)
-        who = member_text.listed([*named.values()]) if len(named) <= _LISTED_MAX else f"{len(named)} machines"
+        is_many, what = len(named) > 1, member_text.format_history_entry(first, plural=len(named) > 1)
+        who = (
+            member_text.join_with_and([*named.values()])
+            if len(named) <= _MAX_NAMED_PER_LINE
+            else f"{len(named)} machines"
+        )
         if is_many and first.kind in ("dead", "back") and named.keys() <= by_address.keys():
             lost = [by_address[address] for address in named]
-            place = _whole(shared(lost, [view for view in machines if view.address not in named]), lost)
-            is_silent = {each.detail for each in together} <= {*SILENT_REASONS}
+            place = find_covering_domain(
+                find_failure_domains(lost, [view for view in hosts if view.address not in named]), lost
+            )
+            is_silent = {each.detail for each in together} <= {*NO_RESPONSE_REASONS}
             cut_off = f"is cut off: {len(named)} machines don't answer"
             if place:
-                who, what = upper(place), cut_off if is_silent else member_text.what(first)
-        lines.append(Line(number, round(first.at), who, what, [*named], first.kind))
+                who, what = (
+                    capitalize_first(place),
+                    cut_off if is_silent else member_text.format_history_entry(first),
+                )
+        lines.append(TimelineLine(number, round(first.at), who, what, [*named], first.kind))
     return lines
 
 
-def _is_one(one: Happening, other: Happening) -> bool:
+def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
     """Tell whether two things that happened have one line."""
-    is_same = one.detail == other.detail or {one.detail, other.detail} <= {*SILENT_REASONS}
-    return is_same and one.kind == other.kind and abs(other.at - one.at) < _SAME_S
+    is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
+    return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from gossip.core.text import clean
+from gossip.core.text import normalize_text
 
-PORT: Final = 5001  # where a node listens if nobody says anything else
+DEFAULT_PORT: Final = 5001  # where a node listens if nobody says anything else
 _URL = re.compile(r"(?:(?:https?|tcp)://)?([^/?#@\s]+)/?", re.IGNORECASE)
 _LOCALHOST = re.compile(r"^localhost(?=:|$)", re.IGNORECASE)
 _OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
@@ -23,12 +23,12 @@ _IPV6_TEXT_MAX = 39  # eight groups of four digits: nothing longer is worth pars
 class AddressError(ValueError): ...
 
 
-class NotIpPort(AddressError):
+class MalformedAddressError(AddressError):
     """A text hasn't the form of an address; `how` is what follows "expected ip:port"."""
 
-    def __init__(self, how: str) -> None:
-        super().__init__(f"expected ip:port{how}")
-        self.how = how
+    def __init__(self, advice: str) -> None:
+        super().__init__(f"expected ip:port{advice}")
+        self.advice = advice
 
 
 class Address(NamedTuple):
@@ -38,7 +38,7 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return _text(self.host, self.port)
+        return _format_address(self.host, self.port)
 
     @property
     def is_ipv6(self) -> bool:
@@ -51,12 +51,12 @@ class Address(NamedTuple):
     @property
     def network(self) -> str:
         """The addresses that one host can use freely: a single IPv4 address, or the /64 of an IPv6 one."""
-        return _network(self.host) if ":" in self.host else self.host
+        return _ipv6_prefix(self.host) if ":" in self.host else self.host
 
     @property
     def sort_key(self) -> tuple[int, int, int]:
         """Order addresses as numbers: IPv4 before IPv6, then IP, then port."""
-        return (*_order(self.host), self.port)
+        return (*_host_sort_key(self.host), self.port)
 
     @property
     def file_name(self) -> str:
@@ -64,16 +64,16 @@ class Address(NamedTuple):
         return str(self).replace(":", "_").replace("[", "").replace("]", "")
 
     @classmethod
-    def of_file(cls, name: str) -> Address | None:
+    def from_file_name(cls, name: str) -> Address | None:
         host, _, port = name.rpartition("_")
-        return parse_cached(f"[{host.replace('_', ':')}]:{port}" if "_" in host else f"{host}:{port}")
+        return try_parse_address(f"[{host.replace('_', ':')}]:{port}" if "_" in host else f"{host}:{port}")
 
     @classmethod
     def parse(cls, text: str) -> Address:
         """Read `a.b.c.d:port` or `[ipv6]:port`; raise AddressError, which says what is wrong."""
         usual = _IPV4_AND_PORT.fullmatch(text)
         if usual is not None:
-            host, port = usual[1], _port(usual[2])
+            host, port = usual[1], _require_port(usual[2])
             _check_unicast(host)
             return cls(host, port)
         host, port = split_host_port(text)
@@ -84,12 +84,12 @@ class Address(NamedTuple):
         return cls(host, port)
 
 
-def tidy(text: str, port: int | None = PORT) -> str:
+def normalize_host_port(text: str, port: int | None = DEFAULT_PORT) -> str:
     """Return `host:port` as people mean it: without http://, with our port, IPv6 in its usual form.
 
     An unclear text is returned unchanged. The check that follows then says how to write it.
     """
-    text = clean(text)
+    text = normalize_text(text)
     url = _URL.fullmatch(text)
     text = url[1] if url else text
     if text.startswith("["):
@@ -109,15 +109,15 @@ def tidy(text: str, port: int | None = PORT) -> str:
     return f"{host}{rest}" if rest or port is None else f"{host}:{port}"
 
 
-def tidy_ip(text: str, port: int | None = PORT) -> str:
-    text = _LOCALHOST.sub("127.0.0.1", tidy(text, None))
+def normalize_ip_port(text: str, port: int | None = DEFAULT_PORT) -> str:
+    text = _LOCALHOST.sub("127.0.0.1", normalize_host_port(text, None))
     has_only_ip = text.endswith("]") or _IPV4.fullmatch(text)
     return f"{text}:{port}" if has_only_ip and port is not None else text
 
 
-def read_address(text: str) -> Address:
+def parse_user_address(text: str) -> Address:
     """Read the address of a node as people type it, such as `localhost:5001`; raise AddressError."""
-    return Address.parse(tidy_ip(text))
+    return Address.parse(normalize_ip_port(text))
 
 
 def is_loopback(host: str) -> bool:
@@ -142,39 +142,39 @@ class Networks:
 
 
 @lru_cache(maxsize=4096)  # strangers are mentioned again and again
-def is_within(host: str, networks: tuple[str, ...]) -> bool:
-    return host in _read_networks(networks)
+def is_in_networks(host: str, networks: tuple[str, ...]) -> bool:
+    return host in _cached_networks(networks)
 
 
-_read_networks = lru_cache(maxsize=64)(Networks)
+_cached_networks = lru_cache(maxsize=64)(Networks)
 
 
 def split_host_port(text: str) -> tuple[str, int]:
     """Split `host:port`, where host is a name, an IPv4 or a bracketed IPv6, and check the port."""
     host, colon, port = text.rpartition(":")
     if not colon or not host:
-        raise NotIpPort(", such as 127.0.0.1:5001 or [::1]:5001")
+        raise MalformedAddressError(", such as 127.0.0.1:5001 or [::1]:5001")
     if "://" in text:
-        raise NotIpPort(" without http:// and without a path")
+        raise MalformedAddressError(" without http:// and without a path")
     if host.startswith("[") != host.endswith("]") or (":" in host and not host.startswith("[")):
         raise AddressError("an IPv6 address is written in brackets, such as [::1]:5001")
-    return host, _port(port)
+    return host, _require_port(port)
 
 
 @lru_cache(maxsize=1024)  # a cluster uses few ports: its addresses share the objects
-def _port(text: str) -> int:
-    port = port_of(text)
+def _require_port(text: str) -> int:
+    port = parse_port(text)
     if port is None:
         raise AddressError("the port is a whole number from 1 to 65535, without leading zeros")
     return port
 
 
-def port_of(text: str) -> int | None:
+def parse_port(text: str) -> int | None:
     return int(text) if _PORT.fullmatch(text) and int(text) <= 65_535 else None
 
 
 @lru_cache(maxsize=16_384)  # whatever lists the members sorts all of them
-def _order(host: str) -> tuple[int, int]:
+def _host_sort_key(host: str) -> tuple[int, int]:
     if ":" in host:
         return 6, int(ipaddress.IPv6Address(host))
     first, second, third, fourth = map(int, host.split("."))  # `ipaddress` takes five times as long
@@ -207,7 +207,7 @@ def _check_ipv6(host: str) -> None:
         raise AddressError("nobody can gossip with an unspecified, multicast or link-local address")
 
 
-def _network(host: str) -> str:
+def _ipv6_prefix(host: str) -> str:
     """Return the first four groups of a canonical IPv6. (`ipaddress` takes 20 times as long.)"""
     begin, gap, end = host.partition("::")
     groups, rest = begin.split(":") if begin else [], end.split(":") if end else []
@@ -217,14 +217,14 @@ def _network(host: str) -> str:
 
 
 @lru_cache(maxsize=4096)  # members keep the text of the address they were learned from: let them share it
-def _text(host: str, port: int) -> str:
+def _format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 _ADDRESS_CHARS_MAX = len("[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535")
 
 
-def parse_cached(text: str) -> Address | None:
+def try_parse_address(text: str) -> Address | None:
     """Parse like `Address.parse`, but return None for a bad address. The codec's hot path uses this."""
     return _parse_short(text) if len(text) <= _ADDRESS_CHARS_MAX else None
 

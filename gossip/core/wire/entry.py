@@ -15,16 +15,16 @@ class Entry(NamedTuple):
     timestamp: int  # whole Unix seconds, by that node's clock
     state: int  # one digit, 0 to 9
 
-    def beats(self, other: Entry) -> bool:
+    def supersedes(self, other: Entry) -> bool:
         """Tell whether this entry replaces the other: the later does, and in one second the greater state."""
         return (self.timestamp, self.state) > (other.timestamp, other.state)
 
     @property
     def line(self) -> bytes:
-        return _line_of(self)
+        return _encode_entry(self)
 
 
 @lru_cache(maxsize=4096)  # each is written for the table, and again to find what changed
-def _line_of(entry: Entry) -> bytes:
+def _encode_entry(entry: Entry) -> bytes:
     address, timestamp, state = entry
     return f"{address},{timestamp},{state}".encode("ascii")

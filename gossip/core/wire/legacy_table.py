@@ -14,18 +14,18 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from gossip.core.wire.address import Address, parse_cached
+from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.reply import CUT, Pulled
+from gossip.core.wire.reply import TRUNCATING_ENDS, RawReply
 
 _LINE = re.compile(rb"([\x21-\x2b\x2d-\x7e]+),(0|[1-9][0-9]{0,11}),([0-9])")
-ENTRY_LINE_BYTES = 64  # the longest entry fits
+MAX_ENTRY_BYTES = 64  # the longest entry fits
 _NOT_PRINTABLE = re.compile(rb"[^\x20-\x7e]")
 _TIMESTAMP = re.compile(rb"0|[1-9][0-9]{0,11}")
 _SAMPLE_BYTES = 48
 
 
-class Reason(StrEnum):
+class RejectReason(StrEnum):
     NOT_ASCII = "not_ascii"
     TOO_LONG = "too_long"
     BAD_FIELDS = "bad_fields"
@@ -37,53 +37,53 @@ class Reason(StrEnum):
 
 
 # Honest peers can hold such lines: whether they are wrong depends on this node's clock and its network.
-NO_FAULT_OF_PEER = frozenset({Reason.LOOPBACK, Reason.FUTURE})
+BLAMELESS_REASONS = frozenset({RejectReason.LOOPBACK, RejectReason.FUTURE})
 
 
-class Rules(NamedTuple):
+class EntryRules(NamedTuple):
     """What a line is checked against: its length, the latest timestamp, and whether it may name loopback."""
 
     max_line_bytes: int
-    latest: float
+    max_timestamp: float
     loopback_ok: bool
 
 
-class Decoded(Struct):
+class DecodedReply(Struct):
     lines: int = 0  # that were read
     entries: list[Entry] = []  # that are new here, in the table's order
-    directives: list[bytes] = []  # the new lines that begin with `#`
+    messages: list[bytes] = []  # the new lines that begin with `#`
     seen: Set[bytes] = frozenset()  # every line of the table, known or new
-    rejected: dict[Reason, int] = {}  # how many lines were, by reason
+    rejected: dict[RejectReason, int] = {}  # how many lines were, by reason
     sample: str | None = None  # the first rejected line, escaped and cut
-    left_out: int = 0  # so many directives nobody looks at, because they are too many
+    skipped_messages: int = 0  # so many directives nobody looks at, because they are too many
 
     @property
     def mostly_rejected(self) -> bool:
-        faults = sum(count for reason, count in self.rejected.items() if reason not in NO_FAULT_OF_PEER)
+        faults = sum(count for reason, count in self.rejected.items() if reason not in BLAMELESS_REASONS)
         return 2 * faults > self.lines
 
-    def reject(self, reason: Reason, line: bytes) -> None:
+    def reject(self, reason: RejectReason, line: bytes) -> None:
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
         if self.sample is None:
-            self.sample = escape(line[:_SAMPLE_BYTES])
+            self.sample = escape_bytes(line[:_SAMPLE_BYTES])
 
-    def entry_of(self, subject: Address, held: Entry | None) -> Entry | None:
+    def newest_entry(self, subject: Address, held: Entry | None) -> Entry | None:
         """Return the newest entry for `subject` in this table, or None; `held` is the entry held here."""
         word = held if held is not None and held.line in self.seen else None
         for entry in self.entries:
-            if entry.address == subject and (word is None or entry.beats(word)):
+            if entry.address == subject and (word is None or entry.supersedes(word)):
                 word = entry
         return word
 
 
-def decode(
-    pulled: Pulled,
+def decode_reply(
+    reply: RawReply,
     known: Set[bytes],
-    rules: Rules,
+    rules: EntryRules,
     max_lines: int,
     max_new: int | None = None,
     peer: Address | None = None,
-) -> Decoded:
+) -> DecodedReply:
     """Decode a table. Lines in `known` are counted, but not parsed again.
 
     Comparing whole lines runs in C and costs a fifth of parsing them, so that a pull costs what
@@ -91,7 +91,7 @@ def decode(
 
     At most `max_new` new lines are read; the rest is ignored, except for one line about `peer` itself.
     """
-    lines, _ = lines_of(pulled, rules, max_lines)
+    lines, _ = split_reply_lines(reply, rules, max_lines)
     seen = set(lines)
     fresh = seen - known
     new = [line for line in lines if line in fresh] if fresh else []
@@ -102,9 +102,9 @@ def decode(
     if max_new is not None and len(new) > max_new:
         begin = f"{peer},".encode("ascii")
         new[max_new:] = [line for line in new[max_new:] if line.startswith(begin)][:1]
-    decoded = Decoded(lines=old + len(new), seen=seen, directives=directives)
+    decoded = DecodedReply(lines=old + len(new), seen=seen, messages=directives)
     for line in new:
-        entry = parse_line(line, rules)
+        entry = parse_entry(line, rules)
         if isinstance(entry, Entry):
             decoded.entries.append(entry)
         else:
@@ -112,9 +112,9 @@ def decode(
     return decoded
 
 
-def lines_of(pulled: Pulled, rules: Rules, max_lines: int) -> tuple[list[bytes], bytes]:
+def split_reply_lines(reply: RawReply, rules: EntryRules, max_lines: int) -> tuple[list[bytes], bytes]:
     """Return a table's lines without their newlines, and apart from them a last line that was cut short."""
-    data = pulled.data
+    data = reply.data
     if b"\r" in data:
         data = data.replace(b"\r\n", b"\n")
     *lines, tail = data.split(b"\n")
@@ -122,46 +122,46 @@ def lines_of(pulled: Pulled, rules: Rules, max_lines: int) -> tuple[list[bytes],
         lines = [line for line in lines if line]
     del lines[max_lines:]
     if tail and len(lines) < max_lines:
-        whole = isinstance(parse_line(tail, rules), Entry)
-        if whole or pulled.end not in CUT or len(tail) > rules.max_line_bytes:
+        whole = isinstance(parse_entry(tail, rules), Entry)
+        if whole or reply.end not in TRUNCATING_ENDS or len(tail) > rules.max_line_bytes:
             lines.append(tail)
             tail = b""
     return lines, tail
 
 
-def parse_line(line: bytes, rules: Rules) -> Entry | Reason:
+def parse_entry(line: bytes, rules: EntryRules) -> Entry | RejectReason:
     """Return the entry in a line (given without its newline), or the first reason against it."""
-    entry = _entry_of(line) if len(line) <= ENTRY_LINE_BYTES else None
+    entry = _parse_entry_cached(line) if len(line) <= MAX_ENTRY_BYTES else None
     if entry is None:
-        return _reason_against(line, rules)
+        return _diagnose_entry(line, rules)
     if not rules.loopback_ok and entry.address.is_loopback:
-        return Reason.LOOPBACK
-    return entry if entry.timestamp <= rules.latest else Reason.FUTURE
+        return RejectReason.LOOPBACK
+    return entry if entry.timestamp <= rules.max_timestamp else RejectReason.FUTURE
 
 
 @lru_cache(maxsize=4096)  # 300 bytes each; a line that isn't believed comes again, and from many peers
-def _entry_of(line: bytes) -> Entry | None:
+def _parse_entry_cached(line: bytes) -> Entry | None:
     fields = _LINE.fullmatch(line)
     if fields is None:
         return None
-    address = parse_cached(fields[1].decode("ascii"))
+    address = try_parse_address(fields[1].decode("ascii"))
     return None if address is None else Entry(address, int(fields[2]), int(fields[3]))
 
 
-def _reason_against(line: bytes, rules: Rules) -> Reason:
+def _diagnose_entry(line: bytes, rules: EntryRules) -> RejectReason:
     if _NOT_PRINTABLE.search(line):
-        return Reason.NOT_ASCII
+        return RejectReason.NOT_ASCII
     if len(line) > rules.max_line_bytes:
-        return Reason.TOO_LONG
+        return RejectReason.TOO_LONG
     fields = line.split(b",")
     if len(fields) != 3:
-        return Reason.BAD_FIELDS
-    if parse_cached(fields[0].decode("ascii")) is None:
-        return Reason.BAD_ADDRESS
+        return RejectReason.BAD_FIELDS
+    if try_parse_address(fields[0].decode("ascii")) is None:
+        return RejectReason.BAD_ADDRESS
     if not _TIMESTAMP.fullmatch(fields[1]):
-        return Reason.BAD_TIMESTAMP
-    return Reason.BAD_STATE
+        return RejectReason.BAD_TIMESTAMP
+    return RejectReason.BAD_STATE
 
 
-def escape(data: bytes) -> str:
+def escape_bytes(data: bytes) -> str:
     return repr(data)[2:-1]

@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 
-class End(StrEnum):
+class ReplyEnd(StrEnum):
     CLOSED = "closed"
     ENOUGH = "enough"
     QUIET = "quiet"
@@ -17,32 +17,32 @@ class End(StrEnum):
 
 
 # The table was cut short, so an unfinished last line is no fault of the peer's.
-CUT = frozenset({End.TIMEOUT, End.RESET, End.MAX_BYTES, End.MAX_LINES})
+TRUNCATING_ENDS = frozenset({ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES})
 
 
-class Pulled(NamedTuple):
+class RawReply(NamedTuple):
     data: bytes
-    end: End
+    end: ReplyEnd
 
 
-class Failure(NamedTuple):
+class RequestFailure(NamedTuple):
     """A pull that ended before a whole line was read."""
 
     reason: str
     received: int = 0  # bytes
-    ours: bool = False  # the fault is this machine's (out of descriptors or ports), not the peer's
+    is_local: bool = False  # the fault is this machine's (out of descriptors or ports), not the peer's
     detail: str | None = None  # more about the reason, for a person to read
 
 
-class TableReader:
+class ReplyReader:
     """Collects the chunks of an answer, and tells when it has ended.
 
     It ends with a line that begins with `enough`, if that is given. The first line is not looked at.
     """
 
-    def __init__(self, max_bytes: int, max_lines: int, enough: bytes = b"") -> None:
-        self._enough = b"\n" + enough if enough else b""
-        self._enough_from = 0  # where to look for it: an answer may come byte by byte
+    def __init__(self, max_bytes: int, max_lines: int, stop_prefix: bytes = b"") -> None:
+        self._stop_marker = b"\n" + stop_prefix if stop_prefix else b""
+        self._search_from = 0  # where to look for it: an answer may come byte by byte
         self._max_bytes = max_bytes
         self._max_lines = max_lines
         self._buffer = bytearray()
@@ -57,7 +57,7 @@ class TableReader:
         """Whether a whole line was read. A connection that breaks before that is a failed pull."""
         return self._lines > 0
 
-    def feed(self, chunk: bytes) -> End | None:
+    def feed(self, chunk: bytes) -> ReplyEnd | None:
         """Add a chunk. Return why the table ended, or None if there is more to read.
 
         Bytes after the end are dropped, so the result is the same however the bytes were split into chunks.
@@ -66,24 +66,24 @@ class TableReader:
         self._buffer += chunk
         del self._buffer[self._max_bytes :]
         end = None
-        if self._enough:
-            at = self._buffer.find(self._enough, self._enough_from)
+        if self._stop_marker:
+            at = self._buffer.find(self._stop_marker, self._search_from)
             line_end = self._buffer.find(b"\n", max(at + 1, seen)) if at >= 0 else -1
             if line_end >= 0:
                 del self._buffer[line_end + 1 :]
-                end = End.ENOUGH
-            self._enough_from = at if at >= 0 else max(0, len(self._buffer) - len(self._enough))
+                end = ReplyEnd.ENOUGH
+            self._search_from = at if at >= 0 else max(0, len(self._buffer) - len(self._stop_marker))
         lines = self._lines + self._buffer.count(b"\n", seen)
         if lines >= self._max_lines:
             self._cut_after_line(self._max_lines - self._lines, seen)
-            lines, end = self._max_lines, End.MAX_LINES
+            lines, end = self._max_lines, ReplyEnd.MAX_LINES
         self._lines = lines
         if end is None and len(self._buffer) >= self._max_bytes:
-            return End.MAX_BYTES
+            return ReplyEnd.MAX_BYTES
         return end
 
-    def pulled(self, end: End) -> Pulled:
-        return Pulled(bytes(self._buffer), end)
+    def to_reply(self, end: ReplyEnd) -> RawReply:
+        return RawReply(bytes(self._buffer), end)
 
     def _cut_after_line(self, count: int, start: int) -> None:
         at = start

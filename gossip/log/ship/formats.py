@@ -17,25 +17,25 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 _GZIP_LEVEL: Final = 1  # level 6 saves a fifth of the size, for three times the CPU
 
 
-class Head(msgspec.Struct):
+class EventHeader(msgspec.Struct):
     ts: str = ""
     level: str = ""
     event: str = ""
     node: str = ""
 
 
-_read_head = msgspec.json.Decoder(Head).decode
+_decode_header = msgspec.json.Decoder(EventHeader).decode
 
 
-def head_of(line: bytes) -> Head:
+def parse_event_header(line: bytes) -> EventHeader:
     """Return an event's time, level, name and node; they are empty if the line is not an event."""
     try:
-        return _read_head(line)
+        return _decode_header(line)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # a damaged file
-        return Head()
+        return EventHeader()
 
 
-def unix_ns(ts: str) -> int:
+def parse_timestamp_ns(ts: str) -> int:
     """Return an event's time in nanoseconds since the epoch, or 0 if it has none."""
     try:
         return (datetime.fromisoformat(ts) - _EPOCH) // _MICROSECOND * 1000
@@ -43,10 +43,12 @@ def unix_ns(ts: str) -> int:
         return 0
 
 
-def encode(sink: Sink, hostname: str, lines: Sequence[bytes], *, is_early: bool = False) -> Sequence[bytes]:
+def encode_batch(
+    sink: Sink, hostname: str, lines: Sequence[bytes], *, is_early: bool = False
+) -> Sequence[bytes]:
     """Return lines as a sink wants them: as datagrams, or in one piece. `is_early`: before their turn."""
     if sink.kind.startswith("syslog"):
-        messages = _syslog(sink, hostname, lines)
+        messages = _encode_syslog(sink, hostname, lines)
         if sink.kind == "syslog+udp":
             return messages
         # Each has its length before it (RFC 6587, 3.4.1), so that the receiver knows where it ends.
@@ -57,13 +59,13 @@ def encode(sink: Sink, hostname: str, lines: Sequence[bytes], *, is_early: bool 
     return [data if sink.kind == "tcp" or sink.option("gzip") == "no" else _gzip(data)]
 
 
-def _syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
+def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
     """Return events as RFC 5424 messages, with their JSON as the text and their names as the MSGID."""
     facility, app = FACILITIES.index(sink.option("facility", "daemon")), sink.option("app", "gossipd")
     host = "".join(char for char in hostname if "!" <= char <= "~")[:255] or "-"
     messages = []
     for line in lines:
-        head = head_of(line)
+        head = parse_event_header(line)
         priority = facility * 8 + _SEVERITIES.get(head.level, 6)
         fields = f"<{priority}>1 {head.ts or '-'} {host} {app} - {head.event[:32] or '-'} - "
         messages.append(fields.encode("ascii", "replace") + line.rstrip(b"\n"))
@@ -76,13 +78,15 @@ def _loki_push(sink: Sink, lines: Sequence[bytes], is_early: bool) -> dict[str, 
     It refuses what is much older than the newest line of the same stream. So each node has its own, and so
     has what is sent early.
     """
-    given = (label.partition(":") for label in sink.all_of("label"))
+    given = (label.partition(":") for label in sink.option_values("label"))
     labels = {name: value for name, _, value in given} or {"job": "gossipd"}
     values: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for line in lines:
-        head = head_of(line)
+        head = parse_event_header(line)
         text = line.rstrip(b"\n").decode("ascii", "replace")
-        values.setdefault((head.node, head.level or "info"), []).append((str(unix_ns(head.ts)), text))
+        values.setdefault((head.node, head.level or "info"), []).append(
+            (str(parse_timestamp_ns(head.ts)), text)
+        )
     streams: list[object] = []
     for (node, level), found in values.items():
         own: dict[str, str] = {"node": node} if node else {}

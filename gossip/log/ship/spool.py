@@ -25,35 +25,40 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from gossip.config.data_dir import Lock, left_by_former, set_aside, usable
+from gossip.config.data_dir import (
+    FileLock,
+    find_files_of_former_address,
+    quarantine_file,
+    translate_directory_errors,
+)
 from gossip.config.sinks import Sink
-from gossip.core.text import reason_of
+from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.log.daemon_events import SpoolDamaged
 from gossip.log.destinations import Destination
-from gossip.log.writer import OutletError
-from gossip.util.exhaustion import lacking
+from gossip.log.writer import LogOpenError
+from gossip.util.exhaustion import exhausted_resource
 
 _SEGMENTS: Final = 16  # in a full spool; to make room, the whole oldest one is deleted
 _SEGMENT_MIN_BYTES, _SEGMENT_MAX_BYTES = 64 * 1024, 8 * 1024 * 1024
-_NAME: Final = re.compile(r"events-(\d{18})-(\d{15})\.jsonl", re.ASCII)
+_SEGMENT_NAME: Final = re.compile(r"events-(\d{18})-(\d{15})\.jsonl", re.ASCII)
 _READ_BYTES: Final = 1024 * 1024
 
 
-class Point(NamedTuple):
+class SpoolPosition(NamedTuple):
     """A place between two lines, as the number of bytes and lines before it."""
 
     byte: int
     line: int
 
-    def after(self, lines: Sequence[bytes]) -> Point:
-        return Point(self.byte + sum(map(len, lines)), self.line + len(lines))
+    def after(self, lines: Sequence[bytes]) -> SpoolPosition:
+        return SpoolPosition(self.byte + sum(map(len, lines)), self.line + len(lines))
 
 
 class Spool(Destination):
     """The spool of one process. It locks its folder until `release`."""
 
-    def __init__(self, folder: str | Path, max_bytes: int) -> None:
+    def __init__(self, directory: str | Path, max_bytes: int) -> None:
         """Create the folder if needed, lock it, and go on after its last whole line.
 
         Raise OutletError if that fails.
@@ -61,16 +66,18 @@ class Spool(Destination):
         self._max_bytes = max_bytes
         self._segment_bytes = min(_SEGMENT_MAX_BYTES, max_bytes // _SEGMENTS)
         self._fd = -1
-        self._lacks_room = False
-        self.bases: tuple[Point, ...] = ()  # where the segments begin
-        self.end = Point(0, 0)
-        self.readers: Callable[[], Iterable[Point]] = lambda: self.bases[:1]  # nobody reads yet: keep all
+        self._last_write_failed = False
+        self.segment_starts: tuple[SpoolPosition, ...] = ()  # where the segments begin
+        self.end = SpoolPosition(0, 0)
+        self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[
+            :1
+        ]  # nobody reads yet: keep all
         self.damaged = deque[SpoolDamaged]()  # to be told
         in_use = "another process ships from it; stop that one or choose another folder"
-        with usable("log.spool_dir", str(folder), in_use, OutletError):
-            self.folder = Path(folder).expanduser()
+        with translate_directory_errors("log.spool_dir", str(directory), in_use, LogOpenError):
+            self.directory = Path(directory).expanduser()
             try:
-                self._lock = Lock(self.folder / "lock")
+                self._lock = FileLock(self.directory / "lock")
             except FileExistsError:
                 raise ValueError("it is not a folder") from None
             try:
@@ -84,12 +91,12 @@ class Spool(Destination):
         """Unlock the folder; call it after the last read."""
         self._lock.release()
 
-    def set_aside(self, path: Path, error: OSError) -> None:
+    def quarantine(self, path: Path, error: OSError) -> None:
         """Rename a file that can't be used; raise the error if it isn't the file's fault."""
-        if lacking(error):
+        if exhausted_resource(error):
             raise error
         try:
-            self.damaged.append(SpoolDamaged(str(path), str(set_aside(path)), reason_of(error)))
+            self.damaged.append(SpoolDamaged(str(path), str(quarantine_file(path)), describe_error(error)))
         except FileNotFoundError:  # another reader has done it
             pass
         except OSError:
@@ -103,11 +110,11 @@ class Spool(Destination):
         try:
             self._make_room()
             while done < len(data):
-                at = self.end.byte - self.bases[-1].byte + done
+                at = self.end.byte - self.segment_starts[-1].byte + done
                 done += os.pwrite(self._fd, data[done:], at)
         except OSError as failure:
             error = failure
-        self._lacks_room = error is not None
+        self._last_write_failed = error is not None
         count = data.count(b"\n", 0, done)
         self.end = self.end.after(lines[:count])
         return count, error
@@ -126,89 +133,95 @@ class Spool(Destination):
         If the disk was full, a segment that all have read goes even if it is not complete. One that somebody
         has removed, or a reader has set aside, is written no further.
         """
-        size = self.end.byte - self.bases[-1].byte
+        size = self.end.byte - self.segment_starts[-1].byte
         is_read = size > 0 and min(self.readers(), default=self.end).byte >= self.end.byte
-        is_done = is_read and (self._lacks_room or size >= _SEGMENT_MIN_BYTES)
-        if is_done or size >= self._segment_bytes or self._is_gone(self.bases[-1]):
+        is_done = is_read and (self._last_write_failed or size >= _SEGMENT_MIN_BYTES)
+        if is_done or size >= self._segment_bytes or self._is_segment_missing(self.segment_starts[-1]):
             if not is_read:
                 os.fsync(self._fd)
-            self._begin(self.end)
+            self._open_segment(self.end)
         passed = min(self.readers(), default=self.end).byte
-        for base, following in pairwise(self.bases):
+        for base, following in pairwise(self.segment_starts):
             if following.byte <= passed or self.end.byte - base.byte > self._max_bytes:
-                self.bases = tuple(other for other in self.bases if other != base)
-                self._path(base).unlink(missing_ok=True)
+                self.segment_starts = tuple(other for other in self.segment_starts if other != base)
+                self._segment_path(base).unlink(missing_ok=True)
 
-    def _is_gone(self, base: Point) -> bool:
+    def _is_segment_missing(self, base: SpoolPosition) -> bool:
         try:
-            self._path(base).stat()
+            self._segment_path(base).stat()
         except OSError as error:
             return isinstance(error, FileNotFoundError)
         return False
 
-    def _begin(self, base: Point) -> None:
-        fd = os.open(self._path(base), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    def _open_segment(self, base: SpoolPosition) -> None:
+        fd = os.open(self._segment_path(base), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         if self._fd >= 0:
             os.close(self._fd)
         self._fd, self.end = fd, base
-        self.bases = (*(known for known in self.bases if known != base), base)
+        self.segment_starts = (*(known for known in self.segment_starts if known != base), base)
 
     def _recover(self) -> None:
         """Find the segments, cut the last one after its last whole line, and continue there."""
-        found = (_NAME.fullmatch(name) for name in os.listdir(self.folder))
-        self.bases = tuple(sorted(Point(int(match[1]), int(match[2])) for match in found if match))
-        while self.bases:
-            base, size, lines, whole = self.bases[-1], 0, 0, 0
+        found = (_SEGMENT_NAME.fullmatch(name) for name in os.listdir(self.directory))
+        self.segment_starts = tuple(
+            sorted(SpoolPosition(int(match[1]), int(match[2])) for match in found if match)
+        )
+        while self.segment_starts:
+            base, size, lines, whole = self.segment_starts[-1], 0, 0, 0
             try:
-                self._begin(base)
+                self._open_segment(base)
                 while data := os.pread(self._fd, _READ_BYTES, size):
                     whole = size + data.rfind(b"\n") + 1 if b"\n" in data else whole
                     lines += data.count(b"\n")
                     size += len(data)
                 os.ftruncate(self._fd, whole)
-                self.end = Point(base.byte + whole, base.line + lines)
+                self.end = SpoolPosition(base.byte + whole, base.line + lines)
                 break
             except OSError as error:
-                self.set_aside(self._path(base), error)
-                self.bases = self.bases[:-1]
+                self.quarantine(self._segment_path(base), error)
+                self.segment_starts = self.segment_starts[:-1]
         # A power cut or a user may have removed shipped lines. New lines must not get their numbers.
-        shipped = max(positions(self.folder), default=self.end)
-        if not self.bases or shipped.byte > self.end.byte:
-            self._begin(Point(max(shipped.byte, self.end.byte), max(shipped.line, self.end.line)))
+        shipped = max(saved_positions(self.directory), default=self.end)
+        if not self.segment_starts or shipped.byte > self.end.byte:
+            self._open_segment(
+                SpoolPosition(max(shipped.byte, self.end.byte), max(shipped.line, self.end.line))
+            )
 
-    def _path(self, base: Point) -> Path:
-        return self.folder / segment_name(base)
+    def _segment_path(self, base: SpoolPosition) -> Path:
+        return self.directory / segment_name(base)
 
     # Called in a reader's thread.
 
-    def keep_refused(self, path: Path, line: bytes) -> None:
+    def store_refused(self, path: Path, line: bytes) -> None:
         """Append an event as it was written; raise OSError, and leave the file as it was, if that fails."""
         try:
             if path.exists() and path.stat().st_size + len(line) > REFUSED_MAX_BYTES:
                 os.replace(path, f"{path}.1")
-            _write(path, line, at_end=True)
+            _write_file(path, line, at_end=True)
         except OSError as error:
-            self.set_aside(path, error)
-            _write(path, line, at_end=True)
+            self.quarantine(path, error)
+            _write_file(path, line, at_end=True)
 
-    def read(self, at: Point, max_lines: int, max_bytes: int) -> tuple[Point, list[bytes]]:
+    def read(self, at: SpoolPosition, max_lines: int, max_bytes: int) -> tuple[SpoolPosition, list[bytes]]:
         """Return whole lines and the point where they begin: `at`, or a later one if that is gone.
 
         There is always at least one line, however long, unless `at` is the end. Raises OSError.
         """
         while at.byte < self.end.byte:
-            bases, end = self.bases, self.end
+            bases, end = self.segment_starts, self.end
             base = next((base for base in reversed(bases) if base.byte <= at.byte), bases[0])
             following = next((other for other in bases if other > base), end)
             at = max(at, base)
             try:
-                data = _lines_at(self._path(base), at.byte - base.byte, max_bytes, following.byte - at.byte)
+                data = _read_whole_lines(
+                    self._segment_path(base), at.byte - base.byte, max_bytes, following.byte - at.byte
+                )
             except FileNotFoundError:
-                if base in self.bases:  # a user removed it: skip it, as if it had been too old
+                if base in self.segment_starts:  # a user removed it: skip it, as if it had been too old
                     at = following
                 continue
             except OSError as error:
-                self.set_aside(self._path(base), error)
+                self.quarantine(self._segment_path(base), error)
                 continue
             if data:
                 return at, data.splitlines(keepends=True)[:max_lines]
@@ -216,12 +229,12 @@ class Spool(Destination):
         return at, []
 
 
-def segment_name(base: Point) -> str:
+def segment_name(base: SpoolPosition) -> str:
     """Return the file name of the segment that begins at a point. Names sort like points."""
     return f"events-{base.byte:018d}-{base.line:015d}.jsonl"
 
 
-def _lines_at(path: Path, offset: int, max_bytes: int, available: int) -> bytes:
+def _read_whole_lines(path: Path, offset: int, max_bytes: int, available: int) -> bytes:
     """Return whole lines of at most `max_bytes`, or one longer line."""
     with path.open("rb", buffering=0) as file:
         file.seek(offset)
@@ -236,11 +249,11 @@ def _lines_at(path: Path, offset: int, max_bytes: int, available: int) -> bytes:
 
 # The position of each sink.
 
-OFFSET: Final = ".offset"
+OFFSET_SUFFIX: Final = ".offset"
 _OFFSET_BYTES: Final = 512  # or a multiple, so that later positions have room
 
 
-class Offset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SinkOffset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A sink's position: everything before it was accepted, refused or dropped. The last two are counted."""
 
     sink: str
@@ -250,25 +263,25 @@ class Offset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     refused: int = 0
 
 
-def offset_path(folder: Path, sink: Sink) -> Path:
+def offset_path(directory: Path, sink: Sink) -> Path:
     """Return where a sink's position is. Its name had the URL's secrets before, and is mended here."""
-    path = folder / f"{sink.key}{OFFSET}"
-    older = next(folder.glob(f"*-{sink.digest}{OFFSET}"), path)
+    path = directory / f"{sink.key}{OFFSET_SUFFIX}"
+    older = next(directory.glob(f"*-{sink.digest}{OFFSET_SUFFIX}"), path)
     if older != path and not path.exists():
         with suppress(OSError):  # then everything is sent again
             older.rename(path)
     return path
 
 
-def load(path: Path) -> Offset | None:
+def load_offset(path: Path) -> SinkOffset | None:
     """Return a saved position, or None if the file is missing or damaged; then everything is sent again."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Offset)
+        return msgspec.json.decode(path.read_bytes(), type=SinkOffset)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
 
 
-def save(path: Path, offset: Offset) -> None:
+def save_offset(path: Path, offset: SinkOffset) -> None:
     """Write over the same bytes, as a full disk has no others; raise OSError.
 
     If that fails, no position is better than an old one, by which events would seem lost that have arrived.
@@ -277,14 +290,14 @@ def save(path: Path, offset: Offset) -> None:
     data = msgspec.json.encode(offset)
     data = data.ljust(len(data) + _OFFSET_BYTES - len(data) % _OFFSET_BYTES - 1) + b"\n"
     try:
-        _write(path, data)
+        _write_file(path, data)
     except OSError:
         with suppress(OSError):
             path.unlink()
         raise
 
 
-def _write(path: Path, data: bytes, *, at_end: bool = False) -> None:
+def _write_file(path: Path, data: bytes, *, at_end: bool = False) -> None:
     """Write all at the beginning or, safe from a power cut, at the end; raise OSError."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_APPEND if at_end else 0)
     fd = os.open(path, flags, 0o600)
@@ -299,44 +312,50 @@ def _write(path: Path, data: bytes, *, at_end: bool = False) -> None:
         os.close(fd)
 
 
-def positions(folder: Path) -> list[Point]:
-    return [Point(each.byte, each.line) for each in map(load, folder.glob(f"*{OFFSET}")) if each is not None]
+def saved_positions(directory: Path) -> list[SpoolPosition]:
+    return [
+        SpoolPosition(each.byte, each.line)
+        for each in map(load_offset, directory.glob(f"*{OFFSET_SUFFIX}"))
+        if each is not None
+    ]
 
 
-def forget_others(folder: Path, keys: Iterable[str]) -> None:
+def remove_stale_offsets(directory: Path, keys: Iterable[str]) -> None:
     """Try to remove the positions of sinks that are no longer in the settings."""
-    for path in {*folder.glob(f"*{OFFSET}")} - {folder / f"{key}{OFFSET}" for key in keys}:
+    for path in {*directory.glob(f"*{OFFSET_SUFFIX}")} - {
+        directory / f"{key}{OFFSET_SUFFIX}" for key in keys
+    }:
         with suppress(OSError):
             path.unlink()
 
 
 # The events that a sink refused.
 
-REFUSED: Final = ".refused.jsonl"
+REFUSED_SUFFIX: Final = ".refused.jsonl"
 REFUSED_MAX_BYTES: Final = 8 * 1024 * 1024  # then the file becomes `.1`, and the one before that is gone
 
 
 # Events that a node could not send before its IP changed: its spool has the former address in its name.
 
 
-def take_along(folder: Path, own: Address, max_bytes: int, sinks: Sequence[Sink]) -> None:
+def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Sequence[Sink]) -> None:
     """Bring what these sinks lack into the spool in `folder`; raise OutletError if that can't be used.
 
     A crash meanwhile loses nothing, but some events may then be sent twice, with the same id.
     """
-    folder = Path(os.path.expanduser(folder))
-    for former in left_by_former(folder.parent, own, folder.suffix):
+    directory = Path(os.path.expanduser(directory))
+    for former in find_files_of_former_address(directory.parent, own, directory.suffix):
         try:
             left = Spool(former, max_bytes)
-        except OutletError:  # that node runs
+        except LogOpenError:  # that node runs
             continue
         try:
-            if not folder.exists():
-                former.rename(folder)
-            elif _copy(left, folder, max_bytes, sinks):
+            if not directory.exists():
+                former.rename(directory)
+            elif _copy_unsent(left, directory, max_bytes, sinks):
                 with suppress(OSError):  # the disk is full: the next start tries again
-                    for path in former.glob(f"*{REFUSED}*"):
-                        with (folder / path.name).open("ab") as file:
+                    for path in former.glob(f"*{REFUSED_SUFFIX}*"):
+                        with (directory / path.name).open("ab") as file:
                             file.write(path.read_bytes())
                     shutil.rmtree(former)
         finally:
@@ -344,11 +363,11 @@ def take_along(folder: Path, own: Address, max_bytes: int, sinks: Sequence[Sink]
             left.release()
 
 
-def _copy(left: Spool, folder: Path, max_bytes: int, sinks: Sequence[Sink]) -> bool:
+def _copy_unsent(left: Spool, folder: Path, max_bytes: int, sinks: Sequence[Sink]) -> bool:
     """Append all that some sink lacks; return False if the disk is full."""
     spool, error = Spool(folder, max_bytes), None
-    found = [load(offset_path(left.folder, sink)) for sink in sinks]
-    begins = min(Point(each.byte, each.line) if each else left.bases[0] for each in found)
+    found = [load_offset(offset_path(left.directory, sink)) for sink in sinks]
+    begins = min(SpoolPosition(each.byte, each.line) if each else left.segment_starts[0] for each in found)
     try:
         at, lines = left.read(begins, 10_000, _READ_BYTES)
         while lines and error is None:

@@ -30,47 +30,47 @@ from gevent.socket import wait_write
 from gossip.config.sinks import Sink
 from gossip.net import resolver
 from gossip.net.bounded_response import BoundedResponse
-from gossip.net.https import seconds_until, secured, trusting
-from gossip.util.paths import place
-from gossip.util.system import prefer, unacknowledged
-from gossip.util.text_file import Unreadable, read_pem, read_text
+from gossip.net.https import parse_retry_after, start_tls, system_tls_context
+from gossip.util.paths import expand_path
+from gossip.util.system import try_setsockopt, unacknowledged_bytes
+from gossip.util.text_file import UnreadableError, read_pem, read_text
 
-REFUSALS: Final = frozenset({400, 413, 422})  # caused by the events; after other statuses, try again
+REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; after other statuses, try again
 _BROKEN: Final = (ConnectionError, ssl.SSLError)
-_SHOWN_CHARS: Final = 200
-_ANSWER_MAX_BYTES: Final = 65_536
+_REASON_MAX_CHARS: Final = 200
+_RESPONSE_MAX_BYTES: Final = 65_536
 _DATAGRAM_MAX_BYTES: Final = 65_507
 _DATAGRAMS_IN_A_ROW: Final = 256
 _SECRET_MAX_BYTES: Final = 65_536
 # As curl takes it, or only the value: -H "Authorization: Bearer abc"
 _HEADER: Final = re.compile(r"""(?:-H\s*)?(["']?)(?:authorization\s*:\s*)?([ -~]+)\1""", re.IGNORECASE)
 _SECRETS: Final = re.compile(r"[^\s=&]{8,}")
-_LOOK_S: Final = 0.005
+_POLL_S: Final = 0.005
 _LOOK_UP_EVERY_S: Final = 30.0
-_AFTER_MAX_S: Final = 3600.0
+_RETRY_AFTER_MAX_S: Final = 3600.0
 _CONNECT_S: Final = 3.0  # then the next address of a host has its turn
 
 
-class Unsent(OSError):
+class DeliveryError(OSError):
     """The batch was not accepted, or nobody knows; another try may work."""
 
-    after_s = 0.0  # how long the collector wants to be left alone
+    retry_after_s = 0.0  # how long the collector wants to be left alone
     status = 0  # of its answer over HTTP; 0 if it ended the connection instead
 
 
-class TimedOut(Unsent):
+class DeliveryTimeoutError(DeliveryError):
     """The collector took too long. It may have the batch, or still be at work on it."""
 
     status = 408
 
 
-class TooLong(Unsent):
+class DatagramTooLongError(DeliveryError):
     """No datagram can hold one of these events."""
 
     status = 413
 
 
-class Transport:
+class SinkTransport:
     """A way to a collector, by a connection that is reused for the next batch."""
 
     _sock: Any = None
@@ -95,44 +95,46 @@ class Transport:
         return self._sock
 
 
-class Stream(Transport):
+class StreamTransport(SinkTransport):
     def deliver(self, payload: Sequence[bytes]) -> None:
         """Send a batch, and wait for a sign that the collector has read it."""
         sock = self._connected()
         sock.sendall(b"".join(payload))
         if self._sink.option("confirm") == "sent":
-            while unacknowledged(sock):  # the collector's system has everything; the collector may not
-                gevent.sleep(_LOOK_S)
+            while unacknowledged_bytes(sock):  # the collector's system has everything; the collector may not
+                gevent.sleep(_POLL_S)
             if not is_open(sock):
-                raise Unsent(errno.ECONNRESET, "the collector closed the connection")
+                raise DeliveryError(errno.ECONNRESET, "the collector closed the connection")
             return
-        end_and_await_end(sock)
+        shutdown_and_drain(sock)
         following = connect(self._sink)  # so the collector is still there
-        is_whole = not unacknowledged(sock) and not sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        is_whole = not unacknowledged_bytes(sock) and not sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         self.close()
         self._sock = following
         if not is_whole:
-            raise Unsent(errno.ECONNRESET, "the collector closed the connection before it had everything")
+            raise DeliveryError(
+                errno.ECONNRESET, "the collector closed the connection before it had everything"
+            )
 
 
-class Datagrams(Transport):
+class DatagramTransport(SinkTransport):
     """Messages over UDP. Nobody knows whether they arrive."""
 
-    _look_up_at = 0.0
+    _resolve_at = 0.0
 
     def deliver(self, payload: Sequence[bytes]) -> None:
         """Send each message as a datagram; if one is too long, send none and raise TooLong."""
         if max(map(len, payload)) > _DATAGRAM_MAX_BYTES:
-            raise TooLong(errno.EMSGSIZE, "too long for a datagram")
-        self._follow()
+            raise DatagramTooLongError(errno.EMSGSIZE, "too long for a datagram")
+        self._refresh_address()
         for number, message in enumerate(payload, 1):
             self._sock.send(message)
             if number % _DATAGRAMS_IN_A_ROW == 0:
                 gevent.sleep(0)  # let others run: sending never waits, and there may be 100,000 messages
 
-    def _follow(self) -> None:
+    def _refresh_address(self) -> None:
         """Send to the address that the collector's name has now: no error tells that it has moved."""
-        if self._sock is not None and monotonic() < self._look_up_at:
+        if self._sock is not None and monotonic() < self._resolve_at:
             return
         try:
             family, kind, protocol, _, address = addresses(self._sink, socket.SOCK_DGRAM)[0]
@@ -143,10 +145,10 @@ class Datagrams(Transport):
             self.close()
             self._sock = socket.socket(family, kind, protocol)
             self._sock.connect(address)
-        self._look_up_at = monotonic() + _LOOK_UP_EVERY_S
+        self._resolve_at = monotonic() + _LOOK_UP_EVERY_S
 
 
-class Http(Transport):
+class HttpTransport(SinkTransport):
     """Requests over HTTP or HTTPS; a 2xx status acknowledges each.
 
     The standard library's client writes the request and reads the answer. It gets a gevent socket, so this
@@ -158,7 +160,7 @@ class Http(Transport):
         is_loki = sink.kind.startswith("loki")
         content_type = "application/json" if is_loki else sink.option("type", "application/x-ndjson")
         self._headers = {"Content-Type": content_type, "User-Agent": "gossipd"}
-        given = (header.partition(":") for header in sink.all_of("header"))
+        given = (header.partition(":") for header in sink.option_values("header"))
         self._headers |= {name: value.strip() for name, _, value in given}
         self._is_gzipped = is_loki or sink.option("gzip", "yes") == "yes"
         if self._is_gzipped:
@@ -177,16 +179,16 @@ class Http(Transport):
         if answer.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE and self._headers.pop("Content-Encoding", ""):
             self.deliver(payload)
             return
-        said = _said(answer, text)
+        said = _response_detail(answer, text)
         for secret in _SECRETS.findall(
             f"{self._sink.target.partition('?')[2]} {headers.get('Authorization')}"
         ):
             said = said.replace(secret, "…")  # some repeat the key that they don't know
-        status = f"{answer.status} {answer.reason[:_SHOWN_CHARS]}"
-        reason = status + (f": {said[:_SHOWN_CHARS]}" if said else "")
-        failure = Unsent(errno.EPROTO, reason)
+        status = f"{answer.status} {answer.reason[:_REASON_MAX_CHARS]}"
+        reason = status + (f": {said[:_REASON_MAX_CHARS]}" if said else "")
+        failure = DeliveryError(errno.EPROTO, reason)
         failure.status = answer.status
-        failure.after_s = retry_after_s(answer.getheader("Retry-After", ""), time())
+        failure.retry_after_s = retry_after_s(answer.getheader("Retry-After", ""), time())
         raise failure
 
     def _post(self, body: bytes, headers: Mapping[str, str]) -> tuple[HTTPResponse, bytes]:
@@ -199,27 +201,31 @@ class Http(Transport):
             with suppress(*_BROKEN):  # some answer that it is too much, and end before they have it
                 client.request("POST", self._sink.target, body, headers)
             answer = client.getresponse()
-            return answer, answer.read(_ANSWER_MAX_BYTES)
+            return answer, answer.read(_RESPONSE_MAX_BYTES)
         except RemoteDisconnected:
-            raise Unsent(errno.ECONNRESET, "the collector closed the connection without an answer") from None
+            raise DeliveryError(
+                errno.ECONNRESET, "the collector closed the connection without an answer"
+            ) from None
         except (HTTPException, ValueError) as error:  # ValueError: a chunk has a negative size
             reason = str(error) or type(error).__name__
-            raise Unsent(errno.EPROTO, f"the answer is not HTTP: {reason[:_SHOWN_CHARS]}") from None
+            raise DeliveryError(
+                errno.EPROTO, f"the answer is not HTTP: {reason[:_REASON_MAX_CHARS]}"
+            ) from None
         except _BROKEN as error:
-            raise Unsent(error.errno, error.strerror) from None
+            raise DeliveryError(error.errno, error.strerror) from None
 
     def _all_headers(self) -> dict[str, str]:
         path = self._sink.option("authorization")
         if not path:
             return self._headers
-        with naming(path):
+        with name_file_in_errors(path):
             secret = _HEADER.fullmatch(read_text(path, _SECRET_MAX_BYTES).strip())  # it can change
         if secret is None:
-            raise Unsent(errno.EINVAL, f"{path}: expected one line of printable ASCII")
+            raise DeliveryError(errno.EINVAL, f"{path}: expected one line of printable ASCII")
         return {**self._headers, "Authorization": secret[2]}
 
 
-def _said(answer: HTTPResponse, text: bytes) -> str:
+def _response_detail(answer: HTTPResponse, text: bytes) -> str:
     """Return what an answer says beside its status, in one line."""
     if answer.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
         return "see the option type"
@@ -231,59 +237,61 @@ def _said(answer: HTTPResponse, text: bytes) -> str:
 
 def retry_after_s(value: str, now: float) -> float:
     """Read the header Retry-After, which is a number of seconds or a date; return 0 if it is neither."""
-    return min(max(0.0, seconds_until(value, now) or 0.0), _AFTER_MAX_S)
+    return min(max(0.0, parse_retry_after(value, now) or 0.0), _RETRY_AFTER_MAX_S)
 
 
-def transport(sink: Sink) -> Transport:
+def create_transport(sink: Sink) -> SinkTransport:
     if "http" in sink.kind:
-        return Http(sink)
-    return Datagrams(sink) if sink.kind == "syslog+udp" else Stream(sink)
+        return HttpTransport(sink)
+    return DatagramTransport(sink) if sink.kind == "syslog+udp" else StreamTransport(sink)
 
 
 # Connections to collectors. The caller sets the deadline, as a gevent Timeout.
 
 _READ_BYTES: Final = 65_536
 _READS_MAX: Final = 16
-_look_ups: Final = resolver.LookUps()
+_lookups: Final = resolver.SharedLookups()
 
 
 def connect(sink: Sink) -> Any:
     """Return a connected socket; with TLS, its certificate is checked. Raises OSError."""
-    sock = _first_open(addresses(sink, socket.SOCK_STREAM))
-    prefer(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # a request's head and body are two writes
+    sock = _connect_to_first(addresses(sink, socket.SOCK_STREAM))
+    try_setsockopt(
+        sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
+    )  # a request's head and body are two writes
     if not sink.is_tls:
         return sock
     try:
-        return secured(sock, sink.host, _context(sink))
+        return start_tls(sock, sink.host, _tls_context(sink))
     except BaseException:  # a timeout, too
         sock.close()
         raise
 
 
-def _context(sink: Sink) -> ssl.SSLContext:
+def _tls_context(sink: Sink) -> ssl.SSLContext:
     ca, cert = sink.option("ca"), sink.option("cert")
     if not (ca or cert):
-        return trusting()
+        return system_tls_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if ca:
-        with naming(ca):
+        with name_file_in_errors(ca):
             context.load_verify_locations(cadata=read_pem(ca).decode("ascii", "replace") or "-")
     else:
         context.load_default_certs()
     if cert:
-        with naming(cert):
+        with name_file_in_errors(cert):
             # A key with a password is an error: OpenSSL must not ask for it at the terminal.
-            context.load_cert_chain(place(cert), place(sink.option("key", cert)), str)
+            context.load_cert_chain(expand_path(cert), expand_path(sink.option("key", cert)), str)
     return context
 
 
 def addresses(sink: Sink, kind: int) -> list[Any]:
     """Look up a sink's host, and return what `getaddrinfo` returns; raises OSError."""
-    look_up = partial(resolver.addresses, sink.host, sink.port, kind)
-    return list(_look_ups.result((sink.host, sink.port, kind), look_up))
+    look_up = partial(resolver.lookup_host, sink.host, sink.port, kind)
+    return list(_lookups.result((sink.host, sink.port, kind), look_up))
 
 
-def _first_open(found: list[Any]) -> Any:
+def _connect_to_first(found: list[Any]) -> Any:
     """Connect to the first address that answers; if none does, raise the last error."""
     for number, (family, kind, protocol, _, address) in enumerate(found, 1):
         sock = socket.socket(family, kind, protocol)
@@ -294,19 +302,19 @@ def _first_open(found: list[Any]) -> Any:
             return sock
         except BaseException as error:  # a timeout, too
             sock.close()
-            if is_last or not isinstance(error, OSError) or isinstance(error, Unsent):
+            if is_last or not isinstance(error, OSError) or isinstance(error, DeliveryError):
                 raise
     raise OSError(errno.EADDRNOTAVAIL, "the host name has no address")
 
 
 @contextmanager
-def naming(path: str) -> Iterator[None]:
+def name_file_in_errors(path: str) -> Iterator[None]:
     """Let an error about a file be an OSError that names it."""
     try:
         yield
     except OSError as error:
         raise OSError(error.errno, f"{path}: {error.strerror or error}") from None
-    except Unreadable as error:
+    except UnreadableError as error:
         raise OSError(errno.EINVAL, f"{path}: {error}") from None
 
 
@@ -326,7 +334,7 @@ def is_open(sock: Any) -> bool:
     return True
 
 
-def end_and_await_end(sock: Any) -> None:
+def shutdown_and_drain(sock: Any) -> None:
     """End our side, then read until the other side ends. Raises OSError, for example after a reset."""
     if isinstance(sock, ssl.SSLSocket):
         # Don't wait for its answer: some Pythons (3.11.2) send a second end then. That resets the connection.

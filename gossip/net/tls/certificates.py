@@ -8,18 +8,18 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from gossip.core.text import printable
-from gossip.net.tls.der import TEXT_MAX, Certificate, read_certificate
-from gossip.net.tls.errors import TlsProblem, TlsReason
+from gossip.net.tls.der import TEXT_MAX, Certificate, parse_certificate
+from gossip.net.tls.errors import TlsError, TlsReason
 
 _CA_NAME: Final = re.compile(r"CN=gossipd secret (([0-9]+) \([0-9a-f]{8}\))", re.ASCII)
-_NAMES_SHOWN = 4
-_NOTHING = "no IP and no name (wildcards and the CN do not count)"
+_NAMES_LISTED_MAX = 4
+_NO_NAMES = "no IP and no name (wildcards and the CN do not count)"
 
 # The numbers of openssl/x509_vfy.h.
 _NOT_YET_VALID, _EXPIRED, _WRONG_PURPOSE = 9, 10, 26
 _WRONG_CA = frozenset({2, 7, 18, 19, 20, 21, 30})  # no issuer found, or its key did not sign this
-_SELF_SIGNED_ABOVE, _OF_A_CA = 19, (24, 25, 79)
-_OTHER = {
+_SELF_SIGNED_IN_CHAIN, _CA_ERRORS = 19, (24, 25, 79)
+_OTHER_ERRORS = {
     24: "it is no CA",
     25: "its CA may not have that many below it",
     66: "its key is too small",
@@ -30,105 +30,105 @@ _OTHER = {
 }
 
 
-def utc(when: datetime) -> str:
+def format_utc(when: datetime) -> str:
     return f"{when:%Y-%m-%dT%H:%M:%SZ}"
 
 
-def wrong_name(cert: Certificate, host: str) -> TlsProblem:
+def wrong_name_error(cert: Certificate, host: str) -> TlsError:
     names = [printable(name, TEXT_MAX) for name in (*sorted(cert.ips), *cert.dns)]
-    shown = ", ".join(names[:_NAMES_SHOWN]) + (", …" if len(names) > _NAMES_SHOWN else "")
-    detail = f"the certificate of {cert.subject} is for {shown or _NOTHING}, not for {host}"
-    return TlsProblem(TlsReason.WRONG_NAME, detail)
+    shown = ", ".join(names[:_NAMES_LISTED_MAX]) + (", …" if len(names) > _NAMES_LISTED_MAX else "")
+    detail = f"the certificate of {cert.subject} is for {shown or _NO_NAMES}, not for {host}"
+    return TlsError(TlsReason.WRONG_NAME, detail)
 
 
-def unreadable(why: object) -> TlsProblem:
+def unreadable_error(why: object) -> TlsError:
     """Return the error for a certificate that OpenSSL takes, and this node can't read."""
     text = printable(str(why), TEXT_MAX)
-    return TlsProblem(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read: {text}")
+    return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read: {text}")
 
 
-def refused(number: int, shown: Sequence[bytes], cas: Sequence[Certificate]) -> TlsProblem:
+def verification_error(number: int, presented: Sequence[bytes], cas: Sequence[Certificate]) -> TlsError:
     """Translate one of OpenSSL's verification errors, given the certificates that the other side showed."""
     try:
-        chain = [read_certificate(der) for der in shown]
+        chain = [parse_certificate(der) for der in presented]
     except ValueError as error:
-        return unreadable(error)
-    depth = _depth(number, chain)
-    return invalid(number, chain[depth] if chain else None, depth, cas)
+        return unreadable_error(error)
+    depth = _error_depth(number, chain)
+    return _describe_verification_error(number, chain[depth] if chain else None, depth, cas)
 
 
-def _depth(number: int, chain: Sequence[Certificate]) -> int:
+def _error_depth(number: int, chain: Sequence[Certificate]) -> int:
     """Return how far up the chain an error is, which Python doesn't tell."""
     now = datetime.now(UTC)
     for depth, cert in enumerate(chain):
         if (
-            (number == _EXPIRED and cert.until < now)
-            or (number == _NOT_YET_VALID and cert.since > now)
-            or (number == _SELF_SIGNED_ABOVE and depth and cert.subject == cert.issuer)
-            or (number in _OF_A_CA and depth)
+            (number == _EXPIRED and cert.not_after < now)
+            or (number == _NOT_YET_VALID and cert.not_before > now)
+            or (number == _SELF_SIGNED_IN_CHAIN and depth and cert.subject == cert.issuer)
+            or (number in _CA_ERRORS and depth)
         ):
             return depth
     return 0
 
 
-def invalid(number: int, cert: Certificate | None, depth: int, cas: Sequence[Certificate]) -> TlsProblem:
+def _describe_verification_error(
+    number: int, cert: Certificate | None, depth: int, cas: Sequence[Certificate]
+) -> TlsError:
     """Translate one of OpenSSL's verification errors.
 
     OpenSSL found it in `cert`, which is `depth` steps up the chain. `cas` are the CAs that this node trusts.
     """
     if cert is None:
-        return TlsProblem(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {number})")
+        return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {number})")
     subject = f"{cert.subject}, a CA in its chain" if depth else cert.subject
     whose = f"the certificate of {subject}, issued by {cert.issuer},"
-    clock = f"this clock says {utc(datetime.now(UTC))}"
+    clock = f"this clock says {format_utc(datetime.now(UTC))}"
     if number == _EXPIRED:
-        return TlsProblem(TlsReason.EXPIRED, f"{whose} expired on {utc(cert.until)}; {clock}")
+        return TlsError(TlsReason.EXPIRED, f"{whose} expired on {format_utc(cert.not_after)}; {clock}")
     if number == _NOT_YET_VALID:
-        since = utc(cert.since)
-        return TlsProblem(TlsReason.NOT_YET_VALID, f"{whose} is valid from {since} on; {clock}")
+        since = format_utc(cert.not_before)
+        return TlsError(TlsReason.NOT_YET_VALID, f"{whose} is valid from {since} on; {clock}")
     if number == _WRONG_PURPOSE:
         needs = "needs extendedKeyUsage serverAuth and clientAuth, or none"
-        return TlsProblem(
-            TlsReason.WRONG_PURPOSE, f"{whose} is not for this side of a connection: it {needs}"
-        )
+        return TlsError(TlsReason.WRONG_PURPOSE, f"{whose} is not for this side of a connection: it {needs}")
     if number in _WRONG_CA:
-        if other := difference(cert.issuer, [ca.subject for ca in cas]):
-            return TlsProblem(TlsReason.OTHER_SECRET, other)
+        if other := describe_secret_mismatch(cert.issuer, [ca.subject for ca in cas]):
+            return TlsError(TlsReason.OTHER_SECRET, other)
         trusted = [ca.subject for ca in cas]
-        ours = "; ".join(trusted[:_NAMES_SHOWN])
+        ours = "; ".join(trusted[:_NAMES_LISTED_MAX])
         if cert.issuer in trusted:
-            until = utc(cas[trusted.index(cert.issuer)].until)
+            until = format_utc(cas[trusted.index(cert.issuer)].not_after)
             ours = f"a CA of that name with another key, until {until}"
-        return TlsProblem(TlsReason.WRONG_CA, f"{whose} is not from our CA; tls.ca holds {ours}")
-    why = f"{_OTHER.get(number, 'a verification error')} (OpenSSL {number})"
-    return TlsProblem(TlsReason.BAD_CERTIFICATE, f"{whose} is not valid: {why}")
+        return TlsError(TlsReason.WRONG_CA, f"{whose} is not from our CA; tls.ca holds {ours}")
+    why = f"{_OTHER_ERRORS.get(number, 'a verification error')} (OpenSSL {number})"
+    return TlsError(TlsReason.BAD_CERTIFICATE, f"{whose} is not valid: {why}")
 
 
 # The CA of a cluster's secret is named after it. So a certificate tells which secret made it.
 
 
-class Named(NamedTuple):
+class SecretName(NamedTuple):
     """What the name of a CA tells of its secret."""
 
     text: str  # with a part of its key's hash, such as "2 (3fa9c2d1)"
     number: int
 
 
-def secret_of(ca: str) -> Named | None:
+def parse_secret_name(ca: str) -> SecretName | None:
     """Return which secret a CA comes from, by its name; None if from none."""
     found = _CA_NAME.fullmatch(ca)
-    return None if found is None else Named(found[1], int(found[2]))
+    return None if found is None else SecretName(found[1], int(found[2]))
 
 
-def is_newer(ca: str, other: str) -> bool:
+def is_newer_secret(ca: str, other: str) -> bool:
     """Return whether a CA is of a secret that has replaced that of another CA."""
-    this, former = secret_of(ca), secret_of(other)
+    this, former = parse_secret_name(ca), parse_secret_name(other)
     return this is not None and former is not None and this.number > former.number
 
 
-def difference(theirs: str, ours: Sequence[str]) -> str:
+def describe_secret_mismatch(theirs: str, ours: Sequence[str]) -> str:
     """Say how the secret of another node differs, by the names of its CA and of ours; nothing without any."""
-    hers, here = secret_of(theirs), [known for name in ours if (known := secret_of(name))]
+    hers, here = parse_secret_name(theirs), [known for name in ours if (known := parse_secret_name(name))]
     if hers is None and not here:
         return ""
     said = f"another secret: that node has {hers.text if hers else 'none'}, this one has "
@@ -139,4 +139,4 @@ def difference(theirs: str, ours: Sequence[str]) -> str:
 
 def is_for_any_address(cert: Certificate) -> bool:
     """Return whether a valid certificate was made by a node that has the secret itself."""
-    return cert.is_for_any and secret_of(cert.issuer) is not None
+    return cert.has_wildcard and parse_secret_name(cert.issuer) is not None

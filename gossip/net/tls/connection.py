@@ -13,44 +13,44 @@ from time import monotonic
 import gevent
 from gevent import socket
 
-from gossip.net.listener import read_out
-from gossip.net.tls.certificates import refused, secret_of, unreadable, utc
-from gossip.net.tls.der import Certificate, read_certificate
-from gossip.net.tls.errors import PlainPeer, TlsProblem, TlsReason
-from gossip.net.tls.identity import Identity, Side, reason_of
-from gossip.net.tls.sealed import key_of
-from gossip.util.system import prefer, seconds_left
+from gossip.net.listener import discard_input
+from gossip.net.tls.certificates import format_utc, parse_secret_name, unreadable_error, verification_error
+from gossip.net.tls.der import Certificate, parse_certificate
+from gossip.net.tls.errors import PlaintextPeerError, TlsError, TlsReason
+from gossip.net.tls.identity import TlsEndpoint, TlsIdentity, describe_ssl_error
+from gossip.net.tls.sealed import derive_sealing_key
+from gossip.util.system import seconds_left, try_setsockopt
 
 _CHUNK = 16_384  # 5 ms of work, if it is full of key updates
 HANDSHAKE_BYTES_MAX = 65_536  # a chain of certificates takes a few thousand
-_OF_CERTIFICATES = ("certificate", "unknown ca", "access denied")  # words in alerts about certificates
+_CERTIFICATE_ALERTS = ("certificate", "unknown ca", "access denied")  # words in alerts about certificates
 _RECORDS = (0x15, 0x16)  # an alert or a handshake: the first byte of a TLS peer
 
 
-class TlsStream:
+class TlsConnection:
     """One side of a connection. Raises TlsProblem if TLS fails, and other OSErrors like a socket."""
 
     certificate: Certificate  # the other side's, valid; set by `handshake`
     certificate_der: bytes  # the same certificate, as it was received
 
     def __init__(
-        self, sock: socket.socket, identity: Identity, *, is_server: bool, name: bytes | None = None
+        self, sock: socket.socket, identity: TlsIdentity, *, is_server: bool, name: bytes | None = None
     ) -> None:
-        prefer(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock = sock  # or what has taken its place
         self.identity = identity
         self._is_server = is_server
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = identity.side(self._in, self._out, is_server=is_server, name=name)
+        self._tls = identity.new_endpoint(self._in, self._out, is_server=is_server, name=name)
         self._peeked = b""
         self._received = 0
-        self._is_refused = False
+        self._is_aborted = False
         self.has_peer_closed = False  # `unseal` has seen the peer's close_notify
-        self._until = inf
+        self._deadline = inf
 
     def settimeout(self, timeout_s: float) -> None:
         """Set one deadline for all following calls together, in seconds from now."""
-        self._until = monotonic() + timeout_s
+        self._deadline = monotonic() + timeout_s
 
     def handshake(self) -> None:
         """Agree on keys, check the other side's certificate, and set `certificate`; raise TlsProblem.
@@ -63,27 +63,27 @@ class TlsStream:
                 if self._is_server:
                     self._flush()  # a caller's last flight goes with its first line
                 self._read_peer_certificate()
-                self._tls.shown = ()
+                self._tls.peer_chain = ()
                 return
             except ssl.SSLWantReadError:
                 self._flush()
             except ssl.SSLError as error:
-                raise self._problem(error) from None
-            data = self._first_answer() if self._received == 0 and not self._is_server else self._fill()
+                raise self._fail(error) from None
+            data = self._read_server_hello() if self._received == 0 and not self._is_server else self._fill()
             if not data:
-                raise TlsProblem(TlsReason.HANDSHAKE, "it ended the connection during the handshake")
+                raise TlsError(TlsReason.HANDSHAKE, "it ended the connection during the handshake")
             if self._received > HANDSHAKE_BYTES_MAX:
-                raise TlsProblem(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes of handshake")
+                raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes of handshake")
 
     @property
-    def key(self) -> bytes:
+    def sealing_key(self) -> bytes:
         """A key that only both sides know, from what TLS 1.3 says last and never in plain text; else b""."""
         said = self._tls.get_channel_binding("tls-unique") if self._tls.version() == "TLSv1.3" else None
-        return key_of(said) if said else b""
+        return derive_sealing_key(said) if said else b""
 
-    def refuse(self) -> None:
+    def abort(self) -> None:
         """End an open connection at once, because the other side's certificate isn't accepted any more."""
-        self._is_refused = True
+        self._is_aborted = True
         with suppress(OSError):  # it has ended already
             self.sock.shutdown(socket.SHUT_RDWR)
 
@@ -102,10 +102,10 @@ class TlsStream:
             except ssl.SSLZeroReturnError:
                 break
             except ssl.SSLError as error:
-                raise self._problem(error) from None
+                raise self._fail(error) from None
             if self._received > latest:
-                raise TlsProblem(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes without data")
-            if not self._fill() or self._is_refused:
+                raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes without data")
+            if not self._fill() or self._is_aborted:
                 raise ConnectionResetError("the connection ended without TLS saying so")
         data = self._peeked[:size]
         if not flags & socket.MSG_PEEK:
@@ -118,7 +118,7 @@ class TlsStream:
             try:
                 left = left[self._tls.write(left[:_CHUNK]) :]
             except ssl.SSLError as error:
-                raise self._problem(error) from None
+                raise self._fail(error) from None
             self._flush()
 
     def shutdown(self, how: int) -> None:
@@ -133,14 +133,14 @@ class TlsStream:
         self.sock.shutdown(how)
         if not self._is_server:
             self.sock.settimeout(0.0)
-            read_out(self.sock)
+            discard_input(self.sock)
 
     def close(self) -> None:
         self.sock.close()
 
     # For a caller that has taken `sock`, and neither waits nor has a deadline.
 
-    def seal(self, data: bytes) -> bytes:
+    def encrypt(self, data: bytes) -> bytes:
         """Return what to send to the other side for it to receive `data`."""
         left = memoryview(data)
         while left:
@@ -150,20 +150,20 @@ class TlsStream:
                 break  # the connection has failed, as `unseal` will say
         return self._out.read()
 
-    def seal_end(self) -> bytes:
+    def close_notify(self) -> bytes:
         """Return what to send to the other side as the end."""
         with suppress(ssl.SSLError):
             self._tls.unwrap()
         return self._out.read()
 
-    def unseal(self, data: bytes) -> bytes:
+    def decrypt(self, data: bytes) -> bytes:
         """Decrypt received bytes and return the plaintext, if any; raise TlsProblem if TLS fails.
 
         OpenSSL stops consuming input at the peer's close_notify. This sets `has_peer_closed`, and later bytes
         are discarded instead of buffered.
         """
-        if self._is_refused:
-            raise TlsProblem(TlsReason.REJECTED, "this node doesn't accept its certificate any more")
+        if self._is_aborted:
+            raise TlsError(TlsReason.REJECTED, "this node doesn't accept its certificate any more")
         if self.has_peer_closed:
             return b""
         self._in.write(data)
@@ -177,7 +177,7 @@ class TlsStream:
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
-            raise problem_of(error, self._tls, self.identity) from None
+            raise translate_ssl_error(error, self._tls, self.identity) from None
         return b"".join(parts)
 
     def _read_peer_certificate(self) -> None:
@@ -185,25 +185,25 @@ class TlsStream:
         assert der is not None  # without one the handshake fails
         self.certificate_der = der
         try:
-            self.certificate = read_certificate(der)
+            self.certificate = parse_certificate(der)
         except ValueError as error:  # OpenSSL accepts more
-            raise unreadable(error) from None
+            raise unreadable_error(error) from None
 
-    def _first_answer(self) -> bytes:
+    def _read_server_hello(self) -> bytes:
         """Return the first bytes after our ClientHello; raise TlsProblem if they aren't TLS."""
         data = b""
         with suppress(ConnectionResetError):
             data = self._fill()
         if not data:
             ended = "it ended the connection at our ClientHello: it is stopping, or it does not know TLS"
-            raise TlsProblem(TlsReason.NO_ANSWER, ended)
+            raise TlsError(TlsReason.NO_ANSWER, ended)
         if data[0] not in _RECORDS:
-            raise PlainPeer(data)
+            raise PlaintextPeerError(data)
         return data
 
     def _fill(self) -> bytes:
         gevent.sleep(0)  # let others run: reading may never wait, and the handshake may be endless
-        self.sock.settimeout(seconds_left(self._until))
+        self.sock.settimeout(seconds_left(self._deadline))
         data: bytes = self.sock.recv(_CHUNK)
         self._received += len(data)
         self._in.write(data)
@@ -211,28 +211,28 @@ class TlsStream:
 
     def _flush(self) -> None:
         if data := self._out.read():
-            self.sock.settimeout(seconds_left(self._until))
+            self.sock.settimeout(seconds_left(self._deadline))
             self.sock.sendall(data)
 
-    def _problem(self, error: ssl.SSLError) -> TlsProblem:
+    def _fail(self, error: ssl.SSLError) -> TlsError:
         """Send OpenSSL's alert, and return why the connection failed."""
         with suppress(OSError):
             self._flush()
-        return problem_of(error, self._tls, self.identity)
+        return translate_ssl_error(error, self._tls, self.identity)
 
 
-def problem_of(error: ssl.SSLError, side: Side, identity: Identity) -> TlsProblem:
+def translate_ssl_error(error: ssl.SSLError, side: TlsEndpoint, identity: TlsIdentity) -> TlsError:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return refused(error.verify_code, side.shown, identity.cas)
-    text = reason_of(error)
+        return verification_error(error.verify_code, side.peer_chain, identity.cas)
+    text = describe_ssl_error(error)
     if "alert" in text:
         own, said = identity.cert, text.partition("alert ")[2]
-        if "unknown ca" in said and (secret := secret_of(own.issuer)):
-            return TlsProblem(TlsReason.OTHER_SECRET, f"another secret: that node doesn't know {secret.text}")
-        whose = f"{own.subject}, issued by {own.issuer}, until {utc(own.until)}"
-        ours = any(word in said for word in _OF_CERTIFICATES)
+        if "unknown ca" in said and (secret := parse_secret_name(own.issuer)):
+            return TlsError(TlsReason.OTHER_SECRET, f"another secret: that node doesn't know {secret.text}")
+        whose = f"{own.subject}, issued by {own.issuer}, until {format_utc(own.not_after)}"
+        ours = any(word in said for word in _CERTIFICATE_ALERTS)
         what = f"does not accept our certificate ({whose})" if ours else "refuses the handshake"
-        return TlsProblem(TlsReason.REJECTED, f"it {what}: {said}")
+        return TlsError(TlsReason.REJECTED, f"it {what}: {said}")
     if "did not return a certificate" in text:
-        return TlsProblem(TlsReason.NO_CERTIFICATE, "it showed no certificate; its tls.cert must be set")
-    return TlsProblem(TlsReason.HANDSHAKE, f"the handshake failed: {text}")
+        return TlsError(TlsReason.NO_CERTIFICATE, "it showed no certificate; its tls.cert must be set")
+    return TlsError(TlsReason.HANDSHAKE, f"the handshake failed: {text}")

@@ -40,12 +40,12 @@ class Certificate(Struct, frozen=True):
     issuer: str
     ips: frozenset[str]
     dns: tuple[str, ...]
-    is_for_any: bool  # as a node's own that has the cluster's secret
-    since: datetime
-    until: datetime
+    has_wildcard: bool  # as a node's own that has the cluster's secret
+    not_before: datetime
+    not_after: datetime
 
 
-def read_certificate(der: bytes) -> Certificate:
+def parse_certificate(der: bytes) -> Certificate:
     """Return what a certificate says; raise ValueError if it can't be read."""
     try:
         ((_, whole),) = _split(der)

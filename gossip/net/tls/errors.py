@@ -5,9 +5,9 @@ from __future__ import annotations
 from enum import StrEnum
 
 # A listener that requires TLS sends this to a plain-text caller, which skips it as a comment in the table.
-REQUIRED = b"#tls required\n"
+TLS_REQUIRED_LINE = b"#tls required\n"
 # A caller whose pass isn't for its IP gets this, with the IP, which address translation may hide from it.
-NOT_FROM = b"#tls not from "
+WRONG_SOURCE_PREFIX = b"#tls not from "
 
 
 class TlsReason(StrEnum):
@@ -25,15 +25,15 @@ class TlsReason(StrEnum):
     REJECTED = "tls_rejected"  # the other side does not accept ours
     PLAIN_PEER = "tls_plain_peer"
     NO_ANSWER = "tls_no_answer"  # to a ClientHello: the peer is stopping, or it speaks plain text
-    PLAIN_CALLER = "tls_plain_caller"
+    PLAIN_CLIENT = "tls_plain_caller"
     REQUIRED = "tls_required"  # this node speaks plain text, and the peer TLS only
     HANDSHAKE = "tls_handshake"
 
 
-OTHER_WAY: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO_ANSWER, TlsReason.REQUIRED})
+FALLBACK_REASONS: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO_ANSWER, TlsReason.REQUIRED})
 
 
-class TlsProblem(OSError):
+class TlsError(OSError):
     """A TLS connection failed. `reason` is the code, `detail` the full text.
 
     The other side is at fault, but for NAME_UNANSWERED.
@@ -45,7 +45,7 @@ class TlsProblem(OSError):
         self.detail = detail
 
 
-class PlainPeer(TlsProblem):
+class PlaintextPeerError(TlsError):
     """A peer answered a ClientHello in plain text; `received` is the beginning of the answer."""
 
     def __init__(self, received: bytes) -> None:

@@ -18,17 +18,23 @@ from gevent import get_hub, subprocess
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.config.secret_file import PASS_BEGINS, UNFINISHED, Secret, read_secrets, written
+from gossip.config.secret_file import (
+    PASS_PREFIX,
+    ROTATION_UNFINISHED_COMMENT,
+    Secret,
+    format_secrets,
+    parse_secrets,
+)
 from gossip.core.settings import TlsSettings
 from gossip.core.text import printable
-from gossip.net.tls.certificates import is_newer
-from gossip.net.tls.der import TEXT_MAX, Certificate, read_certificate
-from gossip.net.tls.sealed import key_of
-from gossip.util.text_file import SECRET_MAX, Unreadable, read_pem, read_text
+from gossip.net.tls.certificates import is_newer_secret
+from gossip.net.tls.der import TEXT_MAX, Certificate, parse_certificate
+from gossip.net.tls.sealed import derive_sealing_key
+from gossip.util.text_file import SECRET_MAX, UnreadableError, read_pem, read_text
 
 _PACKAGE: Final = Path(__file__).resolve().parents[2]
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
-_SIGNED_WITHIN_S: Final = 60.0
+_SIGNING_TIMEOUT_S: Final = 60.0
 # `cryptography` would take 10 MiB of this node's memory for as long as it runs, so a child signs. It takes no
 # other package called gossip, nor any file in the folder that the node was started in.
 _CHILD: Final = """
@@ -46,12 +52,12 @@ class TlsFileError(Exception):
     """One of the files can't be used; the text is one line for the user."""
 
 
-class Shown(Struct, frozen=True):
+class LoadedCertificate(Struct, frozen=True):
     der: bytes
-    said: Certificate
+    parsed: Certificate
 
 
-class Own(Struct, frozen=True):
+class Credentials(Struct, frozen=True):
     """What this node shows, and what it accepts; `key` is in PEM.
 
     An error message about the certificate begins with `where`, and ends with `expected`.
@@ -61,79 +67,84 @@ class Own(Struct, frozen=True):
     for `sealed.py`, of the secret that signed its certificate.
     """
 
-    where: str
+    origin: str
     expected: str
-    chain: tuple[Shown, ...]
+    chain: tuple[LoadedCertificate, ...]
     key: str
-    cas: tuple[Shown, ...]
-    replaced: tuple[tuple[str, Shown], ...] = ()
-    calling: bytes = b""
+    cas: tuple[LoadedCertificate, ...]
+    retiring_cas: tuple[tuple[str, LoadedCertificate], ...] = ()
+    sealing_key: bytes = b""
 
 
-def read_files(settings: TlsSettings, host: str) -> Own:
+def read_credentials(settings: TlsSettings, host: str) -> Credentials:
     """Return what the settings name; raise TlsFileError, which says which file is wrong.
 
     `host` is the IP that others know this node by, for which it signs if it has the secret.
     """
-    secrets = [by_secret(path, host) for path in settings.secret]
-    own = secrets[0] if secrets and not settings.cert else _by_files(settings)
+    secrets = [credentials_from_secret(path, host) for path in settings.secret]
+    own = secrets[0] if secrets and not settings.cert else _credentials_from_pem_files(settings)
     cas = [ca for each in (own, *secrets) for ca in each.cas]
     if settings.ca and not settings.cert:
-        cas += _certificates("tls.ca", settings.ca, settings.mode)
-    replaced = tuple(pair for each in secrets for pair in each.replaced)
-    return replace(own, cas=tuple(dict.fromkeys(cas)), replaced=replaced)
+        cas += _read_certificates("tls.ca", settings.ca, settings.mode)
+    replaced = tuple(pair for each in secrets for pair in each.retiring_cas)
+    return replace(own, cas=tuple(dict.fromkeys(cas)), retiring_cas=replaced)
 
 
-def _by_files(settings: TlsSettings) -> Own:
-    chain = _certificates("tls.cert", settings.cert, settings.mode)
-    key = _private_key(settings)
-    cas = _certificates("tls.ca", settings.ca, settings.mode)
-    expected = f"expected a valid certificate from a CA in {_where('tls.ca', settings.ca)}"
-    return Own(_where("tls.cert", settings.cert), expected, chain, key, cas)
+def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
+    chain = _read_certificates("tls.cert", settings.cert, settings.mode)
+    key = _read_private_key(settings)
+    cas = _read_certificates("tls.ca", settings.ca, settings.mode)
+    expected = f"expected a valid certificate from a CA in {_describe_setting('tls.ca', settings.ca)}"
+    return Credentials(_describe_setting("tls.cert", settings.cert), expected, chain, key, cas)
 
 
-def by_secret(path: str, host: str) -> Own:
-    where, expected = _where("tls.secret", path), "expected what `gossipd secret` or `gossipd pass` printed"
+def credentials_from_secret(path: str, host: str) -> Credentials:
+    where, expected = (
+        _describe_setting("tls.secret", path),
+        "expected what `gossipd secret` or `gossipd pass` printed",
+    )
     text = ""
     try:
         text = read_text(path, SECRET_MAX)
-        held = () if PASS_BEGINS in text else read_secrets(text)
-        shown = _signed(held, host) if held else _tidy(text.encode())
-        (key,), (own, *cas) = _keys_in(shown), _certificates_in(shown)
-    except (Unreadable, ValueError) as error:
-        why = error if isinstance(error, Unreadable) or PASS_BEGINS not in text else "is no whole pass"
+        held = () if PASS_PREFIX in text else parse_secrets(text)
+        shown = _sign_in_subprocess(held, host) if held else _normalize_pem(text.encode())
+        (key,), (own, *cas) = _find_private_keys(shown), _parse_certificates(shown)
+    except (UnreadableError, ValueError) as error:
+        why = error if isinstance(error, UnreadableError) or PASS_PREFIX not in text else "is no whole pass"
         raise TlsFileError(f"{where}: {why}; {expected}") from None
     except (OSError, subprocess.SubprocessError) as error:
         raise TlsFileError(f"{where}: the process that signs by it failed: {error}") from None
-    issuer = own.said.issuer
-    is_kept = bool(held) or UNFINISHED in text  # `secret --replace` makes another pass at the end
-    replaced = tuple((issuer, ca) for ca in cas if not is_kept and is_newer(issuer, ca.said.subject))
-    calling = key_of(held[0].key) if held else b""
-    return Own(where, expected, (own,), key, tuple(cas), replaced, calling)
+    issuer = own.parsed.issuer
+    is_kept = (
+        bool(held) or ROTATION_UNFINISHED_COMMENT in text
+    )  # `secret --replace` makes another pass at the end
+    replaced = tuple((issuer, ca) for ca in cas if not is_kept and is_newer_secret(issuer, ca.parsed.subject))
+    calling = derive_sealing_key(held[0].key) if held else b""
+    return Credentials(where, expected, (own,), key, tuple(cas), replaced, calling)
 
 
-def in_pem(path: str, host: str) -> tuple[str, str]:
+def export_pem(path: str, host: str) -> tuple[str, str]:
     """Return what a client with another TLS library needs: a key with its certificate, and the CAs to trust.
 
     `path` is of a secret or a pass, and `host` the client's IP. Raise TlsFileError.
     """
-    own = by_secret(path, host)
-    return own.key + pem(own.chain), pem(own.cas)
+    own = credentials_from_secret(path, host)
+    return own.key + encode_pem(own.chain), encode_pem(own.cas)
 
 
-def pem(certificates: Sequence[Shown]) -> str:
+def encode_pem(certificates: Sequence[LoadedCertificate]) -> str:
     return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in certificates)
 
 
-def _signed(secrets: Sequence[Secret], host: str) -> str:
+def _sign_in_subprocess(secrets: Sequence[Secret], host: str) -> str:
     """Return a new key and certificate, signed by the first secret, and the CAs of all, in PEM."""
     folders = "\n".join((str(_PACKAGE), *filter(None, sys.path)))
     get_hub().loop.update_now()  # gevent counts this timeout from the last time that the event loop ran
     child = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _CHILD, folders, host],
-        input=written(secrets).encode(),
+        input=format_secrets(secrets).encode(),
         capture_output=True,
-        timeout=_SIGNED_WITHIN_S,
+        timeout=_SIGNING_TIMEOUT_S,
         check=False,
     )
     if child.returncode:
@@ -142,34 +153,36 @@ def _signed(secrets: Sequence[Secret], host: str) -> str:
     return str(child.stdout, "ascii")
 
 
-def _certificates_in(text: str) -> tuple[Shown, ...]:
+def _parse_certificates(text: str) -> tuple[LoadedCertificate, ...]:
     """Return the certificates in a text; raise ValueError if there is none, or one that can't be read."""
     found = [a2b_base64(data) for kind, data in _BLOCK.findall(text) if kind == "CERTIFICATE"]
     if not found or len(found) != text.count("-----BEGIN CERTIFICATE-----"):
         raise ValueError("it has no whole certificate")
-    return tuple(Shown(der, read_certificate(der)) for der in found)
+    return tuple(LoadedCertificate(der, parse_certificate(der)) for der in found)
 
 
-def _tidy(data: bytes) -> str:
+def _normalize_pem(data: bytes) -> str:
     """Return PEM without what a mail or an editor puts around its lines: OpenSSL takes no such key."""
     return "\n".join(filter(None, map(str.strip, data.decode("ascii", "ignore").splitlines())))
 
 
-def _keys_in(text: str) -> list[str]:
+def _find_private_keys(text: str) -> list[str]:
     return [f"{found[0]}\n" for found in _BLOCK.finditer(text) if found[1].endswith("PRIVATE KEY")]
 
 
-def _certificates(name: str, path: str, mode: str) -> tuple[Shown, ...]:
+def _read_certificates(name: str, path: str, mode: str) -> tuple[LoadedCertificate, ...]:
     try:
-        return _certificates_in(_read(name, path, mode))
+        return _parse_certificates(_read_pem_setting(name, path, mode))
     except ValueError:
         block = "-----BEGIN CERTIFICATE-----"
-        raise TlsFileError(f"{_where(name, path)}: no certificates in PEM; expected {block}") from None
+        raise TlsFileError(
+            f"{_describe_setting(name, path)}: no certificates in PEM; expected {block}"
+        ) from None
 
 
-def _private_key(settings: TlsSettings) -> str:
-    where = _where("tls.key", settings.key)
-    keys = _keys_in(_read("tls.key", settings.key, settings.mode))
+def _read_private_key(settings: TlsSettings) -> str:
+    where = _describe_setting("tls.key", settings.key)
+    keys = _find_private_keys(_read_pem_setting("tls.key", settings.key, settings.mode))
     if not keys:
         block = "-----BEGIN PRIVATE KEY-----"
         raise TlsFileError(f"{where}: no private key in PEM; expected {block}")
@@ -178,14 +191,14 @@ def _private_key(settings: TlsSettings) -> str:
     return keys[0]
 
 
-def _read(name: str, path: str, mode: str) -> str:
+def _read_pem_setting(name: str, path: str, mode: str) -> str:
     if not path:
         raise TlsFileError(f'{name} = "": expected the path of a PEM file, for tls.mode = "{mode}"')
     try:
-        return _tidy(read_pem(path))
-    except Unreadable as error:
-        raise TlsFileError(f"{_where(name, path)}: {error}; expected a PEM file") from None
+        return _normalize_pem(read_pem(path))
+    except UnreadableError as error:
+        raise TlsFileError(f"{_describe_setting(name, path)}: {error}; expected a PEM file") from None
 
 
-def _where(name: str, path: str) -> str:
+def _describe_setting(name: str, path: str) -> str:
     return f'{name} = "{printable(path, TEXT_MAX)}"'

@@ -16,13 +16,13 @@ import gevent
 from gevent import Greenlet, socket
 from gevent.lock import BoundedSemaphore
 
-from gossip.core.wire.messages import REQUEST_BYTES
-from gossip.net.listener import Listener, line_of, read_out
-from gossip.net.tls.connection import TlsStream
-from gossip.net.tls.errors import REQUIRED, TlsProblem, TlsReason
-from gossip.net.tls.policy import Tls
+from gossip.core.wire.messages import MAX_REQUEST_BYTES
+from gossip.net.listener import Listener, discard_input, parse_request_line
+from gossip.net.tls.connection import TlsConnection
+from gossip.net.tls.errors import TLS_REQUIRED_LINE, TlsError, TlsReason
+from gossip.net.tls.policy import TlsPolicy
 from gossip.net.tls.sealed import SEALED
-from gossip.util.system import has_left
+from gossip.util.system import has_peer_closed
 
 _HANDSHAKE = b"\x16"
 _CLIENT_HELLO_BYTES = 2048  # half of that is usual
@@ -34,29 +34,29 @@ _SLOT_POLL_S = 0.01
 class TlsListener(Listener):
     """Answers over TLS; with `tls.mode = "prefer"`, it answers callers without TLS in plain text."""
 
-    def __init__(self, tls: Tls, *others: Any) -> None:
+    def __init__(self, tls: TlsPolicy, *others: Any) -> None:
         super().__init__(*others)
         self._tls = tls
-        self._turn = BoundedSemaphore(1)
+        self._admission = BoundedSemaphore(1)
         self._handshakes: dict[Greenlet, float] = {}  # when each began, oldest first
 
-    def _meet(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
+    def _handle_client(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
         if has_spoken:
             with suppress(OSError):  # the greenlet finds out why
                 answer = self._answer_sealed(sock, host)
                 if answer is not None:
-                    return self._serve_at_once(sock, answer, is_quiet=True)
-        self._hold(self._find_out, self._as_gevents(sock), host)
+                    return self._send_inline(sock, answer, is_quiet=True)
+        self._spawn_client(self._negotiate, self._to_gevent_socket(sock), host)
         return 0
 
     def _answer_sealed(self, sock: _socket.socket, host: str) -> bytes | None:
         """Read a request without a handshake and return its answer, b"" if it takes one; None for others."""
-        said = sock.recv(REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
+        said = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
         if not said.startswith(SEALED) or not said.endswith(b"\n"):
             return None
-        return self._tls.answer_sealed(sock.recv(len(said)), host, partial(self._asked, sock, host))
+        return self._tls.answer_sealed(sock.recv(len(said)), host, partial(self._reply_or_close, sock, host))
 
-    def _find_out(self, sock: socket.socket, host: str) -> None:
+    def _negotiate(self, sock: socket.socket, host: str) -> None:
         """Answer a caller over TLS or in plain text, as it speaks itself, or refuse it and log why."""
         settings = self._tls.settings
         may_be_plain = settings.mode == "prefer"
@@ -70,30 +70,30 @@ class TlsListener(Listener):
             return  # reset: the caller is gone
         is_tls, is_sealed = ((first or b"").startswith(begin) for begin in (_HANDSHAKE, SEALED))
         if may_be_plain and not (is_tls or is_sealed):
-            self._callers.pop(gevent.getcurrent(), None)
+            self._clients.pop(gevent.getcurrent(), None)
             raw = _socket.socket(self._family, _socket.SOCK_STREAM, 0, sock.detach())
-            self._take(raw, host, has_spoken=first is not None)
+            self._read_and_serve(raw, host, has_spoken=first is not None)
             return
         try:
             if not (is_tls or is_sealed):
-                raise _plain(first, wait_s)
-            answer = self._tls.answer_sealed(first or b"", host, partial(self._answer, host))
+                raise _plaintext_client_error(first, wait_s)
+            answer = self._tls.answer_sealed(first or b"", host, partial(self._handle_request, host))
             if answer or is_sealed:
-                _send_away(sock, answer, self._timeout_s)
+                _send_and_shut_down(sock, answer, self._timeout_s)
                 return
             slot_deadline = monotonic() + settings.handshake_timeout_s
-            with self._turn:  # those that have begun go on first
+            with self._admission:  # those that have begun go on first
                 gevent.sleep(0)
                 self._wait_for_handshake_slot(slot_deadline)
-            if has_left(sock):  # it has waited for too long, so a handshake would be in vain
+            if has_peer_closed(sock):  # it has waited for too long, so a handshake would be in vain
                 return
             stream = self._handshake(sock, host)
-        except TlsProblem as problem:
-            self._tls.refuse(host, problem)
-            _send_away(sock, b"" if is_tls else REQUIRED)
+        except TlsError as problem:
+            self._tls.log_refusal(host, problem)
+            _send_and_shut_down(sock, b"" if is_tls else TLS_REQUIRED_LINE)
             return
         with suppress(OSError):  # the caller is gone, or was too slow
-            self._serve_by_tls(stream, host)
+            self._serve_over_tls(stream, host)
 
     def _wait_for_handshake_slot(self, deadline: float) -> None:
         """Wait until another handshake may begin; raise TlsProblem if no slot is free by the deadline.
@@ -102,44 +102,46 @@ class TlsListener(Listener):
         """
         while len(self._handshakes) >= HANDSHAKES_MAX:
             if monotonic() > deadline:
-                raise TlsProblem(TlsReason.HANDSHAKE, f"{HANDSHAKES_MAX} other handshakes are in progress")
+                raise TlsError(TlsReason.HANDSHAKE, f"{HANDSHAKES_MAX} other handshakes are in progress")
             oldest, began = next(iter(self._handshakes.items()))
             if monotonic() - began < _HANDSHAKE_GRACE_S:
                 gevent.sleep(_SLOT_POLL_S)
             else:
                 del self._handshakes[oldest]
                 detail = f"the handshake was aborted as the oldest of {HANDSHAKES_MAX} in progress"
-                oldest.kill(TlsProblem(TlsReason.HANDSHAKE, detail), block=False)
+                oldest.kill(TlsError(TlsReason.HANDSHAKE, detail), block=False)
 
-    def _handshake(self, sock: socket.socket, host: str) -> TlsStream:
+    def _handshake(self, sock: socket.socket, host: str) -> TlsConnection:
         """Run the server side of a handshake while holding a slot; raise TlsProblem if it fails."""
         began = monotonic()
         self._handshakes[gevent.getcurrent()] = began
         try:
-            return self._tls.answer(sock, host, began + self._tls.settings.handshake_timeout_s)
+            return self._tls.server_handshake(sock, host, began + self._tls.settings.handshake_timeout_s)
         finally:
             self._handshakes.pop(gevent.getcurrent(), None)
 
-    def _serve_by_tls(self, stream: TlsStream, host: str) -> None:
+    def _serve_over_tls(self, stream: TlsConnection, host: str) -> None:
         """Answer what a caller says first, if it says something within `tls.hello_wait_s`."""
         stream.settimeout(self._tls.settings.hello_wait_s)
         said = b""
         with suppress(TimeoutError):
-            said = stream.recv(REQUEST_BYTES, socket.MSG_PEEK)
-        request = line_of(said)
+            said = stream.recv(MAX_REQUEST_BYTES, socket.MSG_PEEK)
+        request = parse_request_line(said)
         if request:
             stream.recv(len(request) + 1)
-        answer = self._answer(host, request)
+        answer = self._handle_request(host, request)
         if answer is None:
-            vouched = self._tls.names.hosts_of(stream.certificate, monotonic() + self._timeout_s, host)
+            vouched = self._tls.certificate_hosts.hosts_of(
+                stream.certificate, monotonic() + self._timeout_s, host
+            )
             stream.sock = socket.socket(self._family, socket.SOCK_STREAM, 0, fileno=stream.sock.detach())
             self._on_stream(stream, host, request, vouched)
         elif self._send(stream, answer):
             stream.shutdown(socket.SHUT_WR)
-            self._end_held(stream.sock)
+            self._hand_over_to_linger(stream.sock)
 
 
-def _plain(first: bytes | None, waited_s: float) -> TlsProblem:
+def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
     if first is None:
         what = f"it said nothing for {waited_s:g} s"
     else:
@@ -147,10 +149,10 @@ def _plain(first: bytes | None, waited_s: float) -> TlsProblem:
     detail = (
         f"{what}, so it speaks plain text: start it with the same secret (--secret FILE), or set its tls.mode"
     )
-    return TlsProblem(TlsReason.PLAIN_CALLER, detail)
+    return TlsError(TlsReason.PLAIN_CLIENT, detail)
 
 
-def _send_away(sock: socket.socket, text: bytes, timeout_s: float = 0.0) -> None:
+def _send_and_shut_down(sock: socket.socket, text: bytes, timeout_s: float = 0.0) -> None:
     """End a connection in such a way that the last text or alert arrives.
 
     Without a time, the text has to fit the buffer of a new connection.
@@ -161,4 +163,4 @@ def _send_away(sock: socket.socket, text: bytes, timeout_s: float = 0.0) -> None
             sock.sendall(text)
         sock.shutdown(socket.SHUT_WR)
         sock.settimeout(0.0)
-        read_out(sock)
+        discard_input(sock)

@@ -23,12 +23,12 @@ from nacl.bindings import (
 )
 from nacl.exceptions import CryptoError
 
-from gossip.core.wire.messages import ASK, PULL, REQUEST_BYTES
-from gossip.net.tls.errors import TlsProblem, TlsReason
+from gossip.core.wire.messages import ASK, MAX_REQUEST_BYTES, PULL
+from gossip.net.tls.errors import TlsError, TlsReason
 from gossip.util.system import seconds_left
 
 if TYPE_CHECKING:
-    from gossip.net.connection import Source
+    from gossip.net.connection import Readable
 
 SEALED: Final = b"#sealed "
 _PURPOSE: Final = b"gossipd call"
@@ -44,17 +44,17 @@ _ANSWER_BYTES_MAX: Final = 2**20
 _CHUNK: Final = 65_536
 
 
-def key_of(secret: bytes) -> bytes:
+def derive_sealing_key(secret: bytes) -> bytes:
     """Return the key by which nodes with a secret call each other."""
     return hmac.digest(secret, _PURPOSE, "sha256")
 
 
-class Request(NamedTuple):
+class SealedRequest(NamedTuple):
     """A request on its way, encrypted, and what it takes to read the answer."""
 
     text: bytes
     key: bytes
-    own: bytes  # the private key of this call
+    private_key: bytes  # the private key of this call
 
     @property
     def line(self) -> bytes:
@@ -67,33 +67,33 @@ class Request(NamedTuple):
         name = self.text + b".gossipd"
         return name if len(name) <= _NAME_BYTES else None
 
-    def answered_on(self, source: Source, received: bytes = b"") -> SealedCall:
+    def reply_reader(self, source: Readable, received: bytes = b"") -> SealedReplyReader:
         """Return the connection on which the answer comes, of which something may have come already."""
-        return SealedCall(source, self, received)
+        return SealedReplyReader(source, self, received)
 
-    def read(self, answer: bytes) -> bytes:
+    def decrypt_reply(self, answer: bytes) -> bytes:
         """Return what a whole answer says; raise CryptoError."""
         theirs = answer[len(SEALED) : -_SIZE_BYTES + _HEAD_BYTES]
-        key = _answer_key(self.key, crypto_scalarmult(self.own, theirs), theirs)
+        key = _answer_key(self.key, crypto_scalarmult(self.private_key, theirs), theirs)
         return crypto_secretbox_open(answer[_HEAD_BYTES:], _NONCE, key)
 
 
-def seal(key: bytes, request: bytes) -> Request:
+def seal_request(key: bytes, request: bytes) -> SealedRequest:
     """Encrypt a request to nodes with this key."""
     own = os.urandom(_KEY_BYTES)
     public = crypto_scalarmult_base(own)
     text = request if len(request) < _KEY_BYTES else zlib.compress(request, 1)
     box = crypto_secretbox(text, _NONCE, _request_key(key, public))
-    return Request(urlsafe_b64encode(public + box).rstrip(b"="), key, own)
+    return SealedRequest(urlsafe_b64encode(public + box).rstrip(b"="), key, own)
 
 
-def answer_to(key: bytes, said: bytes, answer: Callable[[bytes], object]) -> bytes:
+def answer_sealed_request(key: bytes, received: bytes, answer: Callable[[bytes], object]) -> bytes:
     """Return what to answer to a caller's first line or ClientHello, or b"" if it takes a handshake.
 
     `key` is of the secret by which this node shows itself, b"" if by none. `answer` returns what this node
     answers to a request. What isn't just bytes takes longer, and is worth a handshake.
     """
-    found = (_LINE.match(said) or _NAME.search(said)) if key else None
+    found = (_LINE.match(received) or _NAME.search(received)) if key else None
     if found is None:
         return b""
     own = os.urandom(_KEY_BYTES)
@@ -102,7 +102,7 @@ def answer_to(key: bytes, said: bytes, answer: Callable[[bytes], object]) -> byt
         theirs, box = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
         request = crypto_secretbox_open(box, _NONCE, _request_key(key, theirs))
         if not request.startswith(b"#"):
-            request = zlib.decompressobj().decompress(request, REQUEST_BYTES)
+            request = zlib.decompressobj().decompress(request, MAX_REQUEST_BYTES)
         shared = crypto_scalarmult(own, theirs)  # not for keys with which everybody knows the result
     except (CryptoError, ValueError, zlib.error):
         return b""
@@ -122,12 +122,12 @@ def _answer_key(key: bytes, shared: bytes, callee: bytes) -> bytes:
     return hmac.digest(key, b"answer" + shared + callee, "sha256")
 
 
-class SealedCall:
+class SealedReplyReader:
     """A connection on which the answer to a request comes."""
 
-    def __init__(self, source: Source, request: Request, received: bytes) -> None:
+    def __init__(self, source: Readable, request: SealedRequest, received: bytes) -> None:
         self._source = source
-        self._request: Request | None = request
+        self._request: SealedRequest | None = request
         self._text = received
         self._until = 0.0
 
@@ -151,18 +151,18 @@ class SealedCall:
     def close(self) -> None:
         self._source.close()
 
-    def _read(self, request: Request) -> bytes:
+    def _read(self, request: SealedRequest) -> bytes:
         received = bytearray(self._text)
         while len(received) < _size_of(received):
             self._source.settimeout(seconds_left(self._until))
             chunk = self._source.recv(_CHUNK)
             received += chunk
             if not chunk or not received.startswith(SEALED[: len(received)]):
-                raise TlsProblem(TlsReason.NO_ANSWER, "it doesn't read what this secret has encrypted")
+                raise TlsError(TlsReason.NO_ANSWER, "it doesn't read what this secret has encrypted")
         try:
-            return request.read(bytes(received))
+            return request.decrypt_reply(bytes(received))
         except CryptoError:
-            raise TlsProblem(TlsReason.NO_ANSWER, "its answer isn't encrypted by this secret") from None
+            raise TlsError(TlsReason.NO_ANSWER, "its answer isn't encrypted by this secret") from None
 
 
 def _size_of(answer: bytearray) -> int:

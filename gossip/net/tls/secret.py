@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from gossip.config.secret_file import Secret, read_secrets
+from gossip.config.secret_file import Secret, parse_secrets
 
 _P256_ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 _DERIVED_BYTES: Final = 48  # 16 more than the order has, so that all keys are equally likely
@@ -42,32 +42,38 @@ _TRUE: Final = bytes((_BOOLEAN, 1, 0xFF))
 _TIMES: Final = b"\x30\x20\x17\x0d700101000000Z\x18\x0f99991231235959Z"  # from 1970 to 9999
 
 
-class Signed(NamedTuple):
+class CertificateAndKey(NamedTuple):
     cert: bytes  # in DER
     key: ec.EllipticCurvePrivateKey
 
 
 @cache
-def authority(secret: Secret) -> Signed:
+def derive_ca(secret: Secret) -> CertificateAndKey:
     """Return the CA of a secret; its key is the same at every node."""
     derived = int.from_bytes(_hkdf(secret.key), "big")
     key = ec.derive_private_key(derived % (_P256_ORDER - 1) + 1, ec.SECP256R1())
-    return Signed(_certificate(_name_of(secret, key), key, _name_of(secret, key), key, _constraints(0)), key)
+    return CertificateAndKey(
+        _build_certificate(_ca_name(secret, key), key, _ca_name(secret, key), key, _basic_constraints(0)), key
+    )
 
 
-def sign(secret: Secret, hosts: Sequence[str], *, is_pass: bool) -> Signed:
-    ca, key = authority(secret).key, ec.generate_private_key(ec.SECP256R1())
+def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) -> CertificateAndKey:
+    ca, key = derive_ca(secret).key, ec.generate_private_key(ec.SECP256R1())
     names = [_general_name(host) for host in (hosts if is_pass else (*hosts, _ANY_ADDRESS))]
     alternatives = _der(_SEQUENCE, _ALT_NAME, _der(_BYTES, _der(_SEQUENCE, *names)))
-    extensions = _constraints(None) + alternatives
-    return Signed(_certificate(_name_of(secret, ca), ca, _name(hosts[0][:64]), key, extensions), key)
+    extensions = _basic_constraints(None) + alternatives
+    return CertificateAndKey(
+        _build_certificate(_ca_name(secret, ca), ca, _distinguished_name(hosts[0][:64]), key, extensions), key
+    )
 
 
-def pass_for(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True) -> str:
+def issue_pass(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True) -> str:
     """Return a pass as the text of a file: a key, its certificate, and the CA of each secret."""
-    own = sign(secrets[0], hosts, is_pass=is_pass)
-    blocks = [_pem("CERTIFICATE", cert) for cert in (own.cert, *(authority(each).cert for each in secrets))]
-    return "".join((f"# A pass for {', '.join(hosts)}\n", _pem("PRIVATE KEY", _key(own.key)), *blocks))
+    own = issue_certificate(secrets[0], hosts, is_pass=is_pass)
+    blocks = [_pem("CERTIFICATE", cert) for cert in (own.cert, *(derive_ca(each).cert for each in secrets))]
+    return "".join(
+        (f"# A pass for {', '.join(hosts)}\n", _pem("PRIVATE KEY", _encode_private_key(own.key)), *blocks)
+    )
 
 
 def _hkdf(key: bytes) -> bytes:
@@ -77,11 +83,13 @@ def _hkdf(key: bytes) -> bytes:
     return (first + hmac.digest(extracted, first + _PURPOSE + b"\2", "sha256"))[:_DERIVED_BYTES]
 
 
-def _name_of(secret: Secret, key: ec.EllipticCurvePrivateKey) -> bytes:
-    return _name(f"gossipd secret {secret.number} ({sha256(_point(key)).hexdigest()[:8]})")
+def _ca_name(secret: Secret, key: ec.EllipticCurvePrivateKey) -> bytes:
+    return _distinguished_name(
+        f"gossipd secret {secret.number} ({sha256(_public_point(key)).hexdigest()[:8]})"
+    )
 
 
-def _certificate(
+def _build_certificate(
     issuer: bytes,
     signer: ec.EllipticCurvePrivateKey,
     subject: bytes,
@@ -96,20 +104,20 @@ def _certificate(
         issuer,
         _TIMES,
         subject,
-        _der(_SEQUENCE, _der(_SEQUENCE, _EC_KEY, _P256), _der(_BITS, b"\0", _point(key))),
+        _der(_SEQUENCE, _der(_SEQUENCE, _EC_KEY, _P256), _der(_BITS, b"\0", _public_point(key))),
         _der(_EXTENSIONS, _der(_SEQUENCE, extensions)),
     )
     signature = signer.sign(unsigned, ec.ECDSA(hashes.SHA256()))
     return _der(_SEQUENCE, unsigned, _ECDSA_SHA256, _der(_BITS, b"\0", signature))
 
 
-def _constraints(below: int | None) -> bytes:
+def _basic_constraints(below: int | None) -> bytes:
     """Say that it is a CA with so many CAs below it, or none for None."""
     said = b"" if below is None else _TRUE + _integer(below)
     return _der(_SEQUENCE, _CONSTRAINTS, _TRUE, _der(_BYTES, _der(_SEQUENCE, said)))
 
 
-def _name(text: str) -> bytes:
+def _distinguished_name(text: str) -> bytes:
     return _der(_SEQUENCE, _der(_SET, _der(_SEQUENCE, _COMMON_NAME, _der(_TEXT, text.encode()))))
 
 
@@ -120,14 +128,14 @@ def _general_name(host: str) -> bytes:
         return _der(_DNS, host.encode("ascii"))
 
 
-def _key(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _encode_private_key(key: ec.EllipticCurvePrivateKey) -> bytes:
     """Return a private key as PKCS #8 has it."""
     secret = _der(_BYTES, key.private_numbers().private_value.to_bytes(32, "big"))
-    inner = _der(_SEQUENCE, _integer(1), secret, _der(_PUBLIC, _der(_BITS, b"\0", _point(key))))
+    inner = _der(_SEQUENCE, _integer(1), secret, _der(_PUBLIC, _der(_BITS, b"\0", _public_point(key))))
     return _der(_SEQUENCE, _integer(0), _der(_SEQUENCE, _EC_KEY, _P256), _der(_BYTES, inner))
 
 
-def _point(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _public_point(key: ec.EllipticCurvePrivateKey) -> bytes:
     numbers = key.public_key().public_numbers()
     return b"\x04" + numbers.x.to_bytes(32, "big") + numbers.y.to_bytes(32, "big")
 
@@ -152,5 +160,5 @@ def _pem(kind: str, data: bytes) -> str:
 
 def main() -> None:
     """Read secrets from standard input, and write what a node shows that has them at the IP in `argv`."""
-    shown = pass_for(sys.argv[1:], read_secrets(sys.stdin.read()), is_pass=False)
+    shown = issue_pass(sys.argv[1:], parse_secrets(sys.stdin.read()), is_pass=False)
     os.write(sys.stdout.fileno(), shown.encode())

@@ -29,7 +29,7 @@ _MEMORY_BYTES = 2 << 30
 _PRINTED_MAX = 2_000  # characters in a call
 
 
-class _Printed(TextIOBase):
+class _CapturedOutput(TextIOBase):
     """What the program prints in one call, as far as anybody will read it."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class _Printed(TextIOBase):
         return len(text)
 
 
-class _Host:
+class _Worker:
     """The program, and what its last function returned as the node."""
 
     def __init__(self, path: str) -> None:
@@ -50,29 +50,29 @@ class _Host:
         nowhere = os.open(os.devnull, os.O_RDWR)
         for standard in range(3):
             os.dup2(nowhere, standard)
-        self._printed = _Printed()
+        self._printed = _CapturedOutput()
         self._running = ""  # the function that is
         sys.stdout = sys.stderr = self._printed
-        sys.excepthook = self._failed
+        sys.excepthook = self._on_exception
         for alarm in (signal.SIGVTALRM, signal.SIGALRM):
-            signal.signal(alarm, self._is_late)
+            signal.signal(alarm, self._on_timeout)
 
     def run(self) -> None:
-        self._limit(_LOAD_S)
+        self._set_time_limits(_LOAD_S)
         program = self._load()
         node: Any = None
         for line in self._requests:
             name, *arguments = json.loads(line)
             function, self._running = getattr(program, name), name
-            self._limit(_CALL_S)
+            self._set_time_limits(_CALL_S)
             if name == "ask":
-                self._reply(result=self._addresses(function(node)))
+                self._reply(result=self._validate_addresses(function(node)))
             else:
                 if name == "told":
                     peer, table = arguments
                     arguments = [node, peer, {who: tuple(said) for who, said in table.items()}]
                 node = function(*arguments)
-                self._reply(result=self._believed(node))
+                self._reply(result=self._validate_table(node))
 
     def _load(self) -> ModuleType:
         loader = SourceFileLoader("own_node", self._path)
@@ -82,56 +82,58 @@ class _Host:
         loader.exec_module(program)
         for name in FUNCTIONS:
             if not callable(getattr(program, name, None)):
-                self._end(f"has no function {name}()")
+                self._abort(f"has no function {name}()")
         return program
 
     # What the functions return.
 
-    def _addresses(self, found: object) -> list[str]:
+    def _validate_addresses(self, found: object) -> list[str]:
         if not isinstance(found, list | tuple | set) or not all(isinstance(each, str) for each in found):
-            self._wrong(found, "a list of addresses")
+            self._abort_wrong_type(found, "a list of addresses")
         return sorted(found) if isinstance(found, set) else list(found)
 
-    def _believed(self, node: object) -> dict[str, tuple[int, int]]:
+    def _validate_table(self, node: object) -> dict[str, tuple[int, int]]:
         believed = node.get("believed") if isinstance(node, dict) else None
         if not isinstance(believed, dict):
-            self._wrong(node, "a dict with a table as 'believed'")
+            self._abort_wrong_type(node, "a dict with a table as 'believed'")
         for who, said in believed.items():
             is_entry = isinstance(said, tuple | list) and [type(each) for each in said] == [int, int]
             if not isinstance(who, str) or not is_entry or said[0] < 0 or not 0 <= said[1] <= 9:
                 row = f"{reprlib.repr(who)}: {reprlib.repr(said)}"
-                self._end(f"returned the belief {row}, and not an address: (time, digit)")
+                self._abort(f"returned the belief {row}, and not an address: (time, digit)")
         return believed
 
-    def _wrong(self, found: object, expected: str) -> NoReturn:
+    def _abort_wrong_type(self, found: object, expected: str) -> NoReturn:
         hint = "; is a `return` missing?" if found is None else ""
-        self._end(f"returned {reprlib.repr(found)}, and not {expected}{hint}")
+        self._abort(f"returned {reprlib.repr(found)}, and not {expected}{hint}")
 
     # What goes wrong.
 
-    def _failed(self, kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
+    def _on_exception(
+        self, kind: type[BaseException], error: BaseException, trace: TracebackType | None
+    ) -> None:
         lines = [each.lineno for each in traceback.extract_tb(trace) if each.filename == self._path]
         text = str(error)
         if isinstance(error, SyntaxError) and error.filename == self._path:
             lines, text = [error.lineno], error.msg
-        self._end(f"fails with {kind.__name__}{': ' if text else ''}{text}", lines[-1] if lines else None)
+        self._abort(f"fails with {kind.__name__}{': ' if text else ''}{text}", lines[-1] if lines else None)
 
-    def _is_late(self, _: int, frame: FrameType | None) -> None:
+    def _on_timeout(self, _: int, frame: FrameType | None) -> None:
         while frame is not None and frame.f_code.co_filename != self._path:
             frame = frame.f_back
-        self._end("runs for ever", frame.f_lineno if frame else None)
+        self._abort("runs for ever", frame.f_lineno if frame else None)
 
-    def _end(self, problem: str, line: int | None = None) -> NoReturn:
+    def _abort(self, problem: str, line: int | None = None) -> NoReturn:
         code = linecache.getline(self._path, line).strip() if line else ""
         self._reply(problem=problem, function=self._running, line=line, code=code)
         os._exit(1)  # whatever the program has started
 
-    def _limit(self, busy_s: float, wait_s: float = _WAIT_S) -> None:
+    def _set_time_limits(self, busy_s: float, wait_s: float = _WAIT_S) -> None:
         signal.setitimer(signal.ITIMER_VIRTUAL, busy_s)
         signal.setitimer(signal.ITIMER_REAL, wait_s)
 
     def _reply(self, **reply: object) -> None:
-        self._limit(0.0, 0.0)
+        self._set_time_limits(0.0, 0.0)
         printed, self._printed.text = self._printed.text, ""
         self._replies.write(json.dumps(reply | {"printed": printed}) + "\n")
         self._replies.flush()
@@ -143,4 +145,4 @@ if __name__ == "__main__":
     random.seed(int(sys.argv[2]))
     sys.dont_write_bytecode = True
     sys.path.append(os.path.dirname(sys.argv[1]))
-    _Host(sys.argv[1]).run()
+    _Worker(sys.argv[1]).run()

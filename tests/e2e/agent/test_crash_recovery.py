@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from gossip.control.client import Link
+from gossip.control.client import ControlClient
 from gossip.control.sockets import connect
 from tests.support.processes import (
     GOSSIPD,
@@ -236,9 +236,9 @@ def test_what_was_answered_is_kept_however_the_node_ends(spawn: Spawn, tmp_path:
 
 def _asked(node: Node, line: str) -> dict[str, Any]:
     with contextlib.closing(
-        Link(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{node.port}.sock"))
+        ControlClient(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{node.port}.sock"))
     ) as link:
-        return link.ask(do="run", line=line)
+        return link.request(do="run", line=line)
 
 
 @contextlib.contextmanager

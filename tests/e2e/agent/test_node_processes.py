@@ -10,7 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import HOST, LoudNode, Node, Peer, Spawn, answers, fetch, free_ports, wait_until
+from tests.support.processes import (
+    HOST,
+    HeadlessNode,
+    Node,
+    Peer,
+    Spawn,
+    answers,
+    fetch,
+    free_ports,
+    wait_until,
+)
 
 RING = 5
 ROUNDS_TO_MEET = 10
@@ -142,7 +152,7 @@ def test_each_pull_is_told_of_exactly_once(spawn: Spawn, peer: Peer) -> None:
     assert node.stop() == 0
     peer.close()
     pulls = [event for event in node.events() if event["event"].startswith("pull_")]
-    assert sum(pull.get("repeated", 1) for pull in pulls) == peer.callers
+    assert sum(pull.get("repeated", 1) for pull in pulls) == peer.connection_count
     assert {pull["peer"] for pull in pulls} == {peer.address}
     for pull in pulls:
         assert pull["duration_ms"] >= 0
@@ -157,7 +167,7 @@ def test_each_pull_is_told_of_exactly_once(spawn: Spawn, peer: Peer) -> None:
 
 
 def test_without_a_shell_events_are_on_stdout(spawn: Spawn) -> None:
-    node = spawn(LoudNode, free_ports(1)[0])
+    node = spawn(HeadlessNode, free_ports(1)[0])
     node.wait_event("listener_started", node=node.address)
     assert node.stop() == 0
     node.wait_event("node_stopped", exit_status=0)

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.processes import GOSSIPD, ROOT, LoudNode, environment, free_ports, settings
+from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, environment, free_ports, settings
 
 HIDE_BUILTIN_HASHES = """
 import sys
@@ -35,8 +35,8 @@ def test_nodes_with_a_secret_join_and_save_their_snapshots(spawn, tmp_path, red_
     secret.write_text(run(tmp_path, *red_hat, *GOSSIPD, "secret"))
     options = ["--secret", str(secret), *settings(node__data_dir=tmp_path / "data")]
     ports = free_ports(2)
-    first = spawn(LoudNode, ports[0], *options, prefix=red_hat)
-    second = spawn(LoudNode, ports[1], *options, "--join", first.address, prefix=red_hat)
+    first = spawn(HeadlessNode, ports[0], *options, prefix=red_hat)
+    second = spawn(HeadlessNode, ports[1], *options, "--join", first.address, prefix=red_hat)
     first.wait_event("member_added", member=second.address)
     for node in (first, second):
         assert (node.stop(), node.stderr) == (0, "")

@@ -16,28 +16,28 @@ from pathlib import Path
 
 import pytest
 
-from gossip.control.client import Link
+from gossip.control.client import ControlClient
 from gossip.control.sockets import connect
 from tests.support.processes import (
     GOSSIPD,
     HOST,
-    PATIENT,
+    LONG_TIMEOUTS,
     ROOT,
     RUNTIME,
-    LoudNode,
+    HeadlessNode,
     Spawn,
     free_ports,
     settings,
     starting,
     wait_until,
 )
-from tests.support.tls import written
+from tests.support.tls import write_tls_files
 
 pytestmark = pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs Linux's prlimit")
 HOOK = '#!/bin/sh\ncat >>"ran.$GOSSIPD_SELF_NAME"\n'
 
 
-class Short(LoudNode):
+class Short(HeadlessNode):
     """A node whose surroundings fail, and a connection to it from before."""
 
     program = (sys.executable, str(ROOT / "tests" / "short_node.py"))
@@ -54,16 +54,16 @@ class Short(LoudNode):
             tls__mode="require",
             **tls,
         )
-        super().__init__(home, port, "--join", f"seed.test:{seed}", *own, *PATIENT)
+        super().__init__(home, port, "--join", f"seed.test:{seed}", *own, *LONG_TIMEOUTS)
         self.wait_event("control_opened")
-        self.link = Link(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock"))
+        self.link = ControlClient(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock"))
 
     def kill(self) -> None:
         super().kill()
         self.link.close()
 
     def run(self, line: str) -> str:
-        return "".join(self.link.ask(do="run", line=line)["lines"])
+        return "".join(self.link.request(do="run", line=line)["lines"])
 
     def states(self) -> dict[str, int]:
         rows = json.loads(self.run("members --json"))
@@ -96,7 +96,7 @@ class ThreeNodes:
     """Three nodes that know one another by certificates for a name."""
 
     def __init__(self, start: Spawn, home: Path) -> None:
-        written(home, "seed.test")
+        write_tls_files(home, "seed.test")
         (home / "hook").write_text(HOOK)
         (home / "hook").chmod(0o755)
         seed = free_ports(13)[0]
@@ -172,7 +172,7 @@ def test_a_cluster_is_well_again_once_it_has_what_it_lacked(tmp_path: Path) -> N
             assert node.stop() == 0
 
 
-class Noted(LoudNode):
+class Noted(HeadlessNode):
     """A node that says on standard error what it imports."""
 
     program = (sys.executable, "-X", "importtime", *GOSSIPD[1:])
@@ -191,9 +191,9 @@ def test_a_running_node_imports_nothing_more(tmp_path: Path) -> None:
         node = start(Noted, port, *own, "--set", f"node.data_dir={tmp_path / 'data'}")
         node.wait_event("control_opened")
         at_start = node.imported()
-        with closing(Link(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock"))) as link:
+        with closing(ControlClient(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock"))) as link:
             for line in ("set node.name Köln", "event deploy", "reload", "members", f"join localhost:{port}"):
-                link.ask(do="run", line=line)
+                link.request(do="run", line=line)
         for path in ("", "metrics", "members", "page/live.js"):
             asked = urllib.request.Request(f"http://{HOST}:{http}/{path}", headers={"Accept": "text/html"})
             assert urllib.request.urlopen(asked).status == 200

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip.config.loader import ConfigError, load_rereadable
+from gossip.config.loader import ConfigError, load_reloadable_settings
 from gossip.core.settings import Settings
-from gossip.demo.command import _settings_of_all
-from tests.support.processes import HOST, LoudNode, Node, Process, Spawn, free_ports, wait_until
+from gossip.demo.command import _build_node_settings
+from tests.support.processes import HOST, HeadlessNode, Node, Process, Spawn, free_ports, wait_until
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def test_the_same_sources_are_read_again_wherever_the_process_is(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     options = {"node.state": ("--state", 4)}
-    settings, reread = load_rereadable("my.toml", ["pull.max_lines=99"], options)
+    settings, reread = load_reloadable_settings("my.toml", ["pull.max_lines=99"], options)
     monkeypatch.chdir("/")
     assert reread() == settings
     file.write_text(dialled(3) + "[pull]\nmax_lines = 8\n[node]\nstate = 5\n")
@@ -55,11 +55,11 @@ def test_the_same_sources_are_read_again_wherever_the_process_is(
 @pytest.mark.parametrize("saved", [b"", b"\n  \n", b"\xef\xbb\xbf", b"\xff\xfe"])
 def test_a_failed_save_opens_no_cluster(saved: bytes, file: Path) -> None:
     """An empty file has all defaults, such as an empty `gossip.allow`. At a start that may be meant."""
-    _, reread = load_rereadable(str(file), [], {})
+    _, reread = load_reloadable_settings(str(file), [], {})
     file.write_bytes(saved)
     with pytest.raises(ConfigError, match=r"my\.toml: is empty, as after a failed save"):
         reread()
-    assert load_rereadable(str(file), [], {})[0] == Settings()
+    assert load_reloadable_settings(str(file), [], {})[0] == Settings()
     file.write_text("# nothing\n")
     assert reread() == Settings()
 
@@ -68,14 +68,14 @@ def test_a_link_is_followed_anew(file: Path, tmp_path: Path) -> None:
     link, other = tmp_path / "link.toml", tmp_path / "other.toml"
     other.write_text(dialled(7))
     link.symlink_to(file)
-    settings, reread = load_rereadable(str(link), [], {})
+    settings, reread = load_reloadable_settings(str(link), [], {})
     link.unlink()
     link.symlink_to(other)
     assert (settings.streams.dialled, reread().streams.dialled) == (1, 7)
 
 
 def test_a_pipe_is_not_waited_for(file: Path) -> None:
-    _, reread = load_rereadable(str(file), [], {})
+    _, reread = load_reloadable_settings(str(file), [], {})
     file.unlink()
     os.mkfifo(file)
     with pytest.raises(ConfigError, match="cannot be read again; expected a regular file"):
@@ -83,13 +83,13 @@ def test_a_pipe_is_not_waited_for(file: Path) -> None:
 
 
 def test_without_a_file_the_shipped_one_is_read_again() -> None:
-    settings, reread = load_rereadable(None, [], {})
+    settings, reread = load_reloadable_settings(None, [], {})
     assert settings == reread() == Settings()
 
 
 def test_a_demo_derives_the_same_again(file: Path) -> None:
-    settings, reread = load_rereadable(str(file), ["adversary.on=true"], {})
-    third = _settings_of_all(reread(), 3)[2]
+    settings, reread = load_reloadable_settings(str(file), ["adversary.on=true"], {})
+    third = _build_node_settings(reread(), 3)[2]
     assert (third.node.listen, third.node.state, third.node.join) == (
         "127.0.0.1:5003",
         3,
@@ -97,14 +97,14 @@ def test_a_demo_derives_the_same_again(file: Path) -> None:
     )
     assert settings.adversary.on and not third.adversary.on
     file.write_text(dialled(5))
-    assert _settings_of_all(reread(), 3)[2].streams.dialled == 5
+    assert _build_node_settings(reread(), 3)[2].streams.dialled == 5
 
 
 # Real processes.
 
 
 def test_sighup_reloads_all_or_nothing(spawn: Spawn, file: Path) -> None:
-    node = spawn(LoudNode, free_ports(1)[0], "--config", "my.toml")
+    node = spawn(HeadlessNode, free_ports(1)[0], "--config", "my.toml")
     node.wait_event("control_opened")
     file.write_text(
         dialled(3) + "[gossip]\ninterval_s = 60\n[node]\nstate = 5\n"
@@ -131,7 +131,7 @@ def test_sighup_reloads_all_or_nothing(spawn: Spawn, file: Path) -> None:
 
 
 def test_sighup_before_the_node_is_up_waits_for_it(spawn: Spawn, file: Path) -> None:
-    node = spawn(LoudNode, free_ports(1)[0], "--config", "my.toml")
+    node = spawn(HeadlessNode, free_ports(1)[0], "--config", "my.toml")
     wait_until(lambda: is_held(node), "the first line of gossipd.py")
     node.popen.send_signal(signal.SIGHUP)
     node.wait_event("settings_reloaded")

@@ -18,22 +18,23 @@ from gossip.alerts import notifier as notifier_module
 from gossip.alerts.delivery import NotDelivered
 from gossip.alerts.incidents import Incident
 from gossip.alerts.notifier import Notifier, _Outbox
-from gossip.alerts.scheduler import Scene, Send
+from gossip.alerts.scheduler import PendingAlert, SenderView
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.views import member_text
-from gossip.core.views.models import MemberView, Story
+from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import Service
-from gossip.core.wire.record import marks_of
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.wire.record import fingerprint_receivers
 from tests.compat.released_version import Released, Version030, Version051
 from tests.support import fork_server
-from tests.support.fake_node import gone
+from tests.support.alerts import webhook_receiver
+from tests.support.fake_node import tombstone_view
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
     HOST,
-    LoudNode,
+    HeadlessNode,
     Node,
     Spawn,
     environment,
@@ -48,7 +49,7 @@ SECRET = "abcdEFGHijklMNOPqrstUVWX"
 
 def start_chat(folder: Path, port: int) -> subprocess.Popen[bytes]:
     (folder / "chat").touch()
-    program = Path(__file__).with_name("hosts_chat.py")
+    program = Path(webhook_receiver.__file__)
     return fork_server.start([sys.executable, str(program), str(folder / "chat"), f"{HOST}:{port}"])
 
 
@@ -72,7 +73,7 @@ def test_one_dead_member_is_one_message_and_nobody_sees_the_key(spawn: Spawn, tm
 
         more = settings(notify__urls=url, suspicion__refused_s=0, hooks__run="user=touch heard")
         nodes = [
-            spawn(LoudNode, port, "--join", f"{HOST}:{ports[0]}", "--name", f"web-{nth}", *more)
+            spawn(HeadlessNode, port, "--join", f"{HOST}:{ports[0]}", "--name", f"web-{nth}", *more)
             for nth, port in enumerate(ports)
         ]
         for node in nodes:
@@ -130,7 +131,7 @@ class FakeNode:
         self.started = {OWN: time.time(), WEB: time.time()}
         self.dead: set[Address] = set()
         self.drained: set[Address] = set()
-        self.failing: tuple[Service, ...] = ()
+        self.failing: tuple[FailingCheck, ...] = ()
         self.tell_others: set[Address] = set()  # have another chat
         self.told: list[str] = []
 
@@ -150,7 +151,7 @@ class FakeNode:
             drained="" if address in self.drained else None,
         )
 
-    def senders(self, mark: str) -> list[Address]:
+    def alert_senders(self, fingerprint: str) -> list[Address]:
         return [address for address in self.started if address not in self.tell_others]
 
     def blacklist(self) -> list[MemberView]:
@@ -159,13 +160,13 @@ class FakeNode:
     def tell(self, event: ev.Event) -> None:
         pass
 
-    def tell_notifiers(self, name: str, text: str) -> None:
+    def send_to_notifiers(self, name: str, text: str) -> None:
         self.told.append(name)
 
-    def explain(self, address: Address) -> Story:
+    def explain(self, address: Address) -> MemberReport:
         last = self.view(address)
-        row = gone(address, "timeout", 0, 1, last=last) if address in self.dead else last
-        return Story(address, row, (), time.time())
+        row = tombstone_view(address, "timeout", 0, 1, last=last) if address in self.dead else last
+        return MemberReport(address, row, (), time.time())
 
 
 class Heard:
@@ -195,38 +196,38 @@ def watched() -> tuple[FakeNode, Notifier, Heard]:
 
 def test_each_failing_service_is_news_of_its_own_but_not_what_was_drained() -> None:
     _, notifier, heard = watched()
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": "HTTP 503"}))
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": "HTTP 500", "db": "refused"}))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 503"}))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 500", "db": "refused"}))
     assert heard.take() == [("lost", WEB, "web"), ("lost", WEB, "db")]
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"db": "refused"}))
-    notifier.take(ev.MemberWell(WEB, 1))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"db": "refused"}))
+    notifier.handle_event(ev.MemberHealthy(WEB, 1))
     assert heard.take() == [("well", WEB, "web"), ("well", WEB, "db")]
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": "HTTP 503"}, drained="new disk"))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 503"}, drained="new disk"))
     assert heard.take() == [("dismiss", WEB)]
 
 
 def test_more_failures_without_a_name_are_news_too() -> None:
     _, notifier, heard = watched()
-    for more, news in ((2, []), (2, []), (5, [("lost", WEB, member_text.A_SERVICE)]), (4, [])):
-        notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": ""}, more_failing=more))
+    for more, news in ((2, []), (2, []), (5, [("lost", WEB, member_text.UNNAMED_SERVICE)]), (4, [])):
+        notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}, more_failing=more))
         assert [call for call in heard.take() if call[2] != "web"] == news
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": ""}))
-    assert heard.take() == [("well", WEB, member_text.A_SERVICE)]
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}))
+    assert heard.take() == [("well", WEB, member_text.UNNAMED_SERVICE)]
 
 
 def test_a_member_that_is_shut_out_is_news() -> None:
     node, notifier, heard = watched()
     node.dead = {WEB}
-    notifier.take(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
+    notifier.handle_event(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
     assert heard.take() == [("lost", WEB)]
 
 
 def test_a_planned_end_is_no_news() -> None:
     node, notifier, heard = watched()
     node.dead = node.drained = {WEB}
-    notifier.take(ev.MemberBlacklisted(WEB, "left", 1.0))
-    notifier.take(ev.MemberIll(WEB, "drained", 1, drained=""))
-    notifier.take(ev.MemberBlacklisted(WEB, "timeout", 1.0))
+    notifier.handle_event(ev.MemberBlacklisted(WEB, "left", 1.0))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "drained", 1, drained=""))
+    notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
     assert heard.take() == [("leave", WEB), ("dismiss", WEB)]
 
 
@@ -237,16 +238,16 @@ def test_who_is_missing_after_a_start_of_all_is_told_unless_somebody_was_there(
     node = FakeNode()
     node.tell_others = set() if tells_the_same else {OTHER}
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
-    notifier.use(["exec:true"])
+    notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     node.dead = {WEB}
     node.started[OTHER] = time.time() - 1000 * was_there
-    notifier.take(ev.MemberBlacklisted(WEB, "timeout", 1.0))
-    notifier._settle()
+    notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
+    notifier._finish_startup()
     now, orders = Instant(time.time(), time.monotonic()), []
     for after_s in (30, 185):
         later = Instant(now.wall + after_s, now.mono + after_s)
-        orders.append(outbox.turns.look(later, Scene([OWN], 2)))
+        orders.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
     assert [order and order.kind for order in orders] == [
         None,
         None if was_there and tells_the_same else "lost",
@@ -260,17 +261,17 @@ def test_what_people_know_is_known_after_a_restart_unless_others_have_gone_on(
 ) -> None:
     node = FakeNode()
     before = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
-    before.use(["exec:true"])
-    before.take(ev.MemberIll(WEB, "web fails", 1, failing={"web": ""}))
-    kept = json.loads(json.dumps(before.to_keep()))
+    before.configure(["exec:true"])
+    before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
+    kept = json.loads(json.dumps(before.snapshot()))
     before.close()
     node.started[OTHER] = time.time() - 1000
-    node.failing = (Service("web", 1),)
+    node.failing = (FailingCheck("web", 1),)
     after = Notifier(node, pytest.fail, 1024, kept | {"at": kept["at"] - away_s})  # type: ignore[arg-type]
-    after.use(["exec:true"])
-    after.take(ev.MemberWell(WEB, 1.0))
-    after._settle()
-    (incidents,) = after.to_keep()["incidents"].values()
+    after.configure(["exec:true"])
+    after.handle_event(ev.MemberHealthy(WEB, 1.0))
+    after._finish_startup()
+    (incidents,) = after.snapshot()["incidents"].values()
     assert [each["service"] for each in incidents] == services
     after.close()
 
@@ -279,10 +280,10 @@ def test_what_version_0_3_0_kept_is_known() -> None:
     told = [time.time(), ["10.0.0.1", 5001], 1798073179668, True]
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": told}}
-    (mark,) = marks_of(("exec:true",)).split(",")
+    (mark,) = fingerprint_receivers(("exec:true",)).split(",")
     notifier = Notifier(FakeNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {mark: [death]}})  # type: ignore[arg-type]
-    notifier.use(["exec:true"])
-    ((kept,),) = notifier.to_keep()["incidents"].values()
+    notifier.configure(["exec:true"])
+    ((kept,),) = notifier.snapshot()["incidents"].values()
     assert ([*kept["member"]], kept["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
     notifier.close()
 
@@ -291,17 +292,17 @@ def test_people_hear_that_a_machine_is_back_although_an_earlier_version_kept_no_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     node = FakeNode()
-    dead = gone(WEB, "timeout", 100.0, 1.0, 3, node.view(WEB))
+    dead = tombstone_view(WEB, "timeout", 100.0, 1.0, 3, node.view(WEB))
     monkeypatch.setattr(node, "blacklist", lambda: [dead])
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
-    notifier.use(["exec:true"])
+    notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
     now, orders = Instant(time.time(), time.monotonic()), []
     for after_s in (10, 400, 422):
         if after_s == 422:
-            outbox.turns.incidents.well(WEB, Instant(now.wall + 401, now.mono + 401))
+            outbox.scheduler.incidents.record_recovery(WEB, Instant(now.wall + 401, now.mono + 401))
         later = Instant(now.wall + after_s, now.mono + after_s)
-        orders.append(outbox.turns.look(later, Scene([OWN], 2)))
+        orders.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
     assert [order and order.kind for order in orders] == [None, None, "back"]
     notifier.close()
 
@@ -315,14 +316,14 @@ def test_a_node_that_stops_first_tells_the_others_what_it_has_just_sent(
         compose()
         is_taken.wait()
 
-    monkeypatch.setattr(notifier_module, "send", slowly)
+    monkeypatch.setattr(notifier_module, "send_alert", slowly)
     node = FakeNode()
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
-    notifier.use(["exec:true"])
+    notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
-    notifier.take(ev.MemberIll(WEB, "", 1, failing={"web": ""}))
-    (incident,) = outbox.turns.incidents
-    sending = gevent.spawn(outbox._send, Send("lost", [incident]))
+    notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}))
+    (incident,) = outbox.scheduler.incidents
+    sending = gevent.spawn(outbox._send, PendingAlert("lost", [incident]))
     gevent.sleep(0.01)
     assert not node.told
     gevent.spawn_later(0.01, is_taken.set)
@@ -337,20 +338,20 @@ def test_a_chat_that_wants_a_rest_gets_it(
     monkeypatch: pytest.MonkeyPatch, after_s: float, times: int
 ) -> None:
     tries = []
-    node = Mock(address=OWN, members=FakeNode().members, senders=FakeNode().senders, blacklist=list)
+    node = Mock(address=OWN, members=FakeNode().members, senders=FakeNode().alert_senders, blacklist=list)
 
     def refuse(*_: object) -> None:
         tries.append(1)
         problem = NotDelivered("HTTP 429")
-        problem.after_s = after_s
+        problem.retry_after_s = after_s
         raise problem
 
-    monkeypatch.setattr(notifier_module, "send", refuse)
+    monkeypatch.setattr(notifier_module, "send_alert", refuse)
     outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", 1024)
-    outbox.turns = Mock()
-    outbox.turns.repeated.return_value = []
-    outbox.turns.look.return_value = Send("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
+    outbox.scheduler = Mock()
+    outbox.scheduler.repeated.return_value = []
+    outbox.scheduler.look.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
     for _ in range(2):
-        outbox._look()
+        outbox._poll()
     outbox.greenlet.kill()
     assert len(tries) == times

@@ -6,19 +6,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.alerts.outage_scenarios import OUTAGES, Outage, Outcome, tell
-from tests.support.hosts.network import network, why_not
+from tests.support.alerts.outage_scenarios import OUTAGES, OutageScenario, ScenarioOutcome, run_scenario
+from tests.support.hosts.network import create_network, find_skip_reason
 
 _QUICK = ("rack", "speaker")  # `python -m tests.support.alerts.outage_table` has all of them, again and again
 
 
-def _tell(outage: Outage) -> Outcome:
-    with network() as lan:
-        return tell(lan, outage, is_hasty=True)
+def _tell(outage: OutageScenario) -> ScenarioOutcome:
+    with create_network() as lan:
+        return run_scenario(lan, outage, stop_early=True)
 
 
 def test_people_read_one_message_with_the_cause() -> None:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     chosen = [outage for outage in OUTAGES if outage.name in _QUICK]
     with ThreadPoolExecutor(len(chosen)) as pool:

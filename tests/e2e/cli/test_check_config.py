@@ -8,20 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from gossip.agent.check_config import check
+from gossip.agent.check_config import check_settings
 from gossip.cli.main import main
 from gossip.config.loader import ConfigError, load_settings
-from gossip.config.secret_file import new_secret
-from gossip.config.secret_file import written as written_secrets
+from gossip.config.secret_file import format_secrets as written_secrets
+from gossip.config.secret_file import generate_secret
 from tests.support import fork_server
-from tests.support.processes import GOSSIPD, HOST, LoudNode, free_ports, settings, starting, wait_until
-from tests.support.tls import NOW, written
+from tests.support.processes import GOSSIPD, HOST, HeadlessNode, free_ports, settings, starting, wait_until
+from tests.support.tls import NOW, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
 
 
 def checked(*sets: str) -> list[str]:
-    return check(load_settings(sets=sets))
+    return check_settings(load_settings(sets=sets))
 
 
 def problem(*sets: str) -> str:
@@ -61,7 +61,7 @@ def test_it_warns_if_strangers_can_become_members_and_says_how_to_close_the_node
     warning = "careful: anybody who can reach this node can become a member"
     assert checked(*alone)[-1].startswith(f"{warning}; close it with a secret: ")
     assert checked(*followed)[-1].startswith(f"{warning}, and other programs hear of it by dns.listen; ")
-    (tmp_path / "secret").write_text(written_secrets([new_secret()]))
+    (tmp_path / "secret").write_text(written_secrets([generate_secret()]))
     assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"
     assert checked(*followed, 'gossip.allow=["10.0.0.0/24"]')[-1] == "dns.listen = :5301"
     assert checked("dns.listen=:5301")[-1] == "dns.listen = :5301"
@@ -98,10 +98,12 @@ def test_a_mistake_is_the_one_line_of_a_start_and_status_2(
 
 
 def test_certificates_are_proved(tmp_path: Path) -> None:
-    good = written(tmp_path / "good")
+    good = write_tls_files(tmp_path / "good")
     files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
     assert checked(*files)[0].startswith("OK: ")
-    old = written(tmp_path / "old", not_before=NOW.replace(year=2020), not_after=NOW.replace(year=2021))
+    old = write_tls_files(
+        tmp_path / "old", not_before=NOW.replace(year=2020), not_after=NOW.replace(year=2021)
+    )
     assert "expired on 2021-" in problem(*files[:1], f"tls.cert={old.cert}", f"tls.key={old.key}", files[3])
 
 
@@ -170,7 +172,7 @@ def test_a_path_that_cannot_be_looked_at_is_one_line_too(
     wanted = load_settings(sets=sets)
     with monkeypatch.context() as patch, pytest.raises(ConfigError) as caught:
         patch.setattr(Path, "stat", refused)
-        check(wanted)
+        check_settings(wanted)
     assert str(caught.value) == f'{name} = "{path}": cannot be used (Permission denied)'
 
 
@@ -178,7 +180,7 @@ def test_beside_the_running_node_it_disturbs_nothing_and_starts_nothing(tmp_path
     port = free_ports(1)[0]
     own = settings(node__data_dir=tmp_path / "data", control__socket=tmp_path / "s")
     with starting(tmp_path) as start:
-        node = start(LoudNode, port, *own)
+        node = start(HeadlessNode, port, *own)
         node.wait_event("control_opened")
         wait_until(lambda: any((tmp_path / "data").glob("*.json")), "the first snapshot")
         before = [name for name in files_in(tmp_path) if not name.endswith(".tmp")]

@@ -17,13 +17,13 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.util.formatting import any_of
+from gossip.util.formatting import format_choices
 from gossip.util.program import full_version
 from tests.support.processes import (
     GOSSIPD,
     HOST,
     ROOT,
-    LoudNode,
+    HeadlessNode,
     Node,
     Peer,
     Process,
@@ -85,7 +85,7 @@ REFUSED = {
     "demo --nodes 0": f"--nodes is from 1 to 200, found 0{LISTS}",
     "demo --liars 5": f"--liars is from 0 to 4, because node 1 is honest; found 5{LISTS}",
     "demo --change-every-s nan": f"--change-every-s is a number of seconds, 0 or more; found nan{LISTS}",
-    "demo --attack nope": f'--attack: adversary.strategy = "nope": expected {any_of(STRATEGIES)}',
+    "demo --attack nope": f'--attack: adversary.strategy = "nope": expected {format_choices(STRATEGIES)}',
     "demo --liars 1 --attack forge --listen 10.0.0.7:5001": (
         "demo --liars 1: expected a node.listen on loopback for forge, not 10.0.0.7:5001, "
         "or adversary.allow_remote = true"
@@ -303,7 +303,7 @@ def test_a_command_whose_streams_were_closed_ends_as_others_do(tmp_path: Path, l
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_stops_a_node_in_order(spawn: Spawn, number: signal.Signals) -> None:
-    node = spawn(LoudNode, free_ports(1)[0])
+    node = spawn(HeadlessNode, free_ports(1)[0])
     node.wait_event("listener_started")
     node.popen.send_signal(number)
     assert node.wait_exit() == 0
@@ -339,8 +339,8 @@ def test_a_pull_that_hangs_holds_up_the_stop_for_shutdown_s_at_most(
     spawn: Spawn, silent: Peer, signals: int
 ) -> None:
     slow = settings(node__shutdown_s=0.5, pull__pull_timeout_s=60)
-    node = spawn(LoudNode, free_ports(1)[0], "--join", silent.address, *slow)
-    wait_until(lambda: silent.callers > 0, "the pull")
+    node = spawn(HeadlessNode, free_ports(1)[0], "--join", silent.address, *slow)
+    wait_until(lambda: silent.connection_count > 0, "the pull")
     began = time.monotonic()
     for _ in range(signals):
         node.popen.send_signal(signal.SIGTERM)
@@ -362,8 +362,8 @@ def test_sigint_with_a_piped_shell_stops_in_order(spawn: Spawn) -> None:
 
 
 def _wait_pulls(peer: Peer, more: int) -> None:
-    goal = peer.callers + more
-    wait_until(lambda: peer.callers >= goal, f"{more} more pulls")
+    goal = peer.connection_count + more
+    wait_until(lambda: peer.connection_count >= goal, f"{more} more pulls")
 
 
 @pytest.mark.parametrize("is_shell", [False, True])
@@ -371,7 +371,7 @@ def test_a_closed_output_neither_ends_the_node_nor_makes_it_spin(spawn: Spawn, i
     peer = Peer()
     read_end, write_end = os.pipe()
     try:
-        kind = Node if is_shell else LoudNode
+        kind = Node if is_shell else HeadlessNode
         node = spawn(kind, free_ports(1)[0], "--join", peer.address, *FASTER, stdout=write_end)
         os.close(write_end)
         if is_shell:
@@ -397,7 +397,7 @@ def test_an_output_that_nobody_reads_does_not_stop_the_node(spawn: Spawn) -> Non
     try:
         size = fcntl.fcntl(write_end, fcntl.F_SETPIPE_SZ, 4096)
         busy = settings(log__level="debug", gossip__interval_s=0.02, log__buffer_max_events=16)
-        node = spawn(LoudNode, free_ports(1)[0], "--join", peer.address, *busy, stdout=write_end)
+        node = spawn(HeadlessNode, free_ports(1)[0], "--join", peer.address, *busy, stdout=write_end)
         os.close(write_end)
 
         def held() -> int:

@@ -37,14 +37,20 @@ from gossip.client import cluster as cluster_module
 from gossip.client import members as members_module
 from gossip.client.events import Events
 from gossip.client.feed import Feed
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.events import KeyChanged, OwnStateSet
-from tests.conftest import Tell
-from tests.support.control_socket import Serve, Served, until
+from tests.conftest import ReportFigure
+from tests.support.control_socket import ControlFactory, ControlFixture, until
 from tests.support.fake_node import OWN, PEER
 from tests.support.fork_server import PORTABLE
-from tests.support.hosts.network import why_not
-from tests.support.library import NERVOUS, about, apart, run_apart, warm_nodes
+from tests.support.hosts.network import find_skip_reason
+from tests.support.library import (
+    FAST_DETECTION,
+    call_in_thread,
+    next_event_about,
+    run_async_in_thread,
+    warm_nodes,
+)
 from tests.support.processes import DEADLINE_S, HOST, ROOT, RUNTIME, free_ports, wait_until
 
 PYTHONPATH = os.pathsep.join([*PORTABLE.values(), str(ROOT)])
@@ -59,7 +65,7 @@ def own_sockets() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Cluster]:
-    with Cluster(name="web-1", tags={"role": "cache"}, settings=NERVOUS) as cluster:
+    with Cluster(name="web-1", tags={"role": "cache"}, settings=FAST_DETECTION) as cluster:
         yield cluster
 
 
@@ -112,7 +118,7 @@ class Program:
 
 @pytest.mark.portable
 def test_the_programs_of_the_manual_see_each_other_and_who_is_killed(
-    tmp_path: Path, tell_figure: Tell
+    tmp_path: Path, tell_figure: ReportFigure
 ) -> None:
     (blocking,), (asynchronous,) = programs("README.md"), programs("docs/LIBRARY.md")
     first = Program(tmp_path, blocking)
@@ -136,13 +142,13 @@ def test_the_programs_of_the_manual_see_each_other_and_who_is_killed(
 @pytest.mark.portable
 def test_every_example_in_a_docstring_is_true(cluster: Cluster) -> None:
     for module in (cluster_module, members_module, gossip.aio):
-        found = apart(doctest.testmod, module, extraglobs={"cluster": cluster})
+        found = call_in_thread(doctest.testmod, module, extraglobs={"cluster": cluster})
         assert found.attempted and not found.failed
 
 
 def test_every_example_of_the_library_page_is_true(cluster: Cluster) -> None:
     page = str(ROOT / "docs" / "LIBRARY.md")
-    found = apart(doctest.testfile, page, module_relative=False, globs={"cluster": cluster})
+    found = call_in_thread(doctest.testfile, page, module_relative=False, globs={"cluster": cluster})
     assert found.attempted and not found.failed
 
 
@@ -163,7 +169,7 @@ def test_a_client_written_from_the_protocol_alone_knows_the_members(cluster: Clu
 
 
 @contextmanager
-def following(served: Served) -> Iterator[Feed]:
+def following(served: ControlFixture) -> Iterator[Feed]:
     """Give a copy of a served console's members that is complete."""
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
@@ -174,27 +180,27 @@ def following(served: Served) -> Iterator[Feed]:
         feed.close()
 
 
-def test_the_copy_is_right_again_after_events_were_lost(serve: Serve) -> None:
+def test_the_copy_is_right_again_after_events_were_lost(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
-        assert feed.replica.known.members[str(PEER)].state == 1
-        feed.add(events := Events())
+        assert feed.replica.snapshot.members[str(PEER)].state == 1
+        feed.subscribe(events := Events())
         (peer,) = served.console.others
         served.console.others = [structs.replace(peer, state=9)]
         for _ in range(300):  # more than wait for one that does not read, and nothing about the peer
-            served.server.tell(OwnStateSet(3, 3, 1_630_281_124))
-        until(lambda: feed.replica.known.members[str(PEER)].state == 9)
+            served.server.publish(OwnStateSet(3, 3, 1_630_281_124))
+        until(lambda: feed.replica.snapshot.members[str(PEER)].state == 9)
         lost, updated = events.take(DEADLINE_S), events.take(DEADLINE_S)
         assert isinstance(lost, EventsLost) and lost.count > 0
         assert isinstance(updated, MemberUpdated) and updated.member.state == 9
 
 
-def test_a_member_that_was_back_before_it_was_missed_has_died_all_the_same(serve: Serve) -> None:
+def test_a_member_that_was_back_before_it_was_missed_has_died_all_the_same(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
-        member = feed.replica.known.members[str(PEER)]
-        feed.add(events := Events())
-        served.server.tell(KeyChanged(PEER))
+        member = feed.replica.snapshot.members[str(PEER)]
+        feed.subscribe(events := Events())
+        served.server.publish(KeyChanged(PEER))
         told: list[object] = []
         until(lambda: len(told) == 2 or told.extend(filter(None, [events.take(0)])))
         died, came = told
@@ -221,7 +227,7 @@ def test_a_cancelled_start_leaves_its_port_at_once() -> None:
         with pytest.raises(asyncio.CancelledError):
             await starting
 
-    run_apart(main())
+    run_async_in_thread(main())
     Cluster(listen=where).close()
 
 
@@ -236,7 +242,9 @@ def test_a_change_that_never_shows_is_waited_for_only_a_moment(cluster: Cluster)
 
     others = threading.Thread(target=chat)
     others.start()
-    cluster._say(lambda me: False, "state", "3")  # as if another thread had set another one at once
+    cluster._update_own_member(
+        lambda me: False, "state", "3"
+    )  # as if another thread had set another one at once
     is_in_time = others.is_alive()
     done.set()
     others.join()
@@ -292,7 +300,7 @@ mount -t tmpfs tmpfs /dev/shm; cd /proc; unset TMPDIR XDG_RUNTIME_DIR GOSSIPD_SO
 
 
 def test_a_container_that_is_read_only_needs_no_folder_for_temporary_files() -> None:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     program = "from gossip import Cluster\nwith Cluster() as cluster: print(cluster.me.address)"
     entering = ["unshare", "--map-root-user", "--mount", "sh", "-ec", READ_ONLY, "sh"]
@@ -332,7 +340,7 @@ def test_a_cancelled_start_is_ended_once_it_is_done(cluster: Cluster) -> None:
         await asyncio.wait([entering])
         cancelled.set()
 
-    run_apart(give_up())
+    run_async_in_thread(give_up())
     wait_until(lambda: bool(opened) and opened[0]._session.is_closed, "the end of what was opened")
 
 
@@ -343,7 +351,7 @@ def test_a_program_that_stands_still_is_called_dead_by_nobody(cluster: Cluster, 
     text = f"""
 import sys, time
 from gossip import Cluster
-with Cluster(sys.argv[1], settings={NERVOUS}) as cluster:
+with Cluster(sys.argv[1], settings={FAST_DETECTION}) as cluster:
     print(cluster.address, cluster._process.pid, flush=True)
     time.sleep({DEADLINE_S})
 """
@@ -351,22 +359,22 @@ with Cluster(sys.argv[1], settings={NERVOUS}) as cluster:
     program = Program(tmp_path, text, cluster.address)
     try:
         address, node = program.wait_for("\n"), int(program.printed.split()[1])
-        joined = about(events, address, MemberJoined)
+        joined = next_event_about(events, address, MemberJoined)
         assert joined is not None
         program.popen.send_signal(signal.SIGSTOP)
         assert (
             cluster.ask("load", to=joined.member, timeout_s=DEADLINE_S).problem == "it has no hook for load"
         )
-        assert about(events, address, MemberDead, timeout_s=1.0) is None
+        assert next_event_about(events, address, MemberDead, timeout_s=1.0) is None
         os.kill(node, signal.SIGSTOP)  # and if the node stood still, it would be noticed
-        suspected = about(events, address, MemberUpdated)
+        suspected = next_event_about(events, address, MemberUpdated)
         assert suspected is not None and suspected.member.health == "suspect"
         os.kill(node, signal.SIGCONT)
-        cleared = about(events, address, MemberUpdated)
+        cleared = next_event_about(events, address, MemberUpdated)
         assert cleared is not None and cleared.member.health == "ok"
     finally:
         program.end()
-    assert about(events, address, MemberDead)
+    assert next_event_about(events, address, MemberDead)
 
 
 FORKING = """
@@ -529,9 +537,9 @@ def test_a_worker_that_ends_without_closing_leaves_in_order(patient: Cluster, tm
     program = Program(tmp_path, WORKER, patient.address)
     try:
         address = program.wait_for("is here")
-        assert about(events, address, MemberJoined)
+        assert next_event_about(events, address, MemberJoined)
         patient.send_event("bye")
-        assert about(events, address, MemberLeft)
+        assert next_event_about(events, address, MemberLeft)
     finally:
         program.end()
 
@@ -562,7 +570,7 @@ def test_an_attached_node_may_restart(cluster: Cluster) -> None:
 
 def test_programs_with_the_secret_meet_and_others_do_not(tmp_path: Path) -> None:
     secret = tmp_path / "cluster.secret"
-    secret.write_text(written([new_secret()]))
+    secret.write_text(format_secrets([generate_secret()]))
     listen = f"{HOST}:{free_ports(1)[0]}"
     with Cluster(listen=listen, secret=secret) as first, Cluster(listen, secret=str(secret)) as second:
         both = {first.address, second.address}
@@ -576,11 +584,11 @@ def test_programs_with_the_secret_meet_and_others_do_not(tmp_path: Path) -> None
 def test_who_leaves_is_not_dead(patient: Cluster) -> None:
     events = patient.events()
     with Cluster(patient.address) as guest:
-        assert about(events, guest.address, MemberJoined)
-    assert about(events, guest.address, MemberLeft)
+        assert next_event_about(events, guest.address, MemberJoined)
+    assert next_event_about(events, guest.address, MemberLeft)
 
 
-def test_importing_it_is_cheap(tell_figure: Tell) -> None:
+def test_importing_it_is_cheap(tell_figure: ReportFigure) -> None:
     text = """
 import sys, time
 began = time.process_time()

@@ -19,7 +19,7 @@ import pytest
 import gossip.aio
 from gossip import Cluster, MemberLeft, MemberUpdated, NodeGone
 from gossip.testing import World
-from tests.support.library import about, run_apart, warm_nodes
+from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
 from tests.support.processes import DEADLINE_S, ROOT, free_ports, wait_until
 
 FOLDER = ROOT / "docs" / "examples"
@@ -115,7 +115,7 @@ def test_each_entry_is_kept_by_its_owner_and_moves_along() -> None:
             for task in moving:
                 task.cancel()
 
-    run_apart(main())
+    run_async_in_thread(main())
 
 
 def test_caches_find_each_other(tmp_path: Path) -> None:
@@ -200,7 +200,9 @@ def test_celery_s_workers_join_and_take_leave(
     with running(tmp_path, "-m", "celery", "-A", "tasks", "worker", *options) as output:
         (worker,) = cluster.wait_for(1, role="worker", timeout_s=DEADLINE_S)
         example("tasks").resize.delay("cat.png")
-        while (busy := about(events, worker.address, MemberUpdated)) and "task" not in busy.member.tags:
+        while (
+            busy := next_event_about(events, worker.address, MemberUpdated)
+        ) and "task" not in busy.member.tags:
             pass
         assert busy is not None and busy.member.tags["task"] == "tasks.resize ['cat.png']", output.read_text()
-    assert about(events, worker.address, MemberLeft), output.read_text()
+    assert next_event_about(events, worker.address, MemberLeft), output.read_text()

@@ -17,11 +17,11 @@ import pytest
 import gossip.aio
 from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
 from gossip.client import process as own
-from gossip.client.addresses import reserve
-from gossip.client.node_log import pass_on
+from gossip.client.addresses import reserve_address
+from gossip.client.node_log import start_log_forwarding
 from gossip.client.process import NodeProcess
 from gossip.testing import World
-from tests.support.library import about, run_apart, warm_nodes
+from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, wait_until
 
 
@@ -65,7 +65,7 @@ def test_a_cluster_that_nothing_holds_leaves(cluster: Cluster, caplog: pytest.Lo
     assert address in {member.address for member in cluster.members()}
     del kept
     gc.collect()
-    assert about(events, address, MemberLeft)
+    assert next_event_about(events, address, MemberLeft)
 
 
 def test_asyncio_does_not_wait_for_the_programs_own_threads(cluster: Cluster) -> None:
@@ -81,7 +81,7 @@ def test_asyncio_does_not_wait_for_the_programs_own_threads(cluster: Cluster) ->
         is_over.set()
         await busy
 
-    run_apart(main())
+    run_async_in_thread(main())
 
 
 def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
@@ -93,7 +93,7 @@ def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
             await guest.close()
 
     with pytest.raises(NodeFailed, match=r"the port is in use; .* choose another with listen=$"):
-        run_apart(main())
+        run_async_in_thread(main())
 
 
 # Where it listens.
@@ -102,7 +102,7 @@ def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
 def test_several_workers_share_a_range_of_ports_and_one_join(caplog: pytest.LogCaptureFixture) -> None:
     first = free_ports(4)[0]
     listen, join = f"{HOST}:{first}-{first + 2}", f"{HOST}:{first}"
-    taken = reserve(f"{HOST}:{first + 1}")  # as if another program's node were just starting there
+    taken = reserve_address(f"{HOST}:{first + 1}")  # as if another program's node were just starting there
     assert taken is not None
     with taken, Cluster(join, listen=listen) as one, Cluster(join, listen=listen) as other:
         assert not [text for text in caplog.messages if "alone" in text]  # the first one waits for nobody
@@ -168,7 +168,7 @@ def test_what_it_says_again_and_again_is_logged_once(caplog: pytest.LogCaptureFi
     line = b'{"ts": "%d", "level": "warning", "event": "join_failed", "node": "n", "name": "%s"}\n'
     with theirs:
         theirs.sendall(b"".join(line % each for each in ((1, b"a"), (2, b"b"), (3, b"a"))) + b"Killed\n")
-    pass_on(ours)
+    start_log_forwarding(ours)
     wait_until(lambda: "Killed" in caplog.messages, "the last line")
     assert caplog.messages == ["n: join failed: name a", "n: join failed: name b", "Killed"]
 

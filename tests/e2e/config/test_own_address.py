@@ -10,7 +10,7 @@ import pytest
 
 from gossip.cli import main
 from gossip.config import own_address
-from tests.support.hosts.network import why_not
+from tests.support.hosts.network import find_skip_reason
 from tests.support.processes import GOSSIPD, ROOT
 
 LOOK = """
@@ -33,7 +33,7 @@ LAN_6 = "ip link add lan0 type bridge; ip link set lan0 up; ip addr add fd00::7/
     ids=["no route", "a route", "IPv6 alone", "no network"],
 )
 def test_all_interfaces_are_known_by_one_that_others_reach(setup: str, found: str) -> None:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     script = f'ip link set lo up; {setup}; exec "$@"'
     looking = ["unshare", "--map-root-user", "--net", "sh", "-c", script, "sh", sys.executable, "-c", LOOK]
@@ -42,7 +42,7 @@ def test_all_interfaces_are_known_by_one_that_others_reach(setup: str, found: st
 
 
 def test_a_service_waits_for_the_network_of_its_machine(tmp_path: Path) -> None:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     later = f"(until grep -q waiting {tmp_path}/said; do sleep 0.1; done; {LAN}) &"
     script = f'ip link set lo up; {later} exec "$@" 2>{tmp_path}/said'

@@ -24,17 +24,17 @@ import pytest
 
 from gossip.cli.main import _COMMANDS
 from gossip.commands.registry import LOOK, REGISTRY
-from gossip.control import call as attach
-from gossip.control.client import Link
+from gossip.control import call as call_command
+from gossip.control.client import ControlClient
 from gossip.control.sockets import SocketError
 from gossip.shell import attach
-from gossip.util.command_names import LOOKS, OTHERS, PROGRAMS, SHOWS
+from gossip.util.command_names import CLI_SUBCOMMANDS, OTHER_COMMANDS, READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
 from tests.support import fork_server
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
     RUNTIME,
-    LoudNode,
+    HeadlessNode,
     Node,
     Peer,
     Spawn,
@@ -67,7 +67,7 @@ def _socket(node: Node) -> Path:
     return Path(RUNTIME.name) / "gossipd" / f"{node.address.replace(':', '_')}.sock"
 
 
-def _ready(node: LoudNode) -> LoudNode:
+def _ready(node: HeadlessNode) -> HeadlessNode:
     wait_until(_socket(node).exists, lambda: f"{_socket(node)}; {node.log()}")
     return node
 
@@ -85,7 +85,7 @@ def _ended(home: Path, *args: str, **extra: Any) -> Ended:
 
 
 def test_a_script_commands_a_node(spawn: Spawn, tmp_path: Path) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], state=3))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], state=3))
     at = ("--socket", node.address)
     assert stat.S_IMODE(_socket(node).stat().st_mode) == 0o600
     assert _call(tmp_path, "state", "7", *at) == (0, f"{node.address} --> 7\n", "")
@@ -112,10 +112,10 @@ def test_a_script_commands_a_node(spawn: Spawn, tmp_path: Path) -> None:
     assert not _socket(node).exists()
     status, out, err = _call(tmp_path, "members", "--socket", str(_socket(node)))
     assert (status, out, err) == (3, "", f"gossipd: {_socket(node)}: no node listens there\n")
-    again = _ready(spawn(LoudNode, node.port))
+    again = _ready(spawn(HeadlessNode, node.port))
     again.kill()
     assert _call(tmp_path, "members", *at)[0] == 3
-    third = spawn(LoudNode, node.port, state=5)
+    third = spawn(HeadlessNode, node.port, state=5)
     third.wait_event("listener_started")
     wait_until(lambda: _call(tmp_path, "state", *at) == (0, f"{node.address} --> 5\n", ""), third.log)
 
@@ -134,7 +134,7 @@ def test_help_needs_no_node(tmp_path: Path, line: str) -> None:
 
 def test_what_only_shows_something_needs_no_call(spawn: Spawn, tmp_path: Path) -> None:
     name = "it-alone"  # others may run nodes here, too
-    node = _ready(spawn(LoudNode, free_ports(1)[0], "--name", name, "--tag", "role=db", state=3))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", name, "--tag", "role=db", state=3))
     places = cycle((name, node.address, str(_socket(node)), str(node.port)))
     for where, (line, shown) in zip(
         places,
@@ -168,11 +168,11 @@ def test_what_only_shows_something_needs_no_call(spawn: Spawn, tmp_path: Path) -
 
 
 def test_the_names_of_commands_that_load_fast_are_those_of_the_registry() -> None:
-    assert {name for name, found in REGISTRY.items() if found.group == LOOK} == set(LOOKS)
-    assert set(REGISTRY) - set(LOOKS) == set(OTHERS)
-    for name in SHOWS:
+    assert {name for name, found in REGISTRY.items() if found.group == LOOK} == set(READ_ONLY_COMMANDS)
+    assert set(REGISTRY) - set(READ_ONLY_COMMANDS) == set(OTHER_COMMANDS)
+    for name in READ_ONLY_MAX_ARGS:
         assert REGISTRY[name].takes[0] == 0 and REGISTRY[name].summary.startswith("show ")
-    assert set(_COMMANDS) - set(LOOKS) == set(PROGRAMS)
+    assert set(_COMMANDS) - set(READ_ONLY_COMMANDS) == set(CLI_SUBCOMMANDS)
 
 
 @pytest.mark.parametrize(
@@ -189,7 +189,7 @@ def test_wrong_usage_is_one_line(
 ) -> None:
     monkeypatch.setattr(sys, "stdin", None)
     with pytest.raises(SystemExit) as ended:
-        attach.call(args)
+        call_command.run_call(args)
     assert ended.value.code == 2
     assert capsys.readouterr().err == f"gossipd: {error}; see --help\n"
 
@@ -206,14 +206,14 @@ def test_wrong_usage_is_one_line(
 def test_only_data_and_results_go_to_standard_output(
     line: str, is_ok: bool, kinds: dict[str, str], goes_to_stdout: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    attach._print({"lines": [line], "ok": is_ok, "kinds": kinds})
+    call_command._print_result({"lines": [line], "ok": is_ok, "kinds": kinds})
     shown = capsys.readouterr()
     assert (shown.out, shown.err) == ((f"{line}\n", "") if goes_to_stdout else ("", f"{line}\n"))
 
 
 def test_attach_without_a_terminal_says_what_to_do(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        attach.attach([], "")
+        attach.run_attach([], "")
     assert ended.value.code == 2
     assert (
         "attach needs a terminal; without one, use `python gossipd.py call COMMAND`"
@@ -223,7 +223,7 @@ def test_attach_without_a_terminal_says_what_to_do(capsys: pytest.CaptureFixture
 
 def test_it_needs_the_standard_library_and_little_of_ours(spawn: Spawn, tmp_path: Path) -> None:
     """Scripts run it every few seconds; what it doesn't import costs them nothing."""
-    node = _ready(spawn(LoudNode, free_ports(1)[0]))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     python = [sys.executable, "-S", "-X", "importtime"]  # -S: without any package
     command = [*python, *GOSSIPD[1:], "call", "state", "--socket", node.address]
     ended = subprocess.run(command, capture_output=True, text=True, env=environment(tmp_path))
@@ -236,11 +236,11 @@ def test_it_needs_the_standard_library_and_little_of_ours(spawn: Spawn, tmp_path
 
 
 def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path: Path) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0]))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     command = [*GOSSIPD, "call", "join", str(silent.address), "--socket", node.address]
     pipes: Any = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     with subprocess.Popen(command, env=environment(tmp_path), **pipes) as asking:
-        wait_until(lambda: silent.callers > 0, "a call")
+        wait_until(lambda: silent.connection_count > 0, "a call")
         asking.send_signal(signal.SIGINT)
         assert asking.communicate() == ("", "gossipd: interrupted\n")
     assert asking.returncode == 130
@@ -249,7 +249,7 @@ def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path
 def test_at_a_terminal_a_wait_says_what_it_is_for(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer, tmp_path: Path
 ) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], *settings(pull__pull_timeout_s=3)))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=3)))
     called = re.escape(f"calling {silent.address}, which hasn't answered yet; Ctrl-C ends that")
     call = terminal("call", "join", str(silent.address), "--socket", node.address)
     call.wait_line(called)
@@ -272,8 +272,8 @@ def test_a_trace_whose_output_is_stuck_does_not_hold_up_the_node() -> None:
     theirs.settimeout(DEADLINE_S)
     theirs.sendall(b'{"is":"hello","node":"n","version":1}\n')
     shown: Queue[Sequence[str]] = Queue(2)
-    with closing(theirs), closing(Link(ours)) as node:
-        reader = Thread(target=attach._queue_lines, args=(node, shown))
+    with closing(theirs), closing(ControlClient(ours)) as node:
+        reader = Thread(target=attach._queue_trace_lines, args=(node, shown))
         reader.start()
         theirs.sendall(b'{"is":"trace","line":"x","lost":0}\n' * 50_000)  # more than the socket holds
         theirs.shutdown(socket.SHUT_WR)
@@ -287,17 +287,17 @@ def test_a_trace_whose_output_is_stuck_does_not_hold_up_the_node() -> None:
 def test_a_node_that_stops_within_a_message_has_gone_away() -> None:
     ours, theirs = socket.socketpair()
     theirs.sendall(b'{"is":"hello","node":"n","version":1}\n[]\nodd\n{"is"')
-    with closing(theirs), closing(Link(ours, answer_s=0.1)) as node:
+    with closing(theirs), closing(ControlClient(ours, response_timeout_s=0.1)) as node:
         with pytest.raises(TimeoutError):
             node.read(0.1)
         with pytest.raises(SocketError, match="n has gone away"):
-            node.ask(do="look")
+            node.request(do="look")
         theirs.sendall(b':"picture"}\n')
         assert node.read() == {"is": "picture"}
 
 
 def test_who_reads_no_further_is_no_error(spawn: Spawn, tmp_path: Path) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0]))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     read, write = os.pipe()
     os.close(read)
     command = [*GOSSIPD, "call", "help", "--socket", node.address]
@@ -312,11 +312,11 @@ def test_who_reads_no_further_is_no_error(spawn: Spawn, tmp_path: Path) -> None:
 def test_a_path_of_ones_own_is_respected_or_refused(spawn: Spawn, tmp_path: Path) -> None:
     first, second = free_ports(2)
     chosen = Path(RUNTIME.name) / "own.sock"
-    node = spawn(LoudNode, first, *settings(control__socket=chosen))
+    node = spawn(HeadlessNode, first, *settings(control__socket=chosen))
     wait_until(chosen.exists, node.log)
     assert _call(tmp_path, "state", "--socket", str(chosen))[0] == 0
     assert not _socket(node).exists()
-    other = spawn(LoudNode, second, *settings(control__socket=chosen))
+    other = spawn(HeadlessNode, second, *settings(control__socket=chosen))
     assert other.wait_exit() == 1
     expected = f"gossipd: control.socket: {chosen}: another process listens there; choose another path\n"
     assert other.stderr == expected
@@ -331,14 +331,14 @@ def test_a_default_place_that_cannot_be_used_is_only_warned_of(spawn: Spawn, tmp
     (tmp_path / "gossipd").mkdir(mode=0o700)
     (tmp_path / "gossipd" / f"127.0.0.1_{port}.sock").touch()  # no socket
     script = f'GOSSIPD_SOCKET_DIR={tmp_path}/gossipd exec "$@"'
-    node = spawn(LoudNode, port, prefix=("sh", "-c", script, "sh"))
+    node = spawn(HeadlessNode, port, prefix=("sh", "-c", script, "sh"))
     (event,) = node.wait_event("control_unavailable")
     assert event["level"] == "warning"
     assert node.stop() == 0
 
 
 def test_commands_from_a_file_have_comments_and_say_which_line_failed(spawn: Spawn, tmp_path: Path) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], "--name", "web 7"))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "web 7"))
     lines = "# for the night\nstate 4  # digits\n\nnonsense\r\ntags note='a # b'\n"
     for where in (node.address, "web 7", str(node.port)):
         ended = fork_server.run([*GOSSIPD, "call", "--socket", where], lines, env=environment(tmp_path))
@@ -354,7 +354,7 @@ def test_commands_from_a_file_have_comments_and_say_which_line_failed(spawn: Spa
 def test_a_shell_on_a_running_node_as_its_own(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer
 ) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], *settings(pull__pull_timeout_s=1), state=3))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=1), state=3))
     shell, other = terminal("attach", node.address), terminal("attach", "--socket", str(_socket(node)))
     for one in (shell, other):
         one.wait(lambda one=one: one.prompt() == "")
@@ -378,7 +378,7 @@ def test_a_shell_on_a_running_node_as_its_own(
     shell.wait_line(rf" {node.address} --> 4 \| 1 member")
     # Ctrl-C ends the wait for a command, not the shell; the node sees the command through.
     shell.type(f"join {silent.address}\r")
-    wait_until(lambda: silent.callers > 0, "a call")
+    wait_until(lambda: silent.connection_count > 0, "a call")
     shell.type(CTRL_C)
     shell.wait_line(r"(\^C)?interrupted")
     other.wait_line(".*" + re.escape(f" {silent.address} can't be joined: it doesn't answer") + ".*")
@@ -394,7 +394,7 @@ def test_a_shell_on_a_running_node_as_its_own(
     other.wait_line(f".* {node.address} has gone away; this shell waits for it, and Ctrl-D leaves")
     other.type("state\r")
     other.wait_line(f"no answer: {node.address} has gone away")
-    node = _ready(spawn(LoudNode, node.port, state=5))
+    node = _ready(spawn(HeadlessNode, node.port, state=5))
     other.wait_line(f".* {node.address} is back")
     other.type("state\r")
     other.wait_line(f"{node.address} --> 5")
@@ -409,7 +409,7 @@ def test_a_shell_on_a_running_node_as_its_own(
 def test_watch_opens_at_a_terminal_and_leads_back_to_the_login_shell(
     spawn: Spawn, terminal: Callable[..., Terminal], before: list[str]
 ) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], "--name", "watched"))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "watched"))
     view = terminal(*before, "watch", "watched", "--socket", node.address)
     view.wait_line(r".* by health \| filter watched")
     view.wait_line(rf">watched +{node.address} .*")
@@ -421,18 +421,18 @@ def test_watch_opens_at_a_terminal_and_leads_back_to_the_login_shell(
 def test_a_shell_follows_a_node_that_gets_another_name(
     spawn: Spawn, terminal: Callable[..., Terminal]
 ) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0], *settings(node__name="old")))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(node__name="old")))
     shell = terminal("attach", "old")
     shell.wait(lambda: shell.prompt() == "")
     assert node.stop() == 0
-    node = _ready(spawn(LoudNode, node.port, *settings(node__name="new")))
+    node = _ready(spawn(HeadlessNode, node.port, *settings(node__name="new")))
     shell.wait_line(".* old is back")
     shell.type("state\r")
     shell.wait_line("new> state")
 
 
 def test_ctrl_z_leads_to_the_login_shell_and_fg_back(spawn: Spawn, tmp_path: Path) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0]))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     login = Terminal(tmp_path, ["bash", "--norc", "--noprofile", "-i"])
     try:
         login.type(f"{shlex.join(GOSSIPD)} attach {node.address}\r")
@@ -447,7 +447,9 @@ def test_ctrl_z_leads_to_the_login_shell_and_fg_back(spawn: Spawn, tmp_path: Pat
         login.type("\x1a")
         login.wait(lambda: sum("Stopped" in line for line in login.lines()) == 2)
         login.type("fg\r")
-        login.wait(lambda: not login.is_owners_turn())  # Ctrl-C would throw away what bash hasn't read yet
+        login.wait(
+            lambda: not login.is_child_in_foreground()
+        )  # Ctrl-C would throw away what bash hasn't read yet
         login.wait(lambda: not login.modes()[3] & termios.ECHO)  # or the next keys would be shown twice
         login.type("\x03")
         login.wait_line("no longer tracing .*")
@@ -456,7 +458,7 @@ def test_ctrl_z_leads_to_the_login_shell_and_fg_back(spawn: Spawn, tmp_path: Pat
 
 
 def test_stop_in_an_attached_shell_stops_the_node(spawn: Spawn, terminal: Callable[..., Terminal]) -> None:
-    node = _ready(spawn(LoudNode, free_ports(1)[0]))
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     shell = terminal("attach", node.address)
     shell.wait(lambda: shell.prompt() == "")
     shell.type("stop\ry\r")  # it asks first

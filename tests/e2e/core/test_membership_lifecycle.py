@@ -10,7 +10,7 @@ import pytest
 from tests.support.processes import (
     HOST,
     Event,
-    LoudNode,
+    HeadlessNode,
     Node,
     Peer,
     Spawn,
@@ -90,7 +90,7 @@ def _seconds_to_quit(node: Node) -> float:
 def test_a_seeds_node_that_never_replies_is_a_member_like_any_other(spawn: Spawn) -> None:
     peer = Peer()
     try:
-        node = spawn(LoudNode, free_ports(1)[0], "--join", peer.address)
+        node = spawn(HeadlessNode, free_ports(1)[0], "--join", peer.address)
         [added] = node.wait_event("member_added", member=peer.address)
         assert (added["state"], added["source"]) == (4, "join")
         node.wait_event("pull_finished", 3, peer=peer.address)

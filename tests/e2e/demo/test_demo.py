@@ -24,10 +24,10 @@ from gossip.config.loader import load_settings
 from gossip.core.events import Event, MemberBlacklisted, OwnStateSet, StrikeGiven
 from gossip.core.wire.address import Address
 from gossip.demo import command as demo_module
-from gossip.demo.command import _free_places, keep_changing
-from gossip.demo.lie_monitor import Witness
-from gossip.net.server import listening_socket
-from tests.support.daemons import Start
+from gossip.demo.command import _choose_free_ports, change_states_forever
+from gossip.demo.lie_monitor import LieMonitor
+from gossip.net.server import open_listening_socket
+from tests.support.daemons import StartDaemon
 from tests.support.peers import free_addresses, until
 from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, free_ports, wait_until
 from tests.support.terminal.emulator import Terminal
@@ -120,14 +120,14 @@ def test_a_demo_takes_the_next_free_ports(monkeypatch: pytest.MonkeyPatch) -> No
     defaults = load_settings(sets=[f"node.listen={first}"])  # the user's own node may need the real default
     monkeypatch.setattr("gossip.demo.command.Settings", lambda: defaults)
     with contextlib.ExitStack() as stack:
-        stack.enter_context(listening_socket(first.host, first.port + 1, 1))
-        chosen = dict(_free_places(defaults, 3))
+        stack.enter_context(open_listening_socket(first.host, first.port + 1, 1))
+        chosen = dict(_choose_free_ports(defaults, 3))
         found = Address.parse(chosen["node.listen"])
         assert found.host == first.host and found.port > first.port + 1
         for port in range(found.port, found.port + 3):
-            listening_socket(found.host, port, 1).close()
+            open_listening_socket(found.host, port, 1).close()
         load_settings(sets=[f"{name}={value}" for name, value in chosen.items()])  # what `doctor` reads
-    assert not _free_places(load_settings(sets=["node.listen=127.0.0.1:7001", "http.listen=:7101"]), 3)
+    assert not _choose_free_ports(load_settings(sets=["node.listen=127.0.0.1:7001", "http.listen=:7101"]), 3)
 
 
 def test_a_demo_catches_its_liar(terminal: Open) -> None:
@@ -161,11 +161,11 @@ def test_a_node_that_is_away_is_not_seen_lying() -> None:
         Mock(address=address, watch=watchers.append, members=list, status=Mock())
         for address in free_addresses(2)
     )
-    witness = Witness([here], [away], hearsay=True)
+    witness = LieMonitor([here], [away], hearsay=True)
     watchers[0](MemberBlacklisted(away.address, "refused", 1.0))
-    assert witness.line().endswith("seen lying: nobody")
+    assert witness.format_summary().endswith("seen lying: nobody")
     watchers[0](StrikeGiven(away.address, "rejected_lines", 1))
-    assert witness.line().endswith(f"seen lying: {away.address} by 1 of 1")
+    assert witness.format_summary().endswith(f"seen lying: {away.address} by 1 of 1")
 
 
 def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> None:
@@ -194,7 +194,7 @@ class Patient(Flag):
 
 
 def test_the_others_change_to_another_digit_and_leave_the_readers_change_time_to_spread(
-    start: Start, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reader, other = (start(address) for address in free_addresses(2))
     changes: list[tuple[int, int]] = []
@@ -207,7 +207,7 @@ def test_the_others_change_to_another_digit_and_leave_the_readers_change_time_to
     with monkeypatch.context() as patched:
         patched.setattr(Patient, "waits", [], raising=False)
         patched.setattr(demo_module, "Flag", Patient)
-        changing = gevent.spawn(keep_changing, reader.daemon, [other.daemon], 5.0, Random(1))
+        changing = gevent.spawn(change_states_forever, reader.daemon, [other.daemon], 5.0, Random(1))
         until(lambda: len(Patient.waits) == 1, "the first wait")
         reader.daemon.set_state(7)
         until(lambda: len(Patient.waits) == 2, "another one, as long as the first")
@@ -216,7 +216,7 @@ def test_the_others_change_to_another_digit_and_leave_the_readers_change_time_to
         until(lambda: len(changes) == 1, "the first change")
         gevent.kill(changing)
 
-    hasty = gevent.spawn(keep_changing, reader.daemon, [other.daemon], 0.001, Random(1))
+    hasty = gevent.spawn(change_states_forever, reader.daemon, [other.daemon], 0.001, Random(1))
     until(lambda: len(changes) > 100, "a hundred changes")
     gevent.kill(hasty)
     assert all(before != after for before, after in changes)
@@ -292,7 +292,7 @@ def test_ctrl_c_while_it_stops_ends_without_a_traceback(terminal: Open) -> None:
     with contextlib.closing(Peer(silent=True)) as peer:
         (port,) = free_ports(1)
         shell = terminal(*GOSSIPD, "--listen", f"{HOST}:{port}", "--join", peer.address)
-        shell.wait(lambda: shell.prompt() == "" and peer.callers > 0)
+        shell.wait(lambda: shell.prompt() == "" and peer.connection_count > 0)
         shell.type(CTRL_D)
         shell.wait(lambda: _is_frozen_in_its_stop(shell, port))
         shell.type(CTRL_C)
@@ -325,7 +325,7 @@ def test_a_closed_terminal_stops_the_node_in_order(terminal: Open, tmp_path: Pat
     wait_until(lambda: log.exists() and "listener_started" in log.read_text(), "the start")
     if not args:
         shell.wait(lambda: shell.prompt() == "")
-    assert shell.vanish() == 0
+    assert shell.hang_up_and_wait() == 0
     last = log.read_text().splitlines()[-1]
     assert '"event":"node_stopped"' in last
     assert '"exit_status":0' in last
@@ -386,10 +386,12 @@ def test_a_node_in_the_background_has_no_shell_but_tells_how_to_open_one(termina
     assert shlex.split(told)[1:] == [*GOSSIPD[1:], "attach", address]
     shell.type(f"{shlex.join([*GOSSIPD, 'call', 'state', '--socket', address])}\r")
     shell.wait_line(f"{address} --> 0")  # the terminal has not stopped it
-    shell.wait(shell.is_owners_turn)
+    shell.wait(shell.is_child_in_foreground)
     shell.type("fg\r")
-    shell.wait(lambda: not shell.is_owners_turn())  # bash shows the command before it gives it the terminal
+    shell.wait(
+        lambda: not shell.is_child_in_foreground()
+    )  # bash shows the command before it gives it the terminal
     shell.type(CTRL_C)
-    shell.wait(shell.is_owners_turn)
+    shell.wait(shell.is_child_in_foreground)
     shell.type("exit\r")
     assert shell.wait_exit() == 0

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from gossip.cli.main import main
-from gossip.deploy.inventory import _settings_for, listing, way_to
-from gossip.deploy.roll import chosen, in_order, obstacle
+from gossip.deploy.inventory import _ssh_config_for, build_inventory, ssh_destination
+from gossip.deploy.roll import find_blocker, order_by_rack, select_members
 from gossip.discovery.members import Member
-from tests.support.processes import GOSSIPD, LoudNode, Spawn, free_ports
+from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, free_ports
 from tests.support.terminal.emulator import Terminal
 
 PATH = os.environ["PATH"]
@@ -37,18 +37,18 @@ def names(members: list[Member]) -> str:
 def test_neighbours_are_far_from_each_other_in_an_order_that_stays() -> None:
     racks = {"web-1": "a", "web-2": "a", "web-3": "a", "web-10": "b", "web-11": "b", "web-12": "c"}
     group = [member(name, rack=rack) for name, rack in racks.items()]
-    order = in_order(group)
+    order = order_by_rack(group)
     assert names(order) == "web-1 web-10 web-2 web-12 web-11 web-3"
-    assert order == in_order(group[::-1])
+    assert order == order_by_rack(group[::-1])
     two_of_a = [member(name, rack=rack) for name, rack in {"a1": "a", "a2": "a", "b": "b", "c": "c"}.items()]
-    assert names(in_order(two_of_a)) == "a1 b c a2"  # three at once are of three racks
-    assert names(in_order([member("web-10"), member("web-9"), member("db")])) == "db web-9 web-10"
+    assert names(order_by_rack(two_of_a)) == "a1 b c a2"  # three at once are of three racks
+    assert names(order_by_rack([member("web-10"), member("web-9"), member("db")])) == "db web-9 web-10"
 
 
 def test_who_shares_a_name_is_called_by_its_address() -> None:
     twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001") for at in (1, 2)]
-    assert names(chosen(twins, ["web-1"])) == "[fd00::1]:5001 [fd00::2]:5001"
-    assert chosen(twins, ["[fd00::2]:5001"]) == twins[1:]
+    assert names(select_members(twins, ["web-1"])) == "[fd00::1]:5001 [fd00::2]:5001"
+    assert select_members(twins, ["[fd00::2]:5001"]) == twins[1:]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_who_shares_a_name_is_called_by_its_address() -> None:
 )
 def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> None:
     everybody = [member("web-1", role="web"), member("web-2", role="web", zone="b"), member("db", role="db")]
-    assert names(chosen(everybody, words.split())) == found
+    assert names(select_members(everybody, words.split())) == found
 
 
 @pytest.mark.parametrize(
@@ -85,18 +85,18 @@ def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> No
 )
 def test_no_machine_is_taken_out_while_others_are_missing(others: list[Member], why: str) -> None:
     first = member("web-1", "shop fails: x")  # the command may mend that
-    found = obstacle([first, *others], [first])
+    found = find_blocker([first, *others], [first])
     assert found.startswith(why) and bool(found) == bool(why)
 
 
 def test_a_whole_group_at_once_leaves_nobody() -> None:
     both = [member("web-1"), member("web-2")]
-    assert obstacle(both, both) == "nobody else of the group would be in use"
+    assert find_blocker(both, both) == "nobody else of the group would be in use"
 
 
 def test_no_member_can_tell_ansible_what_to_run() -> None:
     liar = member("evil", ansible_ssh_common_args="-oProxyCommand=x", note="{{ lookup('pipe', 'x') }}")
-    listed = listing([liar], {liar.id: "ada@evil"})
+    listed = build_inventory([liar], {liar.id: "ada@evil"})
     assert listed["_meta"]["hostvars"] == {
         "evil": {
             "ansible_host": "evil",
@@ -111,7 +111,7 @@ def test_no_member_can_tell_ansible_what_to_run() -> None:
 def test_ansible_calls_machines_as_people_do_if_it_can() -> None:
     called = {"Web-1": "web-1", "db.lan": "node-b", "x.lan": "node-c", "X.lan": "node-d", "a b": "node-e"}
     members = [replace(member(name), hostname=hostname) for name, hostname in called.items()]
-    listed = listing(members, dict.fromkeys([each.id for each in members], "h"))
+    listed = build_inventory(members, dict.fromkeys([each.id for each in members], "h"))
     assert listed["all"]["hosts"] == ["Web-1", "db.lan", "node-c", "node-d", "node-e"]
 
 
@@ -124,19 +124,22 @@ def test_a_shared_connection_in_the_settings_of_ssh_names_no_machine(
     (tmp_path / "ssh").write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} -F {tmp_path}/config "$@"\n')
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{PATH}")
-    _settings_for.cache_clear()
+    _ssh_config_for.cache_clear()
     try:
         web_1, web_2 = member("Web-1"), member("web-2")
-        assert [way_to(each, "ada@x") for each in (web_1, web_2)] == [f"ada@{web_1.host}", "ada@web-2"]
+        assert [ssh_destination(each, "ada@x") for each in (web_1, web_2)] == [
+            f"ada@{web_1.host}",
+            "ada@web-2",
+        ]
     finally:
-        _settings_for.cache_clear()
+        _ssh_config_for.cache_clear()
 
 
 # Nodes on this machine, where no ssh is needed.
 
 
 @pytest.fixture
-def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[LoudNode]]:
+def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[HeadlessNode]]:
     """Three members whose service is well while there is the file `up`: with `late`, for one more check."""
     (tmp_path / "up").touch()
     ports = free_ports(3)
@@ -144,21 +147,21 @@ def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     check = "test -e up || { echo is down; exit 1; }; test ! -e late || rm -f up late"
     options += ["--set", f"checks.shop=exec:/bin/sh -c 'cd {tmp_path}; {check}'"]
     nodes = [
-        spawn(LoudNode, port, "--name", f"web-{number}", *options) for number, port in enumerate(ports, 1)
+        spawn(HeadlessNode, port, "--name", f"web-{number}", *options) for number, port in enumerate(ports, 1)
     ]
     for node in nodes:
         node.wait_event("member_added", 2)
     yield nodes
 
 
-def ill(node: LoudNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]:
+def ill(node: HeadlessNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]:
     capfd.readouterr()
     assert main(["members", "--json", "--socket", node.address]) == 0
     return {row["name"]: row["ill"] for row in json.loads(capfd.readouterr().out)}
 
 
 def test_a_broken_release_stays_at_one_machine(
-    webs: list[LoudNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    webs: list[HeadlessNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--well-s=0.1"]
     assert main([*roll, "--settle-s=2", "--", f"echo restart; touch {tmp_path}/late"]) == 1
@@ -212,7 +215,7 @@ exec "$@"
 
 
 def test_one_password_is_enough_and_ctrl_c_leaves_no_machine_half_done(
-    webs: list[LoudNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    webs: list[HeadlessNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "bin").mkdir()
     for name, text in {"ssh": SSH, "sudo": SUDO, "id": "#!/bin/sh\necho 1000\n"}.items():

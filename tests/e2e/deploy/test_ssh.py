@@ -17,11 +17,11 @@ from unittest.mock import Mock
 import pytest
 
 from gossip.cli.main import main
-from gossip.deploy import InstallError, bootstrap, install_command
-from gossip.deploy.fleet import Board, Fleet
-from gossip.deploy.host_list import Machine, read_table
-from gossip.deploy.install_command import Crew
-from gossip.deploy.ssh import Ask, Question, Remote, Unanswered
+from gossip.deploy import DeployError, bootstrap, install_command
+from gossip.deploy.fleet import Fleet, ProgressBoard
+from gossip.deploy.host_list import HostSpec, parse_host_list
+from gossip.deploy.install_command import RemoteInstaller
+from gossip.deploy.ssh import BootstrapSession, LoginPrompt, PromptHandler, UnansweredPromptError
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
 from tests.support.terminal.emulator import Terminal
@@ -29,7 +29,7 @@ from tests.support.terminal.emulator import Terminal
 PATH = os.environ["PATH"]
 
 
-def nobody(question: Question, tried: Sequence[str]) -> str:
+def nobody(question: LoginPrompt, tried: Sequence[str]) -> str:
     raise AssertionError(f"nobody should be asked: {question.text}")
 
 
@@ -37,12 +37,14 @@ def nobody(question: Question, tried: Sequence[str]) -> str:
 
 
 @pytest.fixture
-def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Remote]]:
+def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., BootstrapSession]]:
     """Connects to a machine with this login shell, and with these programs instead of its own."""
-    made: list[Remote] = []
+    made: list[BootstrapSession] = []
     monkeypatch.setenv("SSH_CONNECTION", "192.0.2.1 50000 192.0.2.7 22")
 
-    def connect(shell: str, ask: Ask = nobody, path: str = PATH, **programs: str) -> Remote:
+    def connect(
+        shell: str, ask: PromptHandler = nobody, path: str = PATH, **programs: str
+    ) -> BootstrapSession:
         ssh = f"""for last; do :; done
             printf "Welcome. It is not allowed to enter"
             PATH={tmp_path}/there:{path} exec {shell} -c "$last"
@@ -55,7 +57,7 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[
             (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
             (tmp_path / name).chmod(0o755)
         monkeypatch.setenv("PATH", f"{tmp_path}/here:{PATH}")
-        made.append(Remote("web-1", ask, is_patient=False))
+        made.append(BootstrapSession("web-1", ask, use_long_timeout=False))
         return made[-1]
 
     yield connect
@@ -64,17 +66,17 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[
 
 
 @pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh", "zsh", "fish", "tcsh", "csh", "ksh"])
-def test_any_login_shell_will_do(shell: str, tmp_path: Path, there: Callable[..., Remote]) -> None:
+def test_any_login_shell_will_do(shell: str, tmp_path: Path, there: Callable[..., BootstrapSession]) -> None:
     if shutil.which(shell.split()[0]) is None:
         pytest.skip(f"{shell} is missing")
     remote = there(shell, id="echo 0")
-    assert remote.hello() and remote.facts.ip == "192.0.2.7"
+    assert remote.handshake() and remote.facts.ip == "192.0.2.7"
     # Everybody on a machine can read a command line.
     program = "import sys\nprint(sys.argv[1:])\nprint('https:' in open('/proc/self/cmdline').read())\n"
     (tmp_path / "gossipd.py").write_text(program)
-    remote.use(str(tmp_path))
+    remote.use_program(str(tmp_path))
     said: list[str] = []
-    remote.run(["--set=notify.urls=https://chat/secret"], "", said.append)
+    remote.run_program(["--set=notify.urls=https://chat/secret"], "", said.append)
     assert said == ["['--set=notify.urls=https://chat/secret']", "False"]
 
 
@@ -88,25 +90,25 @@ done
 echo "sudo: 2 incorrect password attempts"; exit 1"""
 
 
-def test_a_wrong_password_of_sudo_is_asked_for_again(there: Callable[..., Remote]) -> None:
+def test_a_wrong_password_of_sudo_is_asked_for_again(there: Callable[..., BootstrapSession]) -> None:
     asked: list[tuple[str, list[str]]] = []
 
-    def answer(question: Question, tried: Sequence[str]) -> str:
+    def answer(question: LoginPrompt, tried: Sequence[str]) -> str:
         asked.append((question.text.splitlines()[0], [*tried]))
         return "right" if tried else "wrong"
 
-    assert there("sh", answer, id="echo 1000", sudo=SUDO).hello()
+    assert there("sh", answer, id="echo 1000", sudo=SUDO).handshake()
     assert asked == [
         ("This password is tried on each machine whose sudo asks for it.", []),
         ("Sorry, try again.", ["wrong"]),
     ]
-    with pytest.raises(InstallError, match=r"^sudo: 2 incorrect password attempts$"):
-        there("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).hello()
+    with pytest.raises(DeployError, match=r"^sudo: 2 incorrect password attempts$"):
+        there("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).handshake()
 
 
-def test_a_machine_without_python_says_so(there: Callable[..., Remote]) -> None:
-    with pytest.raises(InstallError, match=r"^there is no Python 3\.11 or later, such as Debian 12 has$"):
-        there("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').hello()
+def test_a_machine_without_python_says_so(there: Callable[..., BootstrapSession]) -> None:
+    with pytest.raises(DeployError, match=r"^there is no Python 3\.11 or later, such as Debian 12 has$"):
+        there("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
 
 
 @pytest.mark.parametrize(
@@ -126,8 +128,8 @@ def test_ssh_gets_a_port_and_an_ip_as_it_wants_them(
     (tmp_path / "ssh").write_text('#!/bin/sh\necho "${*%% sh -c*}"; exit 1\n')
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{PATH}")
-    with pytest.raises(InstallError, match=f" -oConnectTimeout=10 {re.escape(told)}$"):
-        Remote(where, nobody, is_patient=False).hello()
+    with pytest.raises(DeployError, match=f" -oConnectTimeout=10 {re.escape(told)}$"):
+        BootstrapSession(where, nobody, use_long_timeout=False).handshake()
 
 
 # Questions, with a real sshd for this user.
@@ -223,9 +225,9 @@ def test_without_a_terminal_it_says_what_ssh_asks(ways: Path) -> None:
 
 
 def test_a_key_that_nobody_can_open_leaves_the_next_one(ways: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def unanswered(question: Question, tried: Sequence[str]) -> str:
+    def unanswered(question: LoginPrompt, tried: Sequence[str]) -> str:
         asked.append(question.text)
-        raise Unanswered("nobody is here")
+        raise UnansweredPromptError("nobody is here")
 
     asked: list[str] = []
     config = (ways / "ssh_config").read_text()
@@ -233,9 +235,9 @@ def test_a_key_that_nobody_can_open_leaves_the_next_one(ways: Path, monkeypatch:
         f"StrictHostKeyChecking accept-new\n{config}    IdentityFile {ways}/key\n"
     )
     monkeypatch.setenv("PATH", f"{ways}:{PATH}")
-    remote = Remote("web-1", unanswered, is_patient=False)
+    remote = BootstrapSession("web-1", unanswered, use_long_timeout=False)
     try:
-        assert remote.hello()
+        assert remote.handshake()
         assert "Enter passphrase" in asked[0]
     finally:
         remote.close()
@@ -252,14 +254,14 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
 
     def reach(fleet: Fleet, name: str, where: str) -> Mock:
         facts = Mock(runs=where != "new", programs={"/": "1"}, ip="192.0.2.7", known_as="")
-        run = Mock(side_effect=InstallError("not ready: x"))
+        run = Mock(side_effect=DeployError("not ready: x"))
         return Mock(run=run, facts=facts, report={"has_begun": has_begun, "end": ""})
 
     told: list[tuple[str, str]] = []
-    monkeypatch.setattr(Board, "tell", lambda board, name, text: told.append((name, text)))
-    monkeypatch.setattr(Fleet, "reach", reach)
-    monkeypatch.setattr(install_command, "version", lambda suffix: "1")
-    assert Crew([Machine(where) for where in ("web-1", "web-2", "new")], lambda *_: []).run() == 1
+    monkeypatch.setattr(ProgressBoard, "update", lambda board, name, text: told.append((name, text)))
+    monkeypatch.setattr(Fleet, "connect", reach)
+    monkeypatch.setattr(install_command, "program_fingerprint", lambda suffix: "1")
+    assert RemoteInstaller([HostSpec(where) for where in ("web-1", "web-2", "new")], lambda *_: []).run() == 1
     *said, advice = capsys.readouterr().out.splitlines()
     assert advice.startswith("3 of 3 failed")
     ended = sorted(line.split("  ")[-1] for line in said)
@@ -279,12 +281,12 @@ def test_each_option_arrives_at_the_machine(
     """The help names them all, so none can be forgotten. Files of this machine are read here."""
     told: list[str] = []
 
-    class Recorder(Crew):
+    class Recorder(RemoteInstaller):
         def run(self) -> int:
-            told[:] = self._words(self._machines[0], Mock(ip="192.0.2.7"), [])
+            told[:] = self._build_args(self._hosts[0], Mock(ip="192.0.2.7"), [])
             return 0
 
-    monkeypatch.setattr(install_command, "Crew", Recorder)
+    monkeypatch.setattr(install_command, "RemoteInstaller", Recorder)
     with pytest.raises(SystemExit):
         main([command, "--help"])
     options = re.findall(r"^  (--[\w-]+)( [A-Z])?", capsys.readouterr().out, re.MULTILINE)
@@ -324,9 +326,9 @@ def test_an_empty_table_is_not_this_machine(
 def test_a_table_is_read_as_it_was_meant_or_refused(line: str, args: list[str] | str) -> None:
     if isinstance(args, str):
         with pytest.raises(ValueError, match=f"^line 1: .*{args}"):
-            read_table([line])
+            parse_host_list([line])
     else:
-        assert read_table([line]) == [Machine("a", tuple(args))]
+        assert parse_host_list([line]) == [HostSpec("a", tuple(args))]
 
 
 # What runs there first.
@@ -340,10 +342,10 @@ def test_a_program_is_unpacked_where_programs_may_run(monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(os, "statvfs", statvfs)
     monkeypatch.setattr(os, "access", lambda *_: True)
-    assert bootstrap.space() == "/var/lib"
-    monkeypatch.setattr(bootstrap, "SPACES", ("/var/tmp", "/opt"))
+    assert bootstrap.choose_staging_dir() == "/var/lib"
+    monkeypatch.setattr(bootstrap, "STAGING_DIRS", ("/var/tmp", "/opt"))
     with pytest.raises(SystemExit, match="read-only, or noexec"):
-        bootstrap.space()
+        bootstrap.choose_staging_dir()
 
 
 @pytest.mark.skipif(shutil.which("apt-get") is None, reason="needs Debian")
@@ -403,5 +405,5 @@ def test_a_machine_behind_a_tunnel_is_known_by_its_own_address(monkeypatch: pyte
             return "192.0.2.7", 50000
 
     monkeypatch.setattr(socket, "socket", lambda *_: Way())
-    assert bootstrap.reached_at("127.0.0.1 50000 127.0.0.1 22") == "192.0.2.7"
-    assert bootstrap.reached_at("192.0.2.1 50000 192.0.2.8 22") == "192.0.2.8"
+    assert bootstrap.reachable_ip("127.0.0.1 50000 127.0.0.1 22") == "192.0.2.7"
+    assert bootstrap.reachable_ip("192.0.2.1 50000 192.0.2.8 22") == "192.0.2.8"

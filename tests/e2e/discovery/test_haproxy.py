@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from gossip.agent.services import open_dns
 from gossip.core.settings import DnsSettings, Settings
-from tests.support.daemons import Start
+from tests.support.daemons import StartDaemon
 from tests.support.doc_samples import shipped
 from tests.support.peers import ON_LOOPBACK, free_addresses, until
 from tests.support.processes import DEADLINE_S, HOST, free_ports
@@ -70,7 +70,7 @@ def served_by(port: int) -> str:
         return str(error)
 
 
-def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: Start) -> None:
+def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemon) -> None:
     first, second, third = free_addresses(3)
     dns_port, port, one, other = free_ports(4)
     node = start(first, tags={"role": "web", "http": str(one)})

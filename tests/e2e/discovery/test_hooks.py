@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from gossip.core.wire.address import Address
-from gossip.core.wire.signing import encoded, signed
-from gossip.net.queries import NoAnswer, ask
+from gossip.core.wire.signing import encode_base64, sign_line
+from gossip.net.queries import QueryError, send_query
 from gossip.net.signatures import Ed25519
-from tests.support.processes import LoudNode, Node, Spawn, free_ports, settings
+from tests.support.processes import HeadlessNode, Node, Spawn, free_ports, settings
 
 HOOKS = [
     "user:deploy=cat",
@@ -27,9 +27,9 @@ def question_as(sender: str, to: str) -> bytes:
     """Return a question that seems to come from `sender`, signed with a key that nobody knows."""
     signatures = Ed25519()
     secret = signatures.new_secret()
-    key = encoded(signatures.key_of(secret))
+    key = encode_base64(signatures.public_key(secret))
     line = f"#question {sender} {int(1000 * time.time())} who {to} - {key}"
-    return signed(line.encode("ascii"), "", secret, signatures)
+    return sign_line(line.encode("ascii"), "", secret, signatures)
 
 
 def test_events_reach_all_and_questions_are_answered_by_all(spawn: Spawn, tmp_path: Path) -> None:
@@ -49,8 +49,8 @@ def test_events_reach_all_and_questions_are_answered_by_all(spawn: Spawn, tmp_pa
         node.wait_event("hook_finished", 2, on="member-join")
 
     for sender in (nodes[1].address, f"127.0.0.1:{free_ports(1)[0]}"):
-        with pytest.raises(NoAnswer, match="it refused the question"):
-            ask(Address.parse(nodes[0].address), question_as(sender, nodes[0].address), 20.0, None)
+        with pytest.raises(QueryError, match="it refused the question"):
+            send_query(Address.parse(nodes[0].address), question_as(sender, nodes[0].address), 20.0, None)
 
     assert nodes[0].ask("event deploy v 42") == ["sent deploy to all members"]
     for node in nodes:
@@ -79,9 +79,9 @@ LOOK = "ulimit -n; ls /proc/$$/fd; grep SigIgn /proc/$$/status; echo $GOSSIPD_ME
 def test_a_program_gets_what_a_shell_would_give_it_in_any_locale(spawn: Spawn) -> None:
     first, second = free_ports(2)
     hook = settings(hooks__run=json.dumps([f"member-join=sh -c '{LOOK}'"]))
-    node = spawn(LoudNode, first, *hook, prefix=[*ASCII, "sh", "-c", SHELL, "sh"])
+    node = spawn(HeadlessNode, first, *hook, prefix=[*ASCII, "sh", "-c", SHELL, "sh"])
     node.wait_event("control_opened")
-    spawn(LoudNode, second, "--join", node.address, "--name", "東京")
+    spawn(HeadlessNode, second, "--join", node.address, "--name", "東京")
     (ran,) = node.wait_event("hook_finished")
     *limit_and_descriptors, _, ignored, name = re.split(r"\\[nt]", ran["output"])
     assert (limit_and_descriptors, name) == (["900", "0", "1", "2"], r"\u6771\u4eac")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts import switch
-from tests.support.hosts.network import HostsError, Network, network, why_not
+from tests.support.hosts.network import HostNetwork, HostsError, create_network, find_skip_reason
 from tests.support.processes import ROOT, wait_until
 
 _TWO = """
@@ -25,14 +25,14 @@ with network() as lan:
 
 
 @pytest.fixture
-def lan() -> Iterator[Network]:
-    if reason := why_not():
+def lan() -> Iterator[HostNetwork]:
+    if reason := find_skip_reason():
         pytest.skip(reason)
-    with network() as made:
+    with create_network() as made:
         yield made
 
 
-def test_nothing_runs_on_after_a_test_was_killed(lan: Network) -> None:
+def test_nothing_runs_on_after_a_test_was_killed(lan: HostNetwork) -> None:
     killed = subprocess.Popen(
         [sys.executable, "-c", _TWO], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     )
@@ -52,7 +52,7 @@ def is_running(pid: int) -> bool:
     return state != "Z"
 
 
-def test_a_fault_hits_only_whom_it_should(lan: Network) -> None:
+def test_a_fault_hits_only_whom_it_should(lan: HostNetwork) -> None:
     one, other, third = lan.add(3)
     page = f"http://{other.ip}:8080/healthz"
     other.run(other, "--set", f"http.listen={other.ip}:8080")
@@ -65,8 +65,8 @@ def test_a_fault_hits_only_whom_it_should(lan: Network) -> None:
 
 def test_who_can_make_no_hosts_learns_why(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(switch, "_HOLD", "echo no such right >&2")
-    with pytest.raises(HostsError, match="no such right"), network():
+    with pytest.raises(HostsError, match="no such right"), create_network():
         pass
     monkeypatch.setattr(switch, "_PROGRAMS", ("sh", "no-nft"))
-    with pytest.raises(HostsError, match="need no-nft"), network():
+    with pytest.raises(HostsError, match="need no-nft"), create_network():
         pass

@@ -17,14 +17,14 @@ from typing import Any
 
 import pytest
 
-from gossip.config.secret_file import new_secret, written
-from gossip.core.membership.table import Table
+from gossip.config.secret_file import format_secrets, generate_secret
+from gossip.core.membership.table import MemberTable
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import PARTS, pull_line
-from gossip.core.wire.record import say
-from gossip.load.clients import KINDS, PULLING
-from gossip.load.replies import NOTHING_HELD, Checker, next_pull
+from gossip.core.wire.messages import BUCKETS, encode_pull
+from gossip.core.wire.record import sign_record
+from gossip.load.clients import CLIENT_KINDS, PULLING_CLIENTS
+from gossip.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
 from tests.support import peers
 from tests.support.core.harness import ED, secret_of
 from tests.support.processes import (
@@ -33,7 +33,7 @@ from tests.support.processes import (
     HOST,
     ROOT,
     RUNTIME,
-    LoudNode,
+    HeadlessNode,
     answers,
     free_ports,
     starting,
@@ -41,7 +41,7 @@ from tests.support.processes import (
 )
 
 LOAD = [*GOSSIPD, "load"]
-WORD = say(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
+WORD = sign_record(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
 MIX = "honest=50,ask=20,pull=20,never_read=2,slow=2,rubbish=4,flood=2"
 TABLE = b"127.0.0.1:5001,1795400821,8\n127.0.0.1:5002,1795400818,2\n"
 
@@ -156,13 +156,13 @@ class FakeNode:
 def test_every_honest_pull_of_a_mixed_load_is_answered_whole(tmp_path: Path) -> None:
     port = free_ports(1)[0]
     with starting(tmp_path) as start:
-        node = start(LoudNode, port)
+        node = start(HeadlessNode, port)
         wait_until(lambda: answers(port), node.log)
         status, told = run_load(node.address, "--clients", "300", "--pulls", "3000", "--mix", MIX)
         assert told["errors"] == {}
         assert (status, told["pulls"], told["failed"]) == (0, 3000, 0)
-        assert sum(told["connections"][kind] for kind in PULLING) == 3000
-        assert set(told["connections"]) == set(KINDS)
+        assert sum(told["connections"][kind] for kind in PULLING_CLIENTS) == 3000
+        assert set(told["connections"]) == set(CLIENT_KINDS)
         assert all(told["connections"].values())
         assert told["server"]["pid"] == node.popen.pid
         latency = told["latency_ms"]
@@ -205,21 +205,23 @@ def test_a_node_of_its_own_that_cannot_start_is_one_line() -> None:
     ],
 )
 def test_a_table_that_is_not_whole_fails(answer: bytes, reason: str) -> None:
-    checker = Checker()
+    checker = ReplyChecker()
     for whole in (WORD.line + b"\n", b"#same\n", TABLE):
-        assert checker.problem(whole) is None
-    assert checker.problem(answer) == reason
-    assert checker.known == TABLE
+        assert checker.find_problem(whole) is None
+    assert checker.find_problem(answer) == reason
+    assert checker.last_valid == TABLE
 
 
 def test_a_client_that_pulls_names_what_it_holds() -> None:
-    table = Table(WORD)
+    table = MemberTable(WORD)
     table.put(Entry(Address(HOST, 5002), 1795400818, 2), None, "test")
-    answer = b"\n".join([table.own.line, *table.lines_of({*range(PARTS)}), b"#suspect 127.0.0.1:5002\n"])
-    held = next_pull(NOTHING_HELD, answer)
-    assert held == pull_line(table.digests)
-    assert next_pull(held, b"#cluster prod\n#same\n") == held
-    assert next_pull(held, answer) == NOTHING_HELD
+    answer = b"\n".join(
+        [table.local_record.line, *table.encode_buckets({*range(BUCKETS)}), b"#suspect 127.0.0.1:5002\n"]
+    )
+    held = next_pull_request(EMPTY_DIGEST_PULL, answer)
+    assert held == encode_pull(table.digests)
+    assert next_pull_request(held, b"#cluster prod\n#same\n") == held
+    assert next_pull_request(held, answer) == EMPTY_DIGEST_PULL
 
 
 def test_a_target_that_truncates_now_and_then_is_found_out() -> None:
@@ -232,9 +234,9 @@ def test_a_target_that_truncates_now_and_then_is_found_out() -> None:
 def test_clients_with_the_secret_pull_from_a_closed_node_and_others_do_not(tmp_path: Path) -> None:
     secret, other = tmp_path / "cluster.secret", tmp_path / "other.secret"
     for file in (secret, other):
-        file.write_text(written([new_secret()]))
+        file.write_text(format_secrets([generate_secret()]))
     with starting(tmp_path) as start:
-        node = start(LoudNode, free_ports(1)[0], "--secret", str(secret))
+        node = start(HeadlessNode, free_ports(1)[0], "--secret", str(secret))
         node.wait_event("listener_started")
         few = (node.address, "--clients", "6", "--pulls", "12", "--mix", "honest=1,ask=1,pull=1")
         status, told = run_load(*few, "--secret", str(secret))
@@ -250,7 +252,7 @@ def test_clients_with_the_secret_pull_from_a_closed_node_and_others_do_not(tmp_p
 
 def test_a_table_of_several_tls_records_is_read_to_its_end(tmp_path: Path) -> None:
     secret = tmp_path / "cluster.secret"
-    secret.write_text(written([new_secret()]))
+    secret.write_text(format_secrets([generate_secret()]))
     few = ("--spawn", "--members", "1500", "--clients", "5", "--pulls", "5")
     status, told = run_load(*few, "--secret", str(secret))
     assert (status, told["pulls"], told["errors"]) == (0, 5, {})
@@ -305,13 +307,13 @@ def test_an_interruption_ends_it_with_the_summary_so_far() -> None:
 def test_a_node_that_hangs_counts_as_an_error_when_the_user_has_enough() -> None:
     hanging: list[socket.socket] = []
 
-    def behave(conn: socket.socket, peer: peers.Peer) -> None:
-        if len(peer.callers) > 100:
+    def behave(conn: socket.socket, peer: peers.FakePeer) -> None:
+        if len(peer.client_ips) > 100:
             hanging.append(conn)
             peer.hold()
         conn.sendall(TABLE)
 
-    with peers.Peer(behave) as node:
+    with peers.FakePeer(behave) as node:
         long = ("--duration-s", "600", "--timeout-s", "600")
         load = start_load(str(node.address), "--clients", "5", *long, "--json")
         try:

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from gossip.load.clients import PULLING
-from gossip.load.options import parse_mix, shares
+from gossip.load.clients import PULLING_CLIENTS
+from gossip.load.options import distribute_clients, parse_mix
 from tests.e2e.load.test_load import TABLE, FakeNode
 from tests.support.processes import (
     DEADLINE_S,
     HOST,
     ROOT,
-    LoudNode,
+    HeadlessNode,
     answers,
     free_ports,
     starting,
@@ -71,7 +71,7 @@ def test_a_master_and_two_workers_run_the_clients_that_load_would(tmp_path: Path
         """Return how many pulls the master has heard of, once there are some of each kind."""
         rows = csv.DictReader(stats.read_text().splitlines() if stats.exists() else ())
         counts = [int(row["Request Count"] or 0) for row in rows if row["Type"] == "pull"]
-        return sum(counts) if len(counts) == len(PULLING) else 0
+        return sum(counts) if len(counts) == len(PULLING_CLIENTS) else 0
 
     master = (
         "--master",
@@ -89,16 +89,16 @@ def test_a_master_and_two_workers_run_the_clients_that_load_would(tmp_path: Path
     one.mkdir()
     two.mkdir()
     with starting(tmp_path) as start, locust(one, *worker) as first, locust(two, *worker) as second:
-        node = start(LoudNode, port)
+        node = start(HeadlessNode, port)
         wait_until(lambda: answers(port), node.log)
         status, told = measure(tmp_path, node.address, reported, *master, "--users", "20", "--mix", MIX)
         assert (status, first.wait(DEADLINE_S), second.wait(DEADLINE_S)) == (0, 0, 0)
     log = (tmp_path / "err").read_text()
     assert "to 2 ready workers" in log
     spawned = json.loads(re.findall(r"All users spawned: (\{.*\})", log)[0])
-    assert {kind: count for kind, count in spawned.items() if count} == shares(parse_mix(MIX), 20)
+    assert {kind: count for kind, count in spawned.items() if count} == distribute_clients(parse_mix(MIX), 20)
     assert sorted((each["method"], each["name"]) for each in told) == [
-        ("pull", kind) for kind in sorted(PULLING)
+        ("pull", kind) for kind in sorted(PULLING_CLIENTS)
     ]
     for each in told:
         assert each["num_requests"] > each["num_failures"] == 0

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip.cli.doctor import Finding, Running, examine
+from gossip.cli.doctor import Finding, RunningNode, examine
 from gossip.cli.main import main
 from gossip.config.loader import load_settings
-from tests.support.log.failing_collector import collecting
+from tests.support.log.failing_collector import running_collector
 from tests.support.peers import free_addresses
 from tests.support.processes import Process, Spawn, free_ports, settings, wait_until
 
@@ -20,7 +20,7 @@ def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
 ) -> None:
     monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    with collecting(*["401"] * 100_000) as collector:
+    with running_collector(*["401"] * 100_000) as collector:
         own = settings(
             node__listen=address,
             log__sinks=collector.url,
@@ -65,10 +65,10 @@ def test_the_doctor_names_them(tmp_path: Path) -> None:
     )
 
     def found(**failing: str) -> Finding:
-        findings = examine(own, Running(1, [], failing_sinks=failing))
-        return next(finding for finding in findings if finding.about == "log")
+        findings = examine(own, RunningNode(1, [], failing_sinks=failing))
+        return next(finding for finding in findings if finding.topic == "log")
 
-    assert found().verdict == "ok"
-    assert "wait in the spool" in found(collector="refused").do
-    assert "are lost" in found(**{"file:log": "the disk is full"}).do
+    assert found().severity == "ok"
+    assert "wait in the spool" in found(collector="refused").remedy
+    assert "are lost" in found(**{"file:log": "the disk is full"}).remedy
     assert found(collector="refused")[:3] == ("mend", "log", "collector takes no events: refused")

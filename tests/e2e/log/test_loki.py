@@ -17,7 +17,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.log.logger import EventLog
-from tests.support.log.recording_sink import Lines
+from tests.support.log.recording_sink import RecordingSink
 from tests.support.processes import ROOT
 
 LOGCLI = shutil.which("logcli") or shutil.which("logcli", path="/usr/local/bin")
@@ -27,8 +27,8 @@ HAPPENED = (
     ev.MemberAdded(DB, 3, 1, ev.FIRST_HAND),
     ev.MemberBlacklisted(DB, "timeout", 10.0),
     ev.MemberBlacklisted(WEB, "left", 10.0),
-    ev.MemberForgiven(DB, 4, 60.0),
-    ev.MemberUnsteady(DB, 3),
+    ev.MemberRejoined(DB, 4, 60.0),
+    ev.MemberFlapping(DB, 3),
     ev.StateChanged(WEB, 0, 7, 1, ev.FIRST_HAND),
 )
 
@@ -57,9 +57,9 @@ def panels() -> Mapping[str, str]:
 @cache
 def log() -> bytes:
     """Return what a node with names writes."""
-    lines = Lines()
+    lines = RecordingSink()
     node = EventLog(lines, "info").bind(str(OWN))
-    node.call_by_name(OWN, {DB: "db-1", WEB: "web-1", OWN: "own"}.__getitem__)
+    node.set_name_lookup(OWN, {DB: "db-1", WEB: "web-1", OWN: "own"}.__getitem__)
     for event in HAPPENED:
         node.emit(event)
     return b"".join(lines.lines)

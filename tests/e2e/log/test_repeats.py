@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
-from tests.support.processes import HOST, LoudNode, free_ports, settings, starting
+from tests.support.processes import HOST, HeadlessNode, free_ports, settings, starting
 
 CALLS = 40
 
@@ -29,7 +29,7 @@ def ask_for_a_stream(hello: bytes, port: int) -> None:
 
 def test_a_flood_of_refused_callers_takes_a_few_lines_and_every_one_is_counted(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
-        node = start(LoudNode, free_ports(1)[0], *settings(log__repeat_window_s=3600))
+        node = start(HeadlessNode, free_ports(1)[0], *settings(log__repeat_window_s=3600))
         node.wait_event("listener_started")
         for _ in range(CALLS):
             ask_for_a_stream(b"#stream nonsense", node.port)

@@ -9,7 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.log.collectors import Rsyslogd, as_lines, every_event, numbers, send_all, shipping
+from tests.support.log.collectors import (
+    Rsyslogd,
+    as_lines,
+    event_numbers,
+    sample_events,
+    send_all,
+    shipping_logs,
+)
 from tests.support.peers import until
 
 EVENTS = 50_000
@@ -19,31 +26,31 @@ EVENTS = 50_000
 def rsyslogd(tmp_path: Path) -> Iterator[Rsyslogd]:
     one = Rsyslogd(tmp_path)
     yield one
-    one.end()
+    one.stop()
 
 
 def test_fifty_thousand_events_reach_one_that_is_killed_and_stopped_meanwhile(
     rsyslogd: Rsyslogd, tmp_path: Path
 ) -> None:
-    with shipping() as start:
+    with shipping_logs() as start:
         ship = start(tmp_path / "spool", f"syslog+tcp://127.0.0.1:{rsyslogd.port}", batch_max_events=500)
         rsyslogd.start()
-        ship.say(EVENTS // 2)
+        ship.emit_numbered(EVENTS // 2)
         rsyslogd.wait_for_more(200_000)
-        rsyslogd.end(signal.SIGKILL)
+        rsyslogd.stop(signal.SIGKILL)
         assert 0 < len(rsyslogd.lines()) < EVENTS // 2
-        ship.say(EVENTS // 4)
-        until(lambda: ship.of("shipping_failed"), "the failure")
+        ship.emit_numbered(EVENTS // 4)
+        until(lambda: ship.reports_named("shipping_failed"), "the failure")
         rsyslogd.start()
         rsyslogd.wait_for_more(200_000)
-        rsyslogd.end(signal.SIGTERM)
-        ship.say(EVENTS // 4)
+        rsyslogd.stop(signal.SIGTERM)
+        ship.emit_numbered(EVENTS // 4)
         rsyslogd.start()
-        until(lambda: ship.outlet.shippers()[0].lag_events == 0, "all of them shipped")
-        (view,) = ship.outlet.shippers()
-    assert (view.sent, view.dropped, view.refused, ship.outlet.dropped) == (EVENTS, 0, 0, 0)
+        until(lambda: ship.router.shipper_views()[0].lag_events == 0, "all of them shipped")
+        (view,) = ship.router.shipper_views()
+    assert (view.sent, view.dropped, view.refused, ship.router.dropped) == (EVENTS, 0, 0, 0)
     # The one that was killed may have left half a line, on which the next one went on.
-    received = numbers([line[line.rindex(b'{"ts"') :] for line in rsyslogd.lines()])
+    received = event_numbers([line[line.rindex(b'{"ts"') :] for line in rsyslogd.lines()])
     assert set(received) == set(range(EVENTS))
     assert len(received) < 1.2 * EVENTS  # what was sent again is not everything
 
@@ -51,13 +58,13 @@ def test_fifty_thousand_events_reach_one_that_is_killed_and_stopped_meanwhile(
 def test_a_message_arrives_as_it_was_written_over_tcp_and_udp(rsyslogd: Rsyslogd, tmp_path: Path) -> None:
     hostile = 'quote " percent %s <34>1 brackets ]] \r\n\0 é 😀'
     rsyslogd.start()
-    with shipping() as start:
+    with shipping_logs() as start:
         tcp = start(tmp_path / "tcp", f"syslog+tcp://127.0.0.1:{rsyslogd.port}")
-        tcp.say(1, text=hostile)
-        tcp.say(1, text="x" * 100_000)
-        until(lambda: tcp.outlet.shippers()[0].sent == 2, "both over TCP")  # so that it listens
+        tcp.emit_numbered(1, text=hostile)
+        tcp.emit_numbered(1, text="x" * 100_000)
+        until(lambda: tcp.router.shipper_views()[0].sent == 2, "both over TCP")  # so that it listens
         udp = start(tmp_path / "udp", f"syslog+udp://127.0.0.1:{rsyslogd.port}?facility=local3&app=gossipd")
-        udp.say(1, text=hostile)
+        udp.emit_numbered(1, text=hostile)
         until(lambda: len(rsyslogd.lines()) == 3, "the third over UDP")
     texts = [json.loads(line)["previous"] for line in rsyslogd.lines()]
     assert texts == [hostile, "x" * 100_000, hostile]
@@ -65,10 +72,10 @@ def test_a_message_arrives_as_it_was_written_over_tcp_and_udp(rsyslogd: Rsyslogd
 
 def test_each_event_arrives_once_as_it_was_however_long(rsyslogd: Rsyslogd, tmp_path: Path) -> None:
     """By itself, rsyslogd loses what follows an event of more than 200,000 bytes."""
-    events = every_event()
+    events = sample_events()
     assert max(map(len, as_lines(events))) > 200_000
     rsyslogd.start()
-    with shipping() as start:
+    with shipping_logs() as start:
         send_all(start(tmp_path / "spool", f"syslog+tcp://127.0.0.1:{rsyslogd.port}"), events)
         until(lambda: len(rsyslogd.lines()) == len(events), "all written")
     assert [json.loads(line) for line in rsyslogd.lines()] == events

@@ -6,8 +6,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from tests.support.log.failing_collector import Collector, collecting
-from tests.support.processes import LoudNode, Process, free_ports, settings, starting, wait_until
+from tests.support.log.failing_collector import FailingCollector, running_collector
+from tests.support.processes import HeadlessNode, Process, free_ports, settings, starting, wait_until
 
 
 def spooled(folder: Path) -> list[str]:
@@ -16,13 +16,13 @@ def spooled(folder: Path) -> list[str]:
     return data[: data.rfind(b"\n") + 1].decode("ascii").splitlines()
 
 
-def has_all(collector: Collector, lines: list[str]) -> bool:
-    return set(lines) <= {json.dumps(event, separators=(",", ":")) for event in collector.taken}
+def has_all(collector: FailingCollector, lines: list[str]) -> bool:
+    return set(lines) <= {json.dumps(event, separators=(",", ":")) for event in collector.accepted}
 
 
 def test_what_arrived_from_a_full_disk_is_not_called_lost_after_a_kill(disk: Path, tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    with collecting() as collector, starting(tmp_path) as start:
+    with running_collector() as collector, starting(tmp_path) as start:
         options = settings(
             gossip__interval_s=0.02,
             log__level="debug",
@@ -31,29 +31,31 @@ def test_what_arrived_from_a_full_disk_is_not_called_lost_after_a_kill(disk: Pat
             log__spool_dir=disk / "spool",
             node__join=f"127.0.0.1:{port + 1}",
         )
-        node = start(LoudNode, port, *options)
-        wait_until(lambda: len(collector.taken) > 20, "events")
-        taken = len(collector.taken)
+        node = start(HeadlessNode, port, *options)
+        wait_until(lambda: len(collector.accepted) > 20, "events")
+        taken = len(collector.accepted)
         with (disk / "fill").open("wb", buffering=0) as file:
 
             def has_more_of_a_full_disk() -> bool:
                 with suppress(OSError):
                     while file.write(bytes(4096)):
                         pass
-                return len(collector.taken) > taken + 30
+                return len(collector.accepted) > taken + 30
 
             wait_until(has_more_of_a_full_disk, "events from a full disk")
             node.kill()
         (disk / "fill").unlink()
-        node = start(LoudNode, port, *options)
-        wait_until(lambda: any(event["id"].endswith("/9") for event in collector.taken[taken:]), "new events")
+        node = start(HeadlessNode, port, *options)
+        wait_until(
+            lambda: any(event["id"].endswith("/9") for event in collector.accepted[taken:]), "new events"
+        )
         assert node.stop() == 0
-    assert [event for event in collector.taken if event["event"] == "spool_dropped"] == []
+    assert [event for event in collector.accepted if event["event"] == "spool_dropped"] == []
 
 
 def test_a_killed_node_ships_the_rest_after_its_next_start(tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    with collecting("half", "500", "reset") as collector, starting(tmp_path) as start:
+    with running_collector("half", "500", "reset") as collector, starting(tmp_path) as start:
         options = settings(
             gossip__interval_s=0.02,
             log__level="debug",
@@ -66,8 +68,8 @@ def test_a_killed_node_ships_the_rest_after_its_next_start(tmp_path: Path) -> No
             node__data_dir=tmp_path / "data",
         )
         folder = tmp_path / "data" / f"127.0.0.1_{port}.spool"
-        node = start(LoudNode, port, *options)
-        wait_until(lambda: len(collector.taken) > 20, "events")
+        node = start(HeadlessNode, port, *options)
+        wait_until(lambda: len(collector.accepted) > 20, "events")
         other = start(Process, *settings(log__sinks=collector.url, log__spool_dir=folder))
         assert other.wait_exit() == 1 and "another process ships from it" in other.stderr
         collector.faults = ["500", "closed"] * 500
@@ -77,9 +79,9 @@ def test_a_killed_node_ships_the_rest_after_its_next_start(tmp_path: Path) -> No
         assert not has_all(collector, spooled(folder))
         collector.faults = []
         kept = spooled(folder)
-        node = start(LoudNode, port, *options)
+        node = start(HeadlessNode, port, *options)
         wait_until(lambda: has_all(collector, kept), "all that the spool had")
         assert node.stop() == 0
         wait_until(lambda: has_all(collector, spooled(folder)), "the end, too")
-        assert collector.taken[-1]["event"] == "node_stopped"
+        assert collector.accepted[-1]["event"] == "node_stopped"
     assert not node.stdout  # with sinks, "" is nowhere else

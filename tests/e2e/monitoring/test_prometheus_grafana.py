@@ -18,15 +18,15 @@ import pytest
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from gossip.monitoring.metrics import Counters, registry_of
+from gossip.monitoring.metrics import EventMetrics, build_registry
 from tests.support.doc_samples import sample
-from tests.support.fake_node import FakeConsole
-from tests.support.metrics import FakeShipping, sources_of
+from tests.support.fake_node import FakeNodeApi
+from tests.support.metrics import FakeShipping, make_state_metrics
 from tests.support.processes import (
     DEADLINE_S,
     HOST,
     ROOT,
-    LoudNode,
+    HeadlessNode,
     free_ports,
     settings,
     starting,
@@ -48,7 +48,9 @@ needs_prometheus = pytest.mark.skipif(
 
 def exposed() -> set[str]:
     """Return the names that a node's samples have; a label's values make no difference."""
-    text = generate_latest(registry_of(Counters(), sources_of(FakeConsole(), FakeShipping()))).decode()
+    text = generate_latest(
+        build_registry(EventMetrics(), make_state_metrics(FakeNodeApi(), FakeShipping()))
+    ).decode()
     return {sample.name for family in text_string_to_metric_families(text) for sample in family.samples}
 
 
@@ -104,7 +106,7 @@ def test_the_dashboard_can_be_imported_anywhere() -> None:
 
 
 def test_every_metric_explains_itself_and_the_page_names_no_other() -> None:
-    registry = registry_of(Counters(), sources_of(FakeConsole(), FakeShipping()))
+    registry = build_registry(EventMetrics(), make_state_metrics(FakeNodeApi(), FakeShipping()))
     families = list(text_string_to_metric_families(generate_latest(registry).decode()))
     assert [family.name for family in families if len(family.documentation.split()) < 3] == []
     names = {f"{family.name}_total" if family.type == "counter" else family.name for family in families}
@@ -160,7 +162,7 @@ def test_promtool_finds_nothing_wrong(args: tuple[str, ...]) -> None:
 
 @needs_promtool
 def test_promtool_finds_nothing_wrong_with_what_a_node_exposes() -> None:
-    text = generate_latest(registry_of(Counters(), sources_of(FakeConsole(), FakeShipping())))
+    text = generate_latest(build_registry(EventMetrics(), make_state_metrics(FakeNodeApi(), FakeShipping())))
     done = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, timeout=60)
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
@@ -237,9 +239,9 @@ def test_a_real_prometheus_scrapes_two_nodes_answers_every_query_and_drops_the_d
     first, second, one, other, here, there = free_ports(6)
     with starting(tmp_path) as start, prometheus(tmp_path, one, other) as server:
         own = settings(http__listen=f":{one}", tags__metrics=here, tags__role="db", suspicion__refused_s=0)
-        start(LoudNode, first, "--set", "node.name=a", *own)
+        start(HeadlessNode, first, "--set", "node.name=a", *own)
         own = settings(http__listen=f":{other}", tags__metrics=there)
-        peer = start(LoudNode, second, "--set", "node.name=b", "--join", f"{HOST}:{first}", *own)
+        peer = start(HeadlessNode, second, "--set", "node.name=b", "--join", f"{HOST}:{first}", *own)
         log = tmp_path / "prometheus.log"
         wait_until(
             lambda: server.value('sum(gossipd_members{status="ok"})') == 4,

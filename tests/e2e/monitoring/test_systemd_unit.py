@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from gossip.alerts.incidents import Incident
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.config.sinks import parse_sink
 from gossip.core.wire.address import Address
-from tests.conftest import Tell
+from tests.conftest import ReportFigure
 from tests.support import fork_server
-from tests.support.processes import GOSSIPD, ROOT, LoudNode, free_ports, settings, starting
+from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, free_ports, settings, starting
 
 UNIT = ROOT / "config" / "gossipd.service"
 EXPOSURE_MAX = 1.5  # as systemd-analyze counts it: 0 is a wall, 10 nothing at all
@@ -50,7 +50,7 @@ def test_systemd_finds_nothing_wrong(tmp_path: Path) -> None:
 
 
 @needs_systemd
-def test_it_is_hardly_exposed(tmp_path: Path, tell_figure: Tell) -> None:
+def test_it_is_hardly_exposed(tmp_path: Path, tell_figure: ReportFigure) -> None:
     done = analyze("security", "--offline=true", "--no-pager", str(here(tmp_path)))
     if "unrecognized option" in done.stderr:
         pytest.skip("systemd is older than 250, and cannot tell of a file")
@@ -84,8 +84,8 @@ def test_it_is_restarted_unless_its_settings_are_wrong_and_has_time_to_stop() ->
 
 
 def test_a_crash_is_mended_before_people_hear_of_it() -> None:
-    crash = Incident(Address("10.0.0.1", 5001), "", is_silent=False, began=0.0, since=0.0, noticed=0.0)
-    assert crash.news_at > int(values("RestartSec")[0]) + 5, "to start and to join takes a while, too"
+    crash = Incident(Address("10.0.0.1", 5001), "", is_silent=False, began_at=0.0, since=0.0, detected_at=0.0)
+    assert crash.alert_at > int(values("RestartSec")[0]) + 5, "to start and to join takes a while, too"
 
 
 def test_a_stop_spares_what_a_hook_has_left_running_and_hooks_can_list_interfaces() -> None:
@@ -117,8 +117,8 @@ def test_it_runs_where_memory_cannot_be_both_written_and_executed(tmp_path: Path
     with starting(tmp_path) as start:
         http = settings(http__listen=f":{free_ports(1)[0]}")
         secret = tmp_path / "cluster.secret"
-        secret.write_text(written([new_secret()]), "utf-8")
+        secret.write_text(format_secrets([generate_secret()]), "utf-8")
         by_tls = ("--secret", str(secret)) if has_secret else ()
-        node = start(LoudNode, free_ports(1)[0], *http, *by_tls, prefix=denying)
+        node = start(HeadlessNode, free_ports(1)[0], *http, *by_tls, prefix=denying)
         node.wait_event("http_opened")
         assert node.stop() == 0

@@ -15,9 +15,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from gossip.control.sockets import connect
 from tests.support import fork_server
-from tests.support.control_socket import Client
-from tests.support.hosts.network import Host, network, why_not
-from tests.support.processes import GOSSIPD, HOST, PATIENT, LoudNode, fetch, free_ports, starting, wait_until
+from tests.support.control_socket import RawControlClient
+from tests.support.hosts.network import Host, create_network, find_skip_reason
+from tests.support.processes import (
+    GOSSIPD,
+    HOST,
+    LONG_TIMEOUTS,
+    HeadlessNode,
+    fetch,
+    free_ports,
+    starting,
+    wait_until,
+)
 
 HOSTS = 4
 
@@ -67,11 +76,11 @@ def test_only_the_secret_or_a_pass_opens_a_cluster(tmp_path: Path) -> None:
     ports = free_ports(5)
     with starting(tmp_path) as start:
 
-        def join(port: int, *args: str) -> LoudNode:
-            node: LoudNode = start(LoudNode, port, "--join", f"{HOST}:{ports[0]}", *args)
+        def join(port: int, *args: str) -> HeadlessNode:
+            node: HeadlessNode = start(HeadlessNode, port, "--join", f"{HOST}:{ports[0]}", *args)
             return node
 
-        first = start(LoudNode, ports[0], "--secret", str(secret), "--set", "tls.handshake_timeout_s=1")
+        first = start(HeadlessNode, ports[0], "--secret", str(secret), "--set", "tls.handshake_timeout_s=1")
         first.wait_event("listener_started")
         guest = join(ports[1], "--secret", str(here))
         guest.wait_event("member_added", member=first.address)
@@ -81,7 +90,7 @@ def test_only_the_secret_or_a_pass_opens_a_cluster(tmp_path: Path) -> None:
         (failed, *_) = stranger.wait_event("join_failed", reason="tls_other_secret")
         assert failed["detail"].startswith("another secret: ")
         stranger.wait_event("control_opened")
-        said = Client(connect(Path(stranger.events("control_opened")[0]["socket"])))
+        said = RawControlClient(connect(Path(stranger.events("control_opened")[0]["socket"])))
         (line,) = said.run(f"pull {first.address}")["lines"]
         said.close()
         assert f"{first.address} failed: tls_other_secret: another secret: " in line
@@ -102,18 +111,20 @@ def test_only_the_secret_or_a_pass_opens_a_cluster(tmp_path: Path) -> None:
 
 def reloaded(host: Host) -> list[str]:
     wait_until(host.control.exists, "its control socket")  # opens last
-    return host.ask("reload")
+    return host.run_command("reload")
 
 
 def test_a_secret_is_replaced_while_all_nodes_run_and_nobody_is_suspected(tmp_path: Path) -> None:
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     secret = printed(tmp_path, "cluster.secret", "secret")
-    with network() as lan:
+    with create_network() as lan:
         hosts = lan.add(HOSTS)
         for host in hosts:
             shutil.copy(secret, host.home)
-            host.run(hosts[0], "--secret", secret.name, "--set", f"http.listen={host.ip}:5101", *PATIENT)
+            host.run(
+                hosts[0], "--secret", secret.name, "--set", f"http.listen={host.ip}:5101", *LONG_TIMEOUTS
+            )
         lan.wait_all_agree()
         *present, away = hosts
         away.stop()
@@ -126,11 +137,13 @@ def test_a_secret_is_replaced_while_all_nodes_run_and_nobody_is_suspected(tmp_pa
                 assert said.startswith("tls.secret: ")
         new = said.rpartition(" -> ")[2]
         lan.wait_all_agree()
-        told = lan.record.facts(of=[host.address for host in present], since=began)
-        assert not [fact for fact in told if fact.says in ("suspect", "dead")]
+        told = lan.observations.find(members=[host.address for host in present], since=began)
+        assert not [fact for fact in told if fact.status in ("suspect", "dead")]
         away.run(hosts[0], "--secret", secret.name, "--set", f"http.listen={away.ip}:5101")
         lacks = f"another secret: that node has {new}, this one has 1 ("
-        wait_until(lambda: lacks in away.fetch(f"http://{away.ip}:5101/readyz"), lan.record.told)
+        wait_until(
+            lambda: lacks in away.fetch(f"http://{away.ip}:5101/readyz"), lan.observations.format_summary
+        )
         shutil.copy(secret, away.home)
         reloaded(away)
         lan.wait_all_agree()

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.discovery.test_haproxy import HAPROXY
-from tests.support.hosts.network import why_not
-from tests.support.processes import GOSSIPD, RUNTIME, LoudNode, Spawn, settings, wait_until
-from tests.support.tls import authority
+from tests.support.hosts.network import find_skip_reason
+from tests.support.processes import GOSSIPD, RUNTIME, HeadlessNode, Spawn, settings, wait_until
+from tests.support.tls import named_ca
 
 SITE = "localhost"
 # `log` writes into a socket; %[…] are HAProxy's.
@@ -45,11 +45,11 @@ def test_a_message_a_check_and_a_log_reach_a_site_by_https(
 ) -> None:
     if HAPROXY is None:
         pytest.skip("haproxy is missing; on Debian: apt-get install haproxy")
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     pem, ca, config = (tmp_path / name for name in ("site.pem", "ca.pem", "haproxy.cfg"))
-    authority("Ours").cert_pem.write_to_path(ca)
-    authority("Ours").issue_cert(SITE).private_key_and_cert_chain_pem.write_to_path(pem)
+    named_ca("Ours").cert_pem.write_to_path(ca)
+    named_ca("Ours").issue_cert(SITE).private_key_and_cert_chain_pem.write_to_path(pem)
     monkeypatch.setenv("SSL_CERT_FILE", str(ca))
     log = Path(RUNTIME.name) / "haproxy.log"
     config.write_text(CONFIG.format(log=log, pem=pem, site=SITE))
@@ -58,8 +58,8 @@ def test_a_message_a_check_and_a_log_reach_a_site_by_https(
         heard.bind(str(log))
         heard.setblocking(False)
         alone = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child")
-        node: LoudNode = spawn(
-            LoudNode,
+        node: HeadlessNode = spawn(
+            HeadlessNode,
             5001,
             *settings(checks__web=f"https://{SITE}/health", health__every_s=0.5),
             *settings(log__sinks=f"https://{SITE}/logs", log__spool_dir=tmp_path / "spool"),

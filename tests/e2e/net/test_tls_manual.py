@@ -10,7 +10,7 @@ from pathlib import Path
 from gossip.core.settings import TlsSettings
 from tests.e2e.test_doc_commands import part
 from tests.support.doc_sessions import needs
-from tests.support.tls import HOST, standard
+from tests.support.tls import HOST, stdlib_context
 
 
 @needs("openssl")
@@ -24,7 +24,7 @@ def test_what_python_3_13_demands_is_in_the_certificates(tmp_path: Path) -> None
     }
     settings = TlsSettings(**files)
     answering, calling = (
-        standard(settings, each) for each in (ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH)
+        stdlib_context(settings, each) for each in (ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH)
     )
     for context in (answering, calling):
         context.verify_flags |= ssl.VERIFY_X509_STRICT

@@ -10,38 +10,38 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from gossip.control.sockets import connect
-from tests.support.control_socket import Client
-from tests.support.metrics import samples_of
+from tests.support.control_socket import RawControlClient
+from tests.support.metrics import parse_samples
 from tests.support.processes import (
     DEADLINE_S,
     HOST,
-    LoudNode,
+    HeadlessNode,
     fetch,
     free_ports,
     settings,
     starting,
     wait_until,
 )
-from tests.support.tls import written
+from tests.support.tls import write_tls_files
 
 NODES = 5
 
 
-def run(node: LoudNode, command: str) -> None:
+def run(node: HeadlessNode, command: str) -> None:
     """Let a node do what `gossipd.py call` would ask of it."""
     node.wait_event("control_opened")
-    client = Client(connect(node.home / f"{node.port}.sock"))
+    client = RawControlClient(connect(node.home / f"{node.port}.sock"))
     assert client.run(command)["ok"]
     client.close()
 
 
-def all_run(nodes: Sequence[LoudNode], command: str) -> None:
+def all_run(nodes: Sequence[HeadlessNode], command: str) -> None:
     """Let each node do so."""
     for node in nodes:
         run(node, command)
 
 
-def have_pulled(callers: Sequence[LoudNode], peers: Sequence[LoudNode], since: str) -> bool:
+def have_pulled(callers: Sequence[HeadlessNode], peers: Sequence[HeadlessNode], since: str) -> bool:
     """Tell whether each of the callers has pulled from each of the peers since then."""
     wanted = {peer.address for peer in peers}
     return all(
@@ -58,13 +58,13 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
     are long here, so that it is on a busy machine, too.
     """
     *ports, http = free_ports(NODES + 1)
-    files = [written(tmp_path / f"n{n}") for n in range(NODES)]
-    nodes: list[LoudNode] = []
-    past: list[LoudNode] = []
+    files = [write_tls_files(tmp_path / f"n{n}") for n in range(NODES)]
+    nodes: list[HeadlessNode] = []
+    past: list[HeadlessNode] = []
 
     with starting(tmp_path) as start:
 
-        def begin(n: int, mode: str) -> LoudNode:
+        def begin(n: int, mode: str) -> HeadlessNode:
             tls = {name: getattr(files[n], name) for name in ("cert", "key", "ca")}
             own = settings(
                 tls__mode=mode,
@@ -77,8 +77,8 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
                 node__data_dir=tmp_path / f"n{n}",
                 http__listen="" if n else f":{http}",
             )
-            node: LoudNode = start(
-                LoudNode, ports[n], "--join", f"{HOST}:{ports[0 if n else 1]}", *own, state=n
+            node: HeadlessNode = start(
+                HeadlessNode, ports[n], "--join", f"{HOST}:{ports[0 if n else 1]}", *own, state=n
             )
             return node
 
@@ -95,7 +95,7 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
         assert b"127.0.0.1" not in fetch(ports[0])  # who speaks plain text gets no table
         nodes[0].wait_event("tls_refused", reason="tls_plain_caller", caller=HOST)
         with urllib.request.urlopen(f"http://{HOST}:{http}/metrics", timeout=DEADLINE_S) as answer:
-            found = samples_of(answer.read().decode())
+            found = parse_samples(answer.read().decode())
         assert found["gossipd_tls_certificate_expiry_timestamp_seconds"] > time.time()
         all_run(nodes, "set gossip.interval_s 0.1")
         since = max(node.wait_event("setting_changed")[-1]["ts"] for node in nodes)
@@ -111,12 +111,12 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
 
 
 def test_a_new_key_that_all_can_read_is_told_of_at_the_reload(tmp_path: Path) -> None:
-    files = written(tmp_path / "n1")
+    files = write_tls_files(tmp_path / "n1")
     tls = {f"tls__{name}": getattr(files, name) for name in ("mode", "cert", "key", "ca")}
     Path(files.key).chmod(0o600)
     with starting(tmp_path) as start:
         port = free_ports(1)[0]
-        node = start(LoudNode, port, *settings(control__socket=tmp_path / f"{port}.sock", **tls), state=1)
+        node = start(HeadlessNode, port, *settings(control__socket=tmp_path / f"{port}.sock", **tls), state=1)
         run(node, "reload")
         assert not node.events("key_exposed")
         Path(files.key).chmod(0o644)
@@ -126,7 +126,7 @@ def test_a_new_key_that_all_can_read_is_told_of_at_the_reload(tmp_path: Path) ->
 
 def test_a_node_with_a_wrong_file_does_not_start_and_says_which(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
-        node = start(LoudNode, free_ports(1)[0], *settings(tls__mode="require", tls__cert="no.pem"))
+        node = start(HeadlessNode, free_ports(1)[0], *settings(tls__mode="require", tls__cert="no.pem"))
         assert node.wait_exit() == 2
         cannot = "cannot be read (No such file or directory); expected a PEM file"
         assert node.stderr == f'gossipd: tls.cert = "no.pem": {cannot}\n'

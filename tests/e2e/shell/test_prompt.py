@@ -14,7 +14,7 @@ import pytest
 from gossip.shell import redirection
 from gossip.shell.history import open_history
 from tests.support.terminal import emulator
-from tests.support.terminal.prompt_terminal import HOST, Terminal
+from tests.support.terminal.prompt_terminal import HOST_SCRIPT, PromptTerminal
 
 CTRL_C, CTRL_D, UP = "\x03", "\x04", "\x1b[A"
 TIME = r"\d\d:\d\d:\d\d "
@@ -26,13 +26,13 @@ def history(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def terminal(history: Path) -> Iterator[Terminal]:
-    opened = Terminal(history)
+def terminal(history: Path) -> Iterator[PromptTerminal]:
+    opened = PromptTerminal(history)
     yield opened
     opened.close()
 
 
-def test_tab_completes_a_command_and_an_address(terminal: Terminal) -> None:
+def test_tab_completes_a_command_and_an_address(terminal: PromptTerminal) -> None:
     terminal.type("jo\t")
     terminal.wait_prompt("join")
     terminal.type("128\t")
@@ -44,7 +44,7 @@ def test_tab_completes_a_command_and_an_address(terminal: Terminal) -> None:
     terminal.wait_line(r" 127.0.0.1:5001 --> 3 \| 2 members \| .* \| ADVERSARIAL: replay")
 
 
-def test_history_is_kept_over_a_restart(terminal: Terminal, history: Path) -> None:
+def test_history_is_kept_over_a_restart(terminal: PromptTerminal, history: Path) -> None:
     terminal.type("state 5\r")
     terminal.wait_line("127.0.0.1:5001 --> 5")
     terminal.wait_prompt("")
@@ -53,7 +53,7 @@ def test_history_is_kept_over_a_restart(terminal: Terminal, history: Path) -> No
     terminal.type(CTRL_C + CTRL_D)
     assert terminal.wait_last_line() == "ended, stopped: True"
     assert history.stat().st_mode & 0o777 == 0o600
-    again = Terminal(history)
+    again = PromptTerminal(history)
     try:
         again.type(UP)
         again.wait_prompt("state 5")
@@ -64,7 +64,7 @@ def test_history_is_kept_over_a_restart(terminal: Terminal, history: Path) -> No
 
 
 def test_what_ends_or_endangers_a_node_is_asked_first_and_not_offered_later(
-    terminal: Terminal, history: Path
+    terminal: PromptTerminal, history: Path
 ) -> None:
     terminal.type(f"stop\r\rY\rn\rq\r{CTRL_D}")  # Enter alone is no
     terminal.wait(lambda: terminal.lines().count("not done") == 3)
@@ -80,7 +80,7 @@ def test_what_ends_or_endangers_a_node_is_asked_first_and_not_offered_later(
     assert list(opened.load_history_strings()) == ["state 5"]
 
 
-def test_news_never_tears_what_is_being_typed(terminal: Terminal) -> None:
+def test_news_never_tears_what_is_being_typed(terminal: PromptTerminal) -> None:
     terminal.emit(signal.SIGUSR2)
     typed = "the quick brown fox jumps over the lazy dog 0123456789"
     for end in range(1, len(typed) + 1):
@@ -95,7 +95,7 @@ def test_news_never_tears_what_is_being_typed(terminal: Terminal) -> None:
 
 
 @pytest.mark.parametrize("end", [CTRL_D, "quit\r"])
-def test_ctrl_c_clears_the_line_and_ctrl_d_or_quit_ends(terminal: Terminal, end: str) -> None:
+def test_ctrl_c_clears_the_line_and_ctrl_d_or_quit_ends(terminal: PromptTerminal, end: str) -> None:
     terminal.type("rubbish")
     terminal.wait_prompt("rubbish")
     terminal.type(CTRL_C)
@@ -109,7 +109,7 @@ def test_ctrl_c_clears_the_line_and_ctrl_d_or_quit_ends(terminal: Terminal, end:
 
 
 def test_a_result_goes_to_a_program_a_file_or_a_pager(tmp_path: Path) -> None:
-    opened = Terminal(tmp_path / "history", PAGER="""sh -c 'sed "s/^/paged $LESSSECURE: /"'""")
+    opened = PromptTerminal(tmp_path / "history", PAGER="""sh -c 'sed "s/^/paged $LESSSECURE: /"'""")
     try:
         opened.type("members | grep -c 127\r")
         opened.wait_line("1")
@@ -132,21 +132,21 @@ def test_a_result_goes_to_a_program_a_file_or_a_pager(tmp_path: Path) -> None:
     "command", ["members role=web", "help members", "set", "ask load", "ask load --tag role=web --json"]
 )
 def test_a_command_that_lists_something_can_be_followed_by_a_pipe(command: str) -> None:
-    assert redirection.read(f"{command} | sort > a") == (f"{command} ", "|", "sort > a")
+    assert redirection.parse_redirection(f"{command} | sort > a") == (f"{command} ", "|", "sort > a")
 
 
 def test_a_comment_behind_a_file_is_no_part_of_its_name() -> None:
-    assert redirection.read("members > all # for the night") == ("members ", ">", "all")
+    assert redirection.parse_redirection("members > all # for the night") == ("members ", ">", "all")
 
 
 @pytest.mark.parametrize("text", ["event note a", "ask say a", "set node.name a", "ask say --json -- a"])
 def test_in_what_others_get_a_pipe_is_text(text: str) -> None:
-    assert redirection.read(f"{text} | b") == (f"{text} | b", "", "")
+    assert redirection.parse_redirection(f"{text} | b") == (f"{text} | b", "", "")
 
 
 def test_what_is_typed_after_the_end_is_for_the_login_shell(tmp_path: Path) -> None:
     """Over a slow line, it comes at once with what ends the prompt."""
-    there = f'{sys.executable} {HOST} {tmp_path / "history"}; read -r next; echo "next: $next"'
+    there = f'{sys.executable} {HOST_SCRIPT} {tmp_path / "history"}; read -r next; echo "next: $next"'
     opened = emulator.Terminal(tmp_path, ["sh", "-c", there])
     try:
         opened.wait(lambda: opened.prompt() == "")
@@ -156,7 +156,7 @@ def test_what_is_typed_after_the_end_is_for_the_login_shell(tmp_path: Path) -> N
         opened.close()
 
 
-def test_over_a_slow_line_the_status_stays_when_news_comes(terminal: Terminal) -> None:
+def test_over_a_slow_line_the_status_stays_when_news_comes(terminal: PromptTerminal) -> None:
     """The terminal's answer, where the cursor is, is still on its way."""
 
     def is_low() -> bool:
@@ -164,14 +164,14 @@ def test_over_a_slow_line_the_status_stays_when_news_comes(terminal: Terminal) -
 
     terminal.type("help\r" * 3)
     terminal.wait(lambda: terminal.raw.count(b"help COMMAND explains one") == 3 and is_low())
-    late = terminal.hold_answers()
+    late = terminal.hold_cursor_reports()
     terminal.emit(signal.SIGUSR1)
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))
     terminal.wait(is_low)
     assert late
 
 
-def test_clear_clears_the_screen(terminal: Terminal) -> None:
+def test_clear_clears_the_screen(terminal: PromptTerminal) -> None:
     terminal.type("state 5\r")
     terminal.wait_line("127.0.0.1:5001 --> 5")
     terminal.type("clear\r")
@@ -179,13 +179,13 @@ def test_clear_clears_the_screen(terminal: Terminal) -> None:
     terminal.wait_prompt("")
 
 
-def test_other_greenlets_go_on_beside_the_prompt(terminal: Terminal) -> None:
+def test_other_greenlets_go_on_beside_the_prompt(terminal: PromptTerminal) -> None:
     terminal.type("tick\rhalf")
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))  # after 30 turns
     terminal.wait_prompt("half")
 
 
-def test_a_waiting_command_shows_news_and_ends_by_ctrl_c(terminal: Terminal) -> None:
+def test_a_waiting_command_shows_news_and_ends_by_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type("block-me\r")
     terminal.wait_line("waiting")
     terminal.emit(signal.SIGUSR1)
@@ -199,7 +199,7 @@ def test_a_waiting_command_shows_news_and_ends_by_ctrl_c(terminal: Terminal) -> 
 
 
 @pytest.mark.parametrize("command", ["", "block-me\r"])
-def test_another_greenlet_closes_the_prompt(terminal: Terminal, command: str) -> None:
+def test_another_greenlet_closes_the_prompt(terminal: PromptTerminal, command: str) -> None:
     terminal.type(command)
     if command:
         terminal.wait_line("waiting")
@@ -208,7 +208,7 @@ def test_another_greenlet_closes_the_prompt(terminal: Terminal, command: str) ->
 
 
 @pytest.mark.parametrize("around", [("", "", "\r"), ("\x1b[200~", "\x1b[201~", "\n")])
-def test_a_paste_runs_its_lines_in_order(terminal: Terminal, around: tuple[str, str, str]) -> None:
+def test_a_paste_runs_its_lines_in_order(terminal: PromptTerminal, around: tuple[str, str, str]) -> None:
     begin, end, newline = around
     terminal.type(begin + newline.join(["state 4", "!", "state 5", "half"]) + end)
     terminal.wait_prompt("half")
@@ -225,7 +225,7 @@ def test_a_paste_runs_its_lines_in_order(terminal: Terminal, around: tuple[str, 
     ]
 
 
-def test_ctrl_c_drops_the_rest_of_a_long_paste(terminal: Terminal) -> None:
+def test_ctrl_c_drops_the_rest_of_a_long_paste(terminal: PromptTerminal) -> None:
     terminal.type("\x1b[200~" + "state 5\n" * 5000 + "\x1b[201~")
     terminal.wait_line("127.0.0.1:5001 --> 5")
 
@@ -258,7 +258,7 @@ def test_without_a_home_no_folder_is_made_for_the_history(
 
 
 def test_a_history_that_cannot_be_kept_is_said(tmp_path: Path) -> None:
-    opened = Terminal(tmp_path)  # a directory
+    opened = PromptTerminal(tmp_path)  # a directory
     try:
         assert opened.lines()[1].startswith("can't save the history: [Errno 21] Is a directory")
         opened.type("6\r")
@@ -268,7 +268,7 @@ def test_a_history_that_cannot_be_kept_is_said(tmp_path: Path) -> None:
 
 
 def test_a_dumb_terminal_shows_what_runs_and_its_news_tears_nothing(tmp_path: Path) -> None:
-    opened = Terminal(tmp_path / "history", TERM="dumb")
+    opened = PromptTerminal(tmp_path / "history", TERM="dumb")
     try:
         opened.type("state 77\x7f")
         opened.wait_prompt("state 7")
@@ -282,19 +282,19 @@ def test_a_dumb_terminal_shows_what_runs_and_its_news_tears_nothing(tmp_path: Pa
         opened.close()
 
 
-def test_what_is_no_utf_8_is_not_run(terminal: Terminal) -> None:
+def test_what_is_no_utf_8_is_not_run(terminal: PromptTerminal) -> None:
     terminal.send("tags city=München\r".encode("latin-1"))
     terminal.wait_line("not run, because the terminal sends no UTF-8; set it to UTF-8")
     terminal.type("tags\r")
     terminal.wait_line("this node has no tags; .*")
 
 
-def test_ctrl_z_does_not_silence_a_node(terminal: Terminal) -> None:
+def test_ctrl_z_does_not_silence_a_node(terminal: PromptTerminal) -> None:
     terminal.type("\x1a")
     terminal.wait_line(f"{TIME}Ctrl-Z would silence this node; use it in an attached shell")
 
 
-def test_keys_typed_while_a_command_runs_are_shown_once(terminal: Terminal) -> None:
+def test_keys_typed_while_a_command_runs_are_shown_once(terminal: PromptTerminal) -> None:
     terminal.type("block-me\r")
     terminal.wait_line("waiting")
     terminal.type("half")
@@ -306,7 +306,7 @@ def test_keys_typed_while_a_command_runs_are_shown_once(terminal: Terminal) -> N
     assert sum("half" in line for line in terminal.lines()) == 1
 
 
-def test_news_of_whom_a_command_joins_is_left_to_its_result(terminal: Terminal) -> None:
+def test_news_of_whom_a_command_joins_is_left_to_its_result(terminal: PromptTerminal) -> None:
     terminal.type("+128.84.213.43:9876\r")
     terminal.wait_line(re.escape("128.84.213.43:9876 failed: refused; it is blacklisted"))
     terminal.wait_prompt("")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.terminal.prompt_terminal import Terminal
+from tests.support.terminal.prompt_terminal import PromptTerminal
 
 CTRL_C, CTRL_G, CTRL_Q, CTRL_R, CTRL_S = "\x03", "\x07", "\x11", "\x12", "\x13"
 ESC, TAB, UP = "\x1b", "\t", "\x1b[A"
@@ -17,21 +17,21 @@ SGR = re.compile(rb"\x1b\[([0-9;]*)m")
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
+def terminal(tmp_path: Path) -> Iterator[PromptTerminal]:
     history = tmp_path / "history"
     history.write_text(
         "".join(f"\n# then\n+{line}\n" for line in ("state 5", "members --sort age", "state 7"))
     )
-    opened = Terminal(history)
+    opened = PromptTerminal(history)
     yield opened
     opened.close()
 
 
-def _search_line(terminal: Terminal, text: str) -> None:
+def _search_line(terminal: PromptTerminal, text: str) -> None:
     terminal.wait(lambda: any(line == f"search> {text}".rstrip() for line in terminal.lines()))
 
 
-def test_ctrl_r_finds_a_line_by_a_few_letters_in_order(terminal: Terminal) -> None:
+def test_ctrl_r_finds_a_line_by_a_few_letters_in_order(terminal: PromptTerminal) -> None:
     terminal.type("s" + CTRL_R)
     _search_line(terminal, "s")
     terminal.type("e5")
@@ -44,7 +44,7 @@ def test_ctrl_r_finds_a_line_by_a_few_letters_in_order(terminal: Terminal) -> No
     terminal.wait_line("127.0.0.1:5001 --> 5")
 
 
-def test_ctrl_s_searches_too_and_ctrl_q_changes_nothing(terminal: Terminal) -> None:
+def test_ctrl_s_searches_too_and_ctrl_q_changes_nothing(terminal: PromptTerminal) -> None:
     """Elsewhere they stop and start the output."""
     terminal.type(CTRL_S)
     _search_line(terminal, "")
@@ -55,7 +55,7 @@ def test_ctrl_s_searches_too_and_ctrl_q_changes_nothing(terminal: Terminal) -> N
     terminal.wait_line(r"127.0.0.1:5001 --> \d")
 
 
-def test_a_search_is_left_with_what_was_typed_before(terminal: Terminal) -> None:
+def test_a_search_is_left_with_what_was_typed_before(terminal: PromptTerminal) -> None:
     terminal.type("jo")
     for leave in (ESC, CTRL_G, CTRL_C):
         terminal.type(CTRL_R)
@@ -67,7 +67,7 @@ def test_a_search_is_left_with_what_was_typed_before(terminal: Terminal) -> None
         assert not any("members --sort age" in line for line in terminal.lines())
 
 
-def test_tab_shows_a_menu_in_columns_and_what_each_means(terminal: Terminal) -> None:
+def test_tab_shows_a_menu_in_columns_and_what_each_means(terminal: PromptTerminal) -> None:
     terminal.type("mem" + UP)  # what began as what is typed
     terminal.wait_prompt("members --sort age")
     terminal.type(CTRL_C + TAB)
@@ -88,7 +88,7 @@ def test_tab_shows_a_menu_in_columns_and_what_each_means(terminal: Terminal) -> 
 
 @pytest.mark.parametrize("environment", [{"NO_COLOR": "1"}, {"TERM": "dumb"}])
 def test_no_colour_is_sent_to_who_wants_none(tmp_path: Path, environment: dict[str, str]) -> None:
-    opened = Terminal(tmp_path / "history", **environment)
+    opened = PromptTerminal(tmp_path / "history", **environment)
     try:
         opened.type("xyzzy\rmembers\r")
         opened.wait_line(r"no such command: xyzzy; help lists all")
@@ -102,13 +102,13 @@ def test_no_colour_is_sent_to_who_wants_none(tmp_path: Path, environment: dict[s
         opened.close()
 
 
-def _colours(terminal: Terminal) -> set[bytes]:
+def _colours(terminal: PromptTerminal) -> set[bytes]:
     """Return the colours that were sent: all but the attributes bold, dim, underlined and reverse."""
     codes = {code for sent in SGR.findall(terminal.raw) for code in sent.split(b";")}
     return codes - {b"", b"0", b"1", b"2", b"4", b"7"}
 
 
-def test_a_trace_goes_on_until_ctrl_c(terminal: Terminal) -> None:
+def test_a_trace_goes_on_until_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type("trace 128.84.213.43:9876\r")
     terminal.wait_line("tracing 128.84.213.43:9876; Ctrl-C ends it")
     terminal.emit(signal.SIGUSR1)

@@ -14,7 +14,7 @@ from tests.support.processes import (
     GOSSIPD,
     INTERVAL_S,
     QUICK,
-    LoudNode,
+    HeadlessNode,
     Node,
     Peer,
     Spawn,
@@ -24,7 +24,7 @@ from tests.support.processes import (
     wait_until,
 )
 from tests.support.terminal.emulator import Terminal
-from tests.support.terminal.user import ENTER, User
+from tests.support.terminal.user import ENTER, TerminalUser
 
 TAB, BACKSPACE = "\t", "\x7f"
 UP, DOWN, RIGHT, LEFT, HOME, END = (f"\x1b[{letter}" for letter in "ABCDHF")
@@ -35,7 +35,7 @@ LAST = 9  # the state that the session ends with, and nobody has before
 TIMES = settings(pull__pull_timeout_s=1)
 
 
-def _the_whole_session(user: User, peer: Node, liar: Node, silent: Peer) -> None:
+def _the_whole_session(user: TerminalUser, peer: Node, liar: Node, silent: Peer) -> None:
     """Go through it as a new user would; the node is alone at first, the others know each other."""
     _finds_out_what_there_is(user)
     _joins(user, peer, liar)
@@ -48,7 +48,7 @@ def _the_whole_session(user: User, peer: Node, liar: Node, silent: Peer) -> None
     _pastes(user, peer)
 
 
-def _finds_out_what_there_is(user: User) -> None:
+def _finds_out_what_there_is(user: TerminalUser) -> None:
     screen = user.screen
     screen.type(TAB)
     screen.wait_line(r" +members +(watch|status|history) .*")
@@ -60,7 +60,7 @@ def _finds_out_what_there_is(user: User) -> None:
     user.run("memebrs", r"no such command: memebrs; did you mean members\? \(help lists all\)")
 
 
-def _joins(user: User, peer: Node, liar: Node) -> None:
+def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
     user.type(f"jo{TAB}", "join")
     user.screen.type(peer.address + ENTER)
     user.screen.wait_line(rf"{peer.address} --> 4: a member")
@@ -69,20 +69,20 @@ def _joins(user: User, peer: Node, liar: Node) -> None:
     )  # whom nobody named: this is news
     for node in (peer, liar):
         node.wait_event("member_added", member=user.own)
-        user.node_did("member_added", member=node.address)
+        user.wait_for_event("member_added", member=node.address)
     # With two to choose from a Tab shows them, two more choose the second.
     user.screen.type(f"join {TAB}")
     user.screen.wait_line(rf" +{peer.address}  member, state 4, answered \ds ago")
     user.screen.type(TAB + TAB + ENTER)
     user.screen.wait_line(rf"{liar.address} --> 5: a member")
-    user.node_did("pull_finished", peer=liar.address, purpose="user")
+    user.wait_for_event("pull_finished", peer=liar.address, purpose="user")
 
 
-def _speaks_as_the_seed_does(user: User, peer: Node) -> None:
+def _speaks_as_the_seed_does(user: TerminalUser, peer: Node) -> None:
     own, screen = user.own, user.screen
     user.run("state 3", f"{own} --> 3")
     user.run("7", f"{own} --> 7")
-    user.node_did("own_state_set", 2)  # the log is written a moment later
+    user.wait_for_event("own_state_set", 2)  # the log is written a moment later
     assert [event["state"] for event in user.events("own_state_set")] == [3, 7]
     peer.wait_event("state_changed", member=own, state=7)
     user.run("?", rf"{own} --> 7", rf"{peer.address} --> 4")
@@ -96,14 +96,14 @@ def _speaks_as_the_seed_does(user: User, peer: Node) -> None:
     user.run(f"+{peer.address}", rf"{peer.address} --> 4: a member")
 
 
-def _edits_and_searches(user: User, peer: Node) -> None:
+def _edits_and_searches(user: TerminalUser, peer: Node) -> None:
     own = user.own
     user.type(f"tate 46{HOME}s{END}", "state 46")
     user.type(f"{LEFT}{BACKSPACE}", "state 6")
     user.type(f"{LEFT}{LEFT}{RIGHT}{RIGHT}{RIGHT}x{BACKSPACE}", "state 6")
     user.screen.type(ENTER)
     user.screen.wait_line(f"{own} --> 6")
-    user.node_did("own_state_set", previous=7, state=6)
+    user.wait_for_event("own_state_set", previous=7, state=6)
     user.clear()
     user.type(UP, "state 6")
     user.type(UP, f"+{peer.address}")
@@ -116,64 +116,64 @@ def _edits_and_searches(user: User, peer: Node) -> None:
     assert not user.events("own_state_set", previous=6)
     user.screen.type(ENTER)
     user.screen.wait_line(f"{own} --> 3")
-    user.node_did("own_state_set", previous=6, state=3)
+    user.wait_for_event("own_state_set", previous=6, state=3)
 
 
-def _gives_up(user: User, silent: Peer) -> None:
+def _gives_up(user: TerminalUser, silent: Peer) -> None:
     user.type("half a line", "half a line")
     user.type(CTRL_C, "")
     user.clear()
     user.screen.type(f"join {silent.address}{ENTER}")
-    wait_until(lambda: silent.callers > 0, "a call")
+    wait_until(lambda: silent.connection_count > 0, "a call")
     user.screen.type(CTRL_C)
     user.screen.wait_line("interrupted")
     user.screen.wait(lambda: user.screen.prompt() == "")
     # The node sees it through; the only one on the blacklist is what a Tab gives.
-    user.node_did("member_blacklisted", member=silent.address, reason="timeout")
+    user.wait_for_event("member_blacklisted", member=silent.address, reason="timeout")
     user.run(f"unb{TAB}{TAB}", f"{silent.address} is off the blacklist")
-    user.node_did("member_unblocked", member=silent.address)
+    user.wait_for_event("member_unblocked", member=silent.address)
 
 
-def _resizes_and_watches(user: User, peer: Node) -> None:
+def _resizes_and_watches(user: TerminalUser, peer: Node) -> None:
     screen, own = user.screen, user.own
     user.type("members", "members")  # which the history does not go on
     for rows, columns in ((24, 80), (12, 50), (ROWS, COLUMNS), (24, 80)):
         screen.resize(rows, columns)
-        user.shows(-1, rf"^ {own} --> 3 \| 3 members( \| \S+)*")
+        user.wait_for_row(-1, rf"^ {own} --> 3 \| 3 members( \| \S+)*")
         user.type("", "members")
     user.type(CTRL_C, "")
     screen.type("watch" + ENTER)
-    user.shows(-1, "^s sort .* q leave$")
-    user.shows(0, f"^{own} --> 3  3 members  round ")
+    user.wait_for_row(-1, "^s sort .* q leave$")
+    user.wait_for_row(0, f"^{own} --> 3  3 members  round ")
     peer.type(b"2\n")
-    user.shows(1, f"^{peer.address} --> 2, .s ago: .* known to have it")
-    user.node_did("state_changed", member=peer.address, state=2)
+    user.wait_for_row(1, f"^{peer.address} --> 2, .s ago: .* known to have it")
+    user.wait_for_event("state_changed", member=peer.address, state=2)
     screen.resize(12, 50)
-    user.shows(11, "^s sort ")
+    user.wait_for_row(11, "^s sort ")
     screen.resize(24, 80)
-    user.shows(23, "^s sort ")
+    user.wait_for_row(23, "^s sort ")
     screen.type("ss")
-    user.shows(16, r"^1 to 3 of 3 \| by state$")
-    user.shows(3, rf"^>?\s?{peer.address} +2 ")
+    user.wait_for_row(16, r"^1 to 3 of 3 \| by state$")
+    user.wait_for_row(3, rf"^>?\s?{peer.address} +2 ")
     screen.type("/=2" + ENTER)
-    user.shows(16, r"^1 to 1 of 1 \| by state \| filter =2$")
+    user.wait_for_row(16, r"^1 to 1 of 1 \| by state \| filter =2$")
     screen.type(ENTER)
-    user.shows(0, f"^explain {peer.address}$")
-    user.shows(1, f"^{peer.address} has been well for ")
+    user.wait_for_row(0, f"^explain {peer.address}$")
+    user.wait_for_row(1, f"^{peer.address} has been well for ")
     screen.type("qq")
     screen.wait(lambda: screen.prompt() == "")
     screen.resize(ROWS, COLUMNS)
 
 
-def _tunes(user: User) -> None:
+def _tunes(user: TerminalUser) -> None:
     user.run("set gossip.interval_s 0.1", rf"gossip\.interval_s: {INTERVAL_S} -> 0\.1")
-    user.node_did("setting_changed", setting="gossip.interval_s", value=0.1)
+    user.wait_for_event("setting_changed", setting="gossip.interval_s", value=0.1)
     user.run("set gossip.interval_s 0", r"set gossip\.interval_s=0: expected a number from .*")
     user.run("reload", rf"gossip\.interval_s: 0\.1 -> {INTERVAL_S}")
-    user.node_did("setting_changed", setting="gossip.interval_s", value=INTERVAL_S)
+    user.wait_for_event("setting_changed", setting="gossip.interval_s", value=INTERVAL_S)
 
 
-def _finds_a_liar_and_blocks_it(user: User, peer: Node, liar: Node) -> None:
+def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> None:
     screen, own, bad = user.screen, user.own, liar.address
     user.clear()
     liar.type(b"adversary forge\n")
@@ -183,7 +183,7 @@ def _finds_a_liar_and_blocks_it(user: User, peer: Node, liar: Node) -> None:
         rf"{bad} is distrusted\.",
         r"  .* said something false",
     )
-    user.node_did("own_entry_refuted", peer=bad)
+    user.wait_for_event("own_entry_refuted", peer=bad)
     # What it says, to the byte, beside what is so.
     of_peer, of_this = user.run(
         f"pull {bad} --raw",
@@ -192,7 +192,7 @@ def _finds_a_liar_and_blocks_it(user: User, peer: Node, liar: Node) -> None:
     )
     assert of_peer[1] != "2"
     assert of_this[1] != "3"
-    user.node_did("pull_finished", peer=bad, purpose="round")
+    user.wait_for_event("pull_finished", peer=bad, purpose="round")
     user.clear()
     screen.type(f"trace {bad}{ENTER}")
     screen.wait_line(rf"tracing {bad}; Ctrl-C ends it")
@@ -201,20 +201,20 @@ def _finds_a_liar_and_blocks_it(user: User, peer: Node, liar: Node) -> None:
     screen.wait_line(f"no longer tracing {bad}")
     screen.wait(lambda: screen.prompt() == "")
     user.run(f"blo{TAB}{TAB}{TAB}{TAB}", f"{bad} is blocked")
-    user.node_did("member_blocked", member=bad)
-    user.shows(-1, rf"^ {own} --> 3 \| 2 members \| 1 blocked$")
+    user.wait_for_event("member_blocked", member=bad)
+    user.wait_for_row(-1, rf"^ {own} --> 3 \| 2 members \| 1 blocked$")
     user.run("blacklist", rf"{bad} +blocked +\d+s +never \(blocked\) +0")
     assert bad not in fetch(int(own.rpartition(":")[2])).decode("ascii")
     user.run(f"unb{TAB}{TAB}", f"{bad} is off the blacklist")
-    user.node_did("member_unblocked", member=bad)
+    user.wait_for_event("member_unblocked", member=bad)
 
 
-def _pastes(user: User, peer: Node) -> None:
+def _pastes(user: TerminalUser, peer: Node) -> None:
     before = len(user.events("own_state_set"))
     digits = [*(number % 9 for number in range(49)), LAST]
     user.clear()
     user.screen.type(PASTE + "".join(f"state {digit}\n" for digit in digits) + PASTED)
-    user.node_did("own_state_set", before + len(digits))
+    user.wait_for_event("own_state_set", before + len(digits))
     assert [event["state"] for event in user.events("own_state_set")][before:] == digits
     user.screen.wait_line(f"{user.own} --> {LAST}")
     user.screen.wait(lambda: user.screen.prompt() == "")
@@ -241,7 +241,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> N
     try:
         screen.wait(lambda: screen.prompt() == "")
         _know_each_other(peer, liar)
-        user = User(screen, own, log)
+        user = TerminalUser(screen, own, log)
         _the_whole_session(user, peer, liar, silent)
         screen.type(CTRL_D)
         assert screen.wait_exit() == 0
@@ -253,7 +253,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> N
 
 def test_in_an_attached_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> None:
     ports, log = free_ports(3), tmp_path / "log"
-    node = spawn(LoudNode, ports[0], "--log-file", str(log), *TIMES)
+    node = spawn(HeadlessNode, ports[0], "--log-file", str(log), *TIMES)
     peer, liar = _others(spawn, ports)
     wait_until(lambda: log.exists() and '"control_opened"' in log.read_text(), "the control socket")
     attach = [*GOSSIPD, "attach", node.address]
@@ -261,7 +261,7 @@ def test_in_an_attached_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> Non
     try:
         screen.wait(lambda: screen.prompt() == "")
         _know_each_other(peer, liar)
-        _the_whole_session(User(screen, node.address, log), peer, liar, silent)
+        _the_whole_session(TerminalUser(screen, node.address, log), peer, liar, silent)
         screen.type(CTRL_D)
         assert screen.wait_exit() == 0
         assert screen.modes() == screen.modes_before

@@ -15,7 +15,7 @@ import pytest
 from tests.support.processes import (
     DEADLINE_S,
     GOSSIPD,
-    LoudNode,
+    HeadlessNode,
     environment,
     free_ports,
     settings,
@@ -28,12 +28,12 @@ CTRL_C = "\x03"
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[LoudNode]:
+def node(tmp_path: Path) -> Iterator[HeadlessNode]:
     """Start a node that pulls a member it cannot reach, again and again."""
     own, gone = free_ports(2)
     often = settings(gossip__interval_s=0.1, blacklist__blacklist_base_s=0.1, blacklist__blacklist_max_s=0.1)
     with starting(tmp_path) as start:
-        node = start(LoudNode, own, *often)
+        node = start(HeadlessNode, own, *often)
         node.gone = f"127.0.0.1:{gone}"
         node.wait_event("control_opened")
         with _call(tmp_path, node, "join", node.gone) as joining:

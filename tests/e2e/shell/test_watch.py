@@ -13,12 +13,12 @@ import pytest
 
 from gossip.commands import overview
 from gossip.control import sockets
-from gossip.core.views.models import Status
+from gossip.core.views.models import NodeStatus
 from gossip.shell import remote
 from gossip.shell.local import LocalShell
 from gossip.shell.prompt import Prompt
-from tests.support.control_socket import serving, until
-from tests.support.fake_node import FakeConsole
+from tests.support.control_socket import control_sockets, until
+from tests.support.fake_node import FakeNodeApi
 from tests.support.processes import GOSSIPD, QUICK, ROOT, Node, Spawn, free_ports
 from tests.support.terminal.emulator import Terminal
 
@@ -150,13 +150,13 @@ def test_a_bug_ends_the_view_and_restores_the_terminal(
 def test_a_terminal_that_cannot_and_a_screen_that_is_unknown_are_told(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    prompt = Prompt(LocalShell(FakeConsole()))
-    assert prompt._show("dance\x1b 3") == [r"this gossipd can't show dance\x1b; the node may be newer"]
+    prompt = Prompt(LocalShell(FakeNodeApi()))
+    assert prompt._open_view("dance\x1b 3") == [r"this gossipd can't show dance\x1b; the node may be newer"]
     monkeypatch.setenv("TERM", "dumb")
-    assert prompt._show("watch") == ["watch needs a terminal that can move its cursor, but TERM is dumb"]
+    assert prompt._open_view("watch") == ["watch needs a terminal that can move its cursor, but TERM is dumb"]
 
 
-class _Slow(FakeConsole):
+class _Slow(FakeNodeApi):
     """A console that thinks about its status until it may answer."""
 
     def __init__(self) -> None:
@@ -164,7 +164,7 @@ class _Slow(FakeConsole):
         self.may_answer = gevent.event.Event()
         self.asked = 0
 
-    def status(self) -> Status:
+    def status(self) -> NodeStatus:
         if hasattr(self, "is_served"):
             self.asked += 1
             self.may_answer.wait()
@@ -175,20 +175,20 @@ def test_a_node_that_does_not_answer_holds_up_nobody(tmp_path: Path, monkeypatch
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sockets, "_CONNECT_S", 0.01)  # is no limit to how long it may think
     console = _Slow()
-    with serving(Path("c.sock")) as serve:
+    with control_sockets(Path("c.sock")) as serve:
         served = serve(console)
-        shell = served.shell()
-        assert shell.look() == overview.take(console)
+        shell = served.connect_shell()
+        assert shell.fetch_overview() == overview.build_overview(console)
         console.is_served = True
-        monkeypatch.setattr(remote, "_LOOK_S", 0.05)
-        assert shell.look() is None
+        monkeypatch.setattr(remote, "_OVERVIEW_TIMEOUT_S", 0.05)
+        assert shell.fetch_overview() is None
         console.may_answer.set()
-        monkeypatch.setattr(remote, "_LOOK_S", 10.0)
-        late = shell.look()
+        monkeypatch.setattr(remote, "_OVERVIEW_TIMEOUT_S", 10.0)
+        late = shell.fetch_overview()
         assert console.asked == 1  # not again, or a node that always takes long would never be seen
-        assert late == overview.take(console)
+        assert late == overview.build_overview(console)
         served.server.close()
-        assert shell.look() is None
+        assert shell.fetch_overview() is None
         shell.close()
 
 
@@ -197,10 +197,10 @@ def test_the_line_under_the_prompt_says_that_a_node_does_not_answer(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(remote, "_TOOLBAR_EVERY_S", 0.01)
-    monkeypatch.setattr(remote, "_SILENT_S", 0.05)
+    monkeypatch.setattr(remote, "_UNRESPONSIVE_AFTER_S", 0.05)
     console = _Slow()
-    with serving(Path("c.sock")) as serve:
-        shell = serve(console).shell()
+    with control_sockets(Path("c.sock")) as serve:
+        shell = serve(console).connect_shell()
         until(lambda: " | 2 members" in shell.toolbar())
         console.is_served = True
         until(lambda: " | no answer since " in shell.toolbar())

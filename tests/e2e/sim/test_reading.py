@@ -7,7 +7,7 @@ import re
 import sys
 from pathlib import Path
 
-from tests.support.processes import HOST, PATIENT, ROOT, Node, Process, free_ports, starting, wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, starting, wait_until
 
 PAGE = ROOT / "docs" / "READING.md"
 LINES_MAX = 80
@@ -52,7 +52,8 @@ def test_it_lives_among_real_nodes(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
         short = start(ShortNode, own, seed)
         first, second = (
-            start(Node, port, "--join", join, *PATIENT) for port, join in zip(ports, (own, seed), strict=True)
+            start(Node, port, "--join", join, *LONG_TIMEOUTS)
+            for port, join in zip(ports, (own, seed), strict=True)
         )
         for node in (first, second):
             node.wait_event("member_added", member=own, state=0)

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from gossip.cli import main
 from gossip.sim import command as sim_command
 from gossip.sim import workers
-from gossip.sim.results import Result
+from gossip.sim.results import RunResult
 from gossip.sim.scenario import Scenario
-from gossip.sim.simulation import run
+from gossip.sim.simulation import run_scenario
 from gossip.util import program
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
@@ -77,11 +77,11 @@ def test_a_run_that_is_killed_takes_its_processes_along() -> None:
 def test_nothing_after_a_violation_is_told(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def broken(scenario: Scenario) -> Result:
-        return replace(run(scenario), violation="poisoned" if scenario.seed == 4 else None)
+    def broken(scenario: Scenario) -> RunResult:
+        return replace(run_scenario(scenario), violation="poisoned" if scenario.seed == 4 else None)
 
-    monkeypatch.setattr(sim_command, "run", broken)
-    monkeypatch.setattr(workers, "executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
+    monkeypatch.setattr(sim_command, "run_scenario", broken)
+    monkeypatch.setattr(workers, "create_executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
     assert main.main([*WORDS, "--seed", "3", "--jobs", "2"]) == 1
     out, err = capsys.readouterr()
     assert '"trials": 2' in out

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from gossip.core.views.member_text import ORDER
+from gossip.core.views.member_text import LABELS_BY_SEVERITY
 from tests.support.processes import DEADLINE_S, ROOT
 
 STATIC = ROOT / "gossip" / "page" / "static"
@@ -36,7 +36,7 @@ def _machine(number: int) -> dict[str, Any]:
         "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"},
         "state": number % 10,
         "health": health,
-        "rank": ORDER.index(health),
+        "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,
         "is_lost": number == _DEAD,
         "is_idle": number == _DEAD,

@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from gossip.web.demo_site import DemoSite
-from tests.support.fake_node import OWN, FakeConsole
+from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, free_ports
 from tests.support.terminal.emulator import Terminal
 from tests.unit.web.test_site import ask, status
@@ -41,7 +41,7 @@ class FakeStage:
 
 def test_an_act_needs_the_token() -> None:
     stage = FakeStage()
-    site = DemoSite([FakeConsole()], stage, TOKEN)
+    site = DemoSite([FakeNodeApi()], stage, TOKEN)
     for said in ("", "Bearer", "Bearer x", TOKEN, f"Bearer {TOKEN}x", f"Bearer {TOKEN}\xe4"):
         assert status(ask(site, "/page/do/kill", "POST", authorization=said)) == 403
     right = {"authorization": f"Bearer {TOKEN}"}

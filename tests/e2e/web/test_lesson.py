@@ -117,7 +117,9 @@ def test_an_address_that_chats_can_not_use_is_refused(
 
 def test_while_it_is_served_it_leads_to_real_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     shown: list[Any] = []
-    monkeypatch.setattr(standalone, "show", lambda page, args, others: shown.extend([page, *others]) or 0)
+    monkeypatch.setattr(
+        standalone, "write_or_serve", lambda page, args, others: shown.extend([page, *others]) or 0
+    )
     assert main.main(["lesson"]) == 0
     page, name = shown
     assert f'href="?{name}"'.encode() in page

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
-from gossip.core.adversary.attacks import STRATEGIES, Attack, Scene, Step
-from gossip.core.effects import Call, Purpose
+from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext, ReplyStep
+from gossip.core.effects import RequestPurpose, SendRequest
 from gossip.core.settings import (
     AttentionSettings,
     GossipSettings,
@@ -22,8 +22,8 @@ from gossip.core.settings import (
 )
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.reply import Failure, Pulled
-from gossip.sim.node import Actor
+from gossip.core.wire.reply import RawReply, RequestFailure
+from gossip.sim.node import SimNode
 from gossip.sim.scenario import Links
 from gossip.sim.world import World
 from gossip.web.standalone import STATIC
@@ -35,22 +35,22 @@ ADDRESSES = [Address(f"10.0.0.{number}", 5001) for number in range(1, PEOPLE + 1
 ANN = ADDRESSES[0]
 
 
-def _lies(scene: Scene) -> Iterator[Entry]:
+def _lies(scene: AttackContext) -> Iterator[Entry]:
     return (Entry(ANN, scene.now, LIE) for entry in scene.targets if entry.address == ANN)
 
 
-def _answer(scene: Scene) -> Iterator[Step]:
-    yield scene.make_table(_lies(scene))
+def _answer(scene: AttackContext) -> Iterator[ReplyStep]:
+    yield scene.build_table(_lies(scene))
 
 
 class Classic(World):
     """Nodes that hear no signatures, as those of Pygossip's family."""
 
-    def _answered(self, actor: Actor, peer: Address, result: Pulled | Failure) -> None:
-        if isinstance(result, Pulled):
+    def _deliver_result(self, actor: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
+        if isinstance(result, RawReply):
             lines = result.data.splitlines(keepends=True)
             result = result._replace(data=b"".join(line for line in lines if not line.startswith(b"#")))
-        super()._answered(actor, peer, result)
+        super()._deliver_result(actor, peer, result)
 
 
 @dataclass
@@ -66,27 +66,27 @@ def play(trust: str, seed: int) -> Played:
     links = Links(delay_low_s=TAKES * ROUND_S / 2, delay_high_s=TAKES * ROUND_S / 2)
     world = (World if trust == "seal" else Classic)(seed, links)
     for address in ADDRESSES:
-        world.add(_settings(address, trust), address)
+        world.add_node(_settings(address, trust), address)
     played, began = Played([], [], 0), WARM_UP * ROUND_S
 
-    def note(actor: Actor, call: Call) -> None:
+    def note(actor: SimNode, call: SendRequest) -> None:
         at = (world.now - began) / ROUND_S
-        if call.purpose is Purpose.ROUND and at + TAKES / 2 > 0:
+        if call.purpose is RequestPurpose.ROUND and at + TAKES / 2 > 0:
             asker, other = ADDRESSES.index(actor.address), ADDRESSES.index(call.peer)
             played.asked.append({"asker": asker, "other": other, "at": at})
-        played.checks += call.purpose is Purpose.CHECK and at > 0
+        played.checks += call.purpose is RequestPurpose.PROBE and at > 0
 
-    world.on_call.append(note)
+    world.on_request.append(note)
     world.run_until(began)
     assert all(
-        len(actor.node.shown.members(world.instant(actor))) == PEOPLE for actor in world.actors.values()
+        len(actor.node.views.members(world.read_clock(actor))) == PEOPLE for actor in world.nodes.values()
     )
-    ann, liar = world.actors[ANN], world.actors[ADDRESSES[LIAR]]
-    world.carry_out(ann, ann.node.set_state(7, world.instant(ann)))
-    world.carry_out(liar, liar.node.adversary.set("about_ann"))
+    ann, liar = world.nodes[ANN], world.nodes[ADDRESSES[LIAR]]
+    world.apply_output(ann, ann.node.set_state(7, world.read_clock(ann)))
+    world.apply_output(liar, liar.node.adversary.set_strategy("about_ann"))
     for turn in range(1, ROUNDS + 1):
         world.run_until(began + turn * ROUND_S)
-        entries = [actor.node.table.entry_of(ANN) for actor in world.actors.values()]
+        entries = [actor.node.table.entry_of(ANN) for actor in world.nodes.values()]
         played.believed.append([entry.state for entry in entries if entry is not None])
     return played
 
@@ -120,7 +120,7 @@ def model(browser: Browser) -> Iterator[Page]:
 def test_after_each_round_all_believe_the_same(
     trust: str, seed: int, model: Page, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    about_ann = Attack("give Ann a new number", _answer, lambda scene: scene.make_news(_lies(scene)))
+    about_ann = Attack("give Ann a new number", _answer, lambda scene: scene.build_updates(_lies(scene)))
     monkeypatch.setitem(STRATEGIES, "about_ann", about_ann)
     played = play(trust, seed)
     assert any(LIE in believed for believed in played.believed) == (trust == "newest")

@@ -81,5 +81,5 @@ def test_each_change_falls_into_its_step() -> None:
     shown = (steps[0], steps[1], steps[4])
     for (after_s, _, _), (begins, ends) in zip(lesson.CHANGES, shown, strict=True):
         assert begins < after_s < ends
-    log = [json.loads(line) for line in lesson.play("verify").splitlines()]
+    log = [json.loads(line) for line in lesson.simulate_lesson("verify").splitlines()]
     assert {line["event"] for line in log} >= {"picture", "hint_heard", "adversary_set"}

@@ -17,7 +17,7 @@ from playwright.sync_api import Browser, expect
 
 from gossip.cli import main
 from gossip.web import replay
-from gossip.web.log_parser import Excerpt, events_in
+from gossip.web.log_parser import LogExcerpt, parse_log_events
 
 A, B = "10.0.0.1:5001", "10.0.0.2:5001"
 
@@ -68,11 +68,11 @@ def test_the_last_events_stay_of_a_log_that_is_too_long_and_what_was_known_befor
         for second in range(60)
     ]
     for order in (lines, lines[::-1], lines[30:] + lines[:30]):
-        excerpt = Excerpt(most=10)
-        for event in events_in([ONE[0], ONE[1], *order]):
+        excerpt = LogExcerpt(max_events=10)
+        for event in parse_log_events([ONE[0], ONE[1], *order]):
             assert not isinstance(event, str)
             excerpt.add(event)
-        log, _ = excerpt.log()
+        log, _ = excerpt.render()
         assert log.splitlines() == [ONE[0], ONE[1], *lines[49:]]
         assert (excerpt.begin[17:19], excerpt.earlier) == ("50", 52)
 
@@ -101,7 +101,7 @@ def test_a_replay_goes_forward_and_back(
     expect(page.locator("#change")).to_have_text("10.0.0.2 is in state 7")  # nobody knows its name
     page.fill("#place", "50")
     expect(page.locator("#summary")).to_have_text("0 members · 1 dead · 1 left")
-    monkeypatch.setattr(replay, "Excerpt", partial(Excerpt, most=1))
+    monkeypatch.setattr(replay, "LogExcerpt", partial(LogExcerpt, max_events=1))
     assert main.main(["replay", *files, "--until", "2026-12-17 10:00:40+01:00", "--html", str(html)]) == 0
     page.reload()
     expect(page.locator("#when")).to_have_text("09:00:40.0 UTC")

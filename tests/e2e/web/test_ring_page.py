@@ -20,7 +20,16 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.support.doc_samples import sample
-from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, QUICK, LoudNode, Spawn, free_ports, settings
+from tests.support.processes import (
+    DEADLINE_S,
+    GOSSIPD,
+    HOST,
+    QUICK,
+    HeadlessNode,
+    Spawn,
+    free_ports,
+    settings,
+)
 from tests.support.terminal.emulator import Terminal
 
 SEEN_WITHIN_MS = 500
@@ -169,7 +178,7 @@ def test_behind_nginx_it_is_live_and_comes_back_with_its_node(
 ) -> None:
     port, behind = nginx
     http = settings(http__listen=f":{behind}")
-    node = spawn(LoudNode, free_ports(1)[0], "--name", "web-1", *http)
+    node = spawn(HeadlessNode, free_ports(1)[0], "--name", "web-1", *http)
     node.wait_event("http_opened")
     context = browser.new_context(http_credentials={"username": "me", "password": "secret"})
     page = context.new_page()
@@ -180,8 +189,8 @@ def test_behind_nginx_it_is_live_and_comes_back_with_its_node(
         node.kill()
     expect(headline).to_have_text(re.compile("No news for .* seconds"), timeout=1000 * DEADLINE_S)
     port = free_ports(1)[0]
-    spawn(LoudNode, port, "--name", "web-1", *http)
-    other = spawn(LoudNode, free_ports(1)[0], "--name", "web-2", "--join", f"{HOST}:{port}")
+    spawn(HeadlessNode, port, "--name", "web-1", *http)
+    other = spawn(HeadlessNode, free_ports(1)[0], "--name", "web-2", "--join", f"{HOST}:{port}")
     expect(headline).to_have_text("All 2 machines are well.", timeout=1000 * DEADLINE_S)
     other.kill()
     expect(headline).to_have_text(

@@ -12,7 +12,7 @@ import pytest
 from gossip.agent import snapshot_store
 from gossip.core.wire.address import Address
 from tests.compat.released_version import ALL_RELEASED
-from tests.support.daemons import Running, Start
+from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses, until
 from tests.support.processes import HOST, Node, Spawn, free_ports, settings, wait_until
 
@@ -98,14 +98,14 @@ Place = tuple[Address, Address, Address]
 @pytest.fixture
 def places(monkeypatch: pytest.MonkeyPatch) -> Place:
     """The same port at three IPs."""
-    monkeypatch.setattr(snapshot_store, "_AFTER_S", 0.01)
+    monkeypatch.setattr(snapshot_store, "_SAVE_DELAY_S", 0.01)
     port = free_addresses(1)[0].port
     first, second, third = (Address(ip, port) for ip in (FORMER_IP, NEW_IP, "127.0.0.4"))
     return first, second, third
 
 
-def key(node: Running) -> bytes:
-    return node.daemon._node.own.key
+def key(node: RunningDaemon) -> bytes:
+    return node.daemon._node.local_record.key
 
 
 def files(folder: Path) -> list[str]:
@@ -113,7 +113,7 @@ def files(folder: Path) -> list[str]:
 
 
 def test_a_crash_amid_a_move_loses_nothing_wherever_the_node_starts_next(
-    start: Start, places: Place, tmp_path: Path
+    start: StartDaemon, places: Place, tmp_path: Path
 ) -> None:
     first, second, third = places
     node = start(first, data_dir=str(tmp_path))
@@ -126,7 +126,7 @@ def test_a_crash_amid_a_move_loses_nothing_wherever_the_node_starts_next(
 
 
 def test_a_moved_node_leaves_another_one_alone_that_has_got_its_address(
-    start: Start, places: Place, tmp_path: Path
+    start: StartDaemon, places: Place, tmp_path: Path
 ) -> None:
     first, second, third = places
     node = start(first, data_dir=str(tmp_path))
@@ -138,12 +138,12 @@ def test_a_moved_node_leaves_another_one_alone_that_has_got_its_address(
     node = start(second, third, data_dir=str(tmp_path))
     until(lambda: second in witness.states(), "the moved node")
     assert (key(node), len(node.log.named("address_changed"))) == (own, 1)
-    until(lambda: node.daemon.figures().streams, "a stream")
+    until(lambda: node.daemon.stats().streams, "a stream")
     assert key(heir) != own and first in witness.states() and not witness.blacklisted()
 
 
 def test_a_node_with_another_port_too_keeps_its_key_and_whom_people_blocked(
-    start: Start, places: Place, tmp_path: Path
+    start: StartDaemon, places: Place, tmp_path: Path
 ) -> None:
     first, _, blocked = places
     node = start(first, data_dir=str(tmp_path))
@@ -159,7 +159,7 @@ def test_a_node_with_another_port_too_keeps_its_key_and_whom_people_blocked(
     assert not own_address.daemon.blacklist()
 
 
-def test_nodes_that_share_a_folder_keep_their_own(start: Start, places: Place, tmp_path: Path) -> None:
+def test_nodes_that_share_a_folder_keep_their_own(start: StartDaemon, places: Place, tmp_path: Path) -> None:
     first, second, _ = places
     node = start(first, data_dir=str(tmp_path))
     until(lambda: files(tmp_path), "a save")

@@ -10,8 +10,8 @@ from gossip.agent.daemon import Daemon
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
-from tests.support.daemons import Facts, Start
-from tests.support.peers import ON_LOOPBACK, call, free_addresses, in_thread, read_to_end, until
+from tests.support.daemons import RecordingLog, StartDaemon
+from tests.support.peers import ON_LOOPBACK, connect_client, free_addresses, in_thread, read_to_end, until
 
 pytestmark = ON_LOOPBACK
 
@@ -20,7 +20,7 @@ def table_at(address: Address) -> list[str]:
     """Return the addresses that a table lists."""
 
     def read() -> bytes:
-        with call(address) as sock:
+        with connect_client(address) as sock:
             return read_to_end(sock)
 
     return [line.partition(b",")[0].decode() for line in in_thread(read).splitlines() if line[:1] != b"#"]
@@ -28,13 +28,13 @@ def table_at(address: Address) -> list[str]:
 
 def refuses(address: Address) -> bool:
     try:
-        call(address).close()
+        connect_client(address).close()
     except ConnectionRefusedError:
         return True
     return False
 
 
-def test_a_liar_answers_at_its_aliases_until_it_is_honest_again(start: Start) -> None:
+def test_a_liar_answers_at_its_aliases_until_it_is_honest_again(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     liar = start(own)
     assert liar.daemon.set_adversary("frame") is None
@@ -54,7 +54,7 @@ def test_a_liar_answers_at_its_aliases_until_it_is_honest_again(start: Start) ->
     assert all(refuses(alias) for alias in [own, *opened])
 
 
-def test_a_port_in_use_is_skipped_and_logged(start: Start) -> None:
+def test_a_port_in_use_is_skipped_and_logged(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     taken = own._replace(port=own.port + 1)
     with socket.socket() as held:
@@ -67,7 +67,7 @@ def test_a_port_in_use_is_skipped_and_logged(start: Start) -> None:
         assert str(taken) in table_at(own)
 
 
-def test_aliases_are_admitted_first_hand_and_gone_when_it_is_honest(start: Start) -> None:
+def test_aliases_are_admitted_first_hand_and_gone_when_it_is_honest(start: StartDaemon) -> None:
     own, other = free_addresses(2)
     liar, honest = start(own), start(other, own)
     until(lambda: own in honest.states(), "the liar as a member")
@@ -75,10 +75,10 @@ def test_aliases_are_admitted_first_hand_and_gone_when_it_is_honest(start: Start
     until(lambda: len(honest.states()) > 3, "an alias as a member")
     liar.daemon.set_adversary(None)
     until(lambda: set(honest.states()) == {own, other}, "the end of the aliases")
-    assert {event.reason for event in honest.log.of(ev.MemberBlacklisted)} == {"refused"}
+    assert {event.reason for event in honest.log.of_type(ev.MemberBlacklisted)} == {"refused"}
 
 
-def test_a_stopping_node_opens_no_alias(start: Start) -> None:
+def test_a_stopping_node_opens_no_alias(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     liar = start(own)
     liar.daemon.stop()
@@ -88,7 +88,7 @@ def test_a_stopping_node_opens_no_alias(start: Start) -> None:
 
 def test_a_node_beyond_loopback_refuses_all_but_the_seeds_attack() -> None:
     node = NodeSettings(listen="0.0.0.0:5001", advertise="10.0.0.7:5001")
-    daemon = Daemon(Settings(node=node), Facts())  # type: ignore[arg-type]
+    daemon = Daemon(Settings(node=node), RecordingLog())  # type: ignore[arg-type]
     refused = "a node.listen on loopback for forge, not 0.0.0.0:5001, or adversary.allow_remote = true"
     assert daemon.set_adversary("forge") == refused
     assert daemon.status().strategy is None
@@ -99,4 +99,4 @@ def test_a_node_beyond_loopback_refuses_all_but_the_seeds_attack() -> None:
     assert daemon.set_adversary(None) is None
     assert daemon.status().strategy is None
     permitted = Settings(node=node, adversary=replace(Settings().adversary, allow_remote=True))
-    assert Daemon(permitted, Facts()).set_adversary("forge") is None  # type: ignore[arg-type]
+    assert Daemon(permitted, RecordingLog()).set_adversary("forge") is None  # type: ignore[arg-type]

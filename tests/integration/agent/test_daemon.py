@@ -13,12 +13,12 @@ from gossip.agent.process import report_hub_errors
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.net import resolver
-from tests.support.daemons import Running, Start
+from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import (
     ON_LOOPBACK,
-    PATIENCE_S,
-    Peer,
-    call,
+    WAIT_TIMEOUT_S,
+    FakePeer,
+    connect_client,
     free_addresses,
     in_thread,
     read_to_end,
@@ -32,27 +32,30 @@ pytestmark = ON_LOOPBACK
 # Gossip.
 
 
-def test_ipv6_nodes_gossip(start: Start) -> None:
+def test_ipv6_nodes_gossip(start: StartDaemon) -> None:
     one, other = free_addresses(2, "::1")
     pair = [start(one, other, state=1), start(other, f"localhost:{one.port}", one, state=2)]
     until(lambda: all(node.states() == {one: 1, other: 2} for node in pair))
 
 
-def test_what_a_peer_says_of_others_is_verified_before_it_is_believed(start: Start) -> None:
+def test_what_a_peer_says_of_others_is_verified_before_it_is_believed(start: StartDaemon) -> None:
     one, liar, honest, nobody = free_addresses(4)
     now = int(time.time())
     table = f"{liar},{now},1\n{honest},{now + 30},9\n{nobody},{now},5\n{one},{now + 20},7\n".encode()
-    with Peer(sends(table), port=liar.port):
+    with FakePeer(sends(table), port=liar.port):
         truthful = start(honest, state=2)
         node = start(one, liar, state=4)
-        until(lambda: node.log.of(ev.HintDisproved) or honest in node.states(), "the check of the honest one")
-        until(lambda: any(e.peer == nobody for e in node.log.of(ev.PullFailed)), "the check of nobody")
+        until(
+            lambda: node.log.of_type(ev.HintDisproved) or honest in node.states(),
+            "the check of the honest one",
+        )
+        until(lambda: any(e.peer == nobody for e in node.log.of_type(ev.PullFailed)), "the check of nobody")
         assert node.states() == {one: 4, liar: 1, honest: 2}
-        assert node.log.of(ev.OwnEntryRefuted)
+        assert node.log.of_type(ev.OwnEntryRefuted)
         until(lambda: truthful.states() == {honest: 2, one: 4, liar: 1}, "who called, and who answered")
 
 
-def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: Start) -> None:
+def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: StartDaemon) -> None:
     addresses = free_addresses(3)
     nodes = [start(address, *(a for a in addresses if a != address)) for address in addresses]
     until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
@@ -61,9 +64,11 @@ def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: Start) ->
     until(
         lambda: all(node.blacklisted() == {bad.address: "misbehaving"} for node in good), "the blacklisting"
     )
-    assert all(node.log.of(ev.StrikeGiven) for node in good)
-    before = [bad.pulled(node.address) for node in good]
-    until(lambda: all(bad.pulled(n.address) > b for n, b in zip(good, before, strict=True)), "its own pulls")
+    assert all(node.log.of_type(ev.StrikeGiven) for node in good)
+    before = [bad.pull_count(node.address) for node in good]
+    until(
+        lambda: all(bad.pull_count(n.address) > b for n, b in zip(good, before, strict=True)), "its own pulls"
+    )
     bad.daemon.set_adversary(None)
     until(lambda: all(not node.blacklisted() and len(node.states()) == 3 for node in good), "the forgiveness")
 
@@ -71,17 +76,17 @@ def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: Start) ->
 # The user's orders.
 
 
-def test_a_node_with_a_wrong_address_lists_others_and_says_that_nobody_calls_it(start: Start) -> None:
+def test_a_node_with_a_wrong_address_lists_others_and_says_that_nobody_calls_it(start: StartDaemon) -> None:
     one, other, wrong = free_addresses(3)
     known = start(one)
     lost = start(other, one, advertise=str(wrong))
-    until(lambda: lost.log.of(ev.NotCalled), "the warning")
-    assert lost.log.of(ev.NotCalled) == [ev.NotCalled(wrong)]
+    until(lambda: lost.log.of_type(ev.NoInboundConnections), "the warning")
+    assert lost.log.of_type(ev.NoInboundConnections) == [ev.NoInboundConnections(wrong)]
     assert (set(lost.states()), set(known.states())) == ({wrong, one}, {one})
-    assert (lost.daemon.status().is_called, known.daemon.status().is_called) == (False, True)
+    assert (lost.daemon.status().is_reachable, known.daemon.status().is_reachable) == (False, True)
 
 
-def test_join_reports_what_it_found(start: Start) -> None:
+def test_join_reports_what_it_found(start: StartDaemon) -> None:
     one, other, alone, refused = free_addresses(4)
     start(other, state=6)
     node = start(alone)
@@ -93,10 +98,10 @@ def test_join_reports_what_it_found(start: Start) -> None:
     assert (report.failure, report.state) == ("refused", None)
     assert node.blacklisted()[refused] == "refused"
     status = node.daemon.status()  # a mistyped address is no dead member
-    assert (status.gone, status.blacklisted) == ({}, 1)
+    assert (status.tombstones, status.blacklisted) == ({}, 1)
     assert refused not in {each.member for each in node.daemon.history}
 
-    with Peer(sends(b"HTTP/1.1 400 Bad Request\r\nServer: x\r\n")) as server:
+    with FakePeer(sends(b"HTTP/1.1 400 Bad Request\r\nServer: x\r\n")) as server:
         report = node.daemon.join(server.address)
         assert (report.failure, report.state, report.entries) == (None, None, 0)
 
@@ -108,32 +113,32 @@ def test_join_reports_what_it_found(start: Start) -> None:
         node.daemon.join(alone)
 
 
-def test_nodes_that_start_together_meet_before_the_next_round(start: Start) -> None:
+def test_nodes_that_start_together_meet_before_the_next_round(start: StartDaemon) -> None:
     one, two = free_addresses(2)
     early = start(one, two, interval_s=600.0)
-    until(lambda: bool(early.log.of(ev.PullFailed)), "a join of a node that isn't there yet")
+    until(lambda: bool(early.log.of_type(ev.PullFailed)), "a join of a node that isn't there yet")
     start(two, interval_s=600.0)
     until(lambda: two in early.states(), "another join")
 
 
-def test_two_joins_of_one_address_share_one_pull(start: Start) -> None:
+def test_two_joins_of_one_address_share_one_pull(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    with Peer(sends(0.2, b"")) as server:
+    with FakePeer(sends(0.2, b"")) as server:
         joins = [gevent.spawn(node.daemon.join, server.address) for _ in range(3)]
         gevent.joinall(joins, raise_error=True)
-        assert len(server.callers) == 1
+        assert len(server.client_ips) == 1
         assert [join.value.failure for join in joins] == [None] * 3
 
 
-def test_a_blocked_member_is_gone_until_it_is_unblocked(start: Start) -> None:
+def test_a_blocked_member_is_gone_until_it_is_unblocked(start: StartDaemon) -> None:
     one, other = free_addresses(2)
     node, _ = start(one, other), start(other, one)
     until(lambda: other in node.states())
     assert node.daemon.block(other)
     assert not node.daemon.block(other)
     assert node.blacklisted() == {other: "blocked"}
-    with call(one) as sock:
+    with connect_client(one) as sock:
         assert str(other).encode() not in in_thread(read_to_end, sock)
     assert node.daemon.join(other).failure == "blocked by hand"
     assert node.daemon.unblock(other)
@@ -141,7 +146,9 @@ def test_a_blocked_member_is_gone_until_it_is_unblocked(start: Start) -> None:
     until(lambda: other in node.states(), "the return of the unblocked one")
 
 
-def test_names_are_looked_up_and_those_that_stand_for_nobody_are_told_and_tried_again(start: Start) -> None:
+def test_names_are_looked_up_and_those_that_stand_for_nobody_are_told_and_tried_again(
+    start: StartDaemon,
+) -> None:
     one, other = free_addresses(2)
     bad = ["no-such-name.invalid:5001", "a..b:5001", f"{'x' * 70}.org:5001", "0.0.0.0:5001"]
     node = start(one, *bad, f"localhost:{other.port}")
@@ -152,7 +159,7 @@ def test_names_are_looked_up_and_those_that_stand_for_nobody_are_told_and_tried_
 
 
 def test_a_look_up_that_hangs_is_made_once_and_holds_up_neither_the_rounds_nor_the_stop(
-    start: Start, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     lookups = []
@@ -172,80 +179,83 @@ def test_a_look_up_that_hangs_is_made_once_and_holds_up_neither_the_rounds_nor_t
 # Start, stop and death.
 
 
-def test_a_restart_finds_its_port_and_a_port_in_use_is_an_error(start: Start) -> None:
+def test_a_restart_finds_its_port_and_a_port_in_use_is_an_error(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     for _ in range(3):
         node = start(one)
-        with call(one) as sock:
+        with connect_client(one) as sock:
             assert in_thread(read_to_end, sock).startswith(str(one).encode())
         with pytest.raises(OSError, match="in use"):
-            Running(one)
+            RunningDaemon(one)
         node.daemon.shut_down()
-        assert node.log.facts[-1] == ("node_stopped", {"round": node.daemon.status().round, "exit_status": 0})
+        assert node.log.rendered[-1] == (
+            "node_stopped",
+            {"round": node.daemon.status().round, "exit_status": 0},
+        )
 
 
-def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(start: Start) -> None:
+def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(start: StartDaemon) -> None:
     one, slow, newcomer = free_addresses(3)
     asked, go_on = threading.Event(), threading.Event()
 
-    def behave(conn: Any, peer: Peer) -> None:
+    def behave(conn: Any, peer: FakePeer) -> None:
         conn.sendall(f"{slow},1630281124,1\n{newcomer},1630281124,1\n".encode()[:-1])
         asked.set()
-        go_on.wait(PATIENCE_S)
+        go_on.wait(WAIT_TIMEOUT_S)
         conn.sendall(b"\n")
 
-    with Peer(behave, port=slow.port) as peer, Peer(sends(), port=newcomer.port) as other:
-        patient = {"shutdown_s": PATIENCE_S, "quiet_s": PATIENCE_S, "pull_timeout_s": PATIENCE_S}
+    with FakePeer(behave, port=slow.port) as peer, FakePeer(sends(), port=newcomer.port) as other:
+        patient = {"shutdown_s": WAIT_TIMEOUT_S, "quiet_s": WAIT_TIMEOUT_S, "pull_timeout_s": WAIT_TIMEOUT_S}
         node = start(one, slow, **patient, jitter=0)
         until(asked.is_set, "the pull")
         stopping = gevent.spawn(node.daemon.shut_down)
         until(node.daemon.stopping.is_set)
         go_on.set()
-        stopping.get(timeout=PATIENCE_S)
-        assert node.pulled(slow) == 1
-        assert peer.faults == []
-        with call(other.address) as sock:
+        stopping.get(timeout=WAIT_TIMEOUT_S)
+        assert node.pull_count(slow) == 1
+        assert peer.errors == []
+        with connect_client(other.address) as sock:
             in_thread(read_to_end, sock)  # by then every earlier caller is known
-        assert len(other.callers) == 1
+        assert len(other.client_ips) == 1
     with pytest.raises(ConnectionRefusedError):
-        call(one)
+        connect_client(one)
 
 
-def test_shutting_down_takes_shutdown_s_at_most_and_ends_a_join_that_waits(start: Start) -> None:
+def test_shutting_down_takes_shutdown_s_at_most_and_ends_a_join_that_waits(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
-    with Peer(sends(keep_open=True)) as silent:
+    with FakePeer(sends(keep_open=True)) as silent:
         node = start(one, shutdown_s=0.2, pull_timeout_s=600)
         join = gevent.spawn(node.daemon.join, silent.address)
-        until(lambda: silent.callers, "the join's pull")
+        until(lambda: silent.client_ips, "the join's pull")
         began = time.monotonic()
         node.daemon.shut_down()
         assert time.monotonic() - began > 0.15
-        assert join.get(timeout=PATIENCE_S).failure == "the node is stopping"
+        assert join.get(timeout=WAIT_TIMEOUT_S).failure == "the node is stopping"
         assert node.daemon.join(silent.address).failure == "the node is stopping"
-        assert len(silent.callers) == 1
+        assert len(silent.client_ips) == 1
 
 
-def test_shutting_down_ends_callers_that_still_wait(start: Start) -> None:
+def test_shutting_down_ends_callers_that_still_wait(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     node = start(one)
     node.daemon.set_adversary("silent")
-    with call(one) as sock:
-        until(lambda: node.daemon.figures().callers == 1, "the caller")
+    with connect_client(one) as sock:
+        until(lambda: node.daemon.stats().clients == 1, "the caller")
         node.daemon.shut_down()
         in_thread(read_to_end, sock)
 
 
-def test_a_stream_that_opens_while_the_node_stops_is_closed(start: Start) -> None:
+def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     asked, go_on, ended = threading.Event(), threading.Event(), threading.Event()
 
-    def behave(conn: Any, peer: Peer) -> None:
+    def behave(conn: Any, peer: FakePeer) -> None:
         conn.recv(100)
         asked.set()
-        go_on.wait(PATIENCE_S)
+        go_on.wait(WAIT_TIMEOUT_S)
         conn.sendall(b"#word\n")
         conn.settimeout(0.1)
-        while not peer.over.is_set():
+        while not peer.finished.is_set():
             try:
                 if not conn.recv(100):
                     ended.set()
@@ -253,23 +263,23 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: Start) -> Non
             except TimeoutError:
                 conn.sendall(b"\n")  # a sign of life
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         node = start(one)
         dialling = gevent.spawn(node.daemon._dial, peer.address, b"#stream")
         until(asked.is_set, "the call")
         node.daemon.shut_down()
         go_on.set()
         until(ended.is_set, "its end")
-        dialling.get(timeout=PATIENCE_S)
+        dialling.get(timeout=WAIT_TIMEOUT_S)
 
 
 def test_a_round_that_crashes_is_told_and_stops_the_node(
-    start: Start, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
     monkeypatch.setattr(node.daemon._node, "handle_timer", lambda timer, now: 1 / 0)
-    assert node.daemon.stopping.wait(PATIENCE_S)
+    assert node.daemon.stopping.wait(WAIT_TIMEOUT_S)
     node.may_crash = True
     assert node.daemon.exit_status == 1
     (crash,) = node.log.named("greenlet_crashed")
@@ -277,12 +287,12 @@ def test_a_round_that_crashes_is_told_and_stops_the_node(
 
 
 def test_a_crash_in_one_pull_is_told_and_the_node_goes_on(
-    start: Start, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, other), start(other, one)
     until(lambda: other in node.states() and one in peer.states())
-    monkeypatch.setattr(node.daemon._node, "handle_answer", lambda *_: 1 / 0)
+    monkeypatch.setattr(node.daemon._node, "handle_reply", lambda *_: 1 / 0)
     until(lambda: node.log.named("greenlet_crashed"), "the report")
     monkeypatch.undo()
     node.may_crash = True
@@ -294,18 +304,18 @@ def test_a_crash_in_one_pull_is_told_and_the_node_goes_on(
 
 
 def test_a_crash_while_answering_is_told_and_the_node_goes_on(
-    start: Start, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
     monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # put back at the end
     report_hub_errors(node.daemon, node.log)
     with monkeypatch.context() as broken:
-        broken.setattr(node.daemon._node, "answer", lambda *args: 1 / 0)
-        with call(one) as sock:
+        broken.setattr(node.daemon._node, "reply_to", lambda *args: 1 / 0)
+        with connect_client(one) as sock:
             assert in_thread(read_to_end, sock) == b""
     (error,) = node.log.named("hub_error")
     assert "ZeroDivisionError" in str(error["traceback"])
     assert (node.daemon.exit_status, node.daemon.stopping.is_set()) == (1, False)
-    with call(one) as sock:
+    with connect_client(one) as sock:
         assert in_thread(read_to_end, sock).startswith(f"{one},".encode())

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from gossip.agent.check_config import check, exposed_keys
+from gossip.agent.check_config import check_settings, find_exposed_keys
 from gossip.config.loader import load_settings
 
 
@@ -29,9 +29,11 @@ def test_a_key_that_all_can_read_comes_with_what_mends_it(folder: Path) -> None:
     for folder_mode, mode, is_exposed in ((0o755, 0o644, True), (0o700, 0o644, False), (0o755, 0o640, False)):
         folder.chmod(folder_mode)
         secret.chmod(mode)
-        found = [key.mend for key in exposed_keys(settings)]
+        found = [key.remedy for key in find_exposed_keys(settings)]
         assert found == [f"chmod o-rwx '{secret}'"] * is_exposed
-        careful = [line for line in check(settings) if line.startswith("careful: log.sinks, option auth")]
+        careful = [
+            line for line in check_settings(settings) if line.startswith("careful: log.sinks, option auth")
+        ]
         assert len(careful) == is_exposed
 
 
@@ -40,9 +42,9 @@ def test_no_private_folder_excuses_a_certificates_key_that_all_may_read(tmp_path
     key.touch(0o644)
     tls = [f"tls.{name}={key}" for name in ("ca", "cert", "key")]
     settings = load_settings(os.devnull, ["tls.mode=require", *tls])
-    assert [found.setting for found in exposed_keys(settings)] == ["tls.key"]
+    assert [found.setting for found in find_exposed_keys(settings)] == ["tls.key"]
     key.chmod(0o600)
-    assert not [*exposed_keys(settings)]
+    assert not [*find_exposed_keys(settings)]
 
 
 @pytest.mark.parametrize(
@@ -58,7 +60,7 @@ def test_a_settings_file_with_a_key_is_one(folder: Path, line: str) -> None:
     file = folder / "gossipd.toml"
     file.write_text(f'node.data_dir = "/data"\n{line}')
     file.chmod(0o644)
-    (found,) = exposed_keys(load_settings(file), str(file))
+    (found,) = find_exposed_keys(load_settings(file), str(file))
     assert (found.setting, found.path) == (line.partition(" ")[0], str(file))
     file.write_text('node.name = "web-1"\nhooks.run = ["member-failed=/usr/local/bin/tell"]\n')
-    assert not [*exposed_keys(load_settings(file), str(file))]
+    assert not [*find_exposed_keys(load_settings(file), str(file))]

@@ -7,15 +7,15 @@ import pytest
 from gevent import socket
 from gevent.event import AsyncResult
 
-from gossip.agent.queries import retire
+from gossip.agent.queries import handle_retire
 from gossip.agent.services import let_programs_answer
-from gossip.api import Answer
-from gossip.commands.registry import run
-from gossip.control.protocol import Reply
-from gossip.core.user_messages import FORGOTTEN
-from gossip.net.queries import ANSWER_BYTES, NoAnswer, answer, ask
-from tests.support.daemons import Start
-from tests.support.peers import ON_LOOPBACK, Peer, free_addresses, sends, until
+from gossip.api import QueryResponse
+from gossip.commands.registry import run_command
+from gossip.control.protocol import QueryReply
+from gossip.core.user_messages import RETIRE_FORGOTTEN
+from gossip.net.queries import MAX_ANSWER_BYTES, QueryError, send_query, serve_query
+from tests.support.daemons import StartDaemon
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends, until
 
 pytestmark = ON_LOOPBACK
 
@@ -26,55 +26,55 @@ pytestmark = ON_LOOPBACK
         (b"#answer 2\nup", "up"),
         (b"#answer 0\n", ""),
         (b"#answer 4\n\xff\x00\n\n", "\ufffd\x00\n\n"),
-        (b"#answer 5\nup", NoAnswer("its answer was cut off")),
-        (b"#none no \x1b[31mhook\n", NoAnswer("no \\x1b[31mhook")),
-        (b"", NoAnswer("it refused the question; its log says why")),
-        (b"#cluster red\n10.0.0.1:5001,1,1\n", NoAnswer("it did not hear the question in time")),
-        (b"10.0.0.1:5001,1,1\n", NoAnswer("it did not hear the question in time")),
-        (b"#answer 99999\n", NoAnswer("it did not hear the question in time")),
+        (b"#answer 5\nup", QueryError("its answer was cut off")),
+        (b"#none no \x1b[31mhook\n", QueryError("no \\x1b[31mhook")),
+        (b"", QueryError("it refused the question; its log says why")),
+        (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
+        (b"10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
+        (b"#answer 99999\n", QueryError("it did not hear the question in time")),
         # Read on while more is there, a line without an end would stop the whole node.
-        (b"x" * 2_000_000, NoAnswer("it did not hear the question in time")),
+        (b"x" * 2_000_000, QueryError("it did not hear the question in time")),
     ],
 )
-def test_what_a_peer_answers(said: bytes, found: str | NoAnswer) -> None:
-    with Peer(sends(said)) as peer:
+def test_what_a_peer_answers(said: bytes, found: str | QueryError) -> None:
+    with FakePeer(sends(said)) as peer:
         try:
-            assert ask(peer.address, b"#question", 20.0, None) == found
-        except NoAnswer as none:
+            assert send_query(peer.address, b"#question", 20.0, None) == found
+        except QueryError as none:
             assert str(none) == str(found)
 
 
 def test_a_peer_that_says_little_costs_the_given_time_only() -> None:
-    with Peer(sends(keep_open=True)) as peer, pytest.raises(NoAnswer, match=r"no answer within 0\.1 s"):
-        ask(peer.address, b"#question", 0.1, None)
+    with FakePeer(sends(keep_open=True)) as peer, pytest.raises(QueryError, match=r"no answer within 0\.1 s"):
+        send_query(peer.address, b"#question", 0.1, None)
     drip = [b"x", 0.0002] * 9000
-    with Peer(sends(b"#answer 9000\n", *drip)) as peer, pytest.raises(NoAnswer, match=r"within 0\.1 s"):
-        ask(peer.address, b"#question", 0.1, None)
-    with pytest.raises(NoAnswer, match="no answer: Connection refused"):
-        ask(peer.address, b"#question", 1.0, None)
+    with FakePeer(sends(b"#answer 9000\n", *drip)) as peer, pytest.raises(QueryError, match=r"within 0\.1 s"):
+        send_query(peer.address, b"#question", 0.1, None)
+    with pytest.raises(QueryError, match="no answer: Connection refused"):
+        send_query(peer.address, b"#question", 1.0, None)
 
 
 def test_the_search_for_an_answer_ends_when_its_caller_leaves() -> None:
     ours, theirs = socket.socketpair()
-    searching = gevent.spawn(answer, ours, lambda: gevent.sleep(600), 1.0)
+    searching = gevent.spawn(serve_query, ours, lambda: gevent.sleep(600), 1.0)
     gevent.sleep(0)
     theirs.close()
     with gevent.Timeout(60):
         searching.get()
 
 
-def test_all_members_with_some_tags_are_asked_at_once(start: Start) -> None:
+def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> None:
     first, second, third = free_addresses(3)
     nodes = [start(first), start(second, first), start(third, first)]
     until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     for node in nodes:
         node.daemon.answer_question = lambda sender, name, text: f"{sender} {name} {text}".encode()
-    nodes[2].daemon.answer_question = lambda *_: b"x" * 2 * ANSWER_BYTES
-    answers: list[Answer] = []
+    nodes[2].daemon.answer_question = lambda *_: b"x" * 2 * MAX_ANSWER_BYTES
+    answers: list[QueryResponse] = []
     nodes[0].daemon.ask("uptime", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
     said = f"{first} uptime now"
-    assert found == {first: (said, ""), second: (said, ""), third: ("x" * ANSWER_BYTES, "")}
+    assert found == {first: (said, ""), second: (said, ""), third: ("x" * MAX_ANSWER_BYTES, "")}
     answers.clear()
     nodes[0].daemon.ask("uptime", "now", {"role": "web"}, 20.0, answers.append)
     assert answers == []
@@ -87,14 +87,14 @@ def test_all_members_with_some_tags_are_asked_at_once(start: Start) -> None:
 class Programs:
     """A control socket with programs that say this to each question of the name `load`."""
 
-    def __init__(self, *replies: Reply) -> None:
+    def __init__(self, *replies: QueryReply) -> None:
         self.replies = replies
         self.asked: list[str] = []
 
     def answers(self, name: str) -> bool:
         return name == "load"
 
-    def ask(self, sender: str, name: str, text: str) -> list[AsyncResult[Reply]]:
+    def ask(self, sender: str, name: str, text: str) -> list[AsyncResult[QueryReply]]:
         self.asked.append(f"{sender} {name} {text}")
         results = [AsyncResult() for _ in self.replies]
         for result, reply in zip(results, self.replies, strict=True):
@@ -105,24 +105,24 @@ class Programs:
 @pytest.mark.parametrize(
     ("replies", "said"),
     [
-        ((Reply(1, "0.5"),), ("0.5", "")),
-        ((Reply(1, problem="it failed"), Reply(1, "0.7")), ("0.7", "")),
-        ((Reply(1, problem="it failed"),), ("", "it failed")),
-        ((Reply(1, "é" * ANSWER_BYTES),), ("", "its answer has 16384 bytes; at most 8192 fit")),
+        ((QueryReply(1, "0.5"),), ("0.5", "")),
+        ((QueryReply(1, problem="it failed"), QueryReply(1, "0.7")), ("0.7", "")),
+        ((QueryReply(1, problem="it failed"),), ("", "it failed")),
+        ((QueryReply(1, "é" * MAX_ANSWER_BYTES),), ("", "its answer has 16384 bytes; at most 8192 fit")),
     ],
 )
 def test_programs_answer_those_whom_the_settings_allow_and_hooks_the_rest(
-    start: Start, replies: tuple[Reply, ...], said: tuple[str, str]
+    start: StartDaemon, replies: tuple[QueryReply, ...], said: tuple[str, str]
 ) -> None:
     asker, open_one, closed_one = free_addresses(3)
     nodes = [start(asker), start(open_one, asker), start(closed_one, asker)]
-    nodes[1].daemon.tuning.change('hooks.accept_from=["127.0.0.0/8"]')
+    nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
     until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     programs = [Programs(*replies) for _ in nodes]
     for node, program in zip(nodes, programs, strict=True):
         node.daemon.answer_question = lambda sender, name, text: b"a hook"
         let_programs_answer(node.daemon, program)  # type: ignore[arg-type]
-    answers: list[Answer] = []
+    answers: list[QueryResponse] = []
     nodes[0].daemon.ask("load", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
     assert found == {asker: said, open_one: said, closed_one: ("", f"it accepts nothing from {asker}")}
@@ -132,19 +132,19 @@ def test_programs_answer_those_whom_the_settings_allow_and_hooks_the_rest(
     assert [answer.text for answer in answers] == ["a hook"] * 3
 
 
-def test_a_machine_that_is_gone_for_good_is_forgotten_where_this_node_is_obeyed(start: Start) -> None:
+def test_a_machine_that_is_gone_for_good_is_forgotten_where_this_node_is_obeyed(start: StartDaemon) -> None:
     asker, obeys, refuses, gone = free_addresses(4)
     nodes = [start(asker), start(obeys, asker), start(refuses, asker)]
     dead = start(gone, asker)
-    nodes[1].daemon.tuning.change('hooks.accept_from=["127.0.0.0/8"]')
+    nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
     until(lambda: all(len(node.states()) == 4 for node in (*nodes, dead)), "four members")
-    assert run(nodes[0].daemon, f"retire {gone}").lines == (f"{gone} lives: stop it first",)
-    assert run(nodes[0].daemon, "retire 127.0.0.99:9").lines == ("no node knows 127.0.0.99:9",)
+    assert run_command(nodes[0].daemon, f"retire {gone}").lines == (f"{gone} lives: stop it first",)
+    assert run_command(nodes[0].daemon, "retire 127.0.0.99:9").lines == ("no node knows 127.0.0.99:9",)
     dead.vanish()
     until(lambda: all(gone in node.blacklisted() for node in nodes), "its death")
-    found = run(nodes[0].daemon, f"retire {gone}")
+    found = run_command(nodes[0].daemon, f"retire {gone}")
     why = f"still lists it: without a common secret, hooks.accept_from there must have {asker.host}"
     assert found.lines == (f"2 nodes of 3 forgot {gone}", f"{refuses}: {why}")
     assert [gone in node.blacklisted() for node in nodes] == [False, False, True]
-    assert retire(nodes[2].daemon, asker, str(gone), has_secret=True) == FORGOTTEN.encode()
+    assert handle_retire(nodes[2].daemon, asker, str(gone), has_secret=True) == RETIRE_FORGOTTEN.encode()
     assert gone not in nodes[2].blacklisted()

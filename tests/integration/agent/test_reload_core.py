@@ -9,11 +9,23 @@ from msgspec import Struct
 
 from gossip.config.loader import with_values
 from gossip.core import events as ev
-from gossip.core.effects import Join, Output, Schedule, Timer
+from gossip.core.effects import Output, ResolveJoinNames, Schedule, Timer
 from gossip.core.views.provenance import Provenance
-from gossip.core.wire.record import read_word
-from tests.support.core.harness import OWN, A, B, C, D, World, dials, of_kind, pulls, schedules, sent
-from tests.support.live_settings import LIVE, other, with_other
+from gossip.core.wire.record import parse_record
+from tests.support.core.harness import (
+    OWN,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    dialled_peers,
+    events_of_type,
+    requested_peers,
+    schedules,
+    sent_lines,
+)
+from tests.support.live_settings import LIVE, other_value, with_other_value
 
 _BY_CHANCE = {"_rng", "_tick_at", "_wake_at", "_signatures", "_by_network", "version"}
 _LEFT_OUT = _BY_CHANCE | {"shown", "_withholds"}  # the node holds all that is in these
@@ -40,17 +52,17 @@ def held(thing: object, known: dict[int, object]) -> object:
 
 @pytest.mark.parametrize("key", LIVE)
 def test_after_a_round_a_changed_node_is_as_one_that_began_so(key: str) -> None:
-    changed = World(node={"join": ("10.0.1.1:5001",)})
-    settings = with_other(changed.settings, key)
-    born = World()
+    changed = NodeHarness(node={"join": ("10.0.1.1:5001",)})
+    settings = with_other_value(changed.settings, key)
+    born = NodeHarness()
     born.settings, born.seed = settings, changed.seed - 1
     is_said = key in ("node.name", "notify.urls")  # which a node does a millisecond later
     born.wall_ahead = 0.001 if is_said else 0.0
     born.node = born.new_node()
     born.wall_ahead = 0.0
-    out = changed.node.change(settings, changed.now)
-    previous, value = attrgetter(key)(changed.settings), other(key)
-    assert of_kind(out, ev.SettingChanged) == [ev.SettingChanged(key, previous, value)]
+    out = changed.node.apply_settings(settings, changed.now)
+    previous, value = attrgetter(key)(changed.settings), other_value(key)
+    assert events_of_type(out, ev.SettingChanged) == [ev.SettingChanged(key, previous, value)]
     for world in (changed, born):
         world.tick()
     assert held(changed.node, {}) == held(born.node, {})
@@ -59,11 +71,11 @@ def test_after_a_round_a_changed_node_is_as_one_that_began_so(key: str) -> None:
 # What follows.
 
 
-def changed(world: World, **values: object) -> Output:
+def changed(world: NodeHarness, **values: object) -> Output:
     """Change settings of a world's node, `streams__dialled=3` being `streams.dialled`."""
     pairs = [(key.replace("__", "."), value) for key, value in values.items()]
     world.settings = with_values(world.settings, pairs)
-    return world.node.change(world.settings, world.now)
+    return world.node.apply_settings(world.settings, world.now)
 
 
 def rounds_of(out: Output) -> list[Schedule]:
@@ -74,7 +86,7 @@ def rounds_of(out: Output) -> list[Schedule]:
 def test_rounds_of_another_length_begin_at_a_random_phase(interval_s: float) -> None:
     firsts = set()
     for seed in range(20):
-        world = World(seed)
+        world = NodeHarness(seed)
         (order,) = rounds_of(changed(world, gossip__interval_s=interval_s))
         assert world.mono <= order.at <= world.mono + interval_s
         firsts.add(round((order.at - world.mono) / interval_s, 1))
@@ -85,50 +97,50 @@ def test_rounds_of_another_length_begin_at_a_random_phase(interval_s: float) -> 
 
 
 def test_a_change_of_something_else_leaves_the_round_as_it_is() -> None:
-    assert rounds_of(changed(World(), streams__dialled=1)) == []
+    assert rounds_of(changed(NodeHarness(), streams__dialled=1)) == []
 
 
 def test_trust_changes_what_hearsay_does() -> None:
-    world = World()
+    world = NodeHarness()
     a, _ = world.admit(A, B)
     newer = world.entry(B, 7, age_s=0)
-    assert of_kind(world.say(A, a, newer), ev.StateChanged) == []
+    assert events_of_type(world.connect_and_reply(A, a, newer), ev.StateChanged) == []
     changed(world, gossip__trust="hearsay")
-    assert world.node.shown.status().trust == "hearsay"
-    assert of_kind(world.say(A, a, newer), ev.StateChanged) == [
+    assert world.node.views.status().trust == "hearsay"
+    assert events_of_type(world.connect_and_reply(A, a, newer), ev.StateChanged) == [
         ev.StateChanged(B, 0, 7, newer.timestamp, str(A))
     ]
 
 
 def test_another_name_and_other_tags_are_told_at_once() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    stream = world.dialled(A)
-    assert sent(changed(world, blacklist__blacklist_base_s=3.0)) == {}
+    stream = world.open_outbound(A)
+    assert sent_lines(changed(world, blacklist__blacklist_base_s=3.0)) == {}
     out = changed(world, node__name="web-1")
-    assert world.node.own.name == "web-1"
-    assert sent(out) == {stream: [world.node.own.line]}
+    assert world.node.local_record.name == "web-1"
+    assert sent_lines(out) == {stream: [world.node.local_record.line]}
 
 
 def test_fewer_streams_are_dialled_from_now_on() -> None:
-    world = World()
+    world = NodeHarness()
     changed(world, streams__dialled=0)
-    assert dials(world.say(A, world.word(A))) == []
+    assert dialled_peers(world.connect_and_reply(A, world.record(A))) == []
 
 
 def test_who_is_a_member_stays_one_when_the_table_may_hold_fewer() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
     changed(world, gossip__max_members=1)
-    assert {A, B} <= world.believed().keys()
+    assert {A, B} <= world.accepted_records().keys()
     world.node.connect(C, world.now)
-    out = world.answer(C, world.word(C))
-    assert of_kind(out, ev.CandidateRefused) == [ev.CandidateRefused(C, "table_full")]
+    out = world.reply(C, world.record(C))
+    assert events_of_type(out, ev.CandidateRefused) == [ev.CandidateRefused(C, "table_full")]
 
 
 def test_a_lower_bound_of_failures_holds_from_the_next_one_on() -> None:
-    world = World()
-    world.admit_classic(A)
+    world = NodeHarness()
+    world.admit_legacy(A)
     changed(world, blacklist__failures_to_blacklist=1)
     world.tick()
     world.fail(A)
@@ -136,77 +148,77 @@ def test_a_lower_bound_of_failures_holds_from_the_next_one_on() -> None:
 
 
 def test_a_larger_budget_of_checks_counts_from_the_next_round_on() -> None:
-    world = World(attention={"checks_per_round": 1, "joining_rounds": 0})
-    a, *_ = world.admit_classic(A, B, C, D)
+    world = NodeHarness(attention={"checks_per_round": 1, "joining_rounds": 0})
+    a, *_ = world.admit_legacy(A, B, C, D)
     world.tick()
-    world.answer_all()
+    world.reply_to_all()
     newer = [world.entry(peer, 7, age_s=0) for peer in (B, C, D)]
-    assert len(pulls(world.say(A, a, *newer).effects)) == 1
+    assert len(requested_peers(world.connect_and_reply(A, a, *newer).effects)) == 1
     changed(world, attention__checks_per_round=8)
     assert len(world.node._hearsay.queue) == 2
-    world.answer_all()
+    world.reply_to_all()
     world.tick()
     assert len(world.node._hearsay.queue) == 0
 
 
 def test_lines_are_read_by_the_limits_of_now() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
     changed(world, pull__max_lines=1)
     world.node.connect(A, world.now)
-    (finished,) = of_kind(world.answer(A, world.entry(A), world.entry(B)), ev.PullFinished)
+    (finished,) = events_of_type(world.reply(A, world.entry(A), world.entry(B)), ev.PullFinished)
     assert isinstance(finished, ev.PullFinished) and finished.lines == 1
 
 
 def test_other_names_to_join_are_asked_for_in_the_next_round() -> None:
-    world = World(node={"join": (str(A),)})
+    world = NodeHarness(node={"join": (str(A),)})
     world.tick()
     world.node.handle_join([A], world.now)
-    world.answer(A, world.entry(A))
-    asked = [Join() in world.tick().effects for _ in range(5)]
+    world.reply(A, world.entry(A))
+    asked = [ResolveJoinNames() in world.tick().effects for _ in range(5)]
     assert asked == [True, False, True, False, False]  # the waits double
     changed(world, node__join=(str(A), str(B)))
-    assert Join() in world.tick().effects
-    assert pulls(world.node.handle_join([A, B], world.now).effects) == [B]
+    assert ResolveJoinNames() in world.tick().effects
+    assert requested_peers(world.node.handle_join([A, B], world.now).effects) == [B]
     changed(world, node__join=())
-    assert all(Join() not in world.tick().effects for _ in range(9))
+    assert all(ResolveJoinNames() not in world.tick().effects for _ in range(9))
 
 
 def test_a_shorter_history_cuts_stories_and_none_drops_them() -> None:
     told = Provenance(10, 100)
     for strikes in range(6):
-        told.record([ev.StrikeGiven(A, "rejected_lines", strikes)], 1.0 + strikes)
-    told.use(2, 100)
-    told.record([ev.StrikeGiven(A, "rejected_lines", 9)], 9.0)
-    assert [record.first for record in told.of(A)] == [1, 6, 9]
-    told.use(0, 100)
-    assert told.of(A) == []
+        told.observe_events([ev.StrikeGiven(A, "rejected_lines", strikes)], 1.0 + strikes)
+    told.set_limits(2, 100)
+    told.observe_events([ev.StrikeGiven(A, "rejected_lines", 9)], 9.0)
+    assert [record.first for record in told.entries_for(A)] == [1, 6, 9]
+    told.set_limits(0, 100)
+    assert told.entries_for(A) == []
 
 
 def test_a_table_is_rendered_at_the_pace_of_now() -> None:
-    world = World(listener={"render_min_s": 60.0})
+    world = NodeHarness(listener={"render_min_s": 60.0})
     table = world.node.table
     for number in range(1000):
         table.put(world.entry(A._replace(port=number + 1)), None, "")
-    world.node.answer("10.0.0.9", b"", world.now)
+    world.node.reply_to("10.0.0.9", b"", world.now)
     late = world.entry(B)
     table.put(late, None, "")
-    assert late.line not in bytes(world.node.answer("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
+    assert late.line not in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
     changed(world, listener__render_min_s=0.0)
-    assert late.line in bytes(world.node.answer("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
+    assert late.line in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
 
 
 def test_another_name_and_other_tags_are_told_on_all_streams_at_once() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    streams = [world.dialled(A), world.dialled(B)]
+    streams = [world.open_outbound(A), world.open_outbound(B)]
     for setting, value, name, tags in (
         ("node__name", "web-1", "web-1", {}),
         ("tags__role", "db", "web-1", {"role": "db"}),
         ("tags__role", "", "web-1", {}),
     ):
-        told = sent(changed(world, **{setting: value}))
+        told = sent_lines(changed(world, **{setting: value}))
         assert sorted(told) == streams
         for (line,) in told.values():
-            word = read_word(line)
+            word = parse_record(line)
             assert word is not None and (word.address, word.name, word.tags) == (OWN, name, tags)

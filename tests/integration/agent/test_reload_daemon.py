@@ -16,25 +16,33 @@ from gossip.core import events as ev
 from gossip.core.settings import ControlSettings, LogSettings, Settings
 from gossip.log import daemon_events
 from gossip.log.logger import EventLog
-from gossip.log.writer import Writer, open_destination
-from tests.support.control_socket import serving
+from gossip.log.writer import LogWriter, open_log_writer
+from tests.support.control_socket import control_sockets
 from tests.support.core.harness import A as PEER
-from tests.support.daemons import Running, Start
-from tests.support.live_settings import LIVE, other
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, Peer, call, free_addresses, has_ended, until
+from tests.support.daemons import RunningDaemon, StartDaemon
+from tests.support.live_settings import LIVE, other_value
+from tests.support.peers import (
+    ON_LOOPBACK,
+    WAIT_TIMEOUT_S,
+    FakePeer,
+    connect_client,
+    free_addresses,
+    has_ended,
+    until,
+)
 
 pytestmark = ON_LOOPBACK
 
 
 @pytest.fixture
-def one(start: Start) -> Running:
+def one(start: StartDaemon) -> RunningDaemon:
     """A node that nobody else knows."""
     return start(free_addresses(1)[0])
 
 
-def set_(node: Running, *texts: str) -> None:
+def set_(node: RunningDaemon, *texts: str) -> None:
     for text in texts:
-        done = node.daemon.tuning.change(text)
+        done = node.daemon.config.change(text)
         assert done.changed and not done.problem, done
 
 
@@ -42,9 +50,9 @@ def set_(node: Running, *texts: str) -> None:
 
 
 @pytest.mark.parametrize("key", [key for key in LIVE if key.startswith("listener.")])
-def test_a_changed_listener_is_as_one_that_was_opened_so(one: Running, key: str) -> None:
+def test_a_changed_listener_is_as_one_that_was_opened_so(one: RunningDaemon, key: str) -> None:
     assert one.daemon.set_adversary("frame") is None  # which listens at four more
-    set_(one, f"{key}={other(key)}")
+    set_(one, f"{key}={other_value(key)}")
     (port,) = free_addresses(1)
     fresh = one.daemon._listen_at(*port)
     try:
@@ -55,10 +63,10 @@ def test_a_changed_listener_is_as_one_that_was_opened_so(one: Running, key: str)
                 assert getattr(listener, name) == getattr(fresh, name)
     finally:
         fresh.stop()
-        fresh.close_callers()
+        fresh.close_clients()
 
 
-def test_rounds_follow_a_new_interval(start: Start) -> None:
+def test_rounds_follow_a_new_interval(start: StartDaemon) -> None:
     own, peer = free_addresses(2)
     start(peer)
     slow = start(own, interval_s=600.0)
@@ -67,34 +75,34 @@ def test_rounds_follow_a_new_interval(start: Start) -> None:
     until(
         lambda: peer in slow.states() and slow.daemon.status().round > 2, "rounds, and the peer as a member"
     )
-    changed = [(event.setting, event.previous, event.value) for event in slow.log.of(ev.SettingChanged)]
+    changed = [(event.setting, event.previous, event.value) for event in slow.log.of_type(ev.SettingChanged)]
     assert changed == [("gossip.interval_s", 600.0, 0.05), ("node.join", (), (str(peer),))]
 
 
-def test_a_pull_has_the_time_of_now(start: Start) -> None:
-    one = start(free_addresses(1)[0], pull_timeout_s=2 * PATIENCE_S)
-    with Peer(lambda conn, peer: peer.hold()) as silent:
+def test_a_pull_has_the_time_of_now(start: StartDaemon) -> None:
+    one = start(free_addresses(1)[0], pull_timeout_s=2 * WAIT_TIMEOUT_S)
+    with FakePeer(lambda conn, peer: peer.hold()) as silent:
         set_(one, "pull.quiet_s=0.05", "pull.pull_timeout_s=0.1")
         report = one.daemon.join(silent.address)
-        silent.over.set()
+        silent.finished.set()
     assert report.failure is not None
-    (failed,) = one.log.of(ev.PullFailed)
-    assert 90 <= failed.duration_ms < 1000 * PATIENCE_S
+    (failed,) = one.log.of_type(ev.PullFailed)
+    assert 90 <= failed.duration_ms < 1000 * WAIT_TIMEOUT_S
 
 
-def test_an_answer_has_the_time_of_now(one: Running) -> None:
+def test_an_answer_has_the_time_of_now(one: RunningDaemon) -> None:
     set_(one, "listener.answer_timeout_s=0.1")
     one.daemon.set_adversary("silent")
-    with call(one.address) as caller:
+    with connect_client(one.address) as caller:
         until(lambda: has_ended(caller), "the end of an answer that never comes")
 
 
-def test_callers_beyond_a_new_bound_go(one: Running) -> None:
+def test_callers_beyond_a_new_bound_go(one: RunningDaemon) -> None:
     one.daemon.set_adversary("silent")
-    callers = [call(one.address) for _ in range(4)]
-    until(lambda: len(one.daemon._listeners[one.address]._callers) == 4, "callers")
+    callers = [connect_client(one.address) for _ in range(4)]
+    until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
     set_(one, "listener.max_callers=1")
-    callers.append(call(one.address))
+    callers.append(connect_client(one.address))
     until(lambda: all(map(has_ended, callers[:-1])), "the end of the first ones")
     assert not has_ended(callers[-1])
     for caller in callers:
@@ -102,30 +110,30 @@ def test_callers_beyond_a_new_bound_go(one: Running) -> None:
 
 
 def test_callers_that_speak_at_once_after_a_lower_bound_harm_nobody(
-    one: Running, monkeypatch: pytest.MonkeyPatch
+    one: RunningDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # put back at the end
     report_hub_errors(one.daemon, one.log)  # type: ignore[arg-type]
     one.daemon.set_adversary("silent")  # which keeps them waiting
-    callers = [call(one.address) for _ in range(4)]
-    until(lambda: one.daemon.figures().callers == 4, "callers")
+    callers = [connect_client(one.address) for _ in range(4)]
+    until(lambda: one.daemon.stats().clients == 4, "callers")
     set_(one, "listener.max_callers=1")
     for caller in callers:  # the node sees them all in one look
         caller.sendall(b"#ask\n")
-    until(lambda: one.daemon.figures().callers <= 1, "the end of those beyond the bound")
+    until(lambda: one.daemon.stats().clients <= 1, "the end of those beyond the bound")
     for caller in callers:
         caller.close()
     one.shut_down()
-    assert one.daemon.figures().callers == 0
+    assert one.daemon.stats().clients == 0
     assert (one.log.named("hub_error"), one.daemon.exit_status) == ([], 0)
 
 
-def test_the_attack_that_y_switches_on_is_the_one_of_now(one: Running) -> None:
+def test_the_attack_that_y_switches_on_is_the_one_of_now(one: RunningDaemon) -> None:
     set_(one, "adversary.strategy=forge")
     assert next(iter(one.daemon.strategies())) == "forge"
 
 
-def test_a_change_does_not_start_a_stopped_node_again(one: Running) -> None:
+def test_a_change_does_not_start_a_stopped_node_again(one: RunningDaemon) -> None:
     one.shut_down()
     set_(one, "gossip.interval_s=0.02")
     assert all(timer.ready() for timer in one.daemon._timers.values())
@@ -142,11 +150,11 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_a_control_socket_takes_as_many_clients_as_may_be_now(path: Path) -> None:
-    with serving(path) as serve:
+    with control_sockets(path) as serve:
         served = serve()
-        first = served.dial()
-        served.settings.now = Settings(control=ControlSettings(max_clients=1, timeout_s=0.5))
-        assert served.dial().hello == {
+        first = served.connect_raw()
+        served.settings.current = Settings(control=ControlSettings(max_clients=1, timeout_s=0.5))
+        assert served.connect_raw().hello == {
             "is": "problem",
             "problem": "too many clients: control.max_clients is 1",
         }
@@ -158,29 +166,29 @@ def test_a_control_socket_takes_as_many_clients_as_may_be_now(path: Path) -> Non
 
 
 @pytest.fixture
-def writer(tmp_path: Path) -> Iterator[Writer]:
-    opened = open_destination(str(tmp_path / "log"), no_shell=False, at_terminal=True, max_events=1000)
+def writer(tmp_path: Path) -> Iterator[LogWriter]:
+    opened = open_log_writer(str(tmp_path / "log"), no_shell=False, at_terminal=True, max_events=1000)
     assert opened is not None
     yield opened
     opened.close(5)
 
 
-def test_every_node_of_a_log_logs_from_its_new_level_on(writer: Writer, tmp_path: Path) -> None:
+def test_every_node_of_a_log_logs_from_its_new_level_on(writer: LogWriter, tmp_path: Path) -> None:
     logs = EventLog(writer, "warning")
     nodes = [logs.bind("a"), logs.bind("b"), logs.bind("a")]
     kinds = (
-        ev.EntryRestamped,
+        ev.EntryRefreshed,
         daemon_events.ControlOpened,
         daemon_events.ControlUnavailable,
         daemon_events.ReloadRefused,
     )
     of_level = (kinds[0](PEER, 1, 2, "pull"), kinds[1]("s"), kinds[2]("r"), kinds[3]("r"))
     for level in ("warning", "debug", "error", "info"):
-        logs.use(LogSettings(level=level, repeat_window_s=0))  # type: ignore[arg-type]
+        logs.apply_settings(LogSettings(level=level, repeat_window_s=0))  # type: ignore[arg-type]
         for node in (*nodes, logs.bind("c")):
             for event in of_level:
                 node.emit(event)
-    logs.use(LogSettings(levels=("own=error",), repeat_window_s=60, repeat_burst=1))
+    logs.apply_settings(LogSettings(levels=("own=error",), repeat_window_s=60, repeat_burst=1))
     for node in nodes:
         node.emit(daemon_events.ListenerExhausted("a"))
         node.emit(daemon_events.SettingsReloaded((), ()))

@@ -14,18 +14,18 @@ from pathlib import Path
 import pytest
 
 from gossip.agent import snapshot_store
-from gossip.agent.snapshot_store import Store, StoreError
-from gossip.core.snapshot import KeptBlacklisted, Snapshot
+from gossip.agent.snapshot_store import SnapshotStore, SnapshotStoreError
+from gossip.core.snapshot import PersistedTombstone, Snapshot
 from gossip.core.wire.address import Address
-from tests.support.daemons import Running, Start
-from tests.support.peers import ON_LOOPBACK, Peer, free_addresses, until
+from tests.support.daemons import RunningDaemon, StartDaemon
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, until
 
 pytestmark = ON_LOOPBACK
 
 
 @pytest.fixture(autouse=True)
 def saves_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshot_store, "_AFTER_S", 0.05)
+    monkeypatch.setattr(snapshot_store, "_SAVE_DELAY_S", 0.05)
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def folder(tmp_path: Path) -> str:
 def on_disk(folder: str, address: Address) -> Snapshot | None:
     """Return what a crash would leave now."""
     copy = f"{folder}-copy"
-    store = Store(copy, address)
+    store = SnapshotStore(copy, address)
     if (path := Path(folder, store.path.name)).exists():
         shutil.copy(path, copy)
     try:
@@ -46,7 +46,7 @@ def on_disk(folder: str, address: Address) -> Snapshot | None:
         shutil.rmtree(copy)
 
 
-def told(node: Running) -> int:
+def told(node: RunningDaemon) -> int:
     """Return the time of the word that callers see, in milliseconds."""
     return int(node.daemon._node.table.render().split(b"\n")[1].split()[2])
 
@@ -56,20 +56,20 @@ def kept_members(folder: str, address: Address) -> set[Address]:
     return {member.entry.address for member in kept.members} if kept is not None else set()
 
 
-def blacklist_on_disk(folder: str, address: Address) -> tuple[KeptBlacklisted, ...]:
+def blacklist_on_disk(folder: str, address: Address) -> tuple[PersistedTombstone, ...]:
     kept = on_disk(folder, address)
-    return kept.blacklist if kept is not None else ()
+    return kept.tombstones if kept is not None else ()
 
 
 # Leaving.
 
 
-def test_a_member_that_leaves_says_so_and_may_come_back(start: Start) -> None:
+def test_a_member_that_leaves_says_so_and_may_come_back(start: StartDaemon) -> None:
     addresses = free_addresses(4)
     nodes = [start(address, *addresses) for address in addresses]
     until(lambda: all(len(node.states()) == 4 for node in nodes), "four members at all four")
     leaver, *rest = nodes
-    until(lambda: all(node.daemon.figures().streams > 2 for node in nodes), "streams to say it on")
+    until(lambda: all(node.daemon.stats().streams > 2 for node in nodes), "streams to say it on")
     leaver.daemon.shut_down()
     until(lambda: all(node.blacklisted() == {leaver.address: "left"} for node in rest), "the news at all")
     # A new node at that address becomes a member again.
@@ -78,19 +78,19 @@ def test_a_member_that_leaves_says_so_and_may_come_back(start: Start) -> None:
 
 
 def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
-    start: Start, folder: str
+    start: StartDaemon, folder: str
 ) -> None:
     (one,) = free_addresses(1)
     is_silent: list[bool] = []
-    held: list[Peer] = []
+    held: list[FakePeer] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         if is_silent:
             held.append(peer)
             peer.hold()
         conn.sendall(f"{peer.address},1630281124,1\n".encode())
 
-    with Peer(behave) as first, Peer(behave) as second, Peer(behave) as third:
+    with FakePeer(behave) as first, FakePeer(behave) as second, FakePeer(behave) as third:
         peers = {peer.address for peer in (first, second, third)}
         node = start(one, *peers, pull_timeout_s=600.0, shutdown_s=0.8, data_dir=folder)
         until(lambda: {*node.states()} == {one, *peers}, "three members")
@@ -98,7 +98,7 @@ def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
         until(lambda: held, "a call that hangs")
         node.daemon.shut_down()
         assert kept_members(folder, one) == peers
-        assert node.log.facts[-1][0] == "node_stopped"
+        assert node.log.rendered[-1][0] == "node_stopped"
         node.daemon.shut_down()
         assert len(node.log.named("node_stopped")) == 1
 
@@ -106,9 +106,9 @@ def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
 # Coming back.
 
 
-def test_a_restarted_node_rejoins_without_a_join(start: Start, folder: str) -> None:
+def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, folder: str) -> None:
     one, other, third = free_addresses(3)
-    for end in (Running.vanish, Running.shut_down):
+    for end in (RunningDaemon.vanish, RunningDaemon.shut_down):
         own = f"{folder}-{end.__name__}"  # one that vanished may be amid saving
         rest = [start(other, state=2), start(third, other, state=3)]
         node = start(one, other, state=1, data_dir=own)
@@ -123,7 +123,7 @@ def test_a_restarted_node_rejoins_without_a_join(start: Start, folder: str) -> N
             stopped.vanish()
 
 
-def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: Start, folder: str) -> None:
+def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: StartDaemon, folder: str) -> None:
     (one,) = free_addresses(1)
     node = start(one, state=1, data_dir=folder)
     node.daemon.set_state(7)
@@ -136,7 +136,7 @@ def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: Start,
     assert (again.states(), again.daemon.members()[0].tags) == ({one: 2}, {"role": "db"})
 
 
-def test_blocks_the_blacklist_and_what_happened_are_kept(start: Start, folder: str) -> None:
+def test_blocks_the_blacklist_and_what_happened_are_kept(start: StartDaemon, folder: str) -> None:
     one, blocked, refused, alive = free_addresses(4)
     peer = start(alive)
     start(blocked)
@@ -159,11 +159,15 @@ def test_blocks_the_blacklist_and_what_happened_are_kept(start: Start, folder: s
     node = start(one, data_dir=folder)
     until(lambda: {blocked, refused, alive} <= {*node.states()}, "the unblocked one among the members")
     assert peer.states()
-    assert [each.kind for each in node.daemon.history.of(refused)][:1] == ["joined"]
-    assert [each.kind for each in node.daemon.history.of(one)] == ["started", "restarted", "restarted"]
+    assert [each.kind for each in node.daemon.history.entries_for(refused)][:1] == ["joined"]
+    assert [each.kind for each in node.daemon.history.entries_for(one)] == [
+        "started",
+        "restarted",
+        "restarted",
+    ]
 
 
-def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: Start, folder: str) -> None:
+def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     peer = start(other)
     for state in (1, 2, 3):
@@ -175,7 +179,7 @@ def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: Start
 
 
 def test_the_own_time_only_grows_also_in_a_burst_of_changes_and_across_crashes(
-    start: Start, folder: str
+    start: StartDaemon, folder: str
 ) -> None:
     (one,) = free_addresses(1)
     times = []
@@ -208,7 +212,7 @@ def hanging_disk() -> Iterator[None]:
             is_well.set()
 
 
-def test_a_disk_that_hangs_holds_up_no_caller_no_state_and_no_stop(start: Start, folder: str) -> None:
+def test_a_disk_that_hangs_holds_up_no_caller_no_state_and_no_stop(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, data_dir=folder), start(other, one)
     until(lambda: kept_members(folder, one) == {other}, "the first saves")
@@ -218,11 +222,13 @@ def test_a_disk_that_hangs_holds_up_no_caller_no_state_and_no_stop(start: Start,
         assert time.time() >= last.timestamp
         node.daemon.shut_down()
         assert [str(failed["reason"])[:10] for failed in node.log.named("snapshot_failed")] == ["not within"]
-    assert node.daemon._keeper is not None
-    node.daemon._keeper.abandon()  # it holds the lock until the process ends
+    assert node.daemon._snapshot_writer is not None
+    node.daemon._snapshot_writer.abandon()  # it holds the lock until the process ends
 
 
-def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(start: Start, folder: str) -> None:
+def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
+    start: StartDaemon, folder: str
+) -> None:
     (one,) = free_addresses(1)
     for _ in range(10):
         node = start(one, data_dir=folder)
@@ -236,7 +242,7 @@ def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(start
     "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":9,"sha256":""}\n']
 )
 def test_a_damaged_file_is_told_and_set_aside_and_the_node_starts(
-    start: Start, folder: str, damage: bytes
+    start: StartDaemon, folder: str, damage: bytes
 ) -> None:
     one, other = free_addresses(2)
     start(other)
@@ -258,18 +264,20 @@ def test_a_damaged_file_is_told_and_set_aside_and_the_node_starts(
 # The folder's lock.
 
 
-def test_a_second_node_on_the_same_folder_and_address_is_refused(start: Start, folder: str) -> None:
+def test_a_second_node_on_the_same_folder_and_address_is_refused(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     node = start(one, data_dir=folder)
-    with pytest.raises(StoreError, match="another process runs"):
-        Running(one, data_dir=folder)
+    with pytest.raises(SnapshotStoreError, match="another process runs"):
+        RunningDaemon(one, data_dir=folder)
     start(other, data_dir=folder)
     node.daemon.shut_down()
     node = start(one, data_dir=folder)
     assert other not in node.states()
 
 
-def test_who_cannot_start_lets_go_of_the_folder_and_leaves_it_as_it_was(start: Start, folder: str) -> None:
+def test_who_cannot_start_lets_go_of_the_folder_and_leaves_it_as_it_was(
+    start: StartDaemon, folder: str
+) -> None:
     one, other = free_addresses(2)
     start(other)
     node = start(one, other, data_dir=folder)
@@ -278,14 +286,14 @@ def test_who_cannot_start_lets_go_of_the_folder_and_leaves_it_as_it_was(start: S
     kept = on_disk(folder, one)
     holder = start(one)
     with pytest.raises(OSError, match="in use"):
-        Running(one, data_dir=folder)
+        RunningDaemon(one, data_dir=folder)
     assert on_disk(folder, one) == kept
     holder.daemon.shut_down()
 
     (path,) = Path(folder).glob("*.json")
     path.unlink()
     path.mkdir()
-    with pytest.raises(StoreError, match="cannot be read"):
-        Running(one, data_dir=folder)
+    with pytest.raises(SnapshotStoreError, match="cannot be read"):
+        RunningDaemon(one, data_dir=folder)
     path.rmdir()
     start(one, data_dir=folder)

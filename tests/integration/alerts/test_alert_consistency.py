@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.alerts.simulated_cluster import Site
+from tests.support.alerts.simulated_cluster import AlertingCluster
 
 
 def test_all_say_the_same_of_a_machine_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 5)
+    site = AlertingCluster(monkeypatch, 5)
     for headline in ("m5 is dead since", "m5 comes and goes since"):
         site.kill(5)
         site.wait(12)
@@ -20,7 +20,7 @@ def test_all_say_the_same_of_a_machine_that_dies_twice(monkeypatch: pytest.Monke
 
 
 def test_people_hear_of_no_machine_that_another_has_replaced_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.add(5, name="m2")
     site.wait(60)
@@ -28,7 +28,7 @@ def test_people_hear_of_no_machine_that_another_has_replaced_at_once(monkeypatch
 
 
 def test_people_hear_that_a_dead_machine_is_back_as_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.wait(30)
     site.add(5, name="m2")
@@ -42,7 +42,7 @@ def test_people_hear_that_a_dead_machine_is_back_as_another_one(monkeypatch: pyt
 def test_a_machine_whose_gossipd_was_dead_first_does_not_run_any_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2, silent=False)
     site.wait(30)
     assert site.chat()[-1].startswith("gossipd on m2 is dead since ") and "the machine runs" in site.status()
@@ -53,7 +53,7 @@ def test_a_machine_whose_gossipd_was_dead_first_does_not_run_any_more(
 
 
 def test_a_return_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.wait(15)
     site.revive(2)
@@ -64,7 +64,7 @@ def test_a_return_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_after_a_cut_people_read_who_reaches_whom_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 8)
+    site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(60)
     assert sorted(text.partition(" since")[0] for text in site.chat()) == [
@@ -79,7 +79,7 @@ def test_after_a_cut_people_read_who_reaches_whom_again(monkeypatch: pytest.Monk
 
 
 def test_an_outage_that_grows_is_described_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 8)
+    site = AlertingCluster(monkeypatch, 8)
     for number in (2, 7):
         site.fail(number, db="HTTP 503")
         site.wait(40)
@@ -88,7 +88,7 @@ def test_an_outage_that_grows_is_described_as_a_whole(monkeypatch: pytest.Monkey
 
 
 def test_nobody_hears_that_a_service_still_fails_whose_check_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.fail(3, db="HTTP 503")
     site.wait(60)
     site.stop(3)
@@ -103,7 +103,7 @@ def test_nobody_hears_that_a_service_still_fails_whose_check_is_gone(monkeypatch
 def test_a_machine_that_died_often_an_hour_ago_is_dead_and_does_not_come_and_go(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     for _ in range(3):
         site.kill(2)
         site.wait(20)
@@ -118,7 +118,7 @@ def test_a_machine_that_died_often_an_hour_ago_is_dead_and_does_not_come_and_go(
 def test_nobody_hears_that_a_service_still_fails_if_it_was_mended_while_others_restarted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.fail(3, db="HTTP 503")
     site.wait(20)
     site.stop(3)
@@ -133,7 +133,7 @@ def test_nobody_hears_that_a_service_still_fails_if_it_was_mended_while_others_r
 
 
 def test_a_message_has_the_address_also_if_its_sender_may_be_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 8)
+    site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(60)
     site.fail(2, db="HTTP 503")
@@ -142,7 +142,7 @@ def test_a_message_has_the_address_also_if_its_sender_may_be_cut_off(monkeypatch
 
 
 def test_a_short_absence_is_no_news_if_a_service_fails_there_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2, silent=False)
     site.wait(6)
     site.revive(2)
@@ -156,7 +156,7 @@ def test_nobody_hears_that_a_machine_is_back_that_had_stopped_in_order(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A node that was restarted meanwhile may think that it died."""
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(1, 2, silent=False)
     site.stop(3)
     site.revive(1, 2)
@@ -169,7 +169,7 @@ def test_nobody_hears_that_a_machine_is_back_that_had_stopped_in_order(
 def test_nobody_hears_of_a_machine_that_was_replaced_before_others_found_it_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.wait(3)
     site.add(5, name="m2")
@@ -181,7 +181,7 @@ def test_nobody_hears_of_a_machine_that_was_replaced_before_others_found_it_dead
 
 def test_the_end_is_told_once_also_by_a_node_that_was_away_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     for away in (1, 2, 3, 4):
-        site = Site(monkeypatch, 5)
+        site = AlertingCluster(monkeypatch, 5)
         site.fail(5, db="HTTP 503")
         site.wait(20)
         site.stop(away)
@@ -197,7 +197,7 @@ def test_the_end_is_told_once_also_by_a_node_that_was_away_meanwhile(monkeypatch
 
 
 def test_what_a_cut_off_rack_learns_late_is_not_told_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 8)
+    site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(30)
     site.fail(2, db="HTTP 503")
@@ -211,7 +211,7 @@ def test_a_new_machine_repeats_nothing_that_people_heard_from_one_that_has_gone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for gone in range(1, 5):
-        site = Site(monkeypatch, 4)
+        site = AlertingCluster(monkeypatch, 4)
         site.fail(gone % 4 + 1, db="HTTP 503")
         site.wait(60)
         site.stop(gone)
@@ -226,7 +226,7 @@ def test_a_new_machine_repeats_nothing_that_people_heard_from_one_that_has_gone(
 
 
 def test_people_hear_of_a_service_that_never_fails_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     for _ in range(8):
         site.fail(3, db="HTTP 503")
         site.wait(2)
@@ -237,7 +237,7 @@ def test_people_hear_of_a_service_that_never_fails_for_long(monkeypatch: pytest.
 
 
 def test_all_say_the_same_of_a_service_that_fails_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    site = Site(monkeypatch, 4)
+    site = AlertingCluster(monkeypatch, 4)
     for _ in range(3):
         site.fail(3, db=None)
         site.wait(3)

@@ -11,20 +11,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from gossip.alerts.formatting import Sight, message
+from gossip.alerts.formatting import AlertContext, compose_alert
 from gossip.alerts.incidents import Incident
-from gossip.alerts.scheduler import Send
+from gossip.alerts.scheduler import PendingAlert
 from gossip.commands import show
-from gossip.commands.explain import now_of
-from gossip.commands.registry import run
+from gossip.commands.explain import read_cluster_state
+from gossip.commands.registry import run_command
 from gossip.core.events import MemberUnblocked
 from gossip.core.views import member_text, outage, outage_text
-from gossip.core.views.history import Happening, History
+from gossip.core.views.history import History, HistoryEntry
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import Service
-from gossip.web.cluster_feed import lines_of, machines_of, verdict_of
-from tests.support.fake_node import FakeConsole
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.web.cluster_feed import build_host_rows, build_timeline, summarize_cluster
+from tests.support.fake_node import FakeNodeApi
 
 AGO_S = 720.0
 WALL = time()
@@ -41,17 +41,17 @@ def dead(*numbers: int, why: str = "timeout", ago_s: float = AGO_S, **fields: An
 
 
 def failing(number: int, **services: str) -> MemberView:
-    table = tuple(Service(name, int(WALL - AGO_S), why) for name, why in services.items())
+    table = tuple(FailingCheck(name, int(WALL - AGO_S), why) for name, why in services.items())
     return machine(number, ill="", ill_since=int(WALL - AGO_S), failing=table)
 
 
-class Node(FakeConsole):
+class Node(FakeNodeApi):
     """One that finds these machines dead or ill, and the others of the twelve well."""
 
     def __init__(self, troubles: Sequence[MemberView]) -> None:
         super().__init__()
         self.found = troubles
-        self.gone = [view for view in troubles if view.fate is not None]
+        self.gone = [view for view in troubles if view.tombstone_status is not None]
         self.blocked = [replace(view, retry_in_s=1.0) for view in self.gone]
         self.address = Address.parse("10.0.0.1:5001")
         self.history = History(self.address, lambda member: None, 0.0)
@@ -59,14 +59,16 @@ class Node(FakeConsole):
     def members(self) -> list[MemberView]:
         ill = {view.address: view for view in self.found}
         everybody = [ill.get(each.address, each) for each in map(machine, range(1, 13))]
-        first, *others = [view for view in everybody if view.fate is None]
+        first, *others = [view for view in everybody if view.tombstone_status is None]
         return [replace(first, is_own=True), *others]
 
 
 def is_told(view: MemberView) -> bool:
     """Tell whether people hear of a machine."""
     is_ill = bool(view.failing or view.more_failing or view.unsteady_s is not None)
-    return view.drained is None and (view.fate in ("dead", "misbehaving") or (view.fate is None and is_ill))
+    return view.drained is None and (
+        view.tombstone_status in ("dead", "misbehaving") or (view.tombstone_status is None and is_ill)
+    )
 
 
 def chat(node: Node) -> str:
@@ -75,20 +77,22 @@ def chat(node: Node) -> str:
     for view in found:
         is_calm = view.failing or view.more_failing or (view.gone_s or 0.0) >= 60
         lasts_s = (None if is_calm else view.unsteady_s) or view.gone_s or AGO_S
-        times = 2 if view.fate else 3 if view.unsteady_s is not None else 1
-        for service in member_text.services(view) or [""]:
+        times = 2 if view.tombstone_status else 3 if view.unsteady_s is not None else 1
+        for service in member_text.get_failure_reasons(view) or [""]:
             at = WALL - lasts_s
             incidents.append(Incident(view.entry.address, service, False, 0.0, at, 0.0, times))
-    is_few = outage.is_alone(len(node.members()), [view for view in node.gone if is_told(view)])
-    return message(Send("lost", incidents, is_few), Sight(node.members(), WALL, node.gone)).text
+    is_few = outage.is_probably_isolated(len(node.members()), [view for view in node.gone if is_told(view)])
+    return compose_alert(
+        PendingAlert("lost", incidents, is_few), AlertContext(node.members(), WALL, node.gone)
+    ).text
 
 
-T = f"since {member_text.clock(WALL - AGO_S)} UTC"
-LATELY = f"since {member_text.clock(WALL - 90)} UTC"
-JUST = f"since {member_text.clock(WALL - 30)} UTC"
-LATER = f"since {member_text.clock(WALL - 120)} UTC"
-AGES = f"since {member_text.clock(WALL - 72_000)} UTC, 20 hours ago"
-LONG_AGO = f"since {member_text.moment(WALL - 90_000, WALL)}"
+T = f"since {member_text.format_utc_clock(WALL - AGO_S)} UTC"
+LATELY = f"since {member_text.format_utc_clock(WALL - 90)} UTC"
+JUST = f"since {member_text.format_utc_clock(WALL - 30)} UTC"
+LATER = f"since {member_text.format_utc_clock(WALL - 120)} UTC"
+AGES = f"since {member_text.format_utc_clock(WALL - 72_000)} UTC, 20 hours ago"
+LONG_AGO = f"since {member_text.format_time_with_age(WALL - 90_000, WALL)}"
 WEB = [each for each in range(1, 13) if each not in (3, 4)]
 
 
@@ -125,7 +129,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         ([replace(failing(2), more_failing=3, ill="lost")], f"3 services fail on m2 {T}", ["lost"]),
         (
             [view for each in range(6, 13) for view in dead(each, ago_s=90_000 * each)],  # one a day
-            f"m6 is dead since {member_text.moment(WALL - 540_000, WALL)}",
+            f"m6 is dead since {member_text.format_time_with_age(WALL - 540_000, WALL)}",
             ["m7 is dead since"],
         ),
         (
@@ -139,8 +143,8 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
                 *dead(9, unsteady_s=32.0, ago_s=32),
                 *dead(7, 8, why="reset", ago_s=31),
             ],
-            f"m9 comes and goes since {member_text.clock(WALL - 32)} UTC",
-            [f"Rack b is dead since {member_text.clock(WALL - 33)} UTC: 4 of 12 machines"],
+            f"m9 comes and goes since {member_text.format_utc_clock(WALL - 32)} UTC",
+            [f"Rack b is dead since {member_text.format_utc_clock(WALL - 33)} UTC: 4 of 12 machines"],
         ),
         (dead(5, why="no gossip"), f"m5 is dead {T}", ["it can't be called: no gossip"]),
         (dead(5, ago_s=90_000), f"m5 is dead {LONG_AGO}", ["it doesn't answer"]),
@@ -151,7 +155,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         (dead(3), f"m3 is dead {T}", ["1 of 2 with role db still works."]),
         (
             [*dead(5, 6), *dead(9, 10, 11, 12, why="refused", ago_s=AGO_S - 30)],
-            f"gossipd on rack c is dead since {member_text.clock(WALL - AGO_S + 30)} UTC",
+            f"gossipd on rack c is dead since {member_text.format_utc_clock(WALL - AGO_S + 30)} UTC",
             ["the machines run", f"2 of 12 machines are dead {T}: m5 and m6."],
         ),
         (dead(5, ago_s=72_000), f"m5 is dead {AGES}", ["it doesn't answer"]),
@@ -163,18 +167,18 @@ def test_the_chat_the_page_and_the_shell_agree(
 ) -> None:
     monkeypatch.setattr(show, "time", lambda: WALL)
     node = Node(found)
-    now = now_of(node, WALL)
-    machines = machines_of(node, now, WALL)  # type: ignore[arg-type]
-    page = verdict_of(now, machines, [])
-    text, status = chat(node), " ".join(run(node, "status").lines[1:])
-    assert page.headline == f"{headline}." and page.is_ill
+    now = read_cluster_state(node, WALL)
+    machines = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
+    page = summarize_cluster(now, machines, [])
+    text, status = chat(node), " ".join(run_command(node, "status").lines[1:])
+    assert page.headline == f"{headline}." and page.is_unhealthy
     assert text.startswith(headline) and status.startswith(headline)
     for each in more:
         assert each in text
-        assert outage_text.upper(each) in " ".join(page.detail) or each in " ".join(page.detail)
+        assert outage_text.capitalize_first(each) in " ".join(page.detail) or each in " ".join(page.detail)
     assert "M3" not in " ".join(page.detail)  # it is called m3
     for view in found:
-        said = run(node, f"explain {view.address}").lines[0]
+        said = run_command(node, f"explain {view.address}").lines[0]
         assert f" {machines[view.address].health} " in said, (said, machines[view.address])
 
 
@@ -206,36 +210,36 @@ def test_they_agree_whatever_happens(monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in range(300):
         rng = Random(seed)
         node = Node([anything(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])
-        now = now_of(node, WALL)
-        page = verdict_of(now, machines_of(node, now, WALL), [])  # type: ignore[arg-type]
-        status = " ".join(run(node, "status").lines[1:])
+        now = read_cluster_state(node, WALL)
+        page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
+        status = " ".join(run_command(node, "status").lines[1:])
         if any(map(is_told, node.found)):
             said = page.headline.removesuffix(".")
             assert status.startswith(said) and chat(node).startswith(said), seed
         else:
-            assert not status and not page.is_ill, seed
+            assert not status and not page.is_unhealthy, seed
 
 
 def test_what_happened_reads_the_same_on_the_page_and_in_the_shell() -> None:
     node = Node(dead(5, 6, 7, 8, 9))
     for number, why in ((5, "timeout"), (6, "unreachable"), (7, "timeout"), (8, "timeout")):
         view = machine(number)
-        node.history._add(Happening(WALL, "dead", view.entry.address, f"m{number}", why))
-    node.history._add(Happening(WALL + 100, "dead", machine(9).entry.address, "m9", "refused"))
+        node.history._add(HistoryEntry(WALL, "dead", view.entry.address, f"m{number}", why))
+    node.history._add(HistoryEntry(WALL + 100, "dead", machine(9).entry.address, "m9", "refused"))
     everyone = [*node.members(), *node.gone]
-    lines = [f"{each.who} {each.what}" for each in lines_of(node.history.numbered(), everyone)]
+    lines = [f"{each.who} {each.what}" for each in build_timeline(node.history.entries_by_id(), everyone)]
     assert lines == ["Rack b is cut off: 4 machines don't answer", "m9 is dead: it refuses connections"]
-    shown = [" ".join(line.split()[1:]) for line in run(node, "history").lines]
+    shown = [" ".join(line.split()[1:]) for line in run_command(node, "history").lines]
     assert shown == lines
 
 
 def test_history_tells_namesakes_apart_and_who_was_forgotten_from_who_was_blocked() -> None:
     node, (a, b, c) = Node([]), [machine(number).entry.address for number in (5, 6, 7)]
     for member, name in ((a, "m5"), (b, "m5"), (c, "c")):
-        node.history._add(Happening(WALL, "blocked" if member == c else "dead", member, name, "refused"))
+        node.history._add(HistoryEntry(WALL, "blocked" if member == c else "dead", member, name, "refused"))
     for member in (a, b, c):
-        node.history.take(MemberUnblocked(member), WALL + 60)
-    assert [" ".join(line.split()[1:]) for line in run(node, "history").lines] == [
+        node.history.handle_event(MemberUnblocked(member), WALL + 60)
+    assert [" ".join(line.split()[1:]) for line in run_command(node, "history").lines] == [
         "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are dead: they refuse connections",
         "c was blocked by hand",
         "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) were forgotten by hand",
@@ -268,11 +272,11 @@ def test_history_tells_namesakes_apart_and_who_was_forgotten_from_who_was_blocke
 )
 def test_the_page_says_that_all_is_well(fields: dict[str, Any], headline: str, more: list[str]) -> None:
     node = Node([machine(5, **fields)])
-    now = now_of(node, WALL)
-    page = verdict_of(now, machines_of(node, now, WALL), [])  # type: ignore[arg-type]
-    assert (page.headline, page.detail, page.is_ill) == (headline, more, False)
-    assert len(run(node, "status").lines) == 1
-    said = run(node, "explain 10.0.0.5:5001").lines[0]
+    now = read_cluster_state(node, WALL)
+    page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
+    assert (page.headline, page.detail, page.is_unhealthy) == (headline, more, False)
+    assert len(run_command(node, "status").lines) == 1
+    said = run_command(node, "explain 10.0.0.5:5001").lines[0]
     assert ("drained" in said) == ("drained" in headline)
 
 

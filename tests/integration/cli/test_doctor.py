@@ -11,16 +11,25 @@ from types import SimpleNamespace
 import pytest
 
 from gossip.cli import doctor
-from gossip.cli.doctor import Asked, Finding, Running, _clock, _reached, _secrets, _seeds, examine
+from gossip.cli.doctor import (
+    Finding,
+    PeerReport,
+    RunningNode,
+    _check_clock,
+    _check_reachability,
+    _check_secrets,
+    _check_seeds,
+    examine,
+)
 from gossip.cli.main import main
 from gossip.config import secret_file
 from gossip.config.loader import load_settings
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.net.tls.events import TlsCertificate
-from tests.support.peers import Peer, free_addresses
-from tests.support.processes import HOST, LoudNode, Spawn, free_ports, settings
-from tests.support.tls import Party, serving, written
+from tests.support.peers import FakePeer, free_addresses
+from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, settings
+from tests.support.tls import TlsParty, running_tls_listener, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
 FAR = "node.listen=192.0.2.1:5001"  # an address for documentation; only its `address` is found wrong
@@ -30,18 +39,18 @@ def found(*sets: str) -> dict[str, Finding]:
     """Examine a node; return what is found about each subject."""
     settings = load_settings(sets=[f"node.listen={free_addresses(1)[0]}", *sets])
     findings = list(examine(settings, None))
-    assert all(finding.do or finding.verdict == "ok" for finding in findings)
-    return {finding.about: finding for finding in findings}
+    assert all(finding.remedy or finding.severity == "ok" for finding in findings)
+    return {finding.topic: finding for finding in findings}
 
 
-def saying(text: str) -> Peer:
+def saying(text: str) -> FakePeer:
     """Return a node that lists itself with a timestamp, which `text` gives as seconds from now, and more."""
     ahead_s, _, first = text.partition(" ")
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(f"{first}{peer.address},{int(time.time()) + int(ahead_s)},3\n".encode())
 
-    return Peer(behave)
+    return FakePeer(behave)
 
 
 def test_a_plain_node_is_well(capsys: Capture) -> None:
@@ -53,7 +62,7 @@ def test_a_plain_node_is_well(capsys: Capture) -> None:
 def test_all_is_well_only_if_there_is_nothing_else_to_say() -> None:
     well, note, bad = Finding("ok", "a", "x"), Finding("note", "b", "y", "z"), Finding("mend", "c", "y", "z")
     last = {
-        number: [*doctor._report("n", None, found)][-1]
+        number: [*doctor._format_report("n", None, found)][-1]
         for number, found in enumerate(([well], [well, note, note], [well, note, bad]))
     }
     assert last == {0: "all is well", 1: "nothing is broken, but see the notes on b", 2: "1 thing to mend"}
@@ -66,75 +75,75 @@ def test_a_mistake_in_the_settings_comes_alone() -> None:
 def test_a_port_that_is_taken_is_found() -> None:
     with saying("0") as peer:
         finding = found(f"node.listen={peer.address}")["address"]
-    assert (finding.verdict, finding.found) == ("mend", f"{peer.address}: the port is in use")
+    assert (finding.severity, finding.message) == ("mend", f"{peer.address}: the port is in use")
 
 
 def test_an_advertised_address_has_to_lead_to_the_node() -> None:
     listen, other = free_addresses(2, "127.0.0.2")
-    assert found(f"node.listen={listen}", f"node.advertise={other}")["address"].verdict == "note"
+    assert found(f"node.listen={listen}", f"node.advertise={other}")["address"].severity == "note"
 
 
 def test_seeds_have_to_answer() -> None:
     gone = free_addresses(1, "127.0.0.2")[0]  # another IP, as the node itself takes any free port
     finding = found(f"node.join={gone}")["seeds"]
-    assert (finding.verdict, finding.found) == ("mend", f"no answer: {gone} (refused)")
+    assert (finding.severity, finding.message) == ("mend", f"no answer: {gone} (refused)")
     with saying("0") as peer:
-        assert found(f"node.join={gone},{peer.address}")["seeds"].verdict == "note"
-        assert found(f"node.join={peer.address}")["seeds"].verdict == "ok"
+        assert found(f"node.join={gone},{peer.address}")["seeds"].severity == "note"
+        assert found(f"node.join={peer.address}")["seeds"].severity == "ok"
 
 
 def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
     with saying("90") as ahead, saying("0 #cluster shop\n") as shop:
         finding = found(f"node.join={ahead.address}")["clock"]
-        assert finding.verdict == "mend" and finding.found.startswith(f"that of {ahead.address} is ")
+        assert finding.severity == "mend" and finding.message.startswith(f"that of {ahead.address} is ")
         both = found(f"node.join={ahead.address},{shop.address}", "node.cluster=shop")
-        assert both["clock"].verdict == "note"
-        assert both["cluster"].found == f"{ahead.address} is of cluster (none), this node of shop"
-        assert found(f"node.join={shop.address}", "node.cluster=shop")["cluster"].verdict == "ok"
+        assert both["clock"].severity == "note"
+        assert both["cluster"].message == f"{ahead.address} is of cluster (none), this node of shop"
+        assert found(f"node.join={shop.address}", "node.cluster=shop")["cluster"].severity == "ok"
 
 
 @pytest.mark.parametrize(("ahead_s", "how"), [(-400 * 86_400, "behind"), (400 * 86_400 + 9, "ahead of")])
 def test_nodes_of_ours_say_what_time_it_is_there(ahead_s: int, how: str) -> None:
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         sign = f"#alive {peer.address} {int(1000 * (time.time() + ahead_s))} {'A' * 86}"
         conn.sendall(f"#word {peer.address} \n{sign}\n{peer.address},1630281124,3\n".encode())
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         finding = found(f"node.join={peer.address}")["clock"]
     assert finding[:3] == ("mend", "clock", f"that of {peer.address} is 400d00h {how} this machine's")
-    assert finding.do.startswith("set both clocks by NTP")
+    assert finding.remedy.startswith("set both clocks by NTP")
 
 
 def test_alone_a_clock_is_compared_with_the_day_of_the_installation(monkeypatch: pytest.MonkeyPatch) -> None:
-    (finding,) = _clock([], None)
-    assert finding.verdict == "note" and "no other node says whether that is right" in finding.found
+    (finding,) = _check_clock([], None)
+    assert finding.severity == "note" and "no other node says whether that is right" in finding.message
     monkeypatch.setattr(doctor, "time", lambda: 0.0)
-    (finding,) = _clock([], None)
-    assert finding.verdict == "mend" and "behind: gossipd was installed later" in finding.found
-    (finding,) = _clock([Asked("n1", ahead_s=1.8e9)], None)
-    assert finding.do.startswith("set this clock by NTP")
+    (finding,) = _check_clock([], None)
+    assert finding.severity == "mend" and "behind: gossipd was installed later" in finding.message
+    (finding,) = _check_clock([PeerReport("n1", ahead_s=1.8e9)], None)
+    assert finding.remedy.startswith("set this clock by NTP")
 
 
 def test_members_that_reach_other_programs_should_be_limited_to_networks() -> None:
     assert "allow" not in found("http.listen=:5101")
-    assert found(FAR)["allow"].verdict == "note"
+    assert found(FAR)["allow"].severity == "note"
     followed = found(FAR, "http.listen=:5101", "dns.listen=:5353")["allow"]
-    assert followed.verdict == "mend" and followed.found.endswith("by http.listen and dns.listen")
-    assert found(FAR, "http.listen=:5101", "gossip.allow=192.0.2.0/24")["allow"].verdict == "ok"
+    assert followed.severity == "mend" and followed.message.endswith("by http.listen and dns.listen")
+    assert found(FAR, "http.listen=:5101", "gossip.allow=192.0.2.0/24")["allow"].severity == "ok"
 
 
 def test_the_end_of_a_certificate_is_told(tmp_path: Path) -> None:
-    good = written(tmp_path / "good")
+    good = write_tls_files(tmp_path / "good")
     files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
-    assert found(*files)["tls"].found.endswith("is good until 3000-01-01T00:00:00Z")
+    assert found(*files)["tls"].message.endswith("is good until 3000-01-01T00:00:00Z")
 
 
 def test_the_spool_needs_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sets = ["log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}", f"node.data_dir={tmp_path}"]
-    assert found(*sets)["disk"].verdict == "ok"
+    assert found(*sets)["disk"].severity == "ok"
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=200 * 2**20))
     finding = found(*sets)["disk"]
-    assert finding.verdict == "mend" and finding.found.startswith("the spool has 200 MiB free")
+    assert finding.severity == "mend" and finding.message.startswith("the spool has 200 MiB free")
 
 
 def test_what_was_set_aside_is_named(tmp_path: Path) -> None:
@@ -142,13 +151,13 @@ def test_what_was_set_aside_is_named(tmp_path: Path) -> None:
     (tmp_path / "events-0.damaged-2").mkdir()
     listen = f"node.listen={free_addresses(1)[0]}"
     node = load_settings(sets=[listen, "log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}"])
-    named = [finding.found for finding in examine(node, None) if finding.verdict == "mend"]
+    named = [finding.message for finding in examine(node, None) if finding.severity == "mend"]
     for path in tmp_path.iterdir():
         assert f"{path} couldn't be read, and was set aside" in named
 
 
 def test_a_node_that_lies_is_not_well() -> None:
-    assert found("adversary.on=true")["adversary"].found == "this node lies; its attack is garbage"
+    assert found("adversary.on=true")["adversary"].message == "this node lies; its attack is garbage"
 
 
 @pytest.mark.parametrize(
@@ -157,25 +166,25 @@ def test_a_node_that_lies_is_not_well() -> None:
 def test_a_running_node_to_which_nobody_answers_is_not_well(reason: str, do: str) -> None:
     """Even in the first seconds, while it still takes the others for alive: they may have another secret."""
     node = load_settings(sets=[f"node.join={HOST}:5002"])
-    silent = [Asked(f"{HOST}:{port}", reason, reason=reason) for port in (5002, 5003)]
-    running = Running(1, [Address(HOST, 5002), Address(HOST, 5003)])
+    silent = [PeerReport(f"{HOST}:{port}", reason, reason=reason) for port in (5002, 5003)]
+    running = RunningNode(1, [Address(HOST, 5002), Address(HOST, 5003)])
     (address,), (seeds,) = (
-        _reached(Address(HOST, 5001), silent, running),
-        _seeds(node, Address(HOST, 5001), silent, running),
+        _check_reachability(Address(HOST, 5001), silent, running),
+        _check_seeds(node, Address(HOST, 5001), silent, running),
     )
-    assert (address.verdict, seeds.verdict) == ("mend", "mend") and address.do.startswith(do)
-    one_answers = [*silent, Asked(f"{HOST}:5004", lists_us=True)]
-    (seeds,) = _seeds(node, Address(HOST, 5001), one_answers, running)
-    assert seeds.verdict == "note"
+    assert (address.severity, seeds.severity) == ("mend", "mend") and address.remedy.startswith(do)
+    one_answers = [*silent, PeerReport(f"{HOST}:5004", lists_us=True)]
+    (seeds,) = _check_seeds(node, Address(HOST, 5001), one_answers, running)
+    assert seeds.severity == "note"
 
 
 def test_a_user_that_may_not_read_the_secret_learns_that_nobody_was_asked(tmp_path: Path) -> None:
     """Such as a member of the service's group."""
     node = load_settings(sets=[FAR, f"tls.secret={tmp_path}/missing"])
     for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "mend")):
-        findings = examine(node, Running(1, members, lost, is_foreign=True))
-        told = {each.about: each for each in findings}
-        assert told["settings"].do.startswith("ask as root") and told["address"].verdict == verdict
+        findings = examine(node, RunningNode(1, members, lost, is_other_user=True))
+        told = {each.topic: each for each in findings}
+        assert told["settings"].remedy.startswith("ask as root") and told["address"].severity == verdict
         assert "seeds" not in told
 
 
@@ -192,20 +201,24 @@ def test_a_user_that_may_not_read_the_secret_learns_that_nobody_was_asked(tmp_pa
 def test_members_tell_whether_a_node_can_be_reached(
     listing: list[bool], lost: int, verdict: str, found: str
 ) -> None:
-    asked = [Asked(f"n{number}", lists_us=lists_us) for number, lists_us in enumerate(listing)]
-    (finding,) = _reached(Address(HOST, 5001), [*asked, Asked("gone", "refused")], Running(1, [], lost))
+    asked = [PeerReport(f"n{number}", lists_us=lists_us) for number, lists_us in enumerate(listing)]
+    (finding,) = _check_reachability(
+        Address(HOST, 5001), [*asked, PeerReport("gone", "refused")], RunningNode(1, [], lost)
+    )
     assert finding[:3] == (verdict, "address", found)
 
 
 def test_a_node_that_nobody_calls_where_it_is_known_has_anothers_address() -> None:
-    (finding,) = _reached(Address(HOST, 5001), [Asked("n1", lists_us=True)], Running(1, [], is_called=False))
-    assert (finding.verdict, finding.about) == ("mend", "address")
-    assert "another one may have that address" in finding.found
+    (finding,) = _check_reachability(
+        Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNode(1, [], is_contacted=False)
+    )
+    assert (finding.severity, finding.topic) == ("mend", "address")
+    assert "another one may have that address" in finding.message
 
 
 def test_a_node_that_others_refuse_for_its_clock_says_so() -> None:
-    (finding,) = _clock([Asked("n1")], Running(1, [], clock_ahead_s=3600.0))
-    assert finding.verdict == "mend" and "clock is 1h00m ahead" in finding.found
+    (finding,) = _check_clock([PeerReport("n1")], RunningNode(1, [], clock_ahead_s=3600.0))
+    assert finding.severity == "mend" and "clock is 1h00m ahead" in finding.message
 
 
 def test_a_running_node_is_judged_by_its_members(
@@ -216,11 +229,11 @@ def test_a_running_node_is_judged_by_its_members(
     in_its_folder = settings(hooks__run='["member-failed=./here"]')
     prepare = ["sh", "-c", 'echo >here; chmod +x here; exec "$@"', "sh"]
     phones = settings(notify__urls=f'["http://{HOST}:9/hooks/one", "http://{HOST}:9/hooks/other"]')
-    seed = spawn(LoudNode, first, "--name", "web", *in_its_folder, *phones, prefix=prepare)
+    seed = spawn(HeadlessNode, first, "--name", "web", *in_its_folder, *phones, prefix=prepare)
     seed.wait_event("control_opened")
     hook = settings(hooks__run='["member-join=/no/such/program"]')
-    member = spawn(LoudNode, second, "--join", seed.address, "--name", "web", *hook)
-    stranger = spawn(LoudNode, lost, "--join", seed.address, "--advertise", f"{HOST}:{nowhere}")
+    member = spawn(HeadlessNode, second, "--join", seed.address, "--name", "web", *hook)
+    stranger = spawn(HeadlessNode, lost, "--join", seed.address, "--advertise", f"{HOST}:{nowhere}")
     for node in seed, member, stranger:
         node.wait_event("member_added")
 
@@ -250,42 +263,52 @@ def test_a_running_node_is_judged_by_its_members(
 
 
 def test_who_is_called_from_another_ip_has_to_trust_what_is_advertised() -> None:
-    asked = [Asked("four", is_crossed=True)]
-    (finding,) = _reached(Address("::1", 5001), asked, Running(1, [], 0))
-    assert (finding.verdict, "gossip.trust_advertised" in finding.do) == ("mend", True)
+    asked = [PeerReport("four", lacks_source_ip=True)]
+    (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNode(1, [], 0))
+    assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("mend", True)
 
 
 def test_a_half_replaced_secret_and_one_that_the_node_has_not_read_are_told(tmp_path: Path) -> None:
-    old, new = (secret_file.new_secret(number) for number in (1, 2))
+    old, new = (secret_file.generate_secret(number) for number in (1, 2))
     file = tmp_path / "secret"
-    file.write_text(secret_file.written([old, new]))
-    assert found(f"tls.secret={file}")["secret"].found.startswith("half replaced: this node accepts 1 (")
+    file.write_text(secret_file.format_secrets([old, new]))
+    assert found(f"tls.secret={file}")["secret"].message.startswith("half replaced: this node accepts 1 (")
     certificate = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 2 (00000000)",))
-    (finding,) = _secrets([certificate], Running(1, [], secrets=["1 (11111111)"]))
-    assert finding.found == "this node has 1 (11111111), and its file 2 (00000000)"
-    assert not [*_secrets([certificate], Running(1, [], secrets=["2 (00000000)"]))]
+    (finding,) = _check_secrets([certificate], RunningNode(1, [], secrets=["1 (11111111)"]))
+    assert finding.message == "this node has 1 (11111111), and its file 2 (00000000)"
+    assert not [*_check_secrets([certificate], RunningNode(1, [], secrets=["2 (00000000)"]))]
     half = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 1 (11111111)", *certificate.ca))
-    (finding,) = _secrets([half], Running(1, [], secrets=["1 (11111111)"]))  # copied, and not reloaded
-    assert finding.found.endswith("has 1 (11111111), and its file 1 (11111111) and 2 (00000000)")
-    assert not [*_secrets([half], Running(1, [], secrets=["2 (00000000)"]))]  # a pass gives the old one up
+    (finding,) = _check_secrets(
+        [half], RunningNode(1, [], secrets=["1 (11111111)"])
+    )  # copied, and not reloaded
+    assert finding.message.endswith("has 1 (11111111), and its file 1 (11111111) and 2 (00000000)")
+    assert not [
+        *_check_secrets([half], RunningNode(1, [], secrets=["2 (00000000)"]))
+    ]  # a pass gives the old one up
 
 
 def test_a_certificate_that_others_refuse_is_told_though_its_files_are_good_by_now(tmp_path: Path) -> None:
-    files = written(tmp_path, HOST)
+    files = write_tls_files(tmp_path, HOST)
     node = load_settings(
         sets=[f"tls.{name}={getattr(files, name)}" for name in ("mode", "cert", "key", "ca")]
     )
-    told = [each for each in examine(node, Running(1, [], refused="it expired")) if each.about == "tls"]
-    assert (told[0].verdict, told[0].found) == ("mend", "it expired")
-    assert told[0].do.startswith("`reload` it")
+    told = [
+        each
+        for each in examine(node, RunningNode(1, [], certificate_rejection="it expired"))
+        if each.topic == "tls"
+    ]
+    assert (told[0].severity, told[0].message) == ("mend", "it expired")
+    assert told[0].remedy.startswith("`reload` it")
 
 
 def test_it_tells_of_another_secret_and_where_to_copy_the_right_one(tmp_path: Path) -> None:
     ours, other = tmp_path / "ours", tmp_path / "other"
     for file in (ours, other):
-        file.write_text(secret_file.written([secret_file.new_secret()]))
-    with serving(Party(TlsSettings(secret=(str(other),), mode="require")), lambda *_: b"") as address:
+        file.write_text(secret_file.format_secrets([secret_file.generate_secret()]))
+    with running_tls_listener(
+        TlsParty(TlsSettings(secret=(str(other),), mode="require")), lambda *_: b""
+    ) as address:
         findings = found(f"tls.secret={ours}", f"node.join={address}")
-    assert findings["tls"].found.startswith("closed by the secret 1 (")
-    assert "(tls_other_secret: another secret: that node has 1 (" in findings["seeds"].found
-    assert findings["seeds"].do.startswith("copy the cluster's secret here")
+    assert findings["tls"].message.startswith("closed by the secret 1 (")
+    assert "(tls_other_secret: another secret: that node has 1 (" in findings["seeds"].message
+    assert findings["seeds"].remedy.startswith("copy the cluster's secret here")

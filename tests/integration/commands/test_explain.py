@@ -14,15 +14,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.commands import explain as story
-from gossip.commands.registry import run
+from gossip.commands.registry import run_command
 from gossip.core import events as ev
 from gossip.core.views import member_text
-from gossip.core.views.history import Happening
-from gossip.core.views.models import MemberView, Story
-from gossip.core.views.provenance import Record
+from gossip.core.views.history import HistoryEntry
+from gossip.core.views.models import MemberReport, MemberView
+from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import Service
-from tests.support.fake_node import BAD, PEER, FakeConsole, gone
+from gossip.core.wire.health_tags import FailingCheck
+from tests.support.fake_node import BAD, PEER, FakeNodeApi, tombstone_view
 from tests.support.processes import HOST, Node, Peer, Spawn, free_ports, wait_until
 
 A = Address("127.0.0.1", 5001)
@@ -46,16 +46,16 @@ def _member(address: Address, *, failures: int = 0, contact_s: float | None = 3.
 
 def _record(
     ago: int, what: str, source: str = "", detail: str = "", *, last: int = 0, times: int = 1
-) -> Record:
-    return Record(int(NOW) - ago, int(NOW) - (last or ago), times, what, source, detail)
+) -> ProvenanceEntry:
+    return ProvenanceEntry(int(NOW) - ago, int(NOW) - (last or ago), times, what, source, detail)
 
 
 def _records(
     address: Address = A,
     row: MemberView | None = None,
-    *records: Record,
+    *records: ProvenanceEntry,
 ) -> list[str]:
-    return story.records(Story(address, row, records, NOW))
+    return story.format_provenance(MemberReport(address, row, records, NOW))
 
 
 def test_of_an_unknown_address_nothing_is_known() -> None:
@@ -101,9 +101,9 @@ def test_what_is_held_against_a_member_comes_first(
 @pytest.mark.parametrize(
     ("row", "line"),
     [
-        (gone(A, "refused", 65, 7.5, 2), "dead for 1m05s: refused; next retry in 7s"),
-        (gone(A, "blocked", 1, None), "blocked by hand 1s ago"),
-        (gone(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
+        (tombstone_view(A, "refused", 65, 7.5, 2), "dead for 1m05s: refused; next retry in 7s"),
+        (tombstone_view(A, "blocked", 1, None), "blocked by hand 1s ago"),
+        (tombstone_view(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
     ],
 )
 def test_of_a_blacklisted_one(row: MemberView, line: str) -> None:
@@ -131,7 +131,7 @@ def test_the_records_are_aligned_and_oldest_first() -> None:
 
 
 def test_how_the_last_word_came_and_what_it_says_besides() -> None:
-    through = replace(_member(A), told_by=ev.signed_through(B), name="web-1", tags={"role": "db"})
+    through = replace(_member(A), told_by=ev.format_relayed_source(B), name="web-1", tags={"role": "db"})
     (line,) = _records(A, through)
     assert line.startswith(
         "127.0.0.1:5001 --> 7: web-1, role=db; learned from 127.0.0.1:5003, "
@@ -153,20 +153,26 @@ def test_an_address_with_a_story_that_is_no_member() -> None:
 
 _TEXTS = st.text(max_size=300)
 _RECORDS = st.builds(
-    Record, st.integers(0, 2**40), st.integers(0, 2**40), st.integers(1, 9), st.just("x"), _TEXTS, _TEXTS
+    ProvenanceEntry,
+    st.integers(0, 2**40),
+    st.integers(0, 2**40),
+    st.integers(1, 9),
+    st.just("x"),
+    _TEXTS,
+    _TEXTS,
 )
 
 
 @given(st.lists(_RECORDS, max_size=5))
-def test_whatever_peers_said_the_lines_are_printable(records: list[Record]) -> None:
+def test_whatever_peers_said_the_lines_are_printable(records: list[ProvenanceEntry]) -> None:
     assert all(line.isprintable() and len(line) < 500 for line in _records(A, None, *records))
 
 
 HAPPENED = (
-    Happening(NOW - 9000, "joined", A),
-    Happening(NOW - 5000, "restarted", A, after_s=8.0),
-    Happening(NOW - 4000, "restarted", A),
-    Happening(NOW - 240, "dead", A, detail="refused"),
+    HistoryEntry(NOW - 9000, "joined", A),
+    HistoryEntry(NOW - 5000, "restarted", A, after_s=8.0),
+    HistoryEntry(NOW - 4000, "restarted", A),
+    HistoryEntry(NOW - 240, "dead", A, detail="refused"),
 )
 
 
@@ -182,17 +188,17 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
 
 @pytest.mark.parametrize("zone", ["XXX-3"], indirect=True)
 def test_a_story_has_the_times_of_the_machines_clock(zone: None) -> None:
-    found = Story(A, gone(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
-    lines = story.story(found)
+    found = MemberReport(A, tombstone_view(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
+    lines = story.format_report(found)
     assert "Within the last day it joined at 00:23 and was restarted twice." in lines
     assert lines[-1] == "  02:49  is dead: it refuses connections"
-    assert "it joined at 21:23 UTC" in " ".join(member_text.story(found))
+    assert "it joined at 21:23 UTC" in " ".join(member_text.format_member_report(found))
 
 
 @pytest.mark.parametrize("zone", ["UTC"], indirect=True)
 def test_the_story_of_a_dead_machine(zone: None) -> None:
-    row = gone(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
-    assert story.story(Story(A, row, (), NOW, HAPPENED)) == [
+    row = tombstone_view(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
+    assert story.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
         "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
         "It refuses connections: the machine runs, but gossipd on it doesn't.",
         "Within the last day it joined at 21:23 and was restarted twice.",
@@ -205,8 +211,10 @@ def test_the_story_of_a_dead_machine(zone: None) -> None:
 
 
 def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
-    sent = tuple(Happening(NOW - 100 + number, "event", A, detail=f"note {number}") for number in range(30))
-    lines = story.story(Story(A, _member(A), (), NOW, sent))
+    sent = tuple(
+        HistoryEntry(NOW - 100 + number, "event", A, detail=f"note {number}") for number in range(30)
+    )
+    lines = story.format_report(MemberReport(A, _member(A), (), NOW, sent))
     assert len(lines) < 17
     assert f"  (18 more before; history {A} --all shows them)" in lines
 
@@ -222,7 +230,7 @@ def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
         ({"unreachable_s": 60.0}, "has been out of reach for 1 minute. Others reach it,"),
         ({"unsteady_s": 600.0}, "has been unsteady for 10 minutes. It dies and comes back"),
         (
-            {"ill": "", "ill_since": NOW - 660, "failing": (Service("web", 1, "HTTP 503"),)},
+            {"ill": "", "ill_since": NOW - 660, "failing": (FailingCheck("web", 1, "HTTP 503"),)},
             "has been failing for 11 minutes. The machine",
         ),
         (
@@ -234,24 +242,24 @@ def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
     ],
 )
 def test_how_a_member_is(more: dict[str, Any], said: str) -> None:
-    found = " ".join(member_text.story(Story(A, replace(_member(A), **more), (), NOW)))
+    found = " ".join(member_text.format_member_report(MemberReport(A, replace(_member(A), **more), (), NOW)))
     assert said in found and found.isprintable()
 
 
 def test_what_happened_to_all_of_them() -> None:
-    console = FakeConsole()
-    assert run(console, "history").lines == ("nothing that this node knows of",)
+    console = FakeNodeApi()
+    assert run_command(console, "history").lines == ("nothing that this node knows of",)
     for number in range(24):
-        console.history.note("event", PEER, time.time(), f"deploy {number}")
-    console.history.note("dead", BAD, time.time(), "refused")
-    more, *latest = run(console, "history").lines
+        console.history.append("event", PEER, time.time(), f"deploy {number}")
+    console.history.append("dead", BAD, time.time(), "refused")
+    more, *latest = run_command(console, "history").lines
     assert (more, len(latest)) == ("(5 more before; --all shows them)", 20)
     assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: it refuses connections", latest[-1])
-    assert len(run(console, "history --all").lines) == 25
-    assert len(run(console, f"history {PEER.port} --all").lines) == 24
-    (death,) = run(console, "history dead").lines
+    assert len(run_command(console, "history --all").lines) == 25
+    assert len(run_command(console, f"history {PEER.port} --all").lines) == 24
+    (death,) = run_command(console, "history dead").lines
     assert death.split() == latest[-1].split()
-    last = json.loads(run(console, "history --json").lines[0])[-1]
+    last = json.loads(run_command(console, "history --json").lines[0])[-1]
     assert (last["address"], last["kind"], last["name"]) == (str(BAD), "dead", None)
 
 
@@ -296,7 +304,7 @@ def test_a_node_tells_of_itself_of_blocked_and_of_unknown_addresses(spawn: Spawn
     assert node.ask(f"explain {HOST}:9") == [
         f"{HOST}:9 has been blocked for a few seconds.",
         "Somebody blocked it by hand.",
-        f"  {member_text.clock(time.time())}  was blocked by hand",
+        f"  {member_text.format_utc_clock(time.time())}  was blocked by hand",
     ]
     summary, happened = node.ask(f"explain {HOST}:9 --records")
     assert re.fullmatch(rf"{HOST}:9: blocked by hand \d+s ago", summary)
@@ -313,4 +321,4 @@ def test_a_node_tells_of_itself_of_blocked_and_of_unknown_addresses(spawn: Spawn
     [(1.5, "90 minutes"), (2, "2 hours"), (47, "47 hours"), (48, "2 days"), (180, "8 days")],
 )
 def test_a_time_span_is_told_in_the_unit_that_people_use(hours: float, said: str) -> None:
-    assert member_text.duration(3600 * hours) == said
+    assert member_text.format_rough_duration(3600 * hours) == said

@@ -10,15 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.commands.line_completion import candidates
-from gossip.commands.registry import run
+from gossip.commands.line_completion import complete_line
+from gossip.commands.registry import run_command
 from gossip.core import events as ev
-from gossip.core.membership.table import Table
+from gossip.core.membership.table import MemberTable
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from tests.support.core.harness import OWN as SELF
-from tests.support.core.harness import A, B, C, World, make_settings, of_kind
-from tests.support.fake_node import OWN, FakeConsole, gone
+from tests.support.core.harness import A, B, C, NodeHarness, events_of_type, make_settings
+from tests.support.fake_node import OWN, FakeNodeApi, tombstone_view
 
 WEB, DB, TWIN, OLD, LOST = (Address("10.0.0.9", port) for port in (7001, 7002, 7003, 7004, 7005))
 
@@ -28,13 +28,14 @@ def member(address: Address, name: str) -> MemberView:
 
 
 @pytest.fixture
-def console() -> FakeConsole:
+def console() -> FakeNodeApi:
     """A node that knows a live web-1 and a dead one, a dead db-2, and two live members called twin."""
-    made = FakeConsole()
+    made = FakeNodeApi()
     made.others = [member(WEB, "web-1"), member(DB, "twin"), member(TWIN, "twin")]
     dead = {OLD: "web-1", LOST: "db-2"}
     made.blocked = [
-        gone(address, "refused", 4.0, 9.0, last=member(address, name)) for address, name in dead.items()
+        tombstone_view(address, "refused", 4.0, 9.0, last=member(address, name))
+        for address, name in dead.items()
     ]
     return made
 
@@ -59,14 +60,14 @@ def console() -> FakeConsole:
         ("explain WIN", "no known node is called WIN; did you mean twin?"),
     ],
 )
-def test_a_name_is_as_good_as_an_address(console: FakeConsole, line: str, begins: str) -> None:
-    assert run(console, line).lines[0].startswith(begins)
+def test_a_name_is_as_good_as_an_address(console: FakeNodeApi, line: str, begins: str) -> None:
+    assert run_command(console, line).lines[0].startswith(begins)
 
 
 @pytest.mark.parametrize("name", [str(WEB), str(WEB.port), f":{WEB.port}"])
-def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeConsole, name: str) -> None:
+def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeNodeApi, name: str) -> None:
     console.others[1] = member(DB, name)
-    assert run(console, f"block {name}").lines == (f"{WEB} is blocked",)
+    assert run_command(console, f"block {name}").lines == (f"{WEB} is blocked",)
 
 
 @pytest.mark.parametrize(
@@ -80,15 +81,15 @@ def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeConsole, na
     ],
 )
 def test_names_are_completed_where_they_mean_one_node(
-    console: FakeConsole, text: str, texts: Sequence[str]
+    console: FakeNodeApi, text: str, texts: Sequence[str]
 ) -> None:
-    assert sorted(offer.text for offer in candidates(console, text)) == sorted(texts)
+    assert sorted(offer.text for offer in complete_line(console, text)) == sorted(texts)
 
 
 @pytest.mark.parametrize("name", ["""'"' '""", "-x", "+x", "12", "a:1", "a\x1b"])
-def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeConsole, name: str) -> None:
+def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeNodeApi, name: str) -> None:
     console.others = [member(WEB, name)]
-    assert str(WEB) in [offer.text for offer in candidates(console, "block ")]
+    assert str(WEB) in [offer.text for offer in complete_line(console, "block ")]
 
 
 @pytest.mark.parametrize(
@@ -103,11 +104,11 @@ def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeConsole, name: 
         ("+my", f"+{WEB}"),
     ],
 )
-def test_tab_adds_the_quotes_that_a_text_needs(console: FakeConsole, text: str, whole: str) -> None:
+def test_tab_adds_the_quotes_that_a_text_needs(console: FakeNodeApi, text: str, whole: str) -> None:
     console.others = [replace(member(WEB, "my 1 (old)"), tags={"disk": "very slow"}), member(DB, "it's me")]
-    (offer,) = candidates(console, text)
+    (offer,) = complete_line(console, text)
     assert text[: len(text) - offer.replaces] + offer.text == whole
-    assert str(DB if "it's" in whole else WEB) in "".join(run(console, whole).lines)
+    assert str(DB if "it's" in whole else WEB) in "".join(run_command(console, whole).lines)
 
 
 @pytest.mark.parametrize(
@@ -124,10 +125,10 @@ def test_tab_adds_the_quotes_that_a_text_needs(console: FakeConsole, text: str, 
     ],
 )
 def test_members_are_narrowed_by_what_one_knows(
-    console: FakeConsole, line: str, found: list[Address]
+    console: FakeNodeApi, line: str, found: list[Address]
 ) -> None:
     console.others[1] = replace(console.others[1], tags={"role": "db"})
-    told = json.loads(run(console, f"{line} --json").lines[0])
+    told = json.loads(run_command(console, f"{line} --json").lines[0])
     assert {one["address"] for one in told} == set(map(str, found))
 
 
@@ -136,45 +137,49 @@ def test_members_are_narrowed_by_what_one_knows(
 
 @given(st.lists(st.tuples(st.sampled_from([A, B, C]), st.sampled_from(["", "x", "y", None]))))
 def test_the_table_knows_who_has_a_name(steps: list[tuple[Address, str | None]]) -> None:
-    world = World()
-    table, names = Table(world.node.own), dict[Address, str]()
+    world = NodeHarness()
+    table, names = MemberTable(world.node.local_record), dict[Address, str]()
     for address, name in steps:
         if name is None:
             table.remove(address)
             names.pop(address, None)
         else:
-            word = world.word(address, name=name)
+            word = world.record(address, name=name)
             table.put(word.entry, word, "")
             names[address] = name
         for each in ("x", "y"):
-            assert {*table.named(each)} == {address for address, name in names.items() if name == each}
+            assert {*table.find_by_name(each)} == {address for address, name in names.items() if name == each}
     assert not names or {*table._by_name} == {*names.values()} - {""}
 
 
 def test_a_second_member_with_a_name_is_reported_once() -> None:
-    world = World(node={"name": "me"})
-    world.say(A, world.word(A, name="web-1"))
-    twin = world.say(B, world.word(B, name="web-1"))
-    assert of_kind(twin, ev.NameShared) == [ev.NameShared(B, "web-1", A)]
-    renamed = world.say(B, world.word(B, age_s=9, name="web-2"))
-    again = world.say(B, world.word(B, age_s=8, name="web-1"))
-    restarted = world.say(A, world.word(A, age_s=7, name="web-1", life=1))
-    assert of_kind(renamed, ev.NameShared) == of_kind(again, ev.NameShared) == []
-    assert of_kind(restarted, ev.NameShared) == []
-    mine = world.say(C, world.word(C, name="me"))
-    assert of_kind(mine, ev.NameShared) == [ev.NameShared(C, "me", SELF)]
+    world = NodeHarness(node={"name": "me"})
+    world.connect_and_reply(A, world.record(A, name="web-1"))
+    twin = world.connect_and_reply(B, world.record(B, name="web-1"))
+    assert events_of_type(twin, ev.NameConflict) == [ev.NameConflict(B, "web-1", A)]
+    renamed = world.connect_and_reply(B, world.record(B, age_s=9, name="web-2"))
+    again = world.connect_and_reply(B, world.record(B, age_s=8, name="web-1"))
+    restarted = world.connect_and_reply(A, world.record(A, age_s=7, name="web-1", life=1))
+    assert events_of_type(renamed, ev.NameConflict) == events_of_type(again, ev.NameConflict) == []
+    assert events_of_type(restarted, ev.NameConflict) == []
+    mine = world.connect_and_reply(C, world.record(C, name="me"))
+    assert events_of_type(mine, ev.NameConflict) == [ev.NameConflict(C, "me", SELF)]
 
 
 def test_a_name_that_this_node_takes_from_another_is_reported() -> None:
-    world = World()
-    world.say(A, world.word(A, name="web-1"))
-    out = world.node.change(make_settings(node={"name": "web-1"}), world.now)
-    assert of_kind(out, ev.NameShared) == [ev.NameShared(SELF, "web-1", A)]
+    world = NodeHarness()
+    world.connect_and_reply(A, world.record(A, name="web-1"))
+    out = world.node.apply_settings(make_settings(node={"name": "web-1"}), world.now)
+    assert events_of_type(out, ev.NameConflict) == [ev.NameConflict(SELF, "web-1", A)]
 
 
 def test_who_died_and_who_is_back_is_told_by_name() -> None:
-    world = World()
-    world.say(A, world.word(A, name="web-1"))
-    (left,) = of_kind(world.say(A, world.word(A, name="web-1", age_s=0, leaving=True)), ev.MemberBlacklisted)
-    (back,) = of_kind(world.say(A, world.word(A, name="web-1", age_s=0, life=1)), ev.MemberForgiven)
+    world = NodeHarness()
+    world.connect_and_reply(A, world.record(A, name="web-1"))
+    (left,) = events_of_type(
+        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, leaving=True)), ev.MemberBlacklisted
+    )
+    (back,) = events_of_type(
+        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, life=1)), ev.MemberRejoined
+    )
     assert left.name == back.name == "web-1"  # type: ignore[attr-defined]

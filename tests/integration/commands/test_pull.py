@@ -10,22 +10,22 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.commands.registry import run
+from gossip.commands.registry import run_command
 from gossip.core import events as ev
-from gossip.core.views.inspection import About, Inspection, Verdict, inspect
+from gossip.core.views.inspection import LineSubject, LineVerdict, TableInspection, inspect_table
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import Reason, Rules, decode
-from gossip.core.wire.messages import cluster_of
-from gossip.core.wire.record import Word, say
-from gossip.core.wire.reply import End, Pulled
+from gossip.core.wire.legacy_table import EntryRules, RejectReason, decode_reply
+from gossip.core.wire.messages import parse_cluster_name
+from gossip.core.wire.record import Record, sign_record
+from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.net.signatures import Ed25519
-from tests.support.daemons import running
-from tests.support.fake_node import OWN, PEER, FakeConsole
-from tests.support.peers import ON_LOOPBACK, Peer, free_addresses, sends, until
+from tests.support.daemons import running_daemons
+from tests.support.fake_node import OWN, PEER, FakeNodeApi
+from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends, until
 
 NOW = 1_630_284_847
-RULES = Rules(128, NOW + 60, loopback_ok=False)
+RULES = EntryRules(128, NOW + 60, loopback_ok=False)
 HELD = b"10.0.0.9:5001,1630281200,7"
 KNOWN = frozenset({HELD})
 WORD = b"128.84.213.13:5678,1630281124,1"
@@ -33,28 +33,28 @@ SIGNATURES = Ed25519()
 SECRET = bytes(range(32))
 
 
-def _said(by: Address, cluster: str = "") -> Word:
-    return say(by, 1_630_281_125_500, 2, "web-1", {"role": "db"}, cluster, SECRET, SIGNATURES)
+def _said(by: Address, cluster: str = "") -> Record:
+    return sign_record(by, 1_630_281_125_500, 2, "web-1", {"role": "db"}, cluster, SECRET, SIGNATURES)
 
 
 SIGNED = _said(PEER).line
 
 
-def _inspected(data: bytes, end: End = End.CLOSED, cluster: str = "") -> Inspection:
-    return inspect(
-        Pulled(data, end),
+def _inspected(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED, cluster: str = "") -> TableInspection:
+    return inspect_table(
+        RawReply(data, end),
         PEER,
         OWN,
         KNOWN,
         RULES,
         20_000,
-        lambda word: word.is_signed(cluster, SIGNATURES),
+        lambda word: word.verify(cluster, SIGNATURES),
         cluster,
     )
 
 
-def _words(data: bytes, end: End = End.CLOSED) -> list[tuple[str, str]]:
-    return [(verdict.finding, verdict.about) for verdict in _inspected(data, end).verdicts]
+def _words(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED) -> list[tuple[str, str]]:
+    return [(verdict.finding, verdict.subject) for verdict in _inspected(data, end).verdicts]
 
 
 @pytest.mark.parametrize(
@@ -91,21 +91,21 @@ def test_the_verdict_on_each_line(data: bytes, words: list[tuple[str, str]]) -> 
     assert _words(data) == words
 
 
-@pytest.mark.parametrize("end", [End.TIMEOUT, End.RESET, End.MAX_BYTES])
-def test_half_a_line_of_a_table_that_was_cut_is_not_judged(end: End) -> None:
+@pytest.mark.parametrize("end", [ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTES])
+def test_half_a_line_of_a_table_that_was_cut_is_not_judged(end: ReplyEnd) -> None:
     assert _words(WORD + b"\n1.2.3", end) == [("ok", "own: first-hand"), ("unfinished", "-")]
 
 
 def test_what_stands_against_listening() -> None:
-    assert _inspected(WORD).against == ""
-    assert _inspected(b"").against == "no_own_entry"
-    assert _inspected(HELD).against == "no_own_entry"
-    assert _inspected(WORD + b"\nx\ny\n").against == "rejected_lines"
-    assert _inspected(WORD + b"\nx\n").against == ""
+    assert _inspected(WORD).rejection == ""
+    assert _inspected(b"").rejection == "no_own_entry"
+    assert _inspected(HELD).rejection == "no_own_entry"
+    assert _inspected(WORD + b"\nx\ny\n").rejection == "rejected_lines"
+    assert _inspected(WORD + b"\nx\n").rejection == ""
     cluster = b"#cluster prod\n" + WORD + b"\n"
-    assert _inspected(cluster, cluster="prod").against == ""
-    assert _inspected(cluster, cluster="test").against == "cluster_mismatch"
-    assert _inspected(WORD, cluster="prod").against == "cluster_mismatch"
+    assert _inspected(cluster, cluster="prod").rejection == ""
+    assert _inspected(cluster, cluster="test").rejection == "cluster_mismatch"
+    assert _inspected(WORD, cluster="prod").rejection == "cluster_mismatch"
     assert _inspected(WORD + b"\n" + WORD[:-1] + b"9\n").entry == Entry(PEER, 1_630_281_124, 9)
 
 
@@ -114,7 +114,7 @@ def test_a_signed_word_is_what_a_peer_says_of_itself_and_a_forged_one_is_not() -
     assert _inspected(WORD + b"\n" + SIGNED.replace(b" 2 here", b" 3 here")).entry == Entry(
         PEER, 1_630_281_124, 1
     )
-    assert _inspected(_said(OWN).line).against == "no_own_entry"
+    assert _inspected(_said(OWN).line).rejection == "no_own_entry"
 
 
 _LINES = st.sampled_from(
@@ -123,35 +123,35 @@ _LINES = st.sampled_from(
 _TABLES = st.one_of(st.binary(max_size=200), st.lists(_LINES, max_size=9).map(b"\n".join))
 
 
-@given(_TABLES, st.sampled_from(End))
-@example(b"#cluster x", End.CLOSED)
-def test_the_verdicts_are_the_codecs_own(data: bytes, end: End) -> None:
-    pulled = Pulled(data, end)
-    decoded, found = decode(pulled, KNOWN, RULES, 20_000), _inspected(data, end)
+@given(_TABLES, st.sampled_from(ReplyEnd))
+@example(b"#cluster x", ReplyEnd.CLOSED)
+def test_the_verdicts_are_the_codecs_own(data: bytes, end: ReplyEnd) -> None:
+    pulled = RawReply(data, end)
+    decoded, found = decode_reply(pulled, KNOWN, RULES, 20_000), _inspected(data, end)
     judged = [verdict for verdict in found.verdicts if verdict.finding != "unfinished"]
     refused = [verdict.finding for verdict in judged if verdict.is_refused]
     assert len(judged) == decoded.lines
     assert {word: refused.count(word) for word in refused} == decoded.rejected
     assert sum(verdict.finding == "ok" for verdict in judged) == len(decoded.entries)
-    assert [verdict.line for verdict in judged if verdict.finding == "our dialect"] == decoded.directives
-    assert found.entry == decoded.entry_of(PEER, None)
+    assert [verdict.line for verdict in judged if verdict.finding == "our dialect"] == decoded.messages
+    assert found.entry == decoded.newest_entry(PEER, None)
     against = "rejected_lines" if decoded.mostly_rejected else ""
     against = against if found.entry is not None else "no_own_entry"
-    assert found.against == ("cluster_mismatch" if cluster_of(data) else against)
+    assert found.rejection == ("cluster_mismatch" if parse_cluster_name(data) else against)
 
 
 # The command.
 
 
 @pytest.fixture
-def console() -> FakeConsole:
-    made = FakeConsole()
+def console() -> FakeNodeApi:
+    made = FakeNodeApi()
     made.tables[PEER] = WORD + b"\n\x1b[2J\xd9\xa3\n10.0.0.2:7000,5,1\n"
     return made
 
 
-def test_without_an_option_it_counts_and_judges(console: FakeConsole) -> None:
-    result = run(console, f"pull {PEER}")
+def test_without_an_option_it_counts_and_judges(console: FakeNodeApi) -> None:
+    result = run_command(console, f"pull {PEER}")
     assert result.ok
     assert result.lines == (
         f"{PEER}: 3 lines, 57 bytes in 1.25 ms, ended by the peer, which closed the connection",
@@ -162,33 +162,33 @@ def test_without_an_option_it_counts_and_judges(console: FakeConsole) -> None:
     )
 
 
-def test_raw_shows_every_line_escaped_and_refused_only_those(console: FakeConsole) -> None:
-    rows = run(console, f"pull {PEER} --raw").lines[1:5]
+def test_raw_shows_every_line_escaped_and_refused_only_those(console: FakeNodeApi) -> None:
+    rows = run_command(console, f"pull {PEER} --raw").lines[1:5]
     assert rows == (
         " line  verdict    about            bytes",
         "    1  known      own: first-hand  128.84.213.13:5678,1630281124,1",
         r"    2  not_ascii  -                \x1b[2J\xd9\xa3",
         "    3  ok         another node     10.0.0.2:7000,5,1",
     )
-    only = run(console, f"pull {PEER} --refused").lines
+    only = run_command(console, f"pull {PEER} --refused").lines
     assert [line.split()[:2] for line in only[1:3]] == [["line", "verdict"], ["2", "not_ascii"]]
     assert only[3].startswith("  known")
 
 
-def test_many_lines_are_cut_and_it_is_said_how_to_see_them(console: FakeConsole) -> None:
+def test_many_lines_are_cut_and_it_is_said_how_to_see_them(console: FakeNodeApi) -> None:
     console.tables[PEER] = b"".join(b"10.0.%d.%d:7000,5,1\n" % (i // 250, i % 250) for i in range(1000))
-    lines = run(console, f"pull {PEER} --raw").lines
+    lines = run_command(console, f"pull {PEER} --raw").lines
     assert lines[202] == "(800 more lines; --all shows them)"
     assert lines[-1] == "it doesn't list itself: as a stranger it wouldn't be admitted"
-    assert len(run(console, f"pull {PEER} --raw --all").lines) == len(lines) + 800 - 1
+    assert len(run_command(console, f"pull {PEER} --raw --all").lines) == len(lines) + 800 - 1
     console.tables[PEER] = b"x" * 100_000 + b"\n"
-    row = run(console, f"pull {PEER} --raw").lines[2]
+    row = run_command(console, f"pull {PEER} --raw").lines[2]
     assert row.endswith("x... (100000 bytes)")
     assert len(row) < 200
 
 
-def test_as_json(console: FakeConsole) -> None:
-    found: dict[str, Any] = json.loads(run(console, f"pull {PEER} --json").lines[0])
+def test_as_json(console: FakeNodeApi) -> None:
+    found: dict[str, Any] = json.loads(run_command(console, f"pull {PEER} --json").lines[0])
     assert found == {
         "address": str(PEER),
         "failure": None,
@@ -200,32 +200,32 @@ def test_as_json(console: FakeConsole) -> None:
         "state": 1,
         "against": None,
     }
-    table = json.loads(run(console, f"pull {PEER} --json --refused").lines[0])["table"]
+    table = json.loads(run_command(console, f"pull {PEER} --json --refused").lines[0])["table"]
     bad = {"number": 2, "verdict": "not_ascii", "about": "-", "bytes": 6, "line": r"\x1b[2J\xd9\xa3"}
     assert table == [bad]
-    failed = run(console, "pull 10.0.0.2:7000 --json")
+    failed = run_command(console, "pull 10.0.0.2:7000 --json")
     assert (failed.ok, json.loads(failed.lines[0])["failure"]) == (False, "refused")
 
 
 @given(st.binary(max_size=300), st.sampled_from(["", " --raw", " --refused", " --json", " --raw --json"]))
 def test_whatever_is_sent_the_lines_are_printable_ascii(data: bytes, options: str) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.tables[PEER] = data
-    for line in run(console, f"pull {PEER}{options}").lines:
+    for line in run_command(console, f"pull {PEER}{options}").lines:
         assert line.isascii()
         assert line.isprintable()
 
 
-_WORDS = ["ok", "known", "signed", "forged", "malformed", "our dialect", "unfinished", *Reason]
+_WORDS = ["ok", "known", "signed", "forged", "malformed", "our dialect", "unfinished", *RejectReason]
 
 
-@pytest.mark.parametrize("end", End)
+@pytest.mark.parametrize("end", ReplyEnd)
 @pytest.mark.parametrize("against", ["", "cluster_mismatch", "no_own_entry", "rejected_lines"])
-def test_every_verdict_and_end_has_words(console: FakeConsole, end: End, against: str) -> None:
-    verdicts = tuple(Verdict(b"", word, About.NOBODY) for word in _WORDS)
-    found = replace(console.read(PEER), end=end, inspection=Inspection(verdicts, None, against))
-    console.read = lambda address: found  # type: ignore[method-assign]
-    assert len(run(console, f"pull {PEER}").lines) == 1 + len(_WORDS) + bool(against)
+def test_every_verdict_and_end_has_words(console: FakeNodeApi, end: ReplyEnd, against: str) -> None:
+    verdicts = tuple(LineVerdict(b"", word, LineSubject.NOBODY) for word in _WORDS)
+    found = replace(console.read_table(PEER), end=end, inspection=TableInspection(verdicts, None, against))
+    console.read_table = lambda address: found  # type: ignore[method-assign]
+    assert len(run_command(console, f"pull {PEER}").lines) == 1 + len(_WORDS) + bool(against)
 
 
 # A real node.
@@ -236,32 +236,32 @@ class TestOnLoopback:
 
     def test_a_table_is_read_and_nothing_of_it_believed(self) -> None:
         own, nobody = free_addresses(2)
-        with running() as start:
+        with running_daemons() as start:
             node = start(own, interval_s=30).daemon
-            mine = node.read(own)
+            mine = node.read_table(own)
             assert mine.inspection is not None
             assert [v.finding for v in mine.inspection.verdicts] == [
                 "known",
                 "known",
             ]  # entry and word
             assert mine.end == "closed"
-            assert node.read(nobody).failure == "refused"
-            with Peer(sends(b"1.2.3.4:5,1,1\nrubbish\n")) as peer:
-                strange = node.read(peer.address)
+            assert node.read_table(nobody).failure == "refused"
+            with FakePeer(sends(b"1.2.3.4:5,1,1\nrubbish\n")) as peer:
+                strange = node.read_table(peer.address)
                 assert strange.inspection is not None
                 assert [v.finding for v in strange.inspection.verdicts] == ["ok", "bad_fields"]
-                assert (strange.end, strange.inspection.against) == ("closed", "no_own_entry")
-                assert len(peer.callers) == 1
+                assert (strange.end, strange.inspection.rejection) == ("closed", "no_own_entry")
+                assert len(peer.client_ips) == 1
             assert len(node.members()) == 1
             assert not node.blacklist()
-            assert not node.explain(peer.address).records
+            assert not node.explain(peer.address).provenance
 
     def test_it_waits_for_the_nodes_own_pull(self) -> None:
         (own,) = free_addresses(1)
-        with running() as start, Peer(sends(0.2, b"\n")) as peer:
+        with running_daemons() as start, FakePeer(sends(0.2, b"\n")) as peer:
             one = start(own, peer.address, interval_s=30)
-            until(lambda: bool(peer.callers), "the join's call")
-            assert one.daemon.read(peer.address).inspection is not None
+            until(lambda: bool(peer.client_ips), "the join's call")
+            assert one.daemon.read_table(peer.address).inspection is not None
             # The join's pull was over before the reading began.
             pulls = [e for e in one.log.events if isinstance(e, ev.PullFinished | ev.PullFailed)]
             assert [e.purpose for e in pulls] == ["join"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from gossip.config.loader import ConfigError, load_settings
-from gossip.discovery.templates import Template, TemplateProblem, without_own_blocks
+from gossip.discovery.templates import Template, TemplateError, strip_managed_blocks
 
 
 def listing(file: Path, **lists: Sequence[str]) -> Path:
@@ -53,8 +53,8 @@ def test_a_limit_is_named(key: str, items: Sequence[str], problem: str, tmp_path
 
 def test_a_hosts_file_may_have_any_number_of_marks() -> None:
     begin, end = "# gossipd: begin\n", "# gossipd: end\n"
-    assert without_own_blocks(begin * 99_999) == begin * 99_999
-    assert without_own_blocks((begin + "10.0.0.1 x\n" + end + "y\n") * 99_999) == "y\n" * 99_999
+    assert strip_managed_blocks(begin * 99_999) == begin * 99_999
+    assert strip_managed_blocks((begin + "10.0.0.1 x\n" + end + "y\n") * 99_999) == "y\n" * 99_999
 
 
 @pytest.mark.parametrize(
@@ -62,5 +62,5 @@ def test_a_hosts_file_may_have_any_number_of_marks() -> None:
 )
 def test_a_template_that_jinja_cannot_take_is_refused(text: str, tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_text(text)
-    with pytest.raises(TemplateProblem, match=r"t\.j2: "):
+    with pytest.raises(TemplateError, match=r"t\.j2: "):
         Template(str(tmp_path / "t.j2"), {})

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from gossip.cli import main
-from gossip.commands.registry import run
-from gossip.config.lint import doubts
+from gossip.commands.registry import run_command
+from gossip.config.lint import find_setting_warnings
 from gossip.config.loader import load_settings
 from gossip.core.wire.address import Address
-from gossip.util.typos import slip_in_tag
-from tests.support.fake_node import FakeConsole
+from gossip.util.typos import find_tag_typo
+from tests.support.fake_node import FakeNodeApi
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ from tests.support.fake_node import FakeConsole
     ],
 )
 def test_slips_in_tags(tag: str, slip: str) -> None:
-    assert slip_in_tag(tag) == slip
+    assert find_tag_typo(tag) == slip
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_slips_in_tags(tag: str, slip: str) -> None:
     ],
 )
 def test_doubts_about_settings(sets: list[str], found: list[str]) -> None:
-    assert list(doubts(load_settings("/dev/null", sets))) == found
+    assert list(find_setting_warnings(load_settings("/dev/null", sets))) == found
 
 
 @pytest.mark.parametrize(
@@ -64,12 +64,12 @@ def test_doubts_about_settings(sets: list[str], found: list[str]) -> None:
     ],
 )
 def test_a_slip_that_leaves_nobody_is_refused(line: str, problem: str) -> None:
-    result = run(FakeConsole(), line)
+    result = run_command(FakeNodeApi(), line)
     assert not result.ok and result.lines[0].startswith(problem)
 
 
 def test_a_slip_in_a_new_tag_is_named() -> None:
-    result = run(FakeConsole(), "tags role=db,zone=eu")
+    result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
     assert result.lines == (
         "role=db,zone=eu",
         "careful: this is one tag; two are written --tag role=db --tag zone=eu",
@@ -77,14 +77,14 @@ def test_a_slip_in_a_new_tag_is_named() -> None:
 
 
 def test_a_tag_with_such_a_value_is_found_all_the_same() -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.own_tags = {"role": "“db”"}
-    assert run(console, "members --tag role=“db”").ok
+    assert run_command(console, "members --tag role=“db”").ok
 
 
 @pytest.mark.parametrize("typed", ["–tag", "—tag=role=db", "-tag", "–-tag"])
 def test_a_dash_that_begins_no_option(typed: str, capsys: pytest.CaptureFixture[str]) -> None:
-    result = run(FakeConsole(), ["members", typed, "role=db"])
+    result = run_command(FakeNodeApi(), ["members", typed, "role=db"])
     assert (result.ok, result.lines[0]) == (False, f"{typed}: did you mean --tag?")
     with pytest.raises(SystemExit):
         main.main([typed, "role=db"])
@@ -102,14 +102,14 @@ def test_a_dash_that_begins_no_option(typed: str, capsys: pytest.CaptureFixture[
     ],
 )
 def test_a_node_is_joined_however_its_address_is_written(typed: str) -> None:
-    console, joined = FakeConsole(), list[Address]()
+    console, joined = FakeNodeApi(), list[Address]()
     console.on_join = joined.append
     console.resolved = {
         name: Address("10.0.0.7", 5001) for name in ("seed.example.org:5001", "Seed.Example.org:5001")
     }
-    run(console, ["join", typed])
+    run_command(console, ["join", typed])
     assert joined == [Address("10.0.0.7", 5001)]
 
 
 def test_a_known_node_is_found_by_its_ip() -> None:
-    assert run(FakeConsole(), "explain 128.84.213.13").lines[0].startswith("128.84.213.13:5678")
+    assert run_command(FakeNodeApi(), "explain 128.84.213.13").lines[0].startswith("128.84.213.13:5678")

@@ -5,17 +5,28 @@ from __future__ import annotations
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.effects import Purpose
+from gossip.core.effects import RequestPurpose
 from gossip.core.wire.address import Address
-from gossip.monitoring.health import Health
-from tests.support.core.harness import STRANGER, A, B, C, World, closed, dials, of_kind, pulls, sent
-from tests.support.daemons import Start
-from tests.support.metrics import joins
+from gossip.monitoring.health import NodeHealth
+from tests.support.core.harness import (
+    OUTSIDER,
+    A,
+    B,
+    C,
+    NodeHarness,
+    closed_streams,
+    dialled_peers,
+    events_of_type,
+    requested_peers,
+    sent_lines,
+)
+from tests.support.daemons import StartDaemon
+from tests.support.metrics import settings_with_seeds
 from tests.support.peers import free_addresses, until
 
 
-def clustered(name: str) -> World:
-    return World(node={"cluster": name})
+def clustered(name: str) -> NodeHarness:
+    return NodeHarness(node={"cluster": name})
 
 
 def header(name: str) -> list[bytes]:
@@ -27,82 +38,82 @@ def test_an_answer_of_another_cluster_or_of_none_is_a_failed_call_and_nothing_of
     theirs: str,
 ) -> None:
     world = clustered("prod")
-    a = world.word(A)
-    world.say(A, *header("prod"), a)
-    newer = world.word(A, state=9, age_s=0)
-    out = world.say(A, *header(theirs), newer, world.word(B))
+    a = world.record(A)
+    world.connect_and_reply(A, *header("prod"), a)
+    newer = world.record(A, state=9, age_s=0)
+    out = world.connect_and_reply(A, *header(theirs), newer, world.record(B))
     assert out.events[1:] == [ev.ClusterMismatch(A, theirs, "prod"), ev.MemberSuspected(A, 1)]
-    assert (pulls(out.effects), world.believed()) == ([], {A: a})
+    assert (requested_peers(out.effects), world.accepted_records()) == ([], {A: a})
     for _ in range(15):
-        for peer in pulls(world.wake_after(0.6).effects):
-            world.answer(peer, *header(theirs), newer)
+        for peer in requested_peers(world.wake_after(0.6).effects):
+            world.reply(peer, *header(theirs), newer)
     assert world.blacklisted() == {A: "cluster_mismatch"}
 
 
-@pytest.mark.parametrize("purpose", [Purpose.JOIN, Purpose.USER, Purpose.CHECK])
+@pytest.mark.parametrize("purpose", [RequestPurpose.JOIN, RequestPurpose.USER, RequestPurpose.PROBE])
 def test_a_stranger_of_another_cluster_is_not_admitted_however_it_came_to_be_called(purpose: str) -> None:
     world = clustered("prod")
     match purpose:
-        case Purpose.JOIN:
+        case RequestPurpose.JOIN:
             world.node.handle_join([B], world.now)
-        case Purpose.USER:
+        case RequestPurpose.USER:
             world.node.connect(B, world.now)
         case _:
-            world.called(B)
-    out = world.answer(B, *header("other"), world.word(B), world.word(C))
+            world.open_inbound(B)
+    out = world.reply(B, *header("other"), world.record(B), world.record(C))
     assert out.events[1:3] == [
         ev.ClusterMismatch(B, "other", "prod"),
         ev.CandidateRefused(B, "cluster_mismatch"),
     ]
-    assert (pulls(out.effects), world.believed()) == ([], {})
+    assert (requested_peers(out.effects), world.accepted_records()) == ([], {})
     # It may learn that this node called, and is to refuse the stream. One that doesn't gets nothing.
-    assert dials(out) == ([] if purpose == Purpose.CHECK else [B])
-    assert closed(world.node.handle_stream(7, B, world.now)) == [7]
+    assert dialled_peers(out) == ([] if purpose == RequestPurpose.PROBE else [B])
+    assert closed_streams(world.node.handle_outbound_stream(7, B, world.now)) == [7]
 
 
 @pytest.mark.parametrize("theirs", ["", "other"])
 def test_words_and_hellos_of_another_cluster_are_signed_for_that_one(theirs: str) -> None:
     world, foreign = clustered("prod"), clustered(theirs)
-    world.say(A, *header("prod"), world.word(A))
+    world.connect_and_reply(A, *header("prod"), world.record(A))
     number = world.next_stream()
-    out = world.node.handle_caller(number, A.host, foreign.hello(A), world.now)
-    assert of_kind(out, ev.CallerRefused) == [ev.CallerRefused(A.host, "bad_signature", A)]
-    assert closed(out) == [number]
-    stream = world.dialled(A)
-    out = world.news(stream, foreign.word(A, 9, age_s=0))
-    assert closed(out) == [stream]
-    assert world.believed() == {A: world.word(A)}
+    out = world.node.handle_inbound_stream(number, A.host, foreign.hello(A), world.now)
+    assert events_of_type(out, ev.ClientRefused) == [ev.ClientRefused(A.host, "bad_signature", A)]
+    assert closed_streams(out) == [number]
+    stream = world.open_outbound(A)
+    out = world.receive(stream, foreign.record(A, 9, age_s=0))
+    assert closed_streams(out) == [stream]
+    assert world.accepted_records() == {A: world.record(A)}
 
 
 def test_a_node_of_no_cluster_takes_nothing_of_one_that_has_a_name() -> None:
-    world = World()
-    out = world.say(B, *header("prod"), world.entry(B), world.entry(C))
+    world = NodeHarness()
+    out = world.connect_and_reply(B, *header("prod"), world.entry(B), world.entry(C))
     finished, *others = out.events
     assert isinstance(finished, ev.PullFinished)
     assert (finished.entries, finished.against) == (2, "cluster_mismatch")
     assert finished.detail == "it is of cluster prod, this node of none; node.cluster must match"
     assert others == [ev.ClusterMismatch(B, "prod", ""), ev.CandidateRefused(B, "cluster_mismatch")]
-    assert (pulls(out.effects), world.believed()) == ([], {})
+    assert (requested_peers(out.effects), world.accepted_records()) == ([], {})
 
 
 @pytest.mark.parametrize("theirs", ["", "test"])
 def test_a_newcomer_that_joins_another_cluster_is_not_ready_and_both_sides_say_why(
-    start: Start, theirs: str
+    start: StartDaemon, theirs: str
 ) -> None:
     one, other, lost = free_addresses(3)
     start(one, cluster="prod")
     asked = start(other, one, cluster="prod")
     newcomer = start(lost, other, cluster=theirs)
-    health = Health(newcomer.daemon, joins(str(other)))
-    newcomer.daemon.watch(health.take)
-    until(lambda: newcomer.log.of(ev.JoinFailed), "the newcomer's warning")
-    assert set(newcomer.log.of(ev.ClusterMismatch)) == {ev.ClusterMismatch(other, "prod", theirs)}
+    health = NodeHealth(newcomer.daemon, settings_with_seeds(str(other)))
+    newcomer.daemon.watch(health.handle_event)
+    until(lambda: newcomer.log.of_type(ev.JoinFailed), "the newcomer's warning")
+    assert set(newcomer.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(other, "prod", theirs)}
     report = newcomer.daemon.join(other)
     assert (report.state, report.against) == (None, "cluster_mismatch")
     assert set(newcomer.states()) == {lost}
     assert "knows no other member" in str(health.why_not_ready())
-    until(lambda: asked.log.of(ev.ClusterMismatch), "the warning of the node that was asked")
-    assert set(asked.log.of(ev.ClusterMismatch)) == {ev.ClusterMismatch(lost, theirs, "prod")}
+    until(lambda: asked.log.of_type(ev.ClusterMismatch), "the warning of the node that was asked")
+    assert set(asked.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(lost, theirs, "prod")}
 
 
 def test_a_mismatch_is_told_once_per_peer_and_minute() -> None:
@@ -110,27 +121,32 @@ def test_a_mismatch_is_told_once_per_peer_and_minute() -> None:
     told = []
     for _ in range(50):
         world.tick(3.0)
-        out = world.say(A, *header("x"), world.word(A))
+        out = world.connect_and_reply(A, *header("x"), world.record(A))
         told += [world.mono for event in out.events if isinstance(event, ev.ClusterMismatch)]
     assert told == [103.0, 163.0, 223.0]
 
 
 def test_a_flood_of_mismatches_is_told_up_to_a_bound() -> None:
-    world = World(node={"cluster": "prod"}, gossip={"max_members": 10})
+    world = NodeHarness(node={"cluster": "prod"}, gossip={"max_members": 10})
     peers = [Address(A.host, port) for port in range(1, 100)]
     told = [
-        len(of_kind(world.say(peer, *header("x"), world.word(peer)), ev.ClusterMismatch)) for peer in peers
+        len(
+            events_of_type(
+                world.connect_and_reply(peer, *header("x"), world.record(peer)), ev.ClusterMismatch
+            )
+        )
+        for peer in peers
     ]
     assert sum(told) == 10
 
 
 def test_nodes_of_one_cluster_say_so_in_every_answer() -> None:
     world = clustered("prod")
-    world.say(A, *header("prod"), world.word(A))
-    for request in (b"", b"#ask", world.node.merge.pull_line(world.now)):
-        answer = world.node.answer(STRANGER.host, request, world.now)
+    world.connect_and_reply(A, *header("prod"), world.record(A))
+    for request in (b"", b"#ask", world.node.handlers.build_pull(world.now)):
+        answer = world.node.reply_to(OUTSIDER.host, request, world.now)
         assert isinstance(answer, bytes)
         assert answer.startswith(b"#cluster prod\n")
-    stream, out = world.called(A)
-    assert sent(out)[stream][0] == b"#cluster prod"
-    assert set(world.believed()) == {A}
+    stream, out = world.open_inbound(A)
+    assert sent_lines(out)[stream][0] == b"#cluster prod"
+    assert set(world.accepted_records()) == {A}

@@ -15,12 +15,12 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.settings import StreamSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import hello
-from gossip.core.wire.record import say
+from gossip.core.wire.messages import encode_hello
+from gossip.core.wire.record import sign_record
 from gossip.net.signatures import Ed25519
 from gossip.net.stream import open_stream
-from tests.support.daemons import Start
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, Peer, free_addresses, in_thread, sends, until
+from tests.support.daemons import StartDaemon
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, FakePeer, free_addresses, in_thread, sends, until
 
 pytestmark = ON_LOOPBACK
 
@@ -44,7 +44,7 @@ class SeedNode:
         self.calling: set[socket.socket] = set()
         self.most = 0
 
-    def serve(self, conn: socket.socket, peer: Peer) -> None:
+    def serve(self, conn: socket.socket, peer: FakePeer) -> None:
         self.calling.add(conn)
         self.most = max(self.most, len(self.calling))
         lines = [f"{address},{when},{state}" for address, (when, state) in list(self.table.items())]
@@ -56,7 +56,7 @@ class SeedNode:
         peer.hold()
 
     def pull(self, host: str, port: int) -> bytes:
-        with socket.create_connection((host, port), PATIENCE_S) as sock:
+        with socket.create_connection((host, port), WAIT_TIMEOUT_S) as sock:
             data = sock.recv(1024 if self.reading == "once" else 4096)
             more = data if self.reading != "once" else b""
             while more and (self.reading == "to_end" or len(more) == 4096):
@@ -75,10 +75,10 @@ class SeedNode:
 @pytest.mark.parametrize(
     ("line_by_line", "reading"), [(False, "short"), (True, "short"), (False, "once"), (False, "to_end")]
 )
-def test_a_node_as_the_seed_gossips_both_ways(start: Start, line_by_line: bool, reading: str) -> None:
+def test_a_node_as_the_seed_gossips_both_ways(start: StartDaemon, line_by_line: bool, reading: str) -> None:
     one, other = free_addresses(2)
     seed = SeedNode(line_by_line, reading)
-    with Peer(seed.serve) as peer:
+    with FakePeer(seed.serve) as peer:
         now = int(time.time())
         seed.table = {str(peer.address): (now, 1), str(other): (now - 9, 0)}
         node, third = start(one, peer.address, state=2), start(other, state=3)
@@ -97,20 +97,20 @@ def test_a_node_as_the_seed_gossips_both_ways(start: Start, line_by_line: bool, 
         until(lambda: node.states()[other] == 9)
         in_thread(seed.pull, one.host, one.port)
         assert [seed.table[str(address)][1] for address in (one, other)] == [8, 9]
-        pulls = [event for event in node.log.of(ev.PullFinished) if event.peer == peer.address]
+        pulls = [event for event in node.log.of_type(ev.PullFinished) if event.peer == peer.address]
         assert not any(event.rejected for event in pulls)
         for one_of_ours in (node, third):
             one_of_ours.daemon.shut_down()
-    assert (peer.faults, seed.complaints) == ([], [])
+    assert (peer.errors, seed.complaints) == ([], [])
     assert set(seed.heard) == {b""}  # a node of ours says nothing to it
 
 
-def test_a_mixed_ring_converges_both_ways(start: Start) -> None:
+def test_a_mixed_ring_converges_both_ways(start: StartDaemon) -> None:
     """Each node of ours joins a seed's node, and that one pulls from our next."""
     ours = free_addresses(3)
     seeds = [SeedNode(False, "short"), SeedNode(True, "once"), SeedNode(True, "to_end")]
     with ExitStack() as stack:
-        peers = [stack.enter_context(Peer(seed.serve)) for seed in seeds]
+        peers = [stack.enter_context(FakePeer(seed.serve)) for seed in seeds]
         now, everybody = int(time.time()), {}
         for number, (seed, peer) in enumerate(zip(seeds, peers, strict=True)):
             seed.table = {str(peer.address): (now, number)}
@@ -134,20 +134,20 @@ def test_a_mixed_ring_converges_both_ways(start: Start) -> None:
         for node in nodes:
             node.daemon.shut_down()
     for seed, peer in zip(seeds, peers, strict=True):
-        assert (peer.faults, seed.complaints, set(seed.heard)) == ([], [], {b""})
+        assert (peer.errors, seed.complaints, set(seed.heard)) == ([], [], {b""})
         assert seed.most <= 5
 
 
-def test_the_seeds_adversarial_sentence_is_struck_and_forgiven(start: Start) -> None:
+def test_the_seeds_adversarial_sentence_is_struck_and_forgiven(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     seed = SeedNode(line_by_line=False)
-    with Peer(seed.serve) as peer:
+    with FakePeer(seed.serve) as peer:
         seed.table = {str(peer.address): (int(time.time()), 1)}
         node = start(one, peer.address, failures=5)  # more than strikes, as by default
         until(lambda: peer.address in node.states())
         seed.adversarial = True
         until(lambda: node.blacklisted() == {peer.address: "misbehaving"}, "the blacklisting")
-        rejected = [event for event in node.log.of(ev.PullFinished) if event.rejected]
+        rejected = [event for event in node.log.of_type(ev.PullFinished) if event.rejected]
         assert {(event.rejected["bad_fields"], event.sample) for event in rejected} == {
             (1, ADVERSARIAL.decode())
         }
@@ -157,7 +157,7 @@ def test_the_seeds_adversarial_sentence_is_struck_and_forgiven(start: Start) -> 
         until(lambda: peer.address in node.states(), "the forgiveness")
 
 
-def test_our_adversarial_answer_adds_nothing_to_the_seeds_table(start: Start) -> None:
+def test_our_adversarial_answer_adds_nothing_to_the_seeds_table(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     node = start(one)
     node.daemon.set_adversary("garbage")
@@ -187,7 +187,7 @@ HAS_IPV6 = pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="
     ],
 )
 def test_a_join_works_both_ways(
-    start: Start, host: str, listen: str, joining_host: str, joining_listen: str
+    start: StartDaemon, host: str, listen: str, joining_host: str, joining_listen: str
 ) -> None:
     def settings(address: Address, wildcard: str) -> dict[str, str]:
         return {"listen": f"{wildcard}:{address.port}", "advertise": str(address)} if wildcard else {}
@@ -201,10 +201,10 @@ def test_a_join_works_both_ways(
     joining.daemon.set_state(7)
     node.daemon.set_state(8)
     until(lambda: node.states() == joining.states() == {one: 8, other: 7}, "the changes at both")
-    assert not node.log.of(ev.CallerRefused) + joining.log.of(ev.CallerRefused)
+    assert not node.log.of_type(ev.ClientRefused) + joining.log.of_type(ev.ClientRefused)
 
 
-def test_six_that_know_one_of_them_come_to_know_each_other(start: Start) -> None:
+def test_six_that_know_one_of_them_come_to_know_each_other(start: StartDaemon) -> None:
     addresses = free_addresses(6)
     star = [start(address, *addresses[: min(i, 1)], state=i) for i, address in enumerate(addresses)]
     everybody = {address: i for i, address in enumerate(addresses)}
@@ -214,7 +214,7 @@ def test_six_that_know_one_of_them_come_to_know_each_other(start: Start) -> None
     until(lambda: all(one.states() == everybody for one in star), "the change at all six")
 
 
-def test_a_change_is_known_to_all_before_anybodys_next_round(start: Start) -> None:
+def test_a_change_is_known_to_all_before_anybodys_next_round(start: StartDaemon) -> None:
     one, *others = free_addresses(3)
     node = start(one, interval_s=3600)
     rest = [start(address, one, interval_s=3600) for address in others]
@@ -224,49 +224,49 @@ def test_a_change_is_known_to_all_before_anybodys_next_round(start: Start) -> No
     assert all(running_one.daemon.status().round <= 1 for running_one in (node, *rest))
 
 
-def test_clusters_of_different_names_never_merge_and_say_why_once(start: Start) -> None:
+def test_clusters_of_different_names_never_merge_and_say_why_once(start: StartDaemon) -> None:
     addresses = free_addresses(5)
     names = ["red", "red", "blue", "blue", ""]
     nodes = [start(a, *addresses, cluster=name) for a, name in zip(addresses, names, strict=True)]
     own = [{a for a, n in zip(addresses, names, strict=True) if n == name} for name in names[:4]]
     named = nodes[:4]
     until(lambda: all({*node.states()} == own[i] for i, node in enumerate(named)), "two clusters")
-    until(lambda: addresses[4] in {event.peer for event in nodes[0].log.of(ev.ClusterMismatch)})
+    until(lambda: addresses[4] in {event.peer for event in nodes[0].log.of_type(ev.ClusterMismatch)})
     # The one without a name asks all others and tells them of each other; those of a name do not listen.
     until(lambda: all(node.daemon.status().round > 30 for node in nodes), "thirty rounds")
     for i, node in enumerate(named):
         assert {*node.states()} == own[i]
-        added = {event.member for event in node.log.of(ev.MemberAdded)}
+        added = {event.member for event in node.log.of_type(ev.MemberAdded)}
         assert added == own[i] - {node.address}
-        mismatches = node.log.of(ev.ClusterMismatch)
+        mismatches = node.log.of_type(ev.ClusterMismatch)
         assert {event.ours for event in mismatches} == {names[i]}
         assert len(mismatches) == len({event.peer for event in mismatches}) >= 1
         for event in mismatches:
             assert event.theirs == names[addresses.index(event.peer)] != names[i]
 
 
-def test_a_caller_speaks_only_for_its_own_ip(start: Start) -> None:
+def test_a_caller_speaks_only_for_its_own_ip(start: StartDaemon) -> None:
     one, honest, forged = *free_addresses(1), *free_addresses(1, "127.0.0.2"), *free_addresses(1, "127.0.0.3")
     node, signatures = start(one), Ed25519()
     secret = signatures.new_secret()
 
     def calls_as(caller: Address) -> None:
-        line = hello(caller, one, int(1000 * time.time()), "", secret, signatures)
-        channel = open_stream(one, line, StreamSettings(), PATIENCE_S, honest.host)
+        line = encode_hello(caller, one, int(1000 * time.time()), "", secret, signatures)
+        channel = open_stream(one, line, StreamSettings(), WAIT_TIMEOUT_S, honest.host)
         channel.close()
         channel.run(lambda lines: None)
 
-    word = say(honest, int(1000 * time.time()), 2, "", {}, "", secret, signatures)
+    word = sign_record(honest, int(1000 * time.time()), 2, "", {}, "", secret, signatures)
     with (
-        Peer(sends(f"{forged},{int(time.time())},3\n".encode()), forged.host, forged.port) as aimed_at,
-        Peer(sends(word.line + b"\n"), honest.host, honest.port),
+        FakePeer(sends(f"{forged},{int(time.time())},3\n".encode()), forged.host, forged.port) as aimed_at,
+        FakePeer(sends(word.line + b"\n"), honest.host, honest.port),
     ):
         with pytest.raises(OSError, match="it ended the connection"):
             calls_as(forged)
-        refused = node.log.of(ev.CallerRefused)
+        refused = node.log.of_type(ev.ClientRefused)
         assert [(event.caller, event.reason) for event in refused] == [(honest.host, "forged_address")]
         calls_as(honest)
         until(lambda: honest in node.states(), "the caller that told the truth")
-        until(lambda: node.pulled(honest) > 5, "some rounds")
-        assert (node.states(), aimed_at.callers) == ({one: 0, honest: 2}, [])
+        until(lambda: node.pull_count(honest) > 5, "some rounds")
+        assert (node.states(), aimed_at.client_ips) == ({one: 0, honest: 2}, [])
     assert node.learned_from()[honest] == "caller"

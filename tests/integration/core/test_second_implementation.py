@@ -8,7 +8,7 @@ from pathlib import Path
 
 from gossip.core.settings import StreamSettings
 from tests.support.core.second_implementation import SecondNode
-from tests.support.processes import HOST, PATIENT, Node, free_ports, settings, starting, wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, Node, free_ports, settings, starting, wait_until
 
 
 def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_believed(tmp_path: Path) -> None:
@@ -16,7 +16,8 @@ def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_belie
     own, seed = f"{HOST}:{port}", f"{HOST}:{ports[0]}"
     with starting(tmp_path) as start, closing(SecondNode(own, "prod")) as second:
         nodes = [
-            start(Node, each, *settings(node__cluster="prod"), *PATIENT, "--join", seed) for each in ports
+            start(Node, each, *settings(node__cluster="prod"), *LONG_TIMEOUTS, "--join", seed)
+            for each in ports
         ]
         for node in nodes:
             node.wait_event("member_added", count=2)

@@ -18,16 +18,16 @@ from types import SimpleNamespace
 import pytest
 
 from gossip.cli.main import main
-from gossip.config.loader import advertised, load_settings
-from gossip.config.secret_file import new_secret, successors, written
+from gossip.config.loader import advertised_address, load_settings
+from gossip.config.secret_file import format_secrets, generate_secret, next_rotation_step
 from gossip.deploy import bootstrap, layout, program_files, service, settings_file
-from gossip.deploy.host_list import Machine, read_table
-from gossip.deploy.install_command import Crew
-from gossip.deploy.program_files import package_files
-from gossip.deploy.settings_file import is_foreign, with_values
-from gossip.deploy.ssh import Facts
-from gossip.deploy.target import System
-from gossip.util.text_file import Unreadable
+from gossip.deploy.host_list import HostSpec, parse_host_list
+from gossip.deploy.install_command import RemoteInstaller
+from gossip.deploy.program_files import dependency_files
+from gossip.deploy.settings_file import is_foreign_secret, set_toml_values
+from gossip.deploy.ssh import HostFacts
+from gossip.deploy.target import InstallTarget
+from gossip.util.text_file import UnreadableError
 from gossip.util.toml_file import parse_toml
 from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
 
@@ -40,18 +40,21 @@ SHIPPED = (ROOT / "config" / "gossipd.toml").read_text()
 def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc/passwd").write_text(f"{layout.USER}:x:998:998::/:/bin/sh\n")
-    user, *wanted = [*layout.service("settings", "secret"), *layout.program("", "command", "unit")]
-    system = System(str(tmp_path))
-    assert system.has(user) and not any(map(system.has, wanted))
+    user, *wanted = [
+        *layout.base_resources("settings", "secret"),
+        *layout.program_resources("", "command", "unit"),
+    ]
+    system = InstallTarget(str(tmp_path))
+    assert system.is_up_to_date(user) and not any(map(system.is_up_to_date, wanted))
     for item in wanted:
-        system.make(item)
-    assert all(map(system.has, wanted))
-    system.at(layout.CONFIG).chmod(0o711)  # as its owner likes
-    system.at(layout.SECRET).chmod(0o644)  # anybody could read it
-    system.at(f"{layout.DATA}/key").touch()  # as root, if a backup came back
-    assert [item.path for item in wanted if not system.has(item)] == [
-        *([layout.DATA] if os.geteuid() == 0 else []),
-        layout.SECRET,
+        system.apply(item)
+    assert all(map(system.is_up_to_date, wanted))
+    system.locate(layout.CONFIG_DIR).chmod(0o711)  # as its owner likes
+    system.locate(layout.SECRET_FILE).chmod(0o644)  # anybody could read it
+    system.locate(f"{layout.DATA_DIR}/key").touch()  # as root, if a backup came back
+    assert [item.path for item in wanted if not system.is_up_to_date(item)] == [
+        *([layout.DATA_DIR] if os.geteuid() == 0 else []),
+        layout.SECRET_FILE,
     ]
 
 
@@ -60,13 +63,13 @@ def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path)
     [
         ([], False, "start"),
         ([], True, ""),
-        ([layout.SECRET], True, "reload"),
-        ([layout.SECRET, layout.SETTINGS], True, "restart"),
-        ([layout.COPY], True, "restart"),
+        ([layout.SECRET_FILE], True, "reload"),
+        ([layout.SECRET_FILE, layout.SETTINGS_FILE], True, "restart"),
+        ([layout.COPY_DIR], True, "restart"),
     ],
 )
 def test_the_service_is_disturbed_no_more_than_needed(changed: list[str], is_running: bool, act: str) -> None:
-    assert layout.act(changed, is_running) == act
+    assert layout.service_action(changed, is_running) == act
 
 
 # The settings file.
@@ -79,22 +82,22 @@ def test_a_setting_takes_the_place_of_its_comment_and_all_else_stays() -> None:
         "tags.a b": "ö",
         "dns.listen": ":53",
     }
-    text = with_values(SHIPPED, new)
+    text = set_toml_values(SHIPPED, new)
     parsed = parse_toml(text)
     assert all(parsed[key.partition(".")[0]][key.partition(".")[2]] == value for key, value in new.items())
     assert re.findall("#.*where to listen.*", text) == re.findall("# where to listen.*", SHIPPED)
     assert set(SHIPPED.splitlines()) - set(text.splitlines()) == {
         line for line in SHIPPED.splitlines() if line.startswith(("# listen", "join"))
     }
-    assert with_values(text, new) == text
+    assert set_toml_values(text, new) == text
 
 
 def test_a_value_of_several_lines_is_replaced_whole() -> None:
     text = 'node.name = "a#b"  # as ever\n[log]\nsinks = [  # all\n  "stderr",\n]\nlevel = "info"\n'
-    changed = with_values(text, {"log.sinks": ["stdout"]})
+    changed = set_toml_values(text, {"log.sinks": ["stdout"]})
     assert changed == 'node.name = "a#b"  # as ever\n[log]\nsinks = ["stdout"]\nlevel = "info"\n'
-    with pytest.raises(Unreadable, match=r"set node\.name there by hand"):
-        with_values(text, {"node.name": "c"})
+    with pytest.raises(UnreadableError, match=r"set node\.name there by hand"):
+        set_toml_values(text, {"node.name": "c"})
 
 
 # Real installs.
@@ -161,24 +164,24 @@ def test_a_node_is_called_as_its_machine(
 ) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: host)
     args = SimpleNamespace(at_first=["node.listen=10.0.0.7:5001"])
-    found = settings_file._at_first(args, System(root))  # type: ignore[arg-type]
+    found = settings_file._initial_values(args, InstallTarget(root))  # type: ignore[arg-type]
     assert (found.get("node.name"), found["node.listen"]) == (name, "10.0.0.7:5001")
 
 
 def test_a_cluster_that_is_half_closed_stays_known_as_such(
     machine: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    file, secret = machine / layout.SETTINGS[1:], tmp_path / "cluster.secret"
-    secret.write_text(written([new_secret()]))
+    file, secret = machine / layout.SETTINGS_FILE[1:], tmp_path / "cluster.secret"
+    secret.write_text(format_secrets([generate_secret()]))
     run(machine, f"install --listen 10.0.0.7:5001 --secret {secret} --close both", capfd)
     file.write_text(file.read_text().replace('mode = "prefer"', "mode='prefer'"))
     for others in ("--tag role=db", "--set tls.mode=prefer", "--close both", "--name web-8"):
         said = run(machine, f"install --secret {secret} {others}", capfd)
         is_chosen = "tls.mode" in others
-        assert (bootstrap.FOR_NOW in file.read_text()) is not is_chosen
+        assert (bootstrap.TRANSITION_COMMENT in file.read_text()) is not is_chosen
         assert any("--set tls.mode=require closes" in line for line in said) is ("--close" not in others)
     run(machine, "install --set tls.mode=require", capfd)
-    assert bootstrap.FOR_NOW not in file.read_text() and load_settings(file).tls.mode == "require"
+    assert bootstrap.TRANSITION_COMMENT not in file.read_text() and load_settings(file).tls.mode == "require"
 
 
 def test_a_closed_machine_is_not_opened_again_for_one_that_is_open(
@@ -186,45 +189,47 @@ def test_a_closed_machine_is_not_opened_again_for_one_that_is_open(
 ) -> None:
     """As after an `install --secret` while that one was off."""
     secret, told = tmp_path / "cluster.secret", list[str]()
-    secret.write_text(written([new_secret()]))
+    secret.write_text(format_secrets([generate_secret()]))
 
-    def run(crew: Crew) -> int:
-        for machine in crew._machines:
-            how = {"runs": machine.where != "new", "is_open": machine.where == "open"}
-            crew._met[machine.where] = SimpleNamespace(ip="10.0.0.7", **how)  # type: ignore[assignment]
-        for machine in crew._machines:
-            words = crew._words(machine, crew._met[machine.where], [])
-            told.extend(f"{machine.where} {word}" for word in words if "--close" in word)
+    def run(crew: RemoteInstaller) -> int:
+        for machine in crew._hosts:
+            how = {"runs": machine.destination != "new", "is_open": machine.destination == "open"}
+            crew._facts[machine.destination] = SimpleNamespace(ip="10.0.0.7", **how)  # type: ignore[assignment]
+        for machine in crew._hosts:
+            words = crew._build_args(machine, crew._facts[machine.destination], [])
+            told.extend(f"{machine.destination} {word}" for word in words if "--close" in word)
         return 0
 
-    monkeypatch.setattr(Crew, "run", run)
+    monkeypatch.setattr(RemoteInstaller, "run", run)
     assert main(["install", "--secret", str(secret), "closed", "open", "new"]) == 0
     assert told == ["open --close=both", "new --close=both", "open --close=tls", "new --close=tls"]
 
 
 def test_another_cluster_s_secret_is_told_from_a_later_one() -> None:
-    first, foreign = new_secret(), new_secret()
-    both = successors([first])
-    (later,) = successors(successors(both))
-    assert is_foreign(written([foreign]), written([first]))
+    first, foreign = generate_secret(), generate_secret()
+    both = next_rotation_step([first])
+    (later,) = next_rotation_step(next_rotation_step(both))
+    assert is_foreign_secret(format_secrets([foreign]), format_secrets([first]))
     for text, before in (([first], [first]), (both, [first]), ([later], [first]), ([later], both)):
-        assert not is_foreign(written(text), written(before))
-    assert is_foreign(written([first]), written(both))  # an old copy, while it is replaced
-    assert not is_foreign("-----BEGIN CERTIFICATE-----", written([first]))
+        assert not is_foreign_secret(format_secrets(text), format_secrets(before))
+    assert is_foreign_secret(
+        format_secrets([first]), format_secrets(both)
+    )  # an old copy, while it is replaced
+    assert not is_foreign_secret("-----BEGIN CERTIFICATE-----", format_secrets([first]))
 
 
 def test_an_address_gets_the_usual_port(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
     planned = run(machine, "install --listen 192.0.2.2 --dry-run", capfd)
     assert planned == ["would change /etc/gossipd/gossipd.toml", '    node.listen = "192.0.2.2:5001"']
     run(machine, "install --listen 192.0.2.2", capfd)
-    assert load_settings(machine / layout.SETTINGS[1:]).node.listen == "192.0.2.2:5001"
+    assert load_settings(machine / layout.SETTINGS_FILE[1:]).node.listen == "192.0.2.2:5001"
 
 
 def test_an_address_for_all_interfaces_goes_when_one_is_given(
     machine: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     def known_as() -> str:
-        return str(advertised(load_settings(machine / layout.SETTINGS[1:])))
+        return str(advertised_address(load_settings(machine / layout.SETTINGS_FILE[1:])))
 
     run(machine, "install --listen 0.0.0.0:5001 --set node.advertise=192.0.2.7:5001", capfd)
     assert known_as() == "192.0.2.7:5001"
@@ -240,24 +245,24 @@ def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path,
     (python,) = (machine / "usr" / "bin").iterdir()
     unit = tmp_path / "gossipd.service"
     unit.write_text(
-        (machine / layout.UNIT[1:]).read_text().replace(f"/usr/bin/{python.name} ", f"{sys.executable} ")
+        (machine / layout.UNIT_FILE[1:]).read_text().replace(f"/usr/bin/{python.name} ", f"{sys.executable} ")
     )
     check = ["systemd-analyze", "verify", "--man=no", str(unit)]
     done = subprocess.run(check, capture_output=True, text=True, timeout=60)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     enabled = machine / "etc/systemd/system/multi-user.target.wants/gossipd.service"
-    assert os.readlink(enabled) == layout.UNIT
+    assert os.readlink(enabled) == layout.UNIT_FILE
 
 
 def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) -> None:
     """As the unit starts it, though below a folder and with ports of this test."""
-    unit = (machine / layout.UNIT[1:]).read_text()
-    command = service.by_hand(unit)[1].partition(" -- ")[2]
+    unit = (machine / layout.UNIT_FILE[1:]).read_text()
+    command = service.manual_start_commands(unit)[1].partition(" -- ")[2]
     for folder in ("opt", "etc", "var"):
         command = command.replace(f"/{folder}/", f"{machine}/{folder}/")
     port, http = free_ports(2)
     own = settings(node__listen=f"{HOST}:{port}", http__listen=f":{http}", control__socket="", node__join="")
-    own += settings(tls__secret=machine / layout.SECRET[1:])
+    own += settings(tls__secret=machine / layout.SECRET_FILE[1:])
     node = subprocess.Popen(
         [sys.executable, "-SE", *shlex.split(command)[1:], *own],
         env={},
@@ -265,7 +270,7 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
         stdout=subprocess.DEVNULL,
     )
     try:
-        found = load_settings(machine / layout.SETTINGS[1:], own[1::2])
+        found = load_settings(machine / layout.SETTINGS_FILE[1:], own[1::2])
         said: list[str] = []
         assert (
             service.wait_ready(found, said.append, lambda: "failed" if node.poll() is not None else "active")
@@ -288,7 +293,7 @@ def test_an_uninstall_keeps_the_data_until_it_is_told_otherwise(
         (by_hand / name).touch()
     removed = run(machine, "uninstall", capfd)
     assert "removed /opt/gossipd/lib" in removed and removed[-1].startswith("kept /etc/gossipd and /var/lib")
-    assert (machine / layout.SECRET[1:]).exists()
+    assert (machine / layout.SECRET_FILE[1:]).exists()
     assert [path.name for path in by_hand.iterdir()] == ["of-somebody.sh"]
     assert "removed /etc/gossipd" in run(machine, "uninstall --purge", capfd)
     assert run(machine, "uninstall", capfd) == ["gossipd isn't installed here"]
@@ -312,21 +317,24 @@ def test_what_follows_a_program_is_read_whatever_its_size(tmp_path: Path) -> Non
     for size in range(20_000 + to_block - 20, 20_000 + to_block + 60):
         program = packed(size)
         source = io.BytesIO(program + b"next\n")
-        bootstrap.take(source, str(tmp_path), len(program), False)
+        bootstrap.receive_program(source, str(tmp_path), len(program), False)
         assert source.read() == b"next\n", f"after {len(program)} bytes"
 
 
 def test_a_table_has_names_tags_and_settings() -> None:
     text = "root@a web-7 role=web log.level=debug # the new one\n\n# b\nc x.y=1\n"
     first = ("--name", "web-7", "--tag", "role=web", "--set", "log.level=debug")
-    assert read_table(text.splitlines()) == [Machine("root@a", first), Machine("c", ("--tag", "x.y=1"))]
+    assert parse_host_list(text.splitlines()) == [
+        HostSpec("root@a", first),
+        HostSpec("c", ("--tag", "x.y=1")),
+    ]
     for line, problem in {
         "-oProxyCommand=x": "expected HOST",
         "a b c": "expected HOST",
         "a": "there twice",
     }.items():
         with pytest.raises(ValueError, match=f"^line 2: .*{problem}"):
-            read_table(["a", line])
+            parse_host_list(["a", line])
 
 
 LOGIN = """#!/bin/sh
@@ -347,16 +355,16 @@ def test_many_machines_get_the_program_and_know_each_other_though_one_is_off(
         (tmp_path / name).chmod(0o755)
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    few = {name: path for name, path in package_files().items() if name.startswith("msgspec")}
-    monkeypatch.setattr(program_files, "package_files", lambda: few)  # a plan needs no others
+    few = {name: path for name, path in dependency_files().items() if name.startswith("msgspec")}
+    monkeypatch.setattr(program_files, "dependency_files", lambda: few)  # a plan needs no others
     asked: dict[str, tuple[str, set[str]]] = {}
 
-    def args(there: Machine, facts: Facts, seeds: Sequence[str]) -> list[str]:
-        asked[there.where] = (facts.ip, set(seeds))
+    def args(there: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
+        asked[there.destination] = (facts.ip, set(seeds))
         return ["install", "--dry-run", "--listen", f"{facts.ip}:5001", "--root", str(machine)]
 
-    machines = [Machine(where) for where in ("10.0.0.5", "off", "10.0.0.6")]
-    assert Crew(machines, args).run() == 1
+    machines = [HostSpec(where) for where in ("10.0.0.5", "off", "10.0.0.6")]
+    assert RemoteInstaller(machines, args).run() == 1
     assert asked == {
         "10.0.0.5": ("10.0.0.5", {"10.0.0.6:5001"}),
         "10.0.0.6": ("10.0.0.6", {"10.0.0.5:5001"}),

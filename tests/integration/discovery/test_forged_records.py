@@ -9,52 +9,58 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from gossip.commands import overview
-from gossip.core.views.models import ConvergenceView, MemberView, Status
+from gossip.core.views.models import ConvergenceView, MemberView, NodeStatus
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import suspect_line
-from gossip.discovery.dns import Zone, label_of
+from gossip.core.wire.messages import encode_suspect
+from gossip.discovery.dns import DnsZone, address_label
 from gossip.discovery.templates import Template
-from gossip.monitoring.health import Health
-from gossip.monitoring.http_pages import Pages
-from gossip.util.program import shipped
-from tests.support.core.harness import SILENT, STRANGER, A, B, World, pulls
-from tests.support.fake_node import FakeConsole
-from tests.support.metrics import joins
+from gossip.monitoring.health import NodeHealth
+from gossip.monitoring.http_pages import HttpEndpoints
+from gossip.util.program import list_shipped_directory
+from tests.support.core.harness import OUTSIDER, TIMED_OUT, A, B, NodeHarness, requested_peers
+from tests.support.fake_node import FakeNodeApi
+from tests.support.metrics import settings_with_seeds
 
 API = {"role": "api", "http": "8080"}
 
 
-class Told(FakeConsole):
+class Told(FakeNodeApi):
     """What other programs are told by a node of the pure core."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: NodeHarness) -> None:
         super().__init__()
         self._world = world
-        self._zone = Zone("gossip", self, lambda: None)
-        self._pages = Pages(self, Health(self, joins()), CollectorRegistry(), lambda code: None)
+        self._zone = DnsZone("gossip", self, lambda: None)
+        self._pages = HttpEndpoints(
+            self, NodeHealth(self, settings_with_seeds()), CollectorRegistry(), lambda code: None
+        )
 
-    def status(self) -> Status:
-        return self._world.node.shown.status()
+    def status(self) -> NodeStatus:
+        return self._world.node.views.status()
 
     def members(self) -> list[MemberView]:
-        return self._world.node.shown.members(self._world.now)
+        return self._world.node.views.members(self._world.now)
 
     def blacklist(self) -> list[MemberView]:
-        return self._world.node.shown.blacklist(self._world.now)
+        return self._world.node.views.tombstones(self._world.now)
 
     def convergence(self) -> ConvergenceView | None:
-        return self._world.node.shown.convergence(self._world.now)
+        return self._world.node.views.convergence(self._world.now)
 
     def file(self, template: str) -> str:
-        picture = msgspec.to_builtins(overview.take(self))  # type: ignore[arg-type]
+        picture = msgspec.to_builtins(overview.build_overview(self))  # type: ignore[arg-type]
         return Template(template, {"port_tag": "http"}).render(picture, (), "")
 
     def all(self) -> tuple[bytes, list[list[str]], list[str]]:
         """Return the targets for Prometheus, the records of some names, and the files."""
-        self._zone._again_at = 0.0
-        names = ("api.role", "_http._tcp.api.role", "web-1.node", f"{label_of(STRANGER)}.addr")
-        targets = self._pages.answer("GET", "/sd", "", "").body
-        return targets, [self._records(name) for name in names], list(map(self.file, shipped("templates")))
+        self._zone._next_rebuild_at = 0.0
+        names = ("api.role", "_http._tcp.api.role", "web-1.node", f"{address_label(OUTSIDER)}.addr")
+        targets = self._pages.respond("GET", "/sd", "", "").body
+        return (
+            targets,
+            [self._records(name) for name in names],
+            list(map(self.file, list_shipped_directory("templates"))),
+        )
 
     def _records(self, name: str) -> list[str]:
         question = dns.message.make_query(f"{name}.gossip", "SRV" if name.startswith("_") else "A")
@@ -62,18 +68,18 @@ class Told(FakeConsole):
         return sorted(line for rrset in answer.answer for line in rrset.to_text().splitlines())
 
 
-def cluster() -> tuple[World, Told, int]:
+def cluster() -> tuple[NodeHarness, Told, int]:
     """Return a node with the members A and B, what it tells, and a stream from A."""
-    world = World()
+    world = NodeHarness()
     for at, peer in enumerate((A, B)):
-        world.say(peer, world.word(peer, name=f"web-{at}", tags=API))
-    stream, _ = world.called(A)
+        world.connect_and_reply(peer, world.record(peer, name=f"web-{at}", tags=API))
+    stream, _ = world.open_inbound(A)
     return world, Told(world), stream
 
 
 def test_prometheus_finds_the_same_in_a_file_as_over_http() -> None:
     _, told, _ = cluster()
-    targets = json.loads(told._pages.answer("GET", "/sd", "port_tag=http", "").body)
+    targets = json.loads(told._pages.respond("GET", "/sd", "port_tag=http", "").body)
     assert len(targets) == 2
     assert json.loads(told.file("prometheus")) == targets
 
@@ -81,24 +87,30 @@ def test_prometheus_finds_the_same_in_a_file_as_over_http() -> None:
 def test_a_word_of_a_non_member_changes_no_targets_names_or_files() -> None:
     world, told, stream = cluster()
     before = told.all()
-    stranger = world.word(STRANGER, name="web-1", tags=API, age_s=0)
-    out = world.news(stream, stranger)
+    stranger = world.record(OUTSIDER, name="web-1", tags=API, age_s=0)
+    out = world.receive(stream, stranger)
     assert told.all() == before
-    if STRANGER in pulls(out.effects):
-        world.fail(STRANGER, SILENT)
-    caller, _ = world.called(Address(STRANGER.host, 9))
-    world.news(caller, stranger, world.word(B, name="x", tags={"role": "x"}, age_s=0, life=99))
+    if OUTSIDER in requested_peers(out.effects):
+        world.fail(OUTSIDER, TIMED_OUT)
+    caller, _ = world.open_inbound(Address(OUTSIDER.host, 9))
+    world.receive(caller, stranger, world.record(B, name="x", tags={"role": "x"}, age_s=0, life=99))
     assert told.all() == before
 
 
 def test_what_a_lying_member_says_of_others_changes_no_targets_names_or_files() -> None:
     world, told, stream = cluster()
     before = told.all()
-    other_key = world.word(B, name="web-9", tags={"role": "api", "http": "6666"}, age_s=0, life=99)
-    leaving = world.word(B, age_s=0, life=99, leaving=True)
-    for lie in (world.forged(B), other_key, leaving, world.entry(B, state=9, age_s=0), suspect_line(B)):
-        world.news(stream, lie)
+    other_key = world.record(B, name="web-9", tags={"role": "api", "http": "6666"}, age_s=0, life=99)
+    leaving = world.record(B, age_s=0, life=99, leaving=True)
+    for lie in (
+        world.forged_record(B),
+        other_key,
+        leaving,
+        world.entry(B, state=9, age_s=0),
+        encode_suspect(B),
+    ):
+        world.receive(stream, lie)
         assert told.all() == before
-    true = world.word(B, name="web-1", tags={"role": "db"}, age_s=0)
-    world.news(world.called(B)[0], true)
+    true = world.record(B, name="web-1", tags={"role": "db"}, age_s=0)
+    world.receive(world.open_inbound(B)[0], true)
     assert told.all() != before

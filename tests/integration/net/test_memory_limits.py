@@ -17,27 +17,27 @@ from msgspec.structs import replace
 from gossip.agent import daemon
 from gossip.core.effects import BufferedReply
 from gossip.core.settings import ListenerSettings, StreamSettings
-from gossip.core.wire.reply import End, Pulled
+from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.net import reply_memory
 from gossip.net.client import connect
-from gossip.net.stream import Channel, open_stream
+from gossip.net.stream import PeerStream, open_stream
 from gossip.net.tls import certificate_hosts, listener
 from gossip.net.tls.der import Certificate
 from tests.support.allocations import retained_bytes
-from tests.support.daemons import served
+from tests.support.daemons import running_listener
 from tests.support.peers import (
     ON_LOOPBACK,
-    PATIENCE_S,
-    Peer,
-    call,
+    WAIT_TIMEOUT_S,
+    FakePeer,
+    connect_client,
     free_addresses,
     in_thread,
     read_to_end,
     sends,
-    sends_for_ever,
+    sends_forever,
     until,
 )
-from tests.support.tls import FUTURE, PAST, Party, serving, written
+from tests.support.tls import FUTURE, PAST, TlsParty, running_tls_listener, write_tls_files
 
 pytestmark = ON_LOOPBACK
 
@@ -66,40 +66,42 @@ def client_with_large_certificate(path):
 
 
 def test_refused_certificates_are_not_retained(tmp_path):
-    server = Party(written(tmp_path / "n1"))
+    server = TlsParty(write_tls_files(tmp_path / "n1"))
     clients = [client_with_large_certificate(tmp_path / "client.pem") for _ in range(10)]
 
     def get_refused(context, address):
-        with pytest.raises(OSError), call(address) as sock, context.wrap_socket(sock) as tls:
+        with pytest.raises(OSError), connect_client(address) as sock, context.wrap_socket(sock) as tls:
             tls.recv(1)
 
     def connect_all():
-        with serving(server, pytest.fail) as address:
+        with running_tls_listener(server, pytest.fail) as address:
             for context in clients:
                 in_thread(get_refused, context, address)
 
     assert retained_bytes(connect_all) < MIB / 2  # each parsed certificate takes a quarter of a MiB
-    assert [event.reason for event in server.refused()] == ["tls_wrong_ca"]
+    assert [event.reason for event in server.refusals()] == ["tls_wrong_ca"]
 
 
 def test_overlong_names_in_a_certificate_are_not_looked_up_or_cached(monkeypatch):
     monkeypatch.setattr(certificate_hosts, "resolve", pytest.fail)
     certificate = Certificate("CN=a", "CN=ca", frozenset(), ("x" * 60_000,), False, PAST, FUTURE)
-    names = certificate_hosts.Names()
-    assert names.hosts_of(certificate, monotonic() + PATIENCE_S) == frozenset()
-    assert names._found == {}
+    names = certificate_hosts.CertificateHosts()
+    assert names.hosts_of(certificate, monotonic() + WAIT_TIMEOUT_S) == frozenset()
+    assert names._cache == {}
 
 
 def test_stalled_handshakes_are_aborted_to_make_room_for_a_peer(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 3)
-    settings = replace(written(tmp_path / "n1"), handshake_timeout_s=600)
-    server = Party(settings)
-    with serving(server, lambda *_: TABLE, NO_TIMEOUT) as address, ExitStack() as stack:
-        stalled = [stack.enter_context(call(address, b"\x16\x03\x01\x40\x00\x01")) for _ in range(4)]
+    settings = replace(write_tls_files(tmp_path / "n1"), handshake_timeout_s=600)
+    server = TlsParty(settings)
+    with running_tls_listener(server, lambda *_: TABLE, NO_TIMEOUT) as address, ExitStack() as stack:
+        stalled = [
+            stack.enter_context(connect_client(address, b"\x16\x03\x01\x40\x00\x01")) for _ in range(4)
+        ]
         with suppress(ConnectionResetError):
             assert in_thread(read_to_end, stalled[0]) == b""
-        assert Party(settings).pull(address, b"#pull") == Pulled(TABLE, End.CLOSED)
-        (refusal,) = server.refused()
+        assert TlsParty(settings).pull(address, b"#pull") == RawReply(TABLE, ReplyEnd.CLOSED)
+        (refusal,) = server.refusals()
     assert refusal.reason == "tls_handshake"
     assert refusal.detail == "the handshake was aborted as the oldest of 3 in progress"
 
@@ -107,20 +109,20 @@ def test_stalled_handshakes_are_aborted_to_make_room_for_a_peer(tmp_path, monkey
 @pytest.mark.parametrize("last_line", [b"", b"\n", b"#last\n"], ids=["nothing", "heartbeat", "line"])
 @pytest.mark.parametrize("closing_side", ["client", "server"])
 def test_a_stream_ends_at_close_notify_even_if_more_bytes_follow(tmp_path, closing_side, last_line):
-    node = Party(written(tmp_path / "n1"))
+    node = TlsParty(write_tls_files(tmp_path / "n1"))
     ends = {}
 
     def accept(connection, *_):
         ends["server"] = connection
 
-    with serving(node, lambda *_: None, on_stream=accept) as address:
+    with running_tls_listener(node, lambda *_: None, on_stream=accept) as address:
         ends["client"] = connect(address, b"#stream", monotonic() + 60, None, node.tls)
         until(lambda: "server" in ends, "the stream")
     closing = ends.pop(closing_side)
     (reading,) = ends.values()
     received = []
-    running = gevent.spawn(Channel(reading, StreamSettings(silent_s=600)).run, received.extend)
-    closing.sock.sendall(closing.seal(last_line) + closing.seal_end() + bytes(1000))
+    running = gevent.spawn(PeerStream(reading, StreamSettings(silent_s=600)).run, received.extend)
+    closing.sock.sendall(closing.encrypt(last_line) + closing.close_notify() + bytes(1000))
     until(running.successful, "the end of the stream")
     closing.close()
     assert received == last_line.split()
@@ -131,8 +133,8 @@ def test_a_stream_ends_at_close_notify_even_if_more_bytes_follow(tmp_path, closi
 
 def test_a_closed_stream_ends_even_if_the_peer_keeps_it_throttled():
     settings = StreamSettings(silent_s=0.5, read_bytes_a_second=1024)
-    with Peer(sends_for_ever(b"#word\n" * 1000)) as peer:
-        channel = open_stream(peer.address, b"#stream", settings, PATIENCE_S, None)
+    with FakePeer(sends_forever(b"#word\n" * 1000)) as peer:
+        channel = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
         running = gevent.spawn(channel.run, lambda _: channel.close())
         until(running.successful, "the end of the stream")
 
@@ -140,9 +142,9 @@ def test_a_closed_stream_ends_even_if_the_peer_keeps_it_throttled():
 def test_heartbeats_count_towards_the_read_limit():
     settings = StreamSettings(silent_s=60, read_bytes_a_second=100_000)
     received = []
-    with Peer(sends(b"#word\n", b"\n" * 300_000, b"#last\n", keep_open=True)) as peer:
+    with FakePeer(sends(b"#word\n", b"\n" * 300_000, b"#last\n", keep_open=True)) as peer:
         began = monotonic()
-        channel = open_stream(peer.address, b"#stream", settings, PATIENCE_S, None)
+        channel = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
         running = gevent.spawn(channel.run, received.extend)
         until(lambda: b"#last" in received, "the last line")
         assert monotonic() - began > 1.0
@@ -150,8 +152,8 @@ def test_heartbeats_count_towards_the_read_limit():
 
 
 def test_a_stream_ends_when_heartbeats_no_longer_fit_into_its_queue():
-    with Peer(sends_for_ever(b"#word\n", 0.05)) as peer:
-        channel = open_stream(peer.address, b"#stream", StreamSettings(), PATIENCE_S, None)
+    with FakePeer(sends_forever(b"#word\n", 0.05)) as peer:
+        channel = open_stream(peer.address, b"#stream", StreamSettings(), WAIT_TIMEOUT_S, None)
         channel.send(bytes(32 * MIB))  # more than the kernel buffers; the peer never reads
         running = gevent.spawn(channel.run, lambda _: None)
         until(running.successful, "the end of the stream")
@@ -171,8 +173,8 @@ def test_slow_clients_are_dropped_only_if_they_hold_too_much(monkeypatch, wrap, 
         requests.append(request)
         return wrap(shared if buffers == "shared" else bytes(len(shared)))
 
-    with served(reply, NO_TIMEOUT) as address, ExitStack() as stack:
-        clients = [stack.enter_context(call(address, b"#pull\n")) for _ in complete]
+    with running_listener(reply, NO_TIMEOUT) as address, ExitStack() as stack:
+        clients = [stack.enter_context(connect_client(address, b"#pull\n")) for _ in complete]
         until(lambda: len(requests) == len(clients), "all requests")
         for client in clients:
             in_thread(client.recv, 1, socket.MSG_PEEK)
@@ -191,7 +193,7 @@ def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, m
     asked.daemon.answer_question = lambda *_: may_answer.wait() and b"done"
 
     def ask():
-        asking.daemon.ask("load", "", {}, PATIENCE_S, answers.append, first)
+        asking.daemon.ask("load", "", {}, WAIT_TIMEOUT_S, answers.append, first)
 
     queries = [gevent.spawn(ask) for _ in range(3)]
     until(lambda: answers, "the refusal")
@@ -212,7 +214,7 @@ def test_waiting_reads_of_a_table_share_one_request(start):
         connections.append(connection)
         connection.sendall(TABLE)
 
-    with Peer(serve) as peer:
+    with FakePeer(serve) as peer:
         reads = [gevent.spawn(node.daemon.read, peer.address) for _ in range(50)]
         gevent.joinall(reads, raise_error=True)
         assert len({id(read.value) for read in reads}) == len(connections) == 1

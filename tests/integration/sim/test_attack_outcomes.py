@@ -10,45 +10,45 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.effects import Call, Output, Purpose, Send
+from gossip.core.effects import Output, RequestPurpose, SendLines, SendRequest
 from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import say
-from gossip.sim.results import Result, spread_of
-from gossip.sim.roster import Cast, cluster
+from gossip.core.wire.record import sign_record
+from gossip.sim.results import RunResult, summarize_values
+from gossip.sim.roster import Roster, start_cluster
 from gossip.sim.scenario import ClockJump, Scenario, Stop
-from gossip.sim.simulation import run
-from gossip.sim.world import Actor, World
+from gossip.sim.simulation import run_scenario
+from gossip.sim.world import SimNode, World
 
 POISONS_HEARSAY = {"forge", "freeze", "future"}
 # The liar shows no word, so nobody can tell whether it lies or an honest relay: PROTOCOL.md.
 FRAMES = {"frame"}
 
 
-def dial_all(world: World, liar: Actor, others: list[Actor]) -> None:
+def dial_all(world: World, liar: SimNode, others: list[SimNode]) -> None:
     """Have a liar open a stream to each node that it has none with."""
-    peers = [each.address for each in others if not liar.node._streams.has(each.address)]
+    peers = [each.address for each in others if not liar.node._streams.has_peer(each.address)]
     out = Output()
     for peer in peers:
-        liar.node._sender.dial(peer, out, world.instant(liar))
-    world.carry_out(liar, out)
+        liar.node._broadcaster.dial(peer, out, world.read_clock(liar))
+    world.apply_output(liar, out)
 
 
-def word_for(world: World, liar: Actor, subject: Address) -> bytes:
+def word_for(world: World, liar: SimNode, subject: Address) -> bytes:
     """Return a new word that a liar signs for somebody else, with a key of its own."""
-    time_ms = int(1000 * world.instant(liar).wall)
-    return say(subject, time_ms, 9, "", {}, "", b"x" * 32, world.signatures).line
+    time_ms = int(1000 * world.read_clock(liar).wall)
+    return sign_record(subject, time_ms, 9, "", {}, "", b"x" * 32, world.signatures).line
 
 
-def say_on_all(world: World, liar: Actor, line: bytes) -> None:
+def say_on_all(world: World, liar: SimNode, line: bytes) -> None:
     """Have a liar say a line on all its streams."""
-    world.carry_out(liar, Output([Send(number, line + b"\n") for number in liar.node._streams]))
+    world.apply_output(liar, Output([SendLines(number, line + b"\n") for number in liar.node._streams]))
 
 
-def attacked(name: str, **plan: object) -> Result:
+def attacked(name: str, **plan: object) -> RunResult:
     small = Scenario(nodes=8, liars=0.3, attack=name, rounds=6, news=4, news_every_rounds=1.2)
-    return run(replace(small, **plan))  # type: ignore[arg-type]
+    return run_scenario(replace(small, **plan))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
@@ -86,16 +86,16 @@ def test_a_member_that_changes_its_key_all_the_time_is_asked_less_and_less() -> 
 
 def test_one_slanderer_costs_its_victim_a_few_checks() -> None:
     world = World(3)
-    actors = cluster(world, Settings(), 30)
+    actors = start_cluster(world, Settings(), 30)
     asked: list[Address] = []
     world.run_until(10.0)
 
-    def count(actor: Actor, call: Call) -> None:
-        if call.purpose is Purpose.CHECK and call.peer == actors[0].address:
+    def count(actor: SimNode, call: SendRequest) -> None:
+        if call.purpose is RequestPurpose.PROBE and call.peer == actors[0].address:
             asked.append(actor.address)
 
-    world.on_call.append(count)
-    world.carry_out(actors[9], actors[9].node.adversary.set("slander"))
+    world.on_request.append(count)
+    world.apply_output(actors[9], actors[9].node.adversary.set_strategy("slander"))
     world.run_until(40.0)
     assert 0 < len(asked) <= 20
     assert max(Counter(asked).values()) <= 2, "the same slander is heeded ever more rarely"
@@ -104,7 +104,7 @@ def test_one_slanderer_costs_its_victim_a_few_checks() -> None:
 def test_a_liar_that_dials_everybody_makes_few_nodes_call_a_stranger_at_once() -> None:
     """The stranger may be of Pygossip's family: more than five callers at once stop it for good."""
     world = World(1)
-    *others, liar = cluster(world, Settings(), 30)
+    *others, liar = start_cluster(world, Settings(), 30)
     world.run_until(10.0)
     dial_all(world, liar, others)
     world.run_until(11.0)
@@ -118,7 +118,7 @@ def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
     """It names the dead member all the time, under a key of its own."""
     world = World(1)
     plan = Scenario(nodes=8, faults=(Stop(count=0, keep=True),))  # with data folders
-    victim, *others, liar = Cast(world, plan, Random(1)).start()
+    victim, *others, liar = Roster(world, plan, Random(1)).start()
     world.run_until(10.0)
     world.kill(victim.address)
     for second in range(12, 60):
@@ -126,14 +126,14 @@ def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
         dial_all(world, liar, others)
         say_on_all(world, liar, word_for(world, liar, victim.address))
     assert not any(each.node.table.entry_of(victim.address) for each in others)
-    world.restart(victim.address, keep=True)
+    world.restart(victim.address, keep_snapshot=True)
     world.run_until(71.0)
     assert all(each.node.table.entry_of(victim.address) for each in others)
 
 
 def test_a_surrounded_node_still_hears_the_news() -> None:
     found = attacked("surround", nodes=30, news=20, news_every_rounds=0.3)
-    spread = spread_of(found.news)
+    spread = summarize_values(found.news)
     assert spread is not None
     assert 3 * spread.p50 < 0.05
 
@@ -141,16 +141,16 @@ def test_a_surrounded_node_still_hears_the_news() -> None:
 def test_a_lie_about_addresses_on_loopback_leads_to_no_call() -> None:
     """Else a liar could have each machine call its own services."""
     world, settings = World(5), Settings()
-    actors = cluster(world, settings, 4)
+    actors = start_cluster(world, settings, 4)
     called: list[Address] = []
-    world.on_call.append(lambda _, call: called.append(call.peer))
+    world.on_request.append(lambda _, call: called.append(call.peer))
     heard: list[Event] = []
-    world.observe(lambda _, event, __: heard.append(event), ev.CandidateHeard)
+    world.observe(lambda _, event, __: heard.append(event), ev.CandidateDiscovered)
     world.run_until(3.0)
     liar = actors[0]
     settings = replace(liar.settings, adversary=replace(liar.settings.adversary, victim="127.0.0.1:22"))
-    world.carry_out(liar, liar.node.change(settings, world.instant(liar)))
-    world.carry_out(liar, liar.node.adversary.set("reflect"))
+    world.apply_output(liar, liar.node.apply_settings(settings, world.read_clock(liar)))
+    world.apply_output(liar, liar.node.adversary.set_strategy("reflect"))
     world.run_until(20.0)
     assert not heard
     assert not [peer for peer in called if peer.is_loopback]

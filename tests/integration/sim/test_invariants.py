@@ -8,21 +8,28 @@ from typing import Any, Literal
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.dissemination.requests import Calls
+from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.merge import Beliefs, Heard
+from gossip.core.membership.merge import RecordMerger, RecordOutcome
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word, say
+from gossip.core.wire.record import Record, sign_record
 from gossip.sim import workers
 from gossip.sim.command import main
-from gossip.sim.invariants import Truth
-from gossip.sim.results import Result, Summary, as_json, as_lines, pull_theory, spread_of
+from gossip.sim.invariants import GroundTruth
+from gossip.sim.results import (
+    RunResult,
+    RunSummary,
+    format_summary,
+    predict_pull_rounds,
+    summarize_values,
+    summary_to_json,
+)
 from gossip.sim.scenario import ClockJump, Links, Newcomers, Partition, Scenario, Stop
-from gossip.sim.simulation import run
-from tests.support.attacks import word_of
+from gossip.sim.simulation import run_scenario
+from tests.support.attacks import sign_entry
 from tests.support.core.harness import secret_of
 from tools import search
 
@@ -36,17 +43,19 @@ def trusting(trust: Literal["verify", "hearsay"]) -> Settings:
 def believe_hearsay(monkeypatch: pytest.MonkeyPatch) -> None:
     """Break the core: merge what peers say of members, in `verify` too."""
 
-    def hear(self: Beliefs, word: Word, source: Address, now: Instant) -> Heard:
+    def hear(self: RecordMerger, word: Record, source: Address, now: Instant) -> RecordOutcome:
         member = self._table.get(word.address)
-        return Heard(self._replace(member, word.entry, word, source, now) if member is not None else [])
+        return RecordOutcome(
+            self._update_member(member, word.entry, word, source, now) if member is not None else []
+        )
 
-    monkeypatch.setattr(Beliefs, "hear_word", hear)
+    monkeypatch.setattr(RecordMerger, "merge_relayed_record", hear)
 
 
 def test_a_node_that_believes_liars_is_caught(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(FORGING).violation is None
+    assert run_scenario(FORGING).violation is None
     believe_hearsay(monkeypatch)
     monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, initializer: ThreadPoolExecutor(jobs))
     words = ["--nodes", "12", "--liars", "0.3", "--attack", "forge", "--seed", "5", "--trials=9", "--json"]
@@ -60,44 +69,44 @@ def test_a_node_that_believes_liars_is_caught(
 
 
 def test_a_belief_that_no_event_told_of_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def hear(self: Beliefs, word: Word, *_: object) -> Heard:
+    def hear(self: RecordMerger, word: Record, *_: object) -> RecordOutcome:
         if word.address in self._table:
             self._table.put(word.entry, word, "")
-        return Heard()
+        return RecordOutcome()
 
-    monkeypatch.setattr(Beliefs, "hear_word", hear)
-    assert "never said" in (run(FORGING).violation or "")
+    monkeypatch.setattr(RecordMerger, "merge_relayed_record", hear)
+    assert "never said" in (run_scenario(FORGING).violation or "")
 
 
 def test_a_word_older_than_the_last_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def say_again(address: Address, _: int, *rest: Any, **more: Any) -> Word:
-        return say(address, 1_600_000_000_000, *rest, **more)
+    def say_again(address: Address, _: int, *rest: Any, **more: Any) -> Record:
+        return sign_record(address, 1_600_000_000_000, *rest, **more)
 
-    monkeypatch.setattr("gossip.core.membership.local_node.say", say_again)
-    found = run(replace(FORGING, liars=0.0)).violation or ""
+    monkeypatch.setattr("gossip.core.membership.local_node.sign_record", say_again)
+    found = run_scenario(replace(FORGING, liars=0.0)).violation or ""
     assert "said a word of 1600000000000 after one of 1600000000000" in found
 
 
 def test_two_pulls_in_a_round_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Calls, "begin_round", lambda self: None)
-    assert "made two pulls in round 0" in (run(replace(FORGING, liars=0.0)).violation or "")
+    monkeypatch.setattr(RequestScheduler, "begin_round", lambda self: None)
+    assert "made two pulls in round 0" in (run_scenario(replace(FORGING, liars=0.0)).violation or "")
 
 
 def test_nodes_that_never_forgive_do_not_agree(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Membership, "retry_due", lambda self, now, busy: None)
+    monkeypatch.setattr(Membership, "queue_due_retries", lambda self, now, busy: None)
     cut = Partition(count=3, for_rounds=20)
     scenario = Scenario(nodes=6, rounds=25, news=0, faults=(cut,), converge_rounds=10)
-    found = run(scenario)
+    found = run_scenario(scenario)
     assert "no agreement 10 rounds after the last fault" in (found.violation or "")
     monkeypatch.undo()
-    assert run(replace(scenario, converge_rounds=0)).violation is None  # both halves forgive
+    assert run_scenario(replace(scenario, converge_rounds=0)).violation is None  # both halves forgive
 
 
 def test_the_truth_is_what_was_said_where_somebody_listens() -> None:
     one, liar, nobody = Address("10.0.0.1", 1), Address("10.0.0.2", 1), Address("10.0.0.3", 1)
-    truth = Truth({liar})
-    truth.record(word_of(Entry(one, 5, 1), secret_of(one)))
-    truth.record(word_of(Entry(liar, 5, 1), secret_of(liar)))
+    truth = GroundTruth({liar})
+    truth.add_record(sign_entry(Entry(one, 5, 1), secret_of(one)))
+    truth.add_record(sign_entry(Entry(liar, 5, 1), secret_of(liar)))
     assert not truth.is_false(Entry(one, 5, 1))
     assert truth.is_false(Entry(one, 5, 2))
     assert not truth.is_false(Entry(liar, 9, 9))
@@ -107,22 +116,22 @@ def test_the_truth_is_what_was_said_where_somebody_listens() -> None:
 
 
 def test_hearsay_among_liars_is_poisoned_and_verify_is_not() -> None:
-    poisoned = run(replace(FORGING, settings=trusting("hearsay")))
+    poisoned = run_scenario(replace(FORGING, settings=trusting("hearsay")))
     assert poisoned.violation is None
     assert max(poisoned.poisoned) > 0.2
-    shown = as_lines(Summary((poisoned,)), replace(FORGING, settings=trusting("hearsay")))[-2:]
+    shown = format_summary(RunSummary((poisoned,)), replace(FORGING, settings=trusting("hearsay")))[-2:]
     assert shown[0].startswith("The liars were believed: up to ")
     assert shown[1].startswith('gossip.trust = "verify" prevents that.')
-    assert max(run(FORGING).poisoned) == 0
+    assert max(run_scenario(FORGING).poisoned) == 0
 
 
 def test_liars_are_honest_until_all_know_them() -> None:
-    found = run(replace(FORGING, settings=trusting("hearsay"), warm_up_rounds=5))
+    found = run_scenario(replace(FORGING, settings=trusting("hearsay"), warm_up_rounds=5))
     assert found.poisoned[:5] == (0.0,) * 5
 
 
 def test_a_death_is_timed_by_each_and_by_all() -> None:
-    found = run(Scenario(nodes=15, news=0, rounds=40, faults=(Stop(count=2),)))
+    found = run_scenario(Scenario(nodes=15, news=0, rounds=40, faults=(Stop(count=2),)))
     assert found.violation is None
     assert (len(found.deaths), len(found.deaths_all), found.missed) == (26, 2, 0)
     assert max(found.deaths) == max(found.deaths_all)
@@ -131,38 +140,42 @@ def test_a_death_is_timed_by_each_and_by_all() -> None:
 
 def test_who_loses_most_connections_wrongs_others_and_a_partition_does_not() -> None:
     lossy = Scenario(nodes=8, news=0, rounds=15, links=Links(loss=0.9))
-    assert run(lossy).wrong > 0
+    assert run_scenario(lossy).wrong > 0
     parted = replace(lossy, links=Links(), faults=(Partition(count=3, for_rounds=10),))
-    assert run(parted).wrong == 0
+    assert run_scenario(parted).wrong == 0
 
 
 def test_newcomers_and_clocks_set_back_break_nothing() -> None:
     faults = (ClockJump(count=3, jump_s=-600), Newcomers(at_round=1, count=3, every_rounds=1))
-    found = run(Scenario(nodes=12, rounds=15, faults=(*faults, Stop(at_round=8, count=6, for_rounds=2))))
+    found = run_scenario(
+        Scenario(nodes=12, rounds=15, faults=(*faults, Stop(at_round=8, count=6, for_rounds=2)))
+    )
     assert found.violation is None
     assert found.unknown == 0
 
 
 def test_a_spread_is_by_the_nearest_rank() -> None:
-    spread = spread_of(range(1, 101))
+    spread = summarize_values(range(1, 101))
     assert spread is not None
     assert (spread.count, spread.mean, spread.p50, spread.p99, spread.max) == (100, 50.5, 50, 99, 100)
-    assert spread_of([]) is None
-    assert pull_theory(1000) == pytest.approx(9.696, abs=0.001)
+    assert summarize_values([]) is None
+    assert predict_pull_rounds(1000) == pytest.approx(9.696, abs=0.001)
 
 
 def test_a_summary_counts_all_runs() -> None:
-    runs: tuple[Result, ...] = tuple(run(Scenario(nodes=8, rounds=5, news=2, seed=seed)) for seed in (1, 2))
-    told = as_json(Summary(runs))
+    runs: tuple[RunResult, ...] = tuple(
+        run_scenario(Scenario(nodes=8, rounds=5, news=2, seed=seed)) for seed in (1, 2)
+    )
+    told = summary_to_json(RunSummary(runs))
     assert told["trials"] == 2
     assert told["seeds"] == [1, 2]
-    assert told["news_rounds"] == as_json(Summary(runs[::-1]))["news_rounds"]
+    assert told["news_rounds"] == summary_to_json(RunSummary(runs[::-1]))["news_rounds"]
     assert told["pulls_per_node_round"] == round(sum(each.connections for each in runs) / 2 / 8 / 5, 6)
 
 
 @pytest.mark.parametrize("seed", [6, 7, 9, 80, 182])  # quick ones that have every kind of fault between them
 def test_random_clusters_hold(seed: int) -> None:
-    assert run(search.scenario_of(seed)).violation is None
+    assert run_scenario(search.generate_scenario(seed)).violation is None
 
 
 def test_a_swarm_says_how_to_repeat_what_did_not_hold(
@@ -170,7 +183,7 @@ def test_a_swarm_says_how_to_repeat_what_did_not_hold(
 ) -> None:
     believe_hearsay(monkeypatch)
     monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, initializer: ThreadPoolExecutor(jobs))
-    scenarios = ((seed, search.scenario_of(seed)) for seed in range(1, 60, 2))
+    scenarios = ((seed, search.generate_scenario(seed)) for seed in range(1, 60, 2))
     seed = next(seed for seed, drawn in scenarios if drawn.attack == "forge" and drawn.liars)
     again = f"--clusters --seed {seed} --seeds 1"
     assert search.main([*again.split(), "--jobs", "1"]) == 1

@@ -8,48 +8,48 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.events import Event, MemberBlacklisted, StateChanged, UserEventHeard
+from gossip.core.events import Event, MemberBlacklisted, StateChanged, UserEventReceived
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
-from gossip.sim.roster import cluster
-from gossip.sim.world import Actor, World
-from tests.conftest import Tell
+from gossip.sim.roster import start_cluster
+from gossip.sim.world import SimNode, World
+from tests.conftest import ReportFigure
 from tools import figures as measured
 
 
-def test_news_reaches_all_in_a_moment(tell_figure: Tell) -> None:
-    spread, line = measured.news(60, 20, seed=11)  # `make figures` has the thousand
+def test_news_reaches_all_in_a_moment(tell_figure: ReportFigure) -> None:
+    spread, line = measured.measure_dissemination(60, 20, seed=11)  # `make figures` has the thousand
     tell_figure(f"{line}; target: p99 <= 0.05 s")
     assert spread.p99 <= 0.05
 
 
-def test_news_finds_its_way_round_those_that_pass_nothing_on(tell_figure: Tell) -> None:
-    spread, line = measured.news(40, 20, seed=12, mute=0.3)
+def test_news_finds_its_way_round_those_that_pass_nothing_on(tell_figure: ReportFigure) -> None:
+    spread, line = measured.measure_dissemination(40, 20, seed=12, mute=0.3)
     tell_figure(f"{line}; target: p99 <= 0.1 s until 98 % know")
     assert spread.p99 <= 0.1
 
 
 @pytest.mark.parametrize(("silent", "bound"), [(False, 3.0), (True, 12.0)])
-def test_a_death_is_known_to_all_soon(silent: bool, bound: float, tell_figure: Tell) -> None:
-    spread, line = measured.deaths(30, 3, seed=13, silent=silent)
+def test_a_death_is_known_to_all_soon(silent: bool, bound: float, tell_figure: ReportFigure) -> None:
+    spread, line = measured.measure_failure_detection(30, 3, seed=13, silent=silent)
     tell_figure(f"{line}; target: <= {bound:g} s")
     assert spread.max <= bound
 
 
-def test_lost_connections_and_frozen_nodes_kill_nobody(tell_figure: Tell) -> None:
-    rate, line = measured.wrong_verdicts(12, 0.1, seed=14)
+def test_lost_connections_and_frozen_nodes_kill_nobody(tell_figure: ReportFigure) -> None:
+    rate, line = measured.measure_false_positives(12, 0.1, seed=14)
     tell_figure(f"{line}; target: < 0.01")
     assert rate < 0.01
 
 
-def test_nodes_that_start_together_know_each_other_soon(tell_figure: Tell) -> None:
-    took_s, line = measured.joins(20, seed=15)
+def test_nodes_that_start_together_know_each_other_soon(tell_figure: ReportFigure) -> None:
+    took_s, line = measured.measure_join_time(20, seed=15)
     tell_figure(f"{line}; target: <= 10 s for a thousand")
     assert took_s <= 5
 
 
-def test_a_cluster_at_rest_reads_next_to_nothing(tell_figure: Tell) -> None:
-    read, line = measured.idle_bytes(40, seed=16)
+def test_a_cluster_at_rest_reads_next_to_nothing(tell_figure: ReportFigure) -> None:
+    read, line = measured.measure_idle_traffic(40, seed=16)
     tell_figure(f"{line}; target: <= 500")
     assert read <= 500
 
@@ -57,49 +57,51 @@ def test_a_cluster_at_rest_reads_next_to_nothing(tell_figure: Tell) -> None:
 def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
     world, settings = World(5), Settings()
     hub = Address("10.0.0.1", 5001)
-    world.add(settings, hub)
+    world.add_node(settings, hub)
     for number in range(2, 31):
         node = replace(settings.node, join=(str(hub),))
-        world.add(replace(settings, node=node), Address(f"10.0.0.{number}", 5001))
+        world.add_node(replace(settings, node=node), Address(f"10.0.0.{number}", 5001))
     world.run_until(8 * settings.gossip.interval_s)
-    assert {actor.node.shown.status().members for actor in world.actors.values()} == {30}
+    assert {actor.node.views.status().members for actor in world.nodes.values()} == {30}
 
 
 def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
     world = World(6)
-    actors = cluster(world, Settings(), 30)
+    actors = start_cluster(world, Settings(), 30)
     gone, knowing = actors[3], dict[Address, float]()
 
-    def note(actor: Actor, event: Event, at: float) -> None:
+    def note(actor: SimNode, event: Event, at: float) -> None:
         if isinstance(event, MemberBlacklisted) and event.member == gone.address:
             knowing.setdefault(actor.address, at)
 
     world.observe(note)
     world.run_until(30.0)
-    world.carry_out(gone, gone.node.handle_stop(world.instant(gone)))
+    world.apply_output(gone, gone.node.handle_stop(world.read_clock(gone)))
     world.run_until(30.2)
     assert len(knowing) == 29
 
 
 def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_nothing_on() -> None:
     world = World(7)
-    actors = cluster(world, Settings(), 24)
+    actors = start_cluster(world, Settings(), 24)
     runs = Counter[tuple[str, Address]]()
 
-    def note(actor: Actor, event: Event, _: float) -> None:
-        assert isinstance(event, UserEventHeard)
+    def note(actor: SimNode, event: Event, _: float) -> None:
+        assert isinstance(event, UserEventReceived)
         runs[event.text, actor.address] += 1
 
-    world.observe(note, UserEventHeard)
+    world.observe(note, UserEventReceived)
     for mute in actors[::3]:
-        world.carry_out(mute, mute.node.adversary.set("mute"))
+        world.apply_output(mute, mute.node.adversary.set_strategy("mute"))
     due = set[tuple[str, Address]]()
     restarting = actors[1::3]
     for number, (back, away) in enumerate(pairwise(restarting)):
         world.kill(away.address)
-        world.restart(back.address, keep=False)  # it hears of one that is away, and that sends the next event
+        world.restart(
+            back.address, keep_snapshot=False
+        )  # it hears of one that is away, and that sends the next event
         world.run_until(world.now + 1.0)
-        world.carry_out(back, back.node.send_event("n", str(number), {}, world.instant(back)))
+        world.apply_output(back, back.node.send_event("n", str(number), {}, world.read_clock(back)))
         due |= {(str(number), actor.address) for actor in actors if actor not in restarting[number + 1 :]}
     world.run_until(world.now + 30.0)
     assert due <= runs.keys()
@@ -108,16 +110,16 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
 
 def test_a_change_is_told_by_the_members_own_signed_word_only() -> None:
     world = World(14)
-    actors = cluster(world, Settings(), 20)
+    actors = start_cluster(world, Settings(), 20)
     sources: list[str] = []
 
-    def note(actor: Actor, event: Event, at: float) -> None:
+    def note(actor: SimNode, event: Event, at: float) -> None:
         if isinstance(event, StateChanged):
             sources.append(event.source)
 
     world.observe(note)
     world.run_until(9.0)
-    world.carry_out(actors[0], actors[0].node.set_state(9, world.instant(actors[0])))
+    world.apply_output(actors[0], actors[0].node.set_state(9, world.read_clock(actors[0])))
     world.run_until(60.0)
     assert len(sources) == 19
     assert all(source == "first-hand" or source.startswith("signed, ") for source in sources)

@@ -19,15 +19,15 @@ from gossip.config.loader import ConfigError
 from gossip.core.settings import Settings, StreamSettings
 from gossip.sim import plot, workers
 from gossip.sim import scenario as scenarios
-from gossip.sim.command import main, repeat
-from gossip.sim.results import Summary, as_lines
-from gossip.sim.scenario import Chosen, Fault, Scenario, Stop
-from gossip.sim.simulation import run
-from gossip.util.progress import bar
-from tests.conftest import Tell
-from tests.support.log.line_schema import problem_of
+from gossip.sim.command import format_repeat_command, main
+from gossip.sim.results import RunSummary, format_summary
+from gossip.sim.scenario import Fault, Scenario, Stop, TargetedFault
+from gossip.sim.simulation import run_scenario
+from gossip.util.progress import format_progress_bar
+from tests.conftest import ReportFigure
+from tests.support.log.line_schema import schema_violation
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[3]
 SMALL, SHORT = 12, 8.0
 
 
@@ -40,7 +40,7 @@ def shrunk(scenario: Scenario) -> Scenario:
         for key in ("for_rounds", "every_rounds"):
             if hasattr(fault, key):
                 changes[key] = getattr(fault, key) * scale
-        if isinstance(fault, Chosen):
+        if isinstance(fault, TargetedFault):
             changes["count"] = min(fault.count, SMALL)
         return replace(fault, **changes)
 
@@ -55,16 +55,16 @@ def shrunk(scenario: Scenario) -> Scenario:
     )
 
 
-@pytest.mark.parametrize("name", scenarios.shipped())
+@pytest.mark.parametrize("name", scenarios.list_shipped_scenarios())
 def test_every_shipped_scenario_tells_a_story_and_holds(name: str) -> None:
-    told = scenarios.read(scenarios.find(name))
-    scenario = shrunk(scenarios.with_settings(told, None, ()))
+    told = scenarios.read_scenario_file(scenarios.find_scenario_file(name))
+    scenario = shrunk(scenarios.apply_settings(told, None, ()))
     assert scenario.story.endswith((".", "?"))
-    found = run(scenario)
+    found = run_scenario(scenario)
     assert found.violation is None
     assert (found.wrong, found.strikes, found.distrusted) == (0, 0, 0), "honest nodes harmed each other"
     assert found.news
-    lines = as_lines(Summary((found,)), scenario)
+    lines = format_summary(RunSummary((found,)), scenario)
     assert lines[0] == scenario.story
     assert lines[-1] == "All safety checks passed."
 
@@ -72,7 +72,7 @@ def test_every_shipped_scenario_tells_a_story_and_holds(name: str) -> None:
 def test_there_are_a_dozen(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["sim", "--list"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) == len(scenarios.shipped()) >= 12
+    assert len(lines) == len(scenarios.list_shipped_scenarios()) >= 12
     assert all(len(line) <= 110 for line in lines)
 
 
@@ -92,13 +92,13 @@ def test_a_seed_gives_the_same_bytes_whatever_the_hashes_are() -> None:
 
 def test_another_seed_gives_another_run() -> None:
     one = Scenario(nodes=10, rounds=5)
-    assert run(one) == run(one)
-    assert run(one).news != run(replace(one, seed=2)).news
+    assert run_scenario(one) == run_scenario(one)
+    assert run_scenario(one).news != run_scenario(replace(one, seed=2)).news
 
 
 def test_values_may_be_written_as_people_do(tmp_path: Path) -> None:
     (tmp_path / "s.toml").write_text('nodes = "10"\n[[fault]]\nkind = "STOP "\nat_round = "5"\ncount = "2"')
-    scenario = scenarios.read(tmp_path / "s.toml").scenario
+    scenario = scenarios.read_scenario_file(tmp_path / "s.toml").scenario
     assert (scenario.nodes, scenario.faults[0].at_round) == (10, 5)
 
 
@@ -129,7 +129,7 @@ def test_a_mistake_in_a_scenario_is_one_line(tmp_path: Path, text: str, expected
     file = tmp_path / "x.toml"
     file.write_text(text)
     with pytest.raises(ConfigError) as caught:
-        scenarios.read(file)
+        scenarios.read_scenario_file(file)
     assert expected in str(caught.value)
     assert "\n" not in str(caught.value)
 
@@ -137,13 +137,13 @@ def test_a_mistake_in_a_scenario_is_one_line(tmp_path: Path, text: str, expected
 def test_settings_come_from_the_file_then_the_scenario_then_the_command_line(tmp_path: Path) -> None:
     file = tmp_path / "x.toml"
     file.write_text("[settings]\nstreams.dialled = 1\ngossip.interval_s = 7\n")
-    scenario = scenarios.with_settings(scenarios.read(file), None, ["streams.dialled=3"])
+    scenario = scenarios.apply_settings(scenarios.read_scenario_file(file), None, ["streams.dialled=3"])
     assert (scenario.settings.streams.dialled, scenario.settings.gossip.interval_s) == (3, 7)
     file.write_text("[settings]\nstreams.dialled = -1\n")
     with pytest.raises(
         ConfigError, match=r"x\.toml: settings: streams\.dialled = -1: expected a whole number"
     ):
-        scenarios.with_settings(scenarios.read(file), None, ())
+        scenarios.apply_settings(scenarios.read_scenario_file(file), None, ())
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ def test_a_mistake_in_the_arguments_is_one_line(
 def test_arguments_replace_what_the_scenario_says(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(workers, "executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
+    monkeypatch.setattr(workers, "create_executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
     words = shlex.split("--scenario rumour --nodes 10 --rounds 4 --news 1 --loss 0.1 --seed 9 --trials 2")
     assert main(words) == 0
     out = capsys.readouterr().out
@@ -189,7 +189,7 @@ def test_the_command_that_repeats_a_run_names_its_seed_alone() -> None:
     given = shlex.split(
         "--nodes 9 --seed 3 --trials=5 --jobs 2 --dask a:1 --json --plot 'a b.svg' --set 'a.b=c d'"
     )
-    assert repeat(given, 7) == "python gossipd.py sim --nodes 9 --set 'a.b=c d' --seed 7"
+    assert format_repeat_command(given, 7) == "python gossipd.py sim --nodes 9 --set 'a.b=c d' --seed 7"
 
 
 def test_a_chart_without_its_library_says_how_to_get_it(
@@ -202,9 +202,9 @@ def test_a_chart_without_its_library_says_how_to_get_it(
 
 def test_a_chart_is_the_same_for_the_same_run(tmp_path: Path) -> None:
     scenario = Scenario(nodes=10, rounds=8, faults=(Stop(count=1),))
-    found = {"ten nodes": (scenario, Summary((run(scenario),)))}
+    found = {"ten nodes": (scenario, RunSummary((run_scenario(scenario),)))}
     for name in ("one.svg", "two.svg"):
-        plot.draw(found, "How news spreads", tmp_path / name)
+        plot.draw_charts(found, "How news spreads", tmp_path / name)
     assert (tmp_path / "one.svg").read_bytes() == (tmp_path / "two.svg").read_bytes()
 
 
@@ -221,11 +221,13 @@ def test_values_side_by_side_are_runs_of_their_own(
 
 
 @pytest.mark.parametrize(("dialled", "rounds"), [(0, 20.0), (4, 2.0)])
-def test_news_spreads_as_on_paper(dialled: int, rounds: float, tell_figure: Tell) -> None:
+def test_news_spreads_as_on_paper(dialled: int, rounds: float, tell_figure: ReportFigure) -> None:
     settings = Settings(streams=StreamSettings(dialled=dialled))
     scenario = Scenario(nodes=60, rounds=rounds, news=9, news_every_rounds=rounds / 20, settings=settings)
-    half_s = next(at for at, share in plot.measured(Summary((run(scenario),))) if share >= 0.5)
-    expected_s = next(at for at, share in plot.spread(scenario) if share >= 0.5)
+    half_s = next(
+        at for at, share in plot.build_measured_curve(RunSummary((run_scenario(scenario),))) if share >= 0.5
+    )
+    expected_s = next(at for at, share in plot.predict_spread(scenario) if share >= 0.5)
     tell_figure(f"{dialled} streams: half of 60 nodes know after {half_s:.3f} s, on paper {expected_s:.3f} s")
     assert 0.75 < half_s / expected_s < 1.33
 
@@ -246,10 +248,10 @@ def test_a_recorded_run_is_a_log_that_tells_all(tmp_path: Path) -> None:
     }
     assert len(heard) == 5
     logged = [line for line in file.read_bytes().splitlines() if b'"picture"' not in line]
-    assert not any(map(problem_of, logged))
+    assert not any(map(schema_violation, logged))
     with pytest.raises(ConfigError, match="expected one run"):
         main([*words, "--trials", "2"])
 
 
 def test_the_bar_says_how_far_it_is() -> None:
-    assert bar(0.5, "run 4 of 8") == "█" * 15 + "░" * 15 + "  50%  run 4 of 8"
+    assert format_progress_bar(0.5, "run 4 of 8") == "█" * 15 + "░" * 15 + "  50%  run 4 of 8"

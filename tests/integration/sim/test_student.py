@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gossip.cli import main
-from gossip.sim.student.node import ADDRESS
+from gossip.sim.student.node import STUDENT_ADDRESS
 from tests.e2e.sim.test_reading import program
 from tests.support.processes import ROOT
 
@@ -57,7 +57,7 @@ def test_a_node_that_believes_everybody_hears_which_lie_came_from_whom(play: Pla
     assert logged(event="adversary_set", node=liar, strategy="forge")
     assert logged(node=member) and not logged(event="own_state_set", node=member, state=state)
     belief = {"event": "state_changed", "member": member, "state": state, "source": liar}
-    assert logged(node=str(ADDRESS), **belief)
+    assert logged(node=str(STUDENT_ADDRESS), **belief)
 
 
 def test_several_runs_are_told_together(play: Play) -> None:

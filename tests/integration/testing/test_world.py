@@ -23,8 +23,8 @@ from gossip import (
     UserEvent,
 )
 from gossip.testing import World
-from tests.support.hosts.network import network, why_not
-from tests.support.library import about, apart, run_apart, warm_nodes
+from tests.support.hosts.network import create_network, find_skip_reason
+from tests.support.library import call_in_thread, next_event_about, run_async_in_thread, warm_nodes
 from tests.support.processes import DEADLINE_S, wait_until
 from tests.support.real_world import RealWorld, WorldOfHosts
 
@@ -43,9 +43,9 @@ def divided(request: pytest.FixtureRequest) -> Iterator[World | WorldOfHosts]:
     if request.param == "memory":
         yield World()
         return
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
-    with network() as lan, ExitStack() as end:
+    with create_network() as lan, ExitStack() as end:
         yield WorldOfHosts(end, lan)
 
 
@@ -60,11 +60,11 @@ def test_members_come_change_and_go(world: World | RealWorld) -> None:
     changed = events.take(DEADLINE_S)
     assert isinstance(changed, MemberUpdated) and (changed.before.state, changed.member.state) == (0, 4)
     two.set_tags(role=None, zone="eu")
-    assert about(events, two.address, MemberUpdated) and one.members(zone="eu") == [two.me]
+    assert next_event_about(events, two.address, MemberUpdated) and one.members(zone="eu") == [two.me]
     two.send_event("deploy", "v42")
     assert events.take(DEADLINE_S) == UserEvent("deploy", "v42", two.address)
     two.close()
-    assert about(events, two.address, MemberLeft) and one.members() == [one.me]
+    assert next_event_about(events, two.address, MemberLeft) and one.members() == [one.me]
     told = [caches.take(0) for _ in range(4)]
     assert [*map(type, told)] == [MemberJoined, MemberUpdated, MemberUpdated, type(None)]
     with pytest.raises(NodeGone, match="this Cluster is closed"):
@@ -76,7 +76,7 @@ def test_a_killed_member_is_dead_and_its_program_hears_that(world: World | RealW
     events, moves, own = one.events(), one.moves(range(20)), two.events()
     owned = [key for key in range(20) if one.owner(key) == two.me]
     world.kill(two)
-    dead = about(events, two.address, MemberDead)
+    dead = next_event_about(events, two.address, MemberDead)
     assert dead is not None and (dead.member.health, dead.reason) == ("dead", "refused")
     told = [moves.take(DEADLINE_S) for _ in owned]
     assert [(move.key, move.before, move.owner) for move in told if move] == [
@@ -93,7 +93,7 @@ def test_a_member_that_stands_still_is_suspect_and_well_again(world: World | Rea
     one, two = world.join("one"), world.join("two")
     events = one.events()
     world.suspect(two)
-    suspected = about(events, two.address, MemberUpdated)
+    suspected = next_event_about(events, two.address, MemberUpdated)
     assert suspected is not None and suspected.member.health == "suspect"
     assert set(one.members()) == {one.me, two.me}
     world.heal()
@@ -134,11 +134,11 @@ def test_who_can_not_reach_each_other_are_dead_for_each_other(divided: World | W
     one, two = divided.join("one"), divided.join("two")
     events = one.events()
     divided.cut(one, two)
-    dead = about(events, two.address, MemberDead)
+    dead = next_event_about(events, two.address, MemberDead)
     assert dead is not None and dead.reason == "timeout"
     assert (one.members(), two.members()) == ([one.me], [two.me])
     divided.heal()
-    assert about(events, two.address, MemberJoined)
+    assert next_event_about(events, two.address, MemberJoined)
 
 
 def test_who_can_not_be_called_but_lives_stays_a_member(divided: World | WorldOfHosts) -> None:
@@ -153,7 +153,7 @@ def test_who_can_not_be_called_but_lives_stays_a_member(divided: World | WorldOf
     wait_until(is_out_of_reach, lambda: str(one.members()))
     told = list[Member]()
     while not told or told[-1].unreachable_s is None:
-        changed = about(events, two.address, MemberUpdated)
+        changed = next_event_about(events, two.address, MemberUpdated)
         assert changed is not None
         told.append(changed.member)
     assert {member.health for member in told} <= {"ok", "suspect"}
@@ -185,7 +185,7 @@ def test_it_lives_with_asyncio() -> None:
                 with pytest.raises(TooFew, match=r"2 of 3 members are there after 0\.01 s"):
                     await one.wait_for(3, timeout_s=0.01)
 
-    run_apart(main())
+    run_async_in_thread(main())
 
 
 def test_a_program_may_come_back_at_its_address() -> None:
@@ -200,5 +200,5 @@ def test_a_program_may_come_back_at_its_address() -> None:
 
 
 def test_its_example_is_true() -> None:
-    found = apart(doctest.testmod, gossip.testing)
+    found = call_in_thread(doctest.testmod, gossip.testing)
     assert found.attempted and not found.failed

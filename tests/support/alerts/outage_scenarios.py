@@ -12,10 +12,10 @@ from datetime import datetime
 from math import inf
 from typing import NamedTuple
 
-from gossip.alerts.scheduler import order_of
+from gossip.alerts.scheduler import rank_senders
 from gossip.core.wire.address import Address
 from tests.support.alerts import webhook_receiver
-from tests.support.hosts.network import Host, Network
+from tests.support.hosts.network import Host, HostNetwork
 from tests.support.processes import settings, wait_until
 
 _SIZE = 12
@@ -23,10 +23,10 @@ _RACK = 4
 _FOUND = ("member_blacklisted", "member_ill")
 
 
-class Site:
+class HostCluster:
     """Twelve hosts whose nodes can tell people, and the host of the chat."""
 
-    def __init__(self, lan: Network) -> None:
+    def __init__(self, lan: HostNetwork) -> None:
         self.lan = lan
         (self.chat_host,) = lan.add(1)
         self._posts = lan.home / "chat"
@@ -64,7 +64,7 @@ class Site:
     def senders(self, *but: Host) -> list[Host]:
         """Return the living hosts in the order in which they would send now."""
         by_address = {Address.parse(host.address): host for host in self.hosts if host not in but}
-        return [by_address[address] for address in order_of([*by_address], time.time())]
+        return [by_address[address] for address in rank_senders([*by_address], time.time())]
 
     def messages(self) -> list[dict[str, object]]:
         """Return what came in the chat since the outage began."""
@@ -82,7 +82,7 @@ class Site:
         return first
 
 
-class Outage(NamedTuple):
+class OutageScenario(NamedTuple):
     """What happens, and how many messages are right in `for_s` seconds; each has one of these words in it.
 
     over: how many others have to say that it is over. If none has to, some may.
@@ -90,91 +90,91 @@ class Outage(NamedTuple):
 
     name: str
     what: str
-    happens: Callable[[Site], None]
-    words: str
+    inject: Callable[[HostCluster], None]
+    expected_text: str
     messages: int = 1
     for_s: float = 45.0
-    over: int = 0
+    recovery_messages: int = 0
 
 
-def a_process(site: Site) -> None:
+def kill_process(site: HostCluster) -> None:
     site.start()
     site.hosts[5].kill()
 
 
-def a_machine(site: Site) -> None:
+def disconnect_host(site: HostCluster) -> None:
     site.start()
-    site.lan.cut([site.hosts[5]])
+    site.lan.partition([site.hosts[5]])
 
 
-def a_rack(site: Site) -> None:
+def partition_rack(site: HostCluster) -> None:
     site.start()
-    site.lan.cut(site.hosts[_RACK : 2 * _RACK])
+    site.lan.partition(site.hosts[_RACK : 2 * _RACK])
 
 
-def half(site: Site) -> None:
+def partition_half(site: HostCluster) -> None:
     site.start()
-    site.lan.cut(site.hosts[: _SIZE // 2], site.hosts[_SIZE // 2 :])
+    site.lan.partition(site.hosts[: _SIZE // 2], site.hosts[_SIZE // 2 :])
 
 
-def half_for_a_minute(site: Site) -> None:
-    half(site)
+def partition_half_for_a_minute(site: HostCluster) -> None:
+    partition_half(site)
     time.sleep(60)
     site.lan.heal()
 
 
-def half_and_the_chat(site: Site) -> None:
+def partition_half_from_receiver(site: HostCluster) -> None:
     """Only the other half can send messages."""
     site.start()
-    site.lan.cut(site.hosts[: _SIZE // 2])
+    site.lan.partition(site.hosts[: _SIZE // 2])
     time.sleep(60)
     site.lan.heal()
 
 
-def most_and_the_chat(site: Site) -> None:
+def partition_majority_from_receiver(site: HostCluster) -> None:
     """Only a rack can send messages."""
     site.start()
-    site.lan.cut(site.hosts[_RACK:], [*site.hosts[:_RACK], site.chat_host])
+    site.lan.partition(site.hosts[_RACK:], [*site.hosts[:_RACK], site.chat_host])
     time.sleep(60)
     site.lan.heal()
 
 
-def a_service(site: Site) -> None:
+def fail_service(site: HostCluster) -> None:
     site.start()
     for host in site.hosts[::5]:
         (host.home / "ill").touch()
 
 
-def a_restart(site: Site) -> None:
+def restart_gracefully(site: HostCluster) -> None:
     site.start()
     site.hosts[5].stop()
     time.sleep(10)
     site.run(site.hosts[5])
 
 
-def a_link(site: Site) -> None:
+def break_link(site: HostCluster) -> None:
     site.start()
-    site.lan.cut([site.hosts[5]], [site.hosts[9]])
+    site.lan.partition([site.hosts[5]], [site.hosts[9]])
 
 
-def comes_and_goes(site: Site) -> None:
+def flap(site: HostCluster) -> None:
     site.start()
     for _ in range(4):
-        site.lan.cut([site.hosts[5]])
+        site.lan.partition([site.hosts[5]])
         time.sleep(12)
         site.lan.heal()
         time.sleep(12)
 
 
-def becomes_steady(site: Site) -> None:
-    comes_and_goes(site)
+def flap_then_recover(site: HostCluster) -> None:
+    flap(site)
 
 
-def all_restart(site: Site) -> None:
+def restart_all_others(site: HostCluster) -> None:
     site.start()
     victim, others = site.hosts[5], [host for host in site.hosts if host is not site.hosts[5]]
-    site.lan.cut([victim])
-    wait_until(lambda: len(site.messages()) > 0, site.lan.record.told)
+    site.lan.partition([victim])
+    wait_until(lambda: len(site.messages()) > 0, site.lan.observations.format_summary)
     for host in others:
         host.stop()
     for host in others:
@@ -183,15 +183,18 @@ def all_restart(site: Site) -> None:
     site.lan.heal()
 
 
-def the_sender_dies(site: Site) -> None:
+def kill_first_sender(site: HostCluster) -> None:
     site.start()
     site.hosts[5].kill()
     dead = site.hosts[5].address
-    wait_until(lambda: len(site.lan.record.facts("dead", of=[dead])) > 0, site.lan.record.told)
+    wait_until(
+        lambda: len(site.lan.observations.find("dead", members=[dead])) > 0,
+        site.lan.observations.format_summary,
+    )
     site.senders(site.hosts[5])[0].kill()
 
 
-def the_chat_is_away(site: Site) -> None:
+def stop_receiver(site: HostCluster) -> None:
     site.start()
     site.close_chat()
     site.hosts[5].kill()
@@ -199,13 +202,13 @@ def the_chat_is_away(site: Site) -> None:
     site.open_chat()
 
 
-def a_liar_is_first(site: Site) -> None:
+def make_first_sender_lie(site: HostCluster) -> None:
     victim = site.hosts[5]
     site.start(site.senders(victim)[0])
     victim.kill()
 
 
-def a_freeze(site: Site) -> None:
+def freeze_process(site: HostCluster) -> None:
     site.start()
     site.hosts[5].freeze()
     time.sleep(15)
@@ -213,53 +216,65 @@ def a_freeze(site: Site) -> None:
 
 
 OUTAGES = (
-    Outage("process", "a process is killed", a_process, "web-7 is dead"),
-    Outage("machine", "a machine is offline", a_machine, "web-7 is dead"),
-    Outage("rack", "a rack is cut off", a_rack, "Rack b is cut off"),
-    Outage("half", "half of the network is cut off from the other", half, "can't reach the 6 others", 2),
-    Outage(
+    OutageScenario("process", "a process is killed", kill_process, "web-7 is dead"),
+    OutageScenario("machine", "a machine is offline", disconnect_host, "web-7 is dead"),
+    OutageScenario("rack", "a rack is cut off", partition_rack, "Rack b is cut off"),
+    OutageScenario(
+        "half", "half of the network is cut off from the other", partition_half, "can't reach the 6 others", 2
+    ),
+    OutageScenario(
         "half-minute",
         "half is cut off from the other for 60 s",
-        half_for_a_minute,
+        partition_half_for_a_minute,
         "can't reach the 6 others",
         2,
         60,
         1,
     ),
-    Outage(
+    OutageScenario(
         "half-chat",
         "half is cut off from the other and the chat for 60 s",
-        half_and_the_chat,
+        partition_half_from_receiver,
         "can't reach",
         1,
         60,
         1,
     ),
-    Outage(
+    OutageScenario(
         "most-chat",
         "two racks are cut off from the third and the chat for 60 s",
-        most_and_the_chat,
+        partition_majority_from_receiver,
         "can't reach",
         1,
         60,
         1,
     ),
-    Outage("service", "a service fails on three machines", a_service, "web fails on 3 of 12", for_s=60),
-    Outage("restart", "a machine restarts in order", a_restart, "", 0),
-    Outage("link", "one link is broken", a_link, "", 0),
-    Outage("flapping", "a machine comes and goes", comes_and_goes, "web-7", for_s=20),
-    Outage("steady", "a machine comes and goes, and then stays", becomes_steady, "web-7", 1, 300, 1),
-    Outage(
-        "restarts", "all others restart while a machine is offline", all_restart, "web-7 is dead", 1, 60, 1
+    OutageScenario(
+        "service", "a service fails on three machines", fail_service, "web fails on 3 of 12", for_s=60
     ),
-    Outage("speaker", "the node that would send dies", the_sender_dies, "web-7"),
-    Outage("chat", "the chat is away for 30 s", the_chat_is_away, "web-7 is dead"),
-    Outage("liar", "a liar sends first", a_liar_is_first, "web-7 is dead", for_s=330),
-    Outage("freeze", "a process stands still for 15 s", a_freeze, "web-7 is dead"),
+    OutageScenario("restart", "a machine restarts in order", restart_gracefully, "", 0),
+    OutageScenario("link", "one link is broken", break_link, "", 0),
+    OutageScenario("flapping", "a machine comes and goes", flap, "web-7", for_s=20),
+    OutageScenario(
+        "steady", "a machine comes and goes, and then stays", flap_then_recover, "web-7", 1, 300, 1
+    ),
+    OutageScenario(
+        "restarts",
+        "all others restart while a machine is offline",
+        restart_all_others,
+        "web-7 is dead",
+        1,
+        60,
+        1,
+    ),
+    OutageScenario("speaker", "the node that would send dies", kill_first_sender, "web-7"),
+    OutageScenario("chat", "the chat is away for 30 s", stop_receiver, "web-7 is dead"),
+    OutageScenario("liar", "a liar sends first", make_first_sender_lie, "web-7 is dead", for_s=330),
+    OutageScenario("freeze", "a process stands still for 15 s", freeze_process, "web-7 is dead"),
 )
 
 
-class Outcome(NamedTuple):
+class ScenarioOutcome(NamedTuple):
     """What people read: how many messages about the outage, how many with its cause, and how soon."""
 
     messages: int
@@ -268,19 +283,19 @@ class Outcome(NamedTuple):
     texts: Sequence[str]
 
 
-def tell(lan: Network, outage: Outage, *, is_hasty: bool = False) -> Outcome:
+def run_scenario(lan: HostNetwork, outage: OutageScenario, *, stop_early: bool = False) -> ScenarioOutcome:
     """Let an outage happen, and return what came in the chat; if hasty, until the message is there."""
-    site = Site(lan)
+    site = HostCluster(lan)
     try:
-        outage.happens(site)
-        if is_hasty:
-            wait_until(lambda: len(site.messages()) >= outage.messages, site.lan.record.told)
+        outage.inject(site)
+        if stop_early:
+            wait_until(lambda: len(site.messages()) >= outage.messages, site.lan.observations.format_summary)
         else:
             time.sleep(outage.for_s)
-        messages = [each for each in site.messages() if each["event"] != "back" or outage.over]
+        messages = [each for each in site.messages() if each["event"] != "back" or outage.recovery_messages]
         texts = [str(each["text"]) for each in site.messages()]
-        right = sum(each["event"] == "back" or outage.words in str(each["text"]) for each in messages)
+        right = sum(each["event"] == "back" or outage.expected_text in str(each["text"]) for each in messages)
         after_s = float(str(messages[0]["at"])) - site.found_at() if messages else inf
-        return Outcome(len(messages), right, after_s, texts)
+        return ScenarioOutcome(len(messages), right, after_s, texts)
     finally:
         site.close_chat()

@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from gossip.alerts.formatting import inert
-from gossip.commands.explain import now_of
+from gossip.alerts.formatting import escape_for_chat
+from gossip.commands.explain import read_cluster_state
 from gossip.core.views import outage_text
-from tests.support.alerts.simulated_cluster import Seen, Site
+from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 
 _SIZE = 5
 _LATE_S = 12.0  # until nodes notice what a message can't know yet
@@ -30,17 +30,17 @@ Key = tuple[int, str]  # a machine, and a service of it or ""
 Step = tuple[float, str, tuple[Any, ...]]  # when, and which method of `Story` to call with what
 
 
-class Told(NamedTuple):
+class SentAlert(NamedTuple):
     at: float
     kind: str
     about: frozenset[Key]
 
 
-class Story(Site):
+class CheckedCluster(AlertingCluster):
     """A site that knows what is true. Steps that make no sense do nothing."""
 
     def __init__(self, patch: pytest.MonkeyPatch, seed: int) -> None:
-        self.told: list[Told] = []
+        self.alerts: list[SentAlert] = []
         self.lines: list[str] = []  # what happened, and what people read
         self.problems: list[str] = []
         self.began: dict[Key, list[float]] = {}
@@ -116,27 +116,26 @@ class Story(Site):
 
     # Laws.
 
-    def post(self, sender: Seen, order: Any, text: str) -> None:
+    def post(self, sender: SimulatedNode, order: Any, text: str) -> None:
         super().post(sender, order, text)
         self.note(f"  {order.kind}: {text}")
         own = int(sender.address.host.rpartition(".")[2])
         about = frozenset(
             (int(each.member.host.rpartition(".")[2]), each.service) for each in order.incidents
         )
-        if not order.is_few:
-            self.told.append(Told(self.world.now, order.kind, about))
+        if not order.is_minority:
+            self.alerts.append(SentAlert(self.world.now, order.kind, about))
         for number, service in about:
             if (own in self.apart) == (number in self.apart) and not self._is_true(
                 order.kind, (number, service)
             ):
                 self.note(f"that isn't so: {text}", self.problems)
-        for each in now_of(sender, self.instant().wall).outages if order.kind == "lost" else ():
-            named = {
-                (int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.machines
-            }
-            if named & about and outage_text.sentence(each, inert) not in text:
+        for each in read_cluster_state(sender, self.instant().wall).outages if order.kind == "lost" else ():
+            named = {(int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.hosts}
+            if named & about and outage_text.format_outage(each, escape_for_chat) not in text:
                 self.note(
-                    f"status says {outage_text.sentence(each)!r}, and people read {text!r}", self.problems
+                    f"status says {outage_text.format_outage(each)!r}, and people read {text!r}",
+                    self.problems,
                 )
 
     def _is_true(self, kind: str, key: Key) -> bool:
@@ -149,7 +148,7 @@ class Story(Site):
     def finish(self) -> None:
         """Judge the whole, once all has been well for long. After a cut both sides tell what they saw."""
         for key, began in self.began.items() if not self.was_cut else ():
-            about = [each for each in self.told if key in each.about]
+            about = [each for each in self.alerts if key in each.about]
             kinds = "".join(each.kind[0] for each in about)  # of lost, again and back
             if key[1] and (key[0], "") in self.began:  # that the machine is dead says more
                 continue
@@ -160,7 +159,7 @@ class Story(Site):
                     self.note(f"nobody heard of {key}", self.problems)
 
 
-def plan(seed: int) -> list[Step]:
+def generate_steps(seed: int) -> list[Step]:
     rng, steps, at = Random(seed), list[Step](), 0.0
     everybody = range(1, _SIZE + 1)
     for _ in range(rng.randint(1, 3)):
@@ -199,9 +198,9 @@ def plan(seed: int) -> list[Step]:
     return sorted(steps, key=lambda step: step[0])
 
 
-def play(seed: int, steps: Sequence[Step]) -> Story:
+def run_steps(seed: int, steps: Sequence[Step]) -> CheckedCluster:
     with pytest.MonkeyPatch.context() as patch:
-        story = Story(patch, seed)
+        story = CheckedCluster(patch, seed)
         began = story.world.now
         for at, what, how in steps:
             story.wait(max(0.0, began + at - story.world.now))
@@ -217,7 +216,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=50, metavar="N", help="how many (default 50)")
     args, broke = parser.parse_args(), 0
     for seed in range(args.seed, args.seed + args.seeds):
-        story = play(seed, plan(seed))
+        story = run_steps(seed, generate_steps(seed))
         if story.problems:
             broke += 1
             print(f"WRONG with seed {seed}:", *story.lines, "", *story.problems, "", sep="\n", flush=True)

@@ -16,15 +16,15 @@ from statistics import median
 from time import monotonic
 
 from gossip.util import doc_tables
-from tests.support.alerts.outage_scenarios import OUTAGES, Outage, Outcome, tell
-from tests.support.hosts.network import network, why_not
+from tests.support.alerts.outage_scenarios import OUTAGES, OutageScenario, ScenarioOutcome, run_scenario
+from tests.support.hosts.network import create_network, find_skip_reason
 
 
-def once(outage: Outage) -> Outcome | None:
+def run_once(outage: OutageScenario) -> ScenarioOutcome | None:
     """Let an outage happen in a network of its own; None if that couldn't be made."""
     try:
-        with network() as lan:
-            result = tell(lan, outage)
+        with create_network() as lan:
+            result = run_scenario(lan, outage)
     except AssertionError as error:
         print(f"outages: {outage.name}: {str(error)[:1000]}", file=sys.stderr, flush=True)
         return None
@@ -32,9 +32,9 @@ def once(outage: Outage) -> Outcome | None:
     return result
 
 
-def line(outage: Outage, outcomes: Sequence[Outcome]) -> str:
+def format_row(outage: OutageScenario, outcomes: Sequence[ScenarioOutcome]) -> str:
     """Return an outage's line of the table."""
-    due = outage.messages + outage.over
+    due = outage.messages + outage.recovery_messages
     exact = sum(each.messages == due for each in outcomes)
     right = sum(each.right == each.messages for each in outcomes if each.messages)
     after = sorted(each.after_s for each in outcomes if each.messages)
@@ -43,15 +43,17 @@ def line(outage: Outage, outcomes: Sequence[Outcome]) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def kept(
-    file: Path, results: Sequence[tuple[str, Outcome]], took_s: float
-) -> tuple[list[tuple[str, Outcome]], float]:
+def merge_results(
+    file: Path, results: Sequence[tuple[str, ScenarioOutcome]], took_s: float
+) -> tuple[list[tuple[str, ScenarioOutcome]], float]:
     """Add results to those in a file; return all, and how long they took."""
     with file.open("a", encoding="utf-8") as out:
         out.writelines(json.dumps([name, *each]) + "\n" for name, each in results)
         out.write(json.dumps(["", took_s]) + "\n")
     rows = [json.loads(row) for row in file.read_text(encoding="utf-8").splitlines()]
-    return [(name, Outcome(*each)) for name, *each in rows if name], sum(row[1] for row in rows if not row[0])
+    return [(name, ScenarioOutcome(*each)) for name, *each in rows if name], sum(
+        row[1] for row in rows if not row[0]
+    )
 
 
 def main(argv: Sequence[str]) -> int:
@@ -63,29 +65,29 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument(
         "--only", nargs="+", choices=names, default=names, metavar="NAME", help=", ".join(names)
     )
-    doc_tables.add_write(parser, "outages")
+    doc_tables.add_write_option(parser, "outages")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file")
     args = parser.parse_args(argv)
-    if reason := why_not():
+    if reason := find_skip_reason():
         print(f"outages: {reason}", file=sys.stderr)
         return 1
     began = monotonic()
     chosen = [outage for outage in OUTAGES if outage.name in args.only]
     with ThreadPoolExecutor(args.at_once) as pool:
-        calls = [(outage, pool.submit(once, outage)) for _ in range(args.times) for outage in chosen]
+        calls = [(outage, pool.submit(run_once, outage)) for _ in range(args.times) for outage in chosen]
         called = [(outage.name, call.result()) for outage, call in calls]
     results = [(name, each) for name, each in called if each is not None]
     took_s = monotonic() - began
     if args.results is not None:
-        results, took_s = kept(args.results, results, took_s)
+        results, took_s = merge_results(args.results, results, took_s)
     table = ["| what happens | right | so many came | right cause | after it was noticed: median, longest |"]
     table.append("|---|---|---|---|---|")
     for outage in OUTAGES:
         if outcomes := [each for name, each in results if name == outage.name]:
-            table.append(line(outage, outcomes))
-    text = "\n".join([doc_tables.machine(took_s), "", *table])
+            table.append(format_row(outage, outcomes))
+    text = "\n".join([doc_tables.describe_host(took_s), "", *table])
     print(text)
-    doc_tables.write(args.write, "outages", text)
+    doc_tables.write_table(args.write, "outages", text)
     return 0
 
 

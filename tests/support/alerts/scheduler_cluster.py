@@ -13,11 +13,19 @@ from typing import Any, NamedTuple
 
 from msgspec import convert, to_builtins
 
-from gossip.alerts.budget import Spent
-from gossip.alerts.claims import Kind, mark_of
-from gossip.alerts.delivery import LONGEST_S
+from gossip.alerts.budget import BudgetCharge
+from gossip.alerts.claims import AlertKind, incident_fingerprint
+from gossip.alerts.delivery import DELIVERY_TIMEOUT_S
 from gossip.alerts.incidents import Incident
-from gossip.alerts.scheduler import HEAL_S, HEARD_S, SEND_S, Claim, Scene, Send, Turns
+from gossip.alerts.scheduler import (
+    CLAIM_REPLAY_S,
+    HEAL_S,
+    SEND_S,
+    AlertScheduler,
+    DeliveryClaim,
+    PendingAlert,
+    SenderView,
+)
 from gossip.core.effects import Instant
 from gossip.core.wire.address import Address
 
@@ -33,7 +41,7 @@ class Post(NamedTuple):
     about: frozenset[int]
 
 
-class Stage:
+class SchedulerCluster:
     """Nodes are numbers from 0. A death is found after some three seconds, by each node at another moment."""
 
     def __init__(self, size: int, seed: int) -> None:
@@ -41,7 +49,7 @@ class Stage:
         self.posts: list[Post] = []
         self.rng = Random(seed)
         self.nodes = [Address(f"10.0.{number // 200}.{number % 200 + 1}", 5001) for number in range(size)]
-        self.turns = [Turns(address) for address in self.nodes]
+        self.schedulers = [AlertScheduler(address) for address in self.nodes]
         self.dead: set[int] = set()
         self.frozen: set[int] = set()
         self.sides: Callable[[int], int] = lambda node: 0  # who hears whom
@@ -51,9 +59,9 @@ class Stage:
         self._sending: set[int] = set()
         self._posted: set[int] = set()  # these don't know yet whether that was taken
         self._began = dict.fromkeys(range(size), -100.0)
-        self._claims: list[tuple[float, int, Claim]] = []
+        self._claims: list[tuple[float, int, DeliveryClaim]] = []
         self._lost: list[set[int]] = [set() for _ in self.nodes]
-        self._doubted: list[set[int]] = [set() for _ in self.nodes]
+        self._suspected: list[set[int]] = [set() for _ in self.nodes]
         self._due: list[tuple[float, int, Callable[[], object]]] = []
         self._numbers = count()
 
@@ -62,7 +70,7 @@ class Stage:
 
     def run(self, until: float) -> None:
         for node in range(len(self.nodes)):
-            self.at(self.now + self.rng.random() / 2, lambda node=node: self._look(node, until))
+            self.at(self.now + self.rng.random() / 2, lambda node=node: self._poll(node, until))
         while self._due and self._due[0][0] <= until:
             self.now, _, do = heapq.heappop(self._due)
             do()
@@ -72,21 +80,21 @@ class Stage:
 
     def kill(self, *members: int, is_silent: bool = True) -> None:
         self.dead |= {*members}
-        self._find("lost", members, [*range(len(self.nodes))], is_silent=is_silent)
+        self._schedule_detection("lost", members, [*range(len(self.nodes))], is_silent=is_silent)
 
     def start(self, *members: int) -> None:
         self.dead -= {*members}
         self._began |= dict.fromkeys(members, self.now)
         self.restart(*members)
-        self._find("well", members, [*range(len(self.nodes))])
+        self._schedule_detection("well", members, [*range(len(self.nodes))])
 
     def restart(self, *members: int) -> None:
         """Restart nodes so quickly that nobody notices. They know what they had in their snapshots."""
         for member in members:
-            kept = json.dumps(to_builtins(self.turns[member].to_keep(self._instant())))
-            self.turns[member] = Turns(self.nodes[member])
-            self.turns[member].restore(
-                *convert(json.loads(kept), tuple[list[Incident], list[Spent]]), self._instant()
+            kept = json.dumps(to_builtins(self.schedulers[member].snapshot(self._instant())))
+            self.schedulers[member] = AlertScheduler(self.nodes[member])
+            self.schedulers[member].restore(
+                *convert(json.loads(kept), tuple[list[Incident], list[BudgetCharge]]), self._instant()
             )
 
     def upgrade(self, member: int, takes_s: float) -> None:
@@ -94,25 +102,25 @@ class Stage:
         if member in self._posted:
             self.at(self.now + 0.1, lambda: self.upgrade(member, takes_s))
             return
-        kept = self.turns[member].to_keep(self._instant())
+        kept = self.schedulers[member].snapshot(self._instant())
         self.dead.add(member)
         for observer in {*range(len(self.nodes))} - self.dead:
             self._lost[observer].add(member)
-            self.turns[observer].incidents.leave(self.nodes[member], self._instant())
+            self.schedulers[observer].incidents.leave(self.nodes[member], self._instant())
         self.at(self.now + takes_s, lambda: self._start_again(member, kept, takes_s))
 
     def _start_again(self, member: int, kept: Any, away_s: float) -> None:
         """Start a node that was away; it hears what was said in the last minute."""
-        turns = self.turns[member] = Turns(self.nodes[member])
+        turns = self.schedulers[member] = AlertScheduler(self.nodes[member])
         turns.restore(*kept, self._instant())
         began = self._began[member] = self.now
         self.dead.discard(member)
         returned, self._lost[member] = self._lost[member] - self.dead, {*self.dead}
-        self._find("well", [*returned], [member])
-        self._find("well", [member], [*range(len(self.nodes))])
+        self._schedule_detection("well", [*returned], [member])
+        self._schedule_detection("well", [member], [*range(len(self.nodes))])
         for at, sender, claim in self._claims:
             if at > began - 60:
-                self.at(began + self.rng.uniform(0.2, 3), partial(self._hear, turns, sender, claim))
+                self.at(began + self.rng.uniform(0.2, 3), partial(self._receive_claim, turns, sender, claim))
 
         def witnesses() -> dict[Address, float]:
             here = {each: at for each, at in self._began.items() if at < began - 20}
@@ -121,12 +129,12 @@ class Stage:
             }
 
         def settle() -> None:
-            since = -inf if away_s > HEARD_S else began
+            since = -inf if away_s > CLAIM_REPLAY_S else began
             if self.now >= began + 20:
-                turns.incidents.leave_to_others(witnesses(), since, self._instant())
+                turns.incidents.presume_reported(witnesses(), since, self._instant())
             else:
                 if witnesses():
-                    turns.woke(self._instant(), 1.0)
+                    turns.pause(self._instant(), 1.0)
                 self.at(self.now + 0.5, settle)
 
         settle()
@@ -134,18 +142,20 @@ class Stage:
     def cut(self, side: Collection[int]) -> None:
         self.sides = lambda node: node in side
         others = [node for node in range(len(self.nodes)) if node not in side]
-        self._find("lost", [*side], others, is_silent=True)
-        self._find("lost", others, [*side], is_silent=True)
+        self._schedule_detection("lost", [*side], others, is_silent=True)
+        self._schedule_detection("lost", others, [*side], is_silent=True)
 
     def heal(self) -> None:
         self.sides = lambda node: 0
         everybody = [*range(len(self.nodes))]
-        self._find("well", everybody, everybody)
+        self._schedule_detection("well", everybody, everybody)
 
     def fail(self, *members: int, **how: Any) -> None:
-        self._find("lost", members, [*range(len(self.nodes))], service="web", **how)
+        self._schedule_detection("lost", members, [*range(len(self.nodes))], service="web", **how)
 
-    def _find(self, what: str, members: Sequence[int], observers: Sequence[int], **how: Any) -> None:
+    def _schedule_detection(
+        self, what: str, members: Sequence[int], observers: Sequence[int], **how: Any
+    ) -> None:
         """Let observers notice something, each at its own time. They doubt for a while before a death."""
         is_death, spread_s = what == "lost" and not how.get("service"), 3.0 if how.get("is_silent") else 0.8
         for member in members:
@@ -155,19 +165,19 @@ class Stage:
                     at = self.now + takes_s + self.rng.uniform(0, spread_s)
                     pair = observer, member
                     if is_death:
-                        self.at(at - self.late_s - self.rng.uniform(1.5, 2.5), partial(self._doubt, *pair))
-                    self.at(at, partial(self._found, what, *pair, **how))
+                        self.at(at - self.late_s - self.rng.uniform(1.5, 2.5), partial(self._suspect, *pair))
+                    self.at(at, partial(self._detect, what, *pair, **how))
 
-    def _doubt(self, observer: int, member: int) -> None:
-        self._doubted[observer].add(member)
-        self.turns[observer].incidents.doubt(self.nodes[member], self._instant())
-        self.turns[observer].due_at = self.now
+    def _suspect(self, observer: int, member: int) -> None:
+        self._suspected[observer].add(member)
+        self.schedulers[observer].incidents.record_suspicion(self.nodes[member], self._instant())
+        self.schedulers[observer].due_at = self.now
 
-    def _found(self, what: str, observer: int, member: int, **how: Any) -> None:
+    def _detect(self, what: str, observer: int, member: int, **how: Any) -> None:
         if observer in self.dead:
             return
         lost = self._lost[observer]
-        self._doubted[observer].discard(member)
+        self._suspected[observer].discard(member)
         if (
             what == "lost"
             and member not in self.dead
@@ -177,31 +187,31 @@ class Stage:
             what, how = "well", {}  # it was back before
         if not how.get("service"):
             (lost.add if what == "lost" else lost.discard)(member)
-        getattr(self.turns[observer].incidents, what)(self.nodes[member], self._instant(), **how)
-        self.turns[observer].due_at = self.now
+        getattr(self.schedulers[observer].incidents, what)(self.nodes[member], self._instant(), **how)
+        self.schedulers[observer].due_at = self.now
 
     # What nodes do.
 
-    def _look(self, node: int, until: float) -> None:
-        turns = self.turns[node]
+    def _poll(self, node: int, until: float) -> None:
+        turns = self.schedulers[node]
         if node not in self.dead | self.frozen | self._sending and turns.due_at <= self.now:
-            scene = self._scene(node)
-            for claim in turns.repeated(self._instant(), scene.senders):
-                self._spread(node, claim)
-            order = turns.look(self._instant(), scene)
+            scene = self._sender_view(node)
+            for claim in turns.claims_to_repeat(self._instant(), scene.senders):
+                self._broadcast(node, claim)
+            order = turns.poll(self._instant(), scene)
             if order is not None:
                 self._connect(node, order, self.now)
-        self.at(self.now + 0.5, lambda: self._look(node, until))
+        self.at(self.now + 0.5, lambda: self._poll(node, until))
 
-    def _scene(self, node: int) -> Scene:
+    def _sender_view(self, node: int) -> SenderView:
         alive = [each for each in range(len(self.nodes)) if each not in self._lost[node]]
-        return Scene([self.nodes[each] for each in alive], len(alive), len(self._doubted[node]))
+        return SenderView([self.nodes[each] for each in alive], len(alive), len(self._suspected[node]))
 
-    def _connect(self, node: int, order: Send, began: float, again_s: float = 1.0) -> None:
+    def _connect(self, node: int, order: PendingAlert, began: float, again_s: float = 1.0) -> None:
         """Reach the chat, and post a message there once that is due."""
         chat = "lies" if node in self.liars else self.chat(node)
         self._sending.add(node)
-        if chat == "hangs" and self.now + again_s < began + LONGEST_S:  # TCP tries again
+        if chat == "hangs" and self.now + again_s < began + DELIVERY_TIMEOUT_S:  # TCP tries again
             self.at(self.now + again_s, lambda: self._connect(node, order, began, 2 * again_s))
         elif chat in ("hangs", "is away", "kills"):
             self._sending.discard(node)
@@ -210,9 +220,11 @@ class Stage:
             wait_s = max(order.wait_s, HEAL_S * (self.now > began + SEND_S))
             self.at(self.now + wait_s, lambda: self._post(node, order, chat))
 
-    def _post(self, node: int, order: Send, chat: str) -> None:
+    def _post(self, node: int, order: PendingAlert, chat: str) -> None:
         found = (
-            None if node in self.dead else self.turns[node].renewed(order, self._instant(), self._scene(node))
+            None
+            if node in self.dead
+            else self.schedulers[node].refresh(order, self._instant(), self._sender_view(node))
         )
         if found is None:
             self._sending.discard(node)
@@ -223,26 +235,29 @@ class Stage:
             self.posts.append(Post(self.now, node, order.kind, about))
             self._posted.add(node)
         is_sure = chat in ("takes", "lies")
-        self.at(self.now + (0.2 if is_sure else SEND_S), lambda: self._tell(node, order, is_sure=is_sure))
+        self.at(
+            self.now + (0.2 if is_sure else SEND_S),
+            lambda: self._finish_sending(node, order, is_sure=is_sure),
+        )
 
-    def _tell(self, node: int, order: Send, *, is_sure: bool) -> None:
+    def _finish_sending(self, node: int, order: PendingAlert, *, is_sure: bool) -> None:
         self._sending.discard(node)
         self._posted.discard(node)
-        self._spread(node, self.turns[node].sent(order, self._instant(), is_sure=is_sure))
+        self._broadcast(node, self.schedulers[node].record_sent(order, self._instant(), is_confirmed=is_sure))
 
-    def claim(self, node: int, kind: Kind, *members: int) -> None:
+    def claim(self, node: int, kind: AlertKind, *members: int) -> None:
         """Let a node say that it told people."""
-        marks = [mark_of(self.nodes[member]) for member in members]
-        self._spread(node, Claim(kind, int(1000 * self._instant().wall), True, marks))
+        marks = [incident_fingerprint(self.nodes[member]) for member in members]
+        self._broadcast(node, DeliveryClaim(kind, int(1000 * self._instant().wall), True, marks))
 
-    def _spread(self, node: int, claim: Claim) -> None:
+    def _broadcast(self, node: int, claim: DeliveryClaim) -> None:
         self._claims.append((self.now, node, claim))
-        for other, turns in enumerate(self.turns):
+        for other, turns in enumerate(self.schedulers):
             if other not in (node, *self.dead) and self.sides(other) == self.sides(node):
-                self.at(self.now + self.rng.uniform(0, 0.1), partial(self._hear, turns, node, claim))
+                self.at(self.now + self.rng.uniform(0, 0.1), partial(self._receive_claim, turns, node, claim))
 
-    def _hear(self, turns: Turns, sender: int, claim: Claim) -> None:
-        turns.incidents.hear(self.nodes[sender], claim, self._instant())
+    def _receive_claim(self, turns: AlertScheduler, sender: int, claim: DeliveryClaim) -> None:
+        turns.incidents.record_claim(self.nodes[sender], claim, self._instant())
         turns.due_at = self.now
 
     def _instant(self) -> Instant:

@@ -8,13 +8,13 @@ from typing import Any
 
 from gevent.server import StreamServer
 
-Answering = Callable[..., str]
-ASKED: list[tuple[str, ...]] = []  # the method, the path and the user of each request
+StartServer = Callable[..., str]
+REQUESTS: list[tuple[str, ...]] = []  # the method, the path and the user of each request
 OK = "HTTP/1.1 200 OK\nContent-Length: 0\n\n"
 
 
 @contextmanager
-def servers_with_answers() -> Iterator[Answering]:
+def scripted_servers() -> Iterator[StartServer]:
     """Give what starts a server with these answers, the last one for all further requests too."""
     servers = []
 
@@ -26,14 +26,14 @@ def servers_with_answers() -> Iterator[Answering]:
                 begin = asked.readline().decode().split()
                 headers = dict(line.decode().strip().split(": ") for line in iter(asked.readline, b"\r\n"))
                 asked.read(int(headers.get("Content-Length", 0)))
-            ASKED.append((*begin[:2], headers.get("Authorization", "")))
+            REQUESTS.append((*begin[:2], headers.get("Authorization", "")))
             sock.sendall((left.pop(0) if len(left) > 1 else left[0]).replace("\n", "\r\n").encode())
 
         servers.append(StreamServer(("127.0.0.1", 0), answer))
         servers[-1].start()
         return f"http://me:pass@127.0.0.1:{servers[-1].server_port}"
 
-    ASKED.clear()
+    REQUESTS.clear()
     yield start
     for server in servers:
         server.stop()

@@ -14,41 +14,41 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.alerts import notifier as notifier_module
-from gossip.alerts.formatting import message
+from gossip.alerts.formatting import compose_alert
 from gossip.alerts.notifier import Notifier
 from gossip.commands import show
-from gossip.commands.explain import now_of
-from gossip.commands.registry import run
-from gossip.config.loader import flat, load_settings
+from gossip.commands.explain import read_cluster_state
+from gossip.commands.registry import run_command
+from gossip.config.loader import flatten_tables, load_settings
 from gossip.core.effects import Instant
-from gossip.core.views.history import Happening, History
+from gossip.core.views.history import History, HistoryEntry
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import marks_of
-from gossip.sim.network import cut_off
-from gossip.sim.node import Actor
+from gossip.core.wire.record import fingerprint_receivers
+from gossip.sim.network import isolate
+from gossip.sim.node import SimNode
 from gossip.sim.world import World
-from gossip.util.program import PYTHON
-from gossip.web.cluster_feed import machines_of, verdict_of
-from tests.support.fake_node import FakeConsole
+from gossip.util.program import FROM_PYTHON_OPTION
+from gossip.web.cluster_feed import build_host_rows, summarize_cluster
+from tests.support.fake_node import FakeNodeApi
 
 _CHAT = "exec:true"
 
 
-class Site:
+class AlertingCluster:
     """A cluster of nodes, m1 and so on, in racks of four. `posts` is what came in the chat, and when."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, size: int, seed: int = 1, **names: str) -> None:
         self.world = World(seed)
         self.posts: list[tuple[float, str]] = []
-        self.seen: dict[Address, Seen] = {}
+        self.nodes: dict[Address, SimulatedNode] = {}
         self.names = names
         self._patch = monkeypatch
-        self._clock: Actor | None = None
+        self._clock: SimNode | None = None
         clock = SimpleNamespace(time=lambda: self.instant().wall, monotonic=lambda: self.instant().mono)
         monkeypatch.setattr(notifier_module, "time", clock)
         monkeypatch.setattr(notifier_module, "gevent", Mock(spawn_later=self._later))
         monkeypatch.setattr(show, "time", lambda: self.instant().wall)
-        self.world.observe(lambda actor, event, _: self.seen[actor.address].take(event))
+        self.world.observe(lambda actor, event, _: self.nodes[actor.address].take(event))
         for number in range(1, size + 1):
             self.add(number)
             self.wait(0.2)
@@ -59,25 +59,27 @@ class Site:
         rack = "abcdefgh"[(number - 1) // 4 % 8]
         tags = {"rack": rack, "role": "web"} | tags
         listen = address or f"10.0.0.{number}:5001"
-        join = [str(each) for each in [*self.seen][:3]]
+        join = [str(each) for each in [*self.nodes][:3]]
         node = {"listen": listen, "name": name, "join": join, "data_dir": "/data"}
         settings = load_settings(
-            options=flat({"node": node, "tags": tags, "notify": {"urls": [_CHAT]}}, PYTHON)
+            options=flatten_tables(
+                {"node": node, "tags": tags, "notify": {"urls": [_CHAT]}}, FROM_PYTHON_OPTION
+            )
         )
-        actor = self.world.add(settings, Address.parse(listen))
+        actor = self.world.add_node(settings, Address.parse(listen))
         self.start(actor)
 
-    def start(self, actor: Actor, kept: Any = None, happened: Iterable[Happening] = ()) -> None:
-        self.seen[actor.address] = Seen(self, actor, kept, happened)
+    def start(self, actor: SimNode, kept: Any = None, happened: Iterable[HistoryEntry] = ()) -> None:
+        self.nodes[actor.address] = SimulatedNode(self, actor, kept, happened)
 
     def instant(self) -> Instant:
-        return self.world.instant(self._clock or next(iter(self.world.actors.values())))
+        return self.world.read_clock(self._clock or next(iter(self.world.nodes.values())))
 
     def _later(self, after_s: float, do: Any) -> Mock:
-        self.world.at(self.world.now + after_s, do)
+        self.world.call_at(self.world.now + after_s, do)
         return Mock()
 
-    def post(self, sender: Seen, order: Any, text: str) -> None:
+    def post(self, sender: SimulatedNode, order: Any, text: str) -> None:
         self.posts.append((self.world.now, text))
 
     # What happens.
@@ -86,7 +88,7 @@ class Site:
         until = self.world.now + seconds
         while self.world.now < until:
             self.world.run_until(min(until, self.world.now + 0.5))
-            for seen in [*self.seen.values()]:
+            for seen in [*self.nodes.values()]:
                 seen.look()
 
     def address(self, number: int) -> Address:
@@ -105,20 +107,20 @@ class Site:
 
     def revive(self, *numbers: int) -> None:
         for number in numbers:
-            actor = self.world.restart(self.address(number), keep=True)
-            before = self.seen[actor.address]
+            actor = self.world.restart(self.address(number), keep_snapshot=True)
+            before = self.nodes[actor.address]
             self.start(actor, before.kept, before.history)
 
     def cut(self, *numbers: int) -> None:
-        self.world.network.cuts.append(cut_off({self.address(number) for number in numbers}))
-        self.world.streams.look()
+        self.world.network.filters.append(isolate({self.address(number) for number in numbers}))
+        self.world.streams.watch_for_silence()
 
     def heal(self) -> None:
         self.world.network.heal(self.world.now)
 
     def do(self, number: int, what: str, *args: Any) -> None:
-        actor = self.world.actors[self.address(number)]
-        self.world.carry_out(actor, getattr(actor.node, what)(*args, self.world.instant(actor)))
+        actor = self.world.nodes[self.address(number)]
+        self.world.apply_output(actor, getattr(actor.node, what)(*args, self.world.read_clock(actor)))
 
     def fail(self, number: int, **checks: str | None) -> None:
         for name, why in checks.items():
@@ -130,41 +132,45 @@ class Site:
         return [text for _, text in self.posts]
 
     def status(self, at: int = 1) -> str:
-        return " ".join(run(self.seen[self.address(at)], "status").lines[1:])
+        return " ".join(run_command(self.nodes[self.address(at)], "status").lines[1:])
 
     def page(self, at: int = 1) -> str:
-        console, wall = self.seen[self.address(at)], self.instant().wall
-        now = now_of(console, wall)
-        verdict = verdict_of(now, machines_of(console, now, wall), [])
+        console, wall = self.nodes[self.address(at)], self.instant().wall
+        now = read_cluster_state(console, wall)
+        verdict = summarize_cluster(now, build_host_rows(console, now, wall), [])
         return " ".join([verdict.headline, *verdict.detail])
 
     def history(self, at: int = 1) -> list[str]:
-        return [" ".join(line.split()[1:]) for line in run(self.seen[self.address(at)], "history").lines]
+        return [
+            " ".join(line.split()[1:]) for line in run_command(self.nodes[self.address(at)], "history").lines
+        ]
 
 
-class Seen(FakeConsole):
+class SimulatedNode(FakeNodeApi):
     """What a simulated node shows, and its notifier."""
 
-    def __init__(self, site: Site, actor: Actor, kept: Any, happened: Iterable[Happening]) -> None:
+    def __init__(
+        self, site: AlertingCluster, actor: SimNode, kept: Any, happened: Iterable[HistoryEntry]
+    ) -> None:
         super().__init__()
-        self._site, self._actor, self._life = site, actor, actor.life
+        self._site, self._actor, self._life = site, actor, actor.generation
         self.address, self.kept = actor.address, kept
         node = actor.node
-        known = [each.entry.address for each in actor.kept.members] if actor.kept is not None else []
-        words = node.membership.last_word_of
+        known = [each.entry.address for each in actor.snapshot.members] if actor.snapshot is not None else []
+        words = node.membership.last_record_of
         self.history = History(actor.address, words, self.now.wall, [*happened], known)
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
         self.notifier = Notifier(self, pytest.fail, 1024, kept)  # type: ignore[arg-type]
-        self.notifier.use([_CHAT])
+        self.notifier.configure([_CHAT])
         self.sending: tuple[float, Any] | None = None
 
     @property
     def now(self) -> Instant:
-        return self._site.world.instant(self._actor)
+        return self._site.world.read_clock(self._actor)
 
     @property
     def _shown(self) -> Any:
-        return self._actor.node.shown
+        return self._actor.node.views
 
     def status(self) -> Any:
         return self._shown.status() if hasattr(self, "_actor") else super().status()
@@ -175,48 +181,50 @@ class Seen(FakeConsole):
     def blacklist(self) -> Any:
         return self._shown.blacklist(self.now)
 
-    def senders(self, mark: str) -> Any:
-        return self._shown.senders(mark)
+    def alert_senders(self, fingerprint: str) -> Any:
+        return self._shown.senders(fingerprint)
 
     def explain(self, address: Address) -> Any:
         story, history = self._shown.explain(address, self.now), self.history
-        return replace(story, happened=tuple(history.of(address)), well_since=history.well_since(address))
+        return replace(
+            story, history=tuple(history.entries_for(address)), healthy_since=history.healthy_since(address)
+        )
 
     def tell(self, event: Any) -> None:
         pass
 
-    def tell_notifiers(self, name: str, text: str) -> None:
-        self._site.world.carry_out(self._actor, self._actor.node.tell_notifiers(name, text, self.now))
+    def send_to_notifiers(self, name: str, text: str) -> None:
+        self._site.world.apply_output(self._actor, self._actor.node.send_notifier_event(name, text, self.now))
 
     def take(self, event: Any) -> None:
-        self.history.take(event, self.now.wall)
-        self.notifier.take(event)
+        self.history.handle_event(event, self.now.wall)
+        self.notifier.handle_event(event)
 
     def look(self) -> None:
         """Do what an outbox does, in the time of the world."""
-        if not self._actor.alive or self._actor.life != self._life:
+        if not self._actor.alive or self._actor.generation != self._life:
             return
-        self.kept = self.notifier.to_keep()
+        self.kept = self.notifier.snapshot()
         (outbox,) = self.notifier._outboxes.values()
         if self.sending is None:
-            if outbox.turns.due_at > self.now.mono and not outbox.news.is_set():
+            if outbox.scheduler.due_at > self.now.mono and not outbox.wakeup.is_set():
                 return
-            outbox.news.clear()
+            outbox.wakeup.clear()
             outbox._send = self._begin
-            outbox._look()
+            outbox._poll()
         elif self.now.mono >= self.sending[0]:
             (_, order), self.sending = self.sending, None
             members = self.members()
-            order = outbox.turns.renewed(order, self.now, outbox._scene(members))
+            order = outbox.scheduler.refresh(order, self.now, outbox._cluster_view(members))
             if order is not None:
-                gone = notifier_module.former(self.blacklist())
-                sight = notifier_module.Sight(
-                    members, self.now.wall, gone, lambda each: self.explain(each).happened
+                gone = notifier_module.filter_former_members(self.blacklist())
+                sight = notifier_module.AlertContext(
+                    members, self.now.wall, gone, lambda each: self.explain(each).history
                 )
-                said = message(order, sight)
+                said = compose_alert(order, sight)
                 if said.fields["machines"]:
                     self._site.post(self, order, said.text)
-                outbox._claim(outbox.turns.sent(order, self.now, is_sure=True))
+                outbox._broadcast_claim(outbox.scheduler.record_sent(order, self.now, is_confirmed=True))
 
     def _begin(self, order: Any) -> None:
         self.sending = self.now.mono + order.wait_s, order
@@ -225,4 +233,4 @@ class Seen(FakeConsole):
 class Outbox(notifier_module._Outbox):
     def __init__(self, node: Any, mark: str, url: str, open_files: int) -> None:
         super().__init__(node, mark, url, open_files)
-        assert mark == marks_of((_CHAT,))
+        assert mark == fingerprint_receivers((_CHAT,))

@@ -9,7 +9,7 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
-class Chat(BaseHTTPRequestHandler):
+class WebhookHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
         if self.path != "/nowhere":
@@ -25,4 +25,4 @@ class Chat(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     host, _, port = sys.argv[2].rpartition(":")
-    ThreadingHTTPServer((host, int(port)), Chat).serve_forever()
+    ThreadingHTTPServer((host, int(port)), WebhookHandler).serve_forever()

@@ -7,45 +7,45 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from gossip.core import events as ev
 from gossip.core.effects import (
-    Call,
     CloseStream,
-    Join,
     OpenStream,
     Output,
-    Purpose,
+    RequestPurpose,
+    ResolveJoinNames,
     SaveSnapshot,
     Schedule,
-    Send,
+    SendLines,
+    SendRequest,
     Timer,
 )
 from gossip.core.membership.local_node import Identity
-from gossip.core.membership.table import Table
+from gossip.core.membership.table import MemberTable
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import END, SAME, read_alive, read_pull, read_suspect
-from gossip.core.wire.record import Word, read_word
-from gossip.core.wire.reply import End, Failure, Pulled
-from gossip.core.wire.signing import is_signed
+from gossip.core.wire.messages import END, SAME, parse_ack, parse_pull, parse_suspect
+from gossip.core.wire.record import Record, parse_record
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
+from gossip.core.wire.signing import verify_line
 from tests.support.core.harness import (
-    ANYTHING,
     ED,
     OWN,
+    PERMISSIVE_RULES,
     SKEW_S,
     A,
     B,
     C,
     D,
-    Said,
-    World,
+    NodeHarness,
+    Payload,
     decode_all,
     line_of,
-    nth,
+    nth_address,
     secret_of,
 )
 
 KEYED = (A, B, C, Address("2001:db8::7", 5001))
-CLASSIC = (D, nth(1), Address("127.0.0.1", 5009))
+CLASSIC = (D, nth_address(1), Address("127.0.0.1", 5009))
 PEERS = (*KEYED, *CLASSIC)
 LIVES = 2
 peers = st.sampled_from(PEERS)
@@ -67,7 +67,7 @@ class NodeMachine(RuleBasedStateMachine):
     @initialize(trust=st.sampled_from(["verify", "verify", "hearsay"]), seed=st.integers(0, 99))
     def start(self, trust: str, seed: int) -> None:
         self.trust = trust
-        self.world = World(
+        self.world = NodeHarness(
             seed,
             node={"join": ("seed",), "data_dir": "somewhere"},
             gossip={"trust": trust, "max_members": self.MAX_MEMBERS},
@@ -91,7 +91,7 @@ class NodeMachine(RuleBasedStateMachine):
             },
             streams={"dialled": self.STREAMS, "accepted_max": self.ACCEPTED, "renew_s": 20.0},
         )
-        self.in_person: set[Word | Entry] = set()  # what peers said of themselves
+        self.in_person: set[Record | Entry] = set()  # what peers said of themselves
         self.shown: dict[Address, set[bytes]] = {}  # the keys that they showed in person
         self.heard: set[Entry] = set()
         self.kept: Snapshot | None = None
@@ -106,21 +106,21 @@ class NodeMachine(RuleBasedStateMachine):
     def begin(self) -> None:
         """Start the node, for the first time or again."""
         self.node = self.world.node
-        self.open: dict[Address, Purpose] = {}
+        self.open: dict[Address, RequestPurpose] = {}
         self.were_open = 0  # before the answer that the node handles
         self.dialling: list[Address] = []
         self.streams: dict[int, tuple[Address, bool]] = {}
         self.timers: dict[Timer, float] = {}
         self.latest: dict[bytes, int] = {}
         self.told = dict.fromkeys(
-            (view.entry.address for view in self.node.shown.members(self.world.now)), "ok"
+            (view.entry.address for view in self.node.views.members(self.world.now)), "ok"
         )
         self.carry_out(self.node.handle_start(self.world.now))
 
     def carry_out(self, out: Output) -> None:
         for event in out.events:
             match event:
-                case ev.MemberAdded() | ev.MemberForgiven() | ev.MemberAnswered():
+                case ev.MemberAdded() | ev.MemberRejoined() | ev.SuspicionCleared():
                     self.told[event.member] = "ok"
                 case ev.MemberSuspected():
                     self.told[event.member] = "suspect"
@@ -130,13 +130,13 @@ class NodeMachine(RuleBasedStateMachine):
                     self.told.pop(event.member, None)
         for effect in out.effects:
             match effect:
-                case Call():
+                case SendRequest():
                     self.note_call(effect)
                 case OpenStream(peer, _):
                     assert peer in self.shown, "spoke first to a node that never showed a word"
                     assert peer not in self.dialling
                     self.dialling.append(peer)
-                case Send(stream, data):
+                case SendLines(stream, data):
                     assert stream in self.streams
                     assert data.endswith(b"\n")
                     for line in data.splitlines():
@@ -148,61 +148,61 @@ class NodeMachine(RuleBasedStateMachine):
                     self.timers[timer] = when
                 case SaveSnapshot():
                     self.kept = self.node.snapshot(self.world.now)
-                case Join():
+                case ResolveJoinNames():
                     pass
         assert sum(not is_dialled for _, is_dialled in self.streams.values()) <= self.ACCEPTED
 
-    def note_call(self, call: Call) -> None:
+    def note_call(self, call: SendRequest) -> None:
         peer, purpose = call.peer, call.purpose
         assert peer not in self.open, "two calls to one peer"
         assert peer != OWN
         assert self.world.blacklisted().get(peer) != "blocked"
-        assert not call.request or peer in self.shown, "spoke first to a node that never showed a word"
-        if purpose is not Purpose.USER:
+        assert not call.payload or peer in self.shown, "spoke first to a node that never showed a word"
+        if purpose is not RequestPurpose.USER:
             # The pull after a first contact takes its place, and a user may have opened more.
             assert len(self.open) < max(self.MAX_OPEN, self.were_open)
         self.open[peer] = purpose
 
     def note_line(self, line: bytes) -> None:
         """A node passes on only what it believes or a key proves, and suspects only members and lost ones."""
-        word, sign = read_word(line), read_alive(line)
+        word, sign = parse_record(line), parse_ack(line)
         if sign is not None:
-            keys = {self.world.node.own.key} if sign.address == OWN else self.shown[sign.address]
-            assert any(is_signed(line, key, "", ED) for key in keys)
+            keys = {self.world.node.local_record.key} if sign.address == OWN else self.shown[sign.address]
+            assert any(verify_line(line, key, "", ED) for key in keys)
         elif word is None:
-            suspect = read_suspect(line)
-            known = {*self.world.believed(), *self.world.blacklisted()}
+            suspect = parse_suspect(line)
+            known = {*self.world.accepted_records(), *self.world.blacklisted()}
             assert suspect in known or line.startswith(b"#cluster") or line == END
         elif word.address != OWN:
-            assert word.is_signed("", ED)
+            assert word.verify("", ED)
             assert word.key in self.shown[word.address] or self.trust == "hearsay"
 
-    def lines(self, said: list[Claim], source: Address | None = None) -> list[Said]:
+    def lines(self, said: list[Claim], source: Address | None = None) -> list[Payload]:
         return [self.claimed(*each) for each in said if each[1] != source]
 
-    def claimed(self, kind: str, subject: Address, age_s: int, state: int) -> Said:
+    def claimed(self, kind: str, subject: Address, age_s: int, state: int) -> Payload:
         """Return what somebody says of a subject; a genuine word may be of any of its lives."""
         match kind:
             case "forged":
-                return self.world.forged(subject, state, age_s)
+                return self.world.forged_record(subject, state, age_s)
             case "entry":
                 entry = self.world.entry(subject, state, age_s)
                 self.heard.add(entry)
                 return entry
             case "alive":
-                return self.world.sign(subject, age_s, life=state % LIVES)
+                return self.world.ack(subject, age_s, life=state % LIVES)
             case "suspect":
                 return b"#suspect " + str(subject).encode("ascii")
-        return self.world.word(subject, state, age_s, life=state % LIVES, leaving=kind == "leaving")
+        return self.world.record(subject, state, age_s, life=state % LIVES, leaving=kind == "leaving")
 
-    def says_itself(self, peer: Address, age_s: int, state: int, life: int, leaving: bool) -> list[Said]:
+    def says_itself(self, peer: Address, age_s: int, state: int, life: int, leaving: bool) -> list[Payload]:
         """Return what a peer says of itself, as its kind does."""
         if peer in CLASSIC:
             entry = self.world.entry(peer, state, age_s)
             self.in_person.add(entry)
             self.heard.add(entry)
             return [entry]
-        word = self.world.word(peer, state, age_s, life=life, leaving=leaving)
+        word = self.world.record(peer, state, age_s, life=life, leaving=leaving)
         self.shown.setdefault(peer, set()).add(word.key)
         return [word.entry, word]
 
@@ -231,7 +231,7 @@ class NodeMachine(RuleBasedStateMachine):
         leaving=st.sampled_from([False, False, False, False, True]),
         claims=claims,
         junk=junk,
-        end=st.sampled_from([End.CLOSED, End.CLOSED, End.MAX_BYTES]),
+        end=st.sampled_from([ReplyEnd.CLOSED, ReplyEnd.CLOSED, ReplyEnd.MAX_BYTES]),
     )
     def answer(
         self,
@@ -241,17 +241,17 @@ class NodeMachine(RuleBasedStateMachine):
         leaving: bool,
         claims: list[Claim],
         junk: list[bytes],
-        end: End,
+        end: ReplyEnd,
     ) -> None:
         peer = list(self.open)[which % len(self.open)]
         said = [] if own is None else self.says_itself(peer, *own, life, leaving)
         self.answer_with(peer, [*said, *self.lines(claims, peer), *junk], end)
 
-    def answer_with(self, peer: Address, said: list[Said], end: End = End.CLOSED) -> None:
+    def answer_with(self, peer: Address, said: list[Payload], end: ReplyEnd = ReplyEnd.CLOSED) -> None:
         self.were_open = len(self.open)
         del self.open[peer]
         data = b"".join(line_of(each) + b"\n" for each in said)
-        self.carry_out(self.node.handle_answer(peer, Pulled(data, end), self.world.now))
+        self.carry_out(self.node.handle_reply(peer, RawReply(data, end), self.world.now))
         self.were_open = 0
 
     @precondition(lambda self: self.open)
@@ -263,7 +263,9 @@ class NodeMachine(RuleBasedStateMachine):
     def fail(self, which: int, reason: str, ours: bool) -> None:
         peer = list(self.open)[which % len(self.open)]
         del self.open[peer]
-        self.carry_out(self.node.handle_failure(peer, Failure(reason, ours=ours), self.world.now))
+        self.carry_out(
+            self.node.handle_request_failure(peer, RequestFailure(reason, is_local=ours), self.world.now)
+        )
 
     # Streams.
 
@@ -274,9 +276,9 @@ class NodeMachine(RuleBasedStateMachine):
         if is_open:
             number = self.world.next_stream()
             self.streams[number] = peer, True
-            self.carry_out(self.node.handle_stream(number, peer, self.world.now))
+            self.carry_out(self.node.handle_outbound_stream(number, peer, self.world.now))
         else:
-            self.carry_out(self.node.handle_no_stream(peer, self.world.now))
+            self.carry_out(self.node.handle_dial_failure(peer, self.world.now))
 
     @rule(
         caller=st.sampled_from([*PEERS, OWN]),
@@ -286,26 +288,26 @@ class NodeMachine(RuleBasedStateMachine):
     def called(self, caller: Address, life: int, host: str) -> None:
         number = self.world.next_stream()
         self.streams[number] = caller, False
-        first, before = self.world.hello(caller, life), self.world.believed()
+        first, before = self.world.hello(caller, life), self.world.accepted_records()
         lost = set(self.world.blacklisted())
-        out = self.node.handle_caller(number, host or caller.host, first, self.world.now)
-        assert not host or number in [each.stream for each in out.effects if isinstance(each, CloseStream)]
+        out = self.node.handle_inbound_stream(number, host or caller.host, first, self.world.now)
+        assert not host or number in [each.stream_id for each in out.effects if isinstance(each, CloseStream)]
         # The new one may be one too many until the output is carried out.
         self.carry_out(out)
-        if caller in lost and ED.key_of(secret_of(caller, life)) in self.shown.get(caller, ()):
+        if caller in lost and ED.public_key(secret_of(caller, life)) in self.shown.get(caller, ()):
             # It was lost, and is a member again, unless there is no room for it.
-            assert {**self.world.believed(), caller: None} == {**before, caller: None}
+            assert {**self.world.accepted_records(), caller: None} == {**before, caller: None}
         else:
-            assert self.world.believed() == before
+            assert self.world.accepted_records() == before
 
     @precondition(lambda self: self.streams)
     @rule(which=st.integers(0, 9), claims=claims, junk=junk)
     def news(self, which: int, claims: list[Claim], junk: list[bytes]) -> None:
         number = list(self.streams)[which % len(self.streams)]
         lines = [line_of(each) for each in [*self.lines(claims), *junk]]
-        members, lost = set(self.world.believed()), set(self.world.blacklisted()) & self.shown.keys()
-        self.carry_out(self.node.handle_news(number, lines, self.world.now))
-        assert set(self.world.believed()) <= members | lost  # nobody becomes one without an answer
+        members, lost = set(self.world.accepted_records()), set(self.world.blacklisted()) & self.shown.keys()
+        self.carry_out(self.node.handle_stream_lines(number, lines, self.world.now))
+        assert set(self.world.accepted_records()) <= members | lost  # nobody becomes one without an answer
 
     @precondition(lambda self: self.streams)
     @rule(which=st.integers(0, 9))
@@ -325,7 +327,7 @@ class NodeMachine(RuleBasedStateMachine):
         if self.world.blacklisted().get(peer) != "blocked":
             self.carry_out(self.node.connect(peer, self.world.now))
 
-    @rule(peer=st.sampled_from([C, nth(1)]), for_good=st.booleans())
+    @rule(peer=st.sampled_from([C, nth_address(1)]), for_good=st.booleans())
     def block_or_unblock(self, peer: Address, for_good: bool) -> None:
         change = self.node.block if for_good else self.node.unblock
         self.carry_out(change(peer, self.world.now))
@@ -334,7 +336,7 @@ class NodeMachine(RuleBasedStateMachine):
     def set_state(self, state: int, clock_s: int) -> None:
         self.world.wall_ahead += clock_s
         out = self.node.set_state(state, self.world.now)
-        assert self.node.own.state == state
+        assert self.node.local_record.state == state
         assert any(isinstance(event, ev.OwnStateSet) for event in out.events)
         self.carry_out(out)
 
@@ -343,14 +345,14 @@ class NodeMachine(RuleBasedStateMachine):
         """Stop or crash, and start again with the last snapshot, if there is one."""
         if orderly:
             self.carry_out(self.node.handle_stop(self.world.now))
-            assert self.node.own.is_leaving
+            assert self.node.local_record.is_leaving
             self.kept = self.node.snapshot(self.world.now)
         self.world.mono += down_s
-        last = self.node.own
-        self.world.node = self.world.new_node(kept=self.kept)
-        assert not self.world.node.own.is_leaving
-        if orderly and self.world.node.own.key == last.key:
-            assert self.world.node.own.beats(last)
+        last = self.node.local_record
+        self.world.node = self.world.new_node(saved=self.kept)
+        assert not self.world.node.local_record.is_leaving
+        if orderly and self.world.node.local_record.key == last.key:
+            assert self.world.node.local_record.supersedes(last)
         assert isinstance(self.world.node.snapshot(self.world.now).identity, Identity)
         self.begin()
 
@@ -358,29 +360,29 @@ class NodeMachine(RuleBasedStateMachine):
 
     @invariant()
     def the_served_table_is_whole_and_holds_nobody_blacklisted(self) -> None:
-        served = decode_all(self.node.table.render(), rules=ANYTHING)
+        served = decode_all(self.node.table.render(), rules=PERMISSIVE_RULES)
         assert served.rejected == {}
-        assert served.entries[0] == self.node.own.entry
-        assert served.directives == [self.node.own.line]
+        assert served.entries[0] == self.node.local_record.entry
+        assert served.messages == [self.node.local_record.line]
         listed = [entry.address for entry in served.entries]
-        assert len(listed) == len(set(listed)) == self.node.shown.status().members <= self.MAX_MEMBERS + 1
+        assert len(listed) == len(set(listed)) == self.node.views.status().members <= self.MAX_MEMBERS + 1
         assert not set(listed) & set(self.world.blacklisted())
 
     @invariant()
     def events_told_how_each_member_is(self) -> None:
         shown = {}
-        for view in self.node.shown.members(self.world.now):
+        for view in self.node.views.members(self.world.now):
             is_well = view.unreachable_s is None
             shown[view.entry.address] = "unreachable" if not is_well else "suspect" if view.failures else "ok"
         assert shown == self.told
 
     @invariant()
     def members_spoke_for_themselves(self) -> None:
-        for address, said in self.world.believed().items():
-            if isinstance(said, Word):
+        for address, said in self.world.accepted_records().items():
+            if isinstance(said, Record):
                 assert said.key in self.shown[address] or self.trust == "hearsay"
-                assert said.is_signed("", ED)
-                assert said.key in {ED.key_of(secret_of(address, life)) for life in range(LIVES)}
+                assert said.verify("", ED)
+                assert said.key in {ED.public_key(secret_of(address, life)) for life in range(LIVES)}
             else:
                 assert said in (self.in_person if self.trust == "verify" else self.heard) or (
                     address in self.shown
@@ -388,15 +390,15 @@ class NodeMachine(RuleBasedStateMachine):
 
     @invariant()
     def digests_stand_for_what_is_held(self) -> None:
-        fresh = Table(self.node.own)
-        for said in self.world.believed().values():
-            word = said if isinstance(said, Word) else None
+        fresh = MemberTable(self.node.local_record)
+        for said in self.world.accepted_records().values():
+            word = said if isinstance(said, Record) else None
             fresh.put(word.entry if word else said, word, "")  # type: ignore[arg-type]
-        assert read_pull(self.node.merge.pull_line(self.world.now)) == (list(fresh.digests), [])
+        assert parse_pull(self.node.handlers.build_pull(self.world.now)) == (list(fresh.digests), [])
         assert self.node.table.lines == fresh.lines
 
     @invariant()
     def own_words_only_get_newer_under_one_key(self) -> None:
-        own = self.node.own
-        assert own.time_ms >= self.latest.get(own.key, 0)
-        self.latest[own.key] = own.time_ms
+        own = self.node.local_record
+        assert own.incarnation_ms >= self.latest.get(own.key, 0)
+        self.latest[own.key] = own.incarnation_ms

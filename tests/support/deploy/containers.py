@@ -23,7 +23,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import KEPT, as_root, debian, fetched
+from tests.outside.programs import CACHE_DIR, debian, fetch_once, require_root
 from tests.support.hosts.switch import HostsError, Switch
 from tests.support.processes import GOSSIPD, wait_until
 
@@ -33,7 +33,7 @@ PACKAGES = (
     "systemd,systemd-sysv,dbus,libpam-systemd,python3,python3-venv,openssh-server,sudo,iproute2,curl,procps,"
     "tcsh,fish"
 )
-_DESK = 250  # the operator's number at the switch
+_OPERATOR_NUMBER = 250  # the operator's number at the switch
 _BOOT = """
 set -e
 cd "$1"; name=$2 debian=$3
@@ -68,10 +68,10 @@ _ENVIRONMENT = (
 )
 
 
-class Machine:
+class ContainerHost:
     """One of the machines. What is on its disk stays while it is off."""
 
-    def __init__(self, site: Site, number: int, disk: str) -> None:
+    def __init__(self, site: ContainerSite, number: int, disk: str) -> None:
         self.number, self.ip, self.name = number, f"10.9.0.{number}", f"m{number}"
         self._home = site.home / self.name
         for folder in ("disk", "root", "given/root/.ssh"):
@@ -81,20 +81,20 @@ class Machine:
         self._long_name = f"gossipd-{site.lan.pid}-{self.name}"  # the only one on this computer
         self._pid = 0  # of its systemd
 
-    def plugged(self) -> None:
+    def plug_in(self) -> None:
         """Give it power for the first time."""
         own = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(files()), self._disk]
+        boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(base_image()), self._disk]
         with (self._home / "console").open("wb") as console:
             self._power = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", *self.site.at(self.number), *own, *boot],
+                ["setpriv", "--pdeathsig", "KILL", *self.site.netns_prefix(self.number), *own, *boot],
                 stdin=subprocess.PIPE,
                 stdout=console,
                 stderr=console,
             )
-        self.press()
+        self.press_power_button()
 
-    def press(self) -> None:
+    def press_power_button(self) -> None:
         """Press the power button, and don't wait."""
         assert self._power.stdin is not None
         self._power.stdin.write(b"on\n")
@@ -108,19 +108,19 @@ class Machine:
 
     def _is_booted(self) -> bool:
         assert self._power.poll() is None, f"{self.name} can't run: {self.console()[-3000:]}"
-        self._pid = _systemd(self._power.pid)
+        self._pid = _find_systemd_pid(self._power.pid)
         state = self._pid and self.run("systemctl is-system-running", status=None).strip()
         return state in ("running", "degraded")
 
     def switch_on(self) -> None:
         """Start it again, and wait until it has booted."""
-        self.press()
+        self.press_power_button()
         self.wait_booted()
 
     def cut_power(self) -> None:
         """End all that runs there at once."""
         os.kill(self._pid, 9)
-        wait_until(lambda: not _systemd(self._power.pid), f"{self.name} still runs")
+        wait_until(lambda: not _find_systemd_pid(self._power.pid), f"{self.name} still runs")
 
     def console(self) -> str:
         """Return what it has shown at its screen."""
@@ -136,7 +136,7 @@ class Machine:
         assert status in (None, done.returncode), f"{self.name}: {line}: status {done.returncode}\n{said}"
         return said
 
-    def put(self, file: Path, name: str = "") -> str:
+    def upload(self, file: Path, name: str = "") -> str:
         """Copy a file into root's home there, and return its path."""
         target = f"/root/{name or file.name}"
         enter = ["nsenter", "-t", str(self._pid), "-a", "/bin/sh", "-c", 'cat >"$1"', "sh", target]
@@ -158,18 +158,18 @@ class Machine:
         self._power.kill()
         self._power.communicate()
         for tree in Path("/sys/fs/cgroup").glob(f"**/{self._long_name}"):
-            wait_until(lambda tree=tree: _is_removed(tree), f"{self.name}: something still runs")  # type: ignore[misc]
+            wait_until(lambda tree=tree: _try_remove_cgroup(tree), f"{self.name}: something still runs")  # type: ignore[misc]
 
 
-class Site:
+class ContainerSite:
     """Machines at one switch, and the desk of the operator."""
 
     def __init__(self, home: Path, count: int, disk: str) -> None:
         self.home = home
         self.lan = Switch()
-        self.ip = f"10.9.0.{_DESK}"
-        self.number = _DESK
-        self._machines: list[Machine] = []
+        self.ip = f"10.9.0.{_OPERATOR_NUMBER}"
+        self.number = _OPERATOR_NUMBER
+        self._machines: list[ContainerHost] = []
         self.lan.plug([self])
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / "key"], check=True)
         (home / "ssh_config").write_text(_SSH.format(home=home))
@@ -183,33 +183,38 @@ class Site:
             (home / "bin" / name).chmod(0o755)
         self.add(count, disk)
 
-    def __iter__(self) -> Iterator[Machine]:
+    def __iter__(self) -> Iterator[ContainerHost]:
         return iter(self._machines)
 
-    def add(self, count: int, disk: str = DISK) -> list[Machine]:
+    def add(self, count: int, disk: str = DISK) -> list[ContainerHost]:
         """Add machines with nothing but Debian, and wait until they have booted."""
         first = len(self._machines) + 1
-        added = [Machine(self, number, disk) for number in range(first, first + count)]
+        added = [ContainerHost(self, number, disk) for number in range(first, first + count)]
         self.lan.plug(added)
         for machine in added:
-            machine.plugged()
+            machine.plug_in()
             self._machines.append(machine)
         for machine in added:
             machine.wait_booted()
         return added
 
-    def at(self, number: int) -> list[str]:
+    def netns_prefix(self, number: int) -> list[str]:
         """Return what runs a program of this computer in the network of a machine, put before it."""
         return ["nsenter", f"--net=/proc/{self.lan.pid}/root/run/netns/h{number}"]
 
-    def desk(self, line: str) -> list[str]:
+    def operator_command(self, line: str) -> list[str]:
         """Return the command that runs a line of shell as the operator does, with `gossipd` and `ssh`."""
-        return [*self.at(_DESK), "sh", "-c", f"PATH={self.home}/bin:$PATH; cd {self.home}; {line}"]
+        return [
+            *self.netns_prefix(_OPERATOR_NUMBER),
+            "sh",
+            "-c",
+            f"PATH={self.home}/bin:$PATH; cd {self.home}; {line}",
+        ]
 
-    def type(self, line: str, status: int | None = 0) -> str:
+    def run_as_operator(self, line: str, status: int | None = 0) -> str:
         """Run a line as the operator, and return what it prints; None allows any exit status."""
         done = subprocess.run(
-            self.desk(line), capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False
+            self.operator_command(line), capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False
         )
         said = done.stdout + done.stderr
         assert status in (None, done.returncode), f"{line}: status {done.returncode}\n{said}"
@@ -226,22 +231,22 @@ _has_booted = set[str]()  # disks with which a machine has started before
 
 
 @contextmanager
-def machines(count: int = 1, disk: str = DISK) -> Iterator[Site]:
+def container_hosts(count: int = 1, disk: str = DISK) -> Iterator[ContainerSite]:
     """Start machines; all of them end with the block. Skip the test where none can start."""
-    files()
+    base_image()
     with tempfile.TemporaryDirectory(prefix="gossipd-", ignore_cleanup_errors=True) as home:
         try:
-            site = Site(Path(home), 0, disk)
+            site = ContainerSite(Path(home), 0, disk)
         except HostsError as error:
             pytest.skip(str(error))
         try:
-            _add(site, count, disk)
+            _add_or_skip(site, count, disk)
             yield site
         finally:
             site.close()
 
 
-def _add(site: Site, count: int, disk: str) -> None:
+def _add_or_skip(site: ContainerSite, count: int, disk: str) -> None:
     try:
         site.add(count, disk)
     except AssertionError as error:
@@ -252,15 +257,15 @@ def _add(site: Site, count: int, disk: str) -> None:
 
 
 @cache
-def files() -> Path:
+def base_image() -> Path:
     """Return the files that all machines begin with: a Debian, which is fetched the first time."""
-    as_root()
+    require_root()
     for program, package in {"systemd-nspawn": "systemd-container", "ssh-keygen": "openssh-client"}.items():
         debian(program, package)
-    home = KEPT / f"debian-{zlib.crc32(PACKAGES.encode()):08x}"
+    home = CACHE_DIR / f"debian-{zlib.crc32(PACKAGES.encode()):08x}"
     new = home.with_suffix(".new")
     options = ("--quiet", "--variant=minbase", f"--include={PACKAGES}")
-    return fetched(
+    return fetch_once(
         home,
         ["rm", "-rf", new],
         [debian("mmdebstrap"), *options, "bookworm", new],
@@ -269,7 +274,7 @@ def files() -> Path:
     )
 
 
-def _systemd(above: int) -> int:
+def _find_systemd_pid(above: int) -> int:
     """Return the process below this one that is a machine's first, or 0."""
     with suppress(OSError):
         status = Path(f"/proc/{above}/status").read_text()
@@ -278,11 +283,11 @@ def _systemd(above: int) -> int:
         ):
             return above
         children = Path(f"/proc/{above}/task/{above}/children").read_text().split()
-        return next(filter(None, (_systemd(int(child)) for child in children)), 0)
+        return next(filter(None, (_find_systemd_pid(int(child)) for child in children)), 0)
     return 0
 
 
-def _is_removed(tree: Path) -> bool:
+def _try_remove_cgroup(tree: Path) -> bool:
     """Remove a cgroup and those in it, whose processes may only just be ending."""
     try:
         for folder, _, _ in os.walk(tree, topdown=False):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.deploy.containers import Machine, Site, machines
+from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.processes import wait_until
 
 TWELVE, OFF, FULL = 12, 11, 12  # how many, and the numbers of the machines that are off and full
@@ -24,7 +24,7 @@ DISK = "400m"
 class Operator:
     """Types commands at the desk of a site, and counts them."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ContainerSite) -> None:
         self._site = site
         self.typed: list[str] = []
 
@@ -32,11 +32,11 @@ class Operator:
         self.typed.append(line)
         print(f"\n$ {line}", flush=True)
         started = time.monotonic()
-        said = self._site.type(line, status=None)
+        said = self._site.run_as_operator(line, status=None)
         print(f"{said}({time.monotonic() - started:.0f} s)", flush=True)
 
 
-def expect(machine: Machine, count: int) -> None:
+def expect(machine: ContainerHost, count: int) -> None:
     """Wait until a machine's node knows so many members that live."""
 
     def members() -> int:
@@ -47,11 +47,11 @@ def expect(machine: Machine, count: int) -> None:
     print(f"{count} members", flush=True)
 
 
-def by_ssh(site: Site) -> Sequence[int]:
+def by_ssh(site: ContainerSite) -> Sequence[int]:
     """Install on all machines, and return how many commands the cluster took, and the thirteenth machine."""
     operator, twelve = Operator(site), site.add(TWELVE, DISK)
     off, full = twelve[OFF - 1], twelve[FULL - 1]
-    site.lan.cut([off])
+    site.lan.partition([off])
     full.run("fallocate --length 350M /full")
     operator.type("gossipd secret > cluster.secret")
     operator.type(f"gossipd install --secret cluster.secret {' '.join(f'root@{each.ip}' for each in twelve)}")
@@ -69,7 +69,7 @@ def by_ssh(site: Site) -> Sequence[int]:
     return needed, len(operator.typed)
 
 
-def by_hand(site: Site, package: Path) -> Sequence[int]:
+def by_hand(site: ContainerSite, package: Path) -> Sequence[int]:
     """Do the same with the Debian package, machine by machine."""
     operator, (first, *others) = Operator(site), site.add(TWELVE + 1, DISK)
     shutil.copy(package, site.home)
@@ -92,10 +92,10 @@ def main() -> None:
     args = parser.parse_args()
     table = []
     try:
-        with machines(0) as site:
+        with container_hosts(0) as site:
             table.append(("by ssh", *by_ssh(site)))
         if args.package:
-            with machines(0) as site:
+            with container_hosts(0) as site:
                 table.append(("by hand", *by_hand(site, args.package)))
     except pytest.skip.Exception as missing:
         sys.exit(str(missing))

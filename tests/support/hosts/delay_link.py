@@ -15,7 +15,7 @@ _LARGEST = 70_000  # the kernel hands over what it would split later, and says i
 _BUFFER = 1 << 23
 
 
-def end_of(device: str) -> socket.socket:
+def open_device(device: str) -> socket.socket:
     """Return what reads and writes all frames of a device."""
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
     sock.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
@@ -26,7 +26,7 @@ def end_of(device: str) -> socket.socket:
     return sock
 
 
-def carry(delay_s: float, one: socket.socket, other: socket.socket) -> None:
+def forward_packets(delay_s: float, one: socket.socket, other: socket.socket) -> None:
     """Pass on what comes from either end to the other one, so much later."""
     far_end = {one: other, other: one}
     under_way: deque[tuple[float, socket.socket, bytes]] = deque()
@@ -43,4 +43,4 @@ def carry(delay_s: float, one: socket.socket, other: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    carry(float(sys.argv[1]), end_of(sys.argv[2]), end_of(sys.argv[3]))
+    forward_packets(float(sys.argv[1]), open_device(sys.argv[2]), open_device(sys.argv[3]))

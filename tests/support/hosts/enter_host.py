@@ -16,7 +16,7 @@ from pathlib import Path
 _PR_SET_PDEATHSIG = 1
 
 
-def enter(pid: str, host: str) -> None:
+def enter_namespaces(pid: str, host: str) -> None:
     """Change to a host's network."""
     libc = ctypes.CDLL(None, use_errno=True)
     wanted = (f"/proc/{pid}/ns/user", f"/proc/{pid}/root/run/netns/{host}")
@@ -26,16 +26,16 @@ def enter(pid: str, host: str) -> None:
         os.close(place)
 
 
-def end_with(keeper: int) -> None:
+def exit_with_parent(parent_pid: int) -> None:
     """Let the kernel kill this process when its parent ends. Call it last: other rights would undo it."""
-    while os.getppid() != keeper:  # the nursery's process that forked this one is still there
-        os.kill(keeper, 0)
+    while os.getppid() != parent_pid:  # the nursery's process that forked this one is still there
+        os.kill(parent_pid, 0)
         time.sleep(0.001)
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    os.kill(keeper, 0)
+    os.kill(parent_pid, 0)
 
 
-def mistake_the_time(clock: str) -> None:
+def skew_clock(clock: str) -> None:
     """Let this process read a wrong time, which the test can change."""
     with Path(clock).open("rb") as file:
         ahead = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
@@ -45,11 +45,11 @@ def mistake_the_time(clock: str) -> None:
 
 if __name__ == "__main__":
     _, keeper, pid, host, clock, program, *sys.argv = sys.argv
-    enter(pid, host)
-    end_with(int(keeper))
+    enter_namespaces(pid, host)
+    exit_with_parent(int(keeper))
     if program != sys.executable:
         os.execvp(program, [program, *sys.argv])
     if clock != "-":
-        mistake_the_time(clock)
+        skew_clock(clock)
     sys.path[0] = str(Path(sys.argv[0]).parent)
     runpy.run_path(sys.argv[0], run_name="__main__")

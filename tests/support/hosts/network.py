@@ -25,12 +25,12 @@ from itertools import islice
 from pathlib import Path
 
 from tests.support import fork_server
-from tests.support.hosts.observations import Record
+from tests.support.hosts.observations import ObservationLog
 from tests.support.hosts.switch import HostsError, Switch
-from tests.support.hosts.systems import PORT, Gossipd, System
+from tests.support.hosts.systems import PORT, Gossipd, MembershipSystem
 from tests.support.processes import DEADLINE_S, environment, wait_until
 
-_ENTER = str(Path(__file__).with_name("hosts_enter.py"))
+_ENTER = str(Path(__file__).with_name("enter_host.py"))
 _HOOK = """#!/bin/sh
 while read -r member _; do echo "$SERF_SELF_NAME $SERF_EVENT $member" >>"$0.ran"; done
 """
@@ -48,7 +48,7 @@ except OSError:
 class Host:
     """A machine with an IP, and the node that runs on it."""
 
-    def __init__(self, lan: Network, number: int, ip: str) -> None:
+    def __init__(self, lan: HostNetwork, number: int, ip: str) -> None:
         self._lan = lan
         self.number = number
         self.ip = ip
@@ -88,7 +88,7 @@ class Host:
                 stdout=out,
                 stderr=err,
             )
-        self._lan.record.follow(self.address, log)
+        self._lan.observations.follow(self.address, log)
 
     def set_clock(self, ahead_s: float) -> None:
         """Set the clock of a node that was started with `ahead_s`, as NTP does in one step."""
@@ -121,12 +121,12 @@ class Host:
         assert self.node is not None, f"{self}: no node runs there"
         self.node.send_signal(number)
 
-    def move(self) -> None:
+    def change_ip(self) -> None:
         """Give the host another IP, as DHCP may do. Its node, if it runs, isn't told."""
         self.ip = f"10.9.1.{self.number}"
         self._lan.ip("addr flush dev eth0", f"addr add {self.ip}/16 dev eth0", host=self)
 
-    def ask(self, command: str) -> list[str]:
+    def run_command(self, command: str) -> list[str]:
         """Run a command of the node's shell, and return what it prints."""
         with socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(DEADLINE_S)
@@ -139,9 +139,9 @@ class Host:
                         return list(said["lines"])
         raise AssertionError(f"{self}: no answer to {command!r}")
 
-    def row_of(self, other: Host) -> str:
+    def get_member_row(self, other: Host) -> str:
         """Return what this node's `members` says of another one."""
-        return next((line for line in self.ask("members") if other.address in line.split()), "")
+        return next((line for line in self.run_command("members") if other.address in line.split()), "")
 
     def fetch(self, url: str, within_s: float = DEADLINE_S) -> str:
         """Fetch a page from this host, also one that comes with an error; nothing if nobody answers."""
@@ -149,7 +149,7 @@ class Host:
         return self._lan.run("ip", "netns", "exec", f"h{self.number}", *fetch)
 
 
-class CrowdedHost(Host):
+class LightweightHost(Host):
     """One of many on the same loopback. Its node is a new process from the first line on, as on a machine."""
 
     def run(self, join: Host, *args: str, ahead_s: float | None = None) -> None:
@@ -158,15 +158,15 @@ class CrowdedHost(Host):
         self._start((*self._lan.inside, "setpriv", "--pdeathsig", "KILL", "nice", "-n5"), join, args)
 
 
-class Network(Switch):
+class HostNetwork(Switch):
     """Hosts at one switch. `network()` makes it."""
 
-    def __init__(self, home: Path, system: System) -> None:
+    def __init__(self, home: Path, system: MembershipSystem) -> None:
         self.home = home
         self.system = system
         self.hosts: list[Host] = []
         self.hooks_of_nodes: Sequence[str] = ()
-        self.record = Record(system)
+        self.observations = ObservationLog(system)
         super().__init__()
 
     def add(self, count: int) -> list[Host]:
@@ -177,11 +177,11 @@ class Network(Switch):
         self.hosts += added
         return added
 
-    def crowd(self, count: int) -> list[Host]:
+    def add_lightweight(self, count: int) -> list[Host]:
         """Add hosts that cost next to nothing, but have no cable that could be cut."""
         first = len(self.hosts) + 1
         added = [
-            CrowdedHost(self, number, f"127.9.{number // 250}.{number % 250 + 1}")
+            LightweightHost(self, number, f"127.9.{number // 250}.{number % 250 + 1}")
             for number in range(first, first + count)
         ]
         self.hosts += added
@@ -205,10 +205,13 @@ class Network(Switch):
 
     def all_agree(self) -> bool:
         """Return whether each running node says of each other one that it is alive."""
-        return not any(self.record.wrong(self.running()))
+        return not any(self.observations.describe_disagreements(self.running()))
 
     def wait_all_agree(self) -> None:
-        wait_until(self.all_agree, lambda: f"{list(islice(self.record.wrong(self.running()), 9))}")
+        wait_until(
+            self.all_agree,
+            lambda: f"{list(islice(self.observations.describe_disagreements(self.running()), 9))}",
+        )
 
     def add_hooks(self, *events: str) -> None:
         """Let nodes that start from now on run a program on these events."""
@@ -234,10 +237,10 @@ class Network(Switch):
 
 
 @contextlib.contextmanager
-def network(system: System | None = None) -> Iterator[Network]:
+def create_network(system: MembershipSystem | None = None) -> Iterator[HostNetwork]:
     """Make a network without hosts; all of it ends with the block."""
     with tempfile.TemporaryDirectory(prefix="gossipd-hosts-") as folder:
-        lan = Network(Path(folder), system or Gossipd())
+        lan = HostNetwork(Path(folder), system or Gossipd())
         try:
             yield lan
         finally:
@@ -245,11 +248,11 @@ def network(system: System | None = None) -> Iterator[Network]:
 
 
 @cache
-def why_not() -> str:
+def find_skip_reason() -> str:
     """Return why no hosts can be made here; nothing if they can."""
     try:
-        with network() as lan:
-            lan.cut(lan.add(1), lan.add(1))
+        with create_network() as lan:
+            lan.partition(lan.add(1), lan.add(1))
     except HostsError as error:
         return str(error)
     return ""

@@ -14,21 +14,21 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.load.usage import usage_of
-from tests.support.hosts.network import Host, Network
+from gossip.load.usage import read_usage
+from tests.support.hosts.network import Host, HostNetwork
 from tests.support.hosts.systems import PORT
 from tests.support.processes import wait_until
 
-_PATIENCE = 4  # a story waits so many times as long as its target allows
+_TIMEOUT_FACTOR = 4  # a story waits so many times as long as its target allows
 
 
-class Figure(NamedTuple):
+class Measurement(NamedTuple):
     """What was measured, and the most that is right."""
 
     what: str
     value: float
     unit: str = ""
-    most: float = inf
+    limit: float = inf
 
     def __str__(self) -> str:
         return f"{self.what}: {self.text()}"
@@ -37,10 +37,10 @@ class Figure(NamedTuple):
         return f"{self.value:.3g}{self.unit}" if self.value < inf else "not in time"
 
 
-Story = Callable[..., Sequence[Figure]]
+HostScenario = Callable[..., Sequence[Measurement]]
 
 
-def _happens(is_so: Callable[[], bool], within_s: float) -> bool:
+def _wait_for(is_so: Callable[[], bool], within_s: float) -> bool:
     """Wait for something that may never happen."""
     deadline = time.monotonic() + within_s
     while not (so := is_so()) and time.monotonic() < deadline:
@@ -48,43 +48,54 @@ def _happens(is_so: Callable[[], bool], within_s: float) -> bool:
     return so
 
 
-def _agree(what: str, lan: Network, since: float, most_s: float, within_s: float = 0.0) -> Figure:
+def _measure_convergence(
+    what: str, lan: HostNetwork, since: float, most_s: float, within_s: float = 0.0
+) -> Measurement:
     """Measure how long after a moment each running node says of each other one that it is alive."""
-    _happens(lan.all_agree, within_s or _PATIENCE * most_s)
-    return Figure(what, max(0.0, lan.record.right_since(lan.running()) - since), " s", most_s)
+    _wait_for(lan.all_agree, within_s or _TIMEOUT_FACTOR * most_s)
+    return Measurement(what, max(0.0, lan.observations.converged_at(lan.running()) - since), " s", most_s)
 
 
-def _wait_all_say(lan: Network, what: str, observers: Sequence[Host], members: Sequence[Host]) -> None:
+def _wait_for_status(lan: HostNetwork, what: str, observers: Sequence[Host], members: Sequence[Host]) -> None:
     pairs = [(one.address, other.address) for one in observers for other in members if one != other]
-    wait_until(lambda: all(lan.record.says(*pair) == what for pair in pairs), lan.record.told)
+    wait_until(
+        lambda: all(lan.observations.get_status(*pair) == what for pair in pairs),
+        lan.observations.format_summary,
+    )
 
 
-def many_start(lan: Network, size: int, within_s: float) -> list[Figure]:
+def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
     """Many nodes start one after the other, more than the machine can easily start."""
-    hosts = lan.crowd(size)
+    hosts = lan.add_lightweight(size)
     began, busy_s = time.monotonic(), _busy_s()
-    with _before_others():
+    with _raised_priority():
         for nth, host in enumerate(hosts):
             time.sleep(max(0.0, began + nth * within_s / size - time.monotonic()))
             host.run(hosts[0])
     took_s, last = time.monotonic() - began, time.time()
     while not lan.all_agree() and time.time() < last + 70:
         time.sleep(1)
-    used = [usage.cpu_s for host in hosts if host.node and (usage := usage_of(host.node.pid))]
+    used = [usage.cpu_s for host in hosts if host.node and (usage := read_usage(host.node.pid))]
     others = (_busy_s() - busy_s - sum(used)) / (time.monotonic() - began)
     return [
-        Figure("the last one started after", took_s, " s"),
-        Figure("wrong deaths", lan.record.count("dead"), most=0),
-        Figure("suspicions", lan.record.count("suspect")),
-        Figure("pairs still wrong", sum(1 for _ in lan.record.wrong(lan.running())), most=0),
-        Figure("all know all after the last start", lan.record.right_since(lan.running()) - last, " s", 60),
-        Figure("CPU of a node", sum(used) / size, " s"),
-        Figure("cores that other programs kept busy", others),
+        Measurement("the last one started after", took_s, " s"),
+        Measurement("wrong deaths", lan.observations.count("dead"), limit=0),
+        Measurement("suspicions", lan.observations.count("suspect")),
+        Measurement(
+            "pairs still wrong",
+            sum(1 for _ in lan.observations.describe_disagreements(lan.running())),
+            limit=0,
+        ),
+        Measurement(
+            "all know all after the last start", lan.observations.converged_at(lan.running()) - last, " s", 60
+        ),
+        Measurement("CPU of a node", sum(used) / size, " s"),
+        Measurement("cores that other programs kept busy", others),
     ]
 
 
 @contextmanager
-def _before_others() -> Iterator[None]:
+def _raised_priority() -> Iterator[None]:
     """Give this process a core whenever it wants one, if it has the right to."""
     usual = os.getpriority(os.PRIO_PROCESS, 0)
     with suppress(PermissionError):
@@ -99,111 +110,121 @@ def _busy_s() -> float:
     return sum(map(int, (user, nice, system, *rest))) / os.sysconf("SC_CLK_TCK")
 
 
-def half_is_cut_off(lan: Network, size: int, for_s: float) -> list[Figure]:
+def half_partitioned(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """Half of all hosts are cut off, until each half has lost the other."""
     hosts = lan.start(size)
     some, others = hosts[: size // 2], hosts[size // 2 :]
     began = time.monotonic()
-    lan.cut(some, others)
-    _wait_all_say(lan, "dead", some, others)
-    _wait_all_say(lan, "dead", others, some)
+    lan.partition(some, others)
+    _wait_for_status(lan, "dead", some, others)
+    _wait_for_status(lan, "dead", others, some)
     time.sleep(max(0.0, began + for_s - time.monotonic()))
-    return [_agree("all agree after the cut", lan, lan.heal(), 5)]
+    return [_measure_convergence("all agree after the cut", lan, lan.heal(), 5)]
 
 
-def a_port_is_opened_late(lan: Network, size: int, after_s: float) -> list[Figure]:
+def port_opened_late(lan: HostNetwork, size: int, after_s: float) -> list[Measurement]:
     """A newcomer's port is opened only some time after it joined."""
     hosts = lan.start(size)
     (newcomer,) = lan.add(1)
     lan.drop(targets=[newcomer], what=f"tcp dport {PORT}")
     newcomer.run(hosts[0])
-    _wait_all_say(lan, "alive", [newcomer], hosts)
+    _wait_for_status(lan, "alive", [newcomer], hosts)
     time.sleep(after_s)
-    assert not lan.record.facts("alive", of=[newcomer.address]), "it was listed though nobody can call it"
-    return [_agree("all know it after its port opened", lan, lan.heal(), 5)]
+    assert not lan.observations.find("alive", members=[newcomer.address]), (
+        "it was listed though nobody can call it"
+    )
+    return [_measure_convergence("all know it after its port opened", lan, lan.heal(), 5)]
 
 
-def a_clock_is_wrong(lan: Network, size: int, for_s: float) -> list[Figure]:
+def skewed_clock(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """A newcomer's clock is an hour ahead, and is set right later."""
     hosts = lan.start(size)
     (newcomer,) = lan.add(1)
     http = f"{newcomer.ip}:8080"
     newcomer.run(hosts[0], "--set", f"http.listen={http}", ahead_s=3600)
-    wait_until(lambda: newcomer.fetch(f"http://{http}/healthz") != "", lan.record.told)
-    is_named = _happens(lambda: "clock" in newcomer.fetch(f"http://{http}/readyz"), for_s)
-    assert not lan.record.facts("alive", of=[newcomer.address]), "it was listed though its clock is wrong"
+    wait_until(lambda: newcomer.fetch(f"http://{http}/healthz") != "", lan.observations.format_summary)
+    is_named = _wait_for(lambda: "clock" in newcomer.fetch(f"http://{http}/readyz"), for_s)
+    assert not lan.observations.find("alive", members=[newcomer.address]), (
+        "it was listed though its clock is wrong"
+    )
     newcomer.set_clock(0)
     return [
-        Figure("nodes that call themselves ready with a wrong clock", not is_named, most=0),
-        _agree("all know it after its clock is right", lan, time.time(), 5),
+        Measurement("nodes that call themselves ready with a wrong clock", not is_named, limit=0),
+        _measure_convergence("all know it after its clock is right", lan, time.time(), 5),
     ]
 
 
-def a_site_is_far(lan: Network, size: int, for_s: float) -> list[Figure]:
+def distant_site(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """A third of all hosts are in a site 200 ms away, and all use TLS; nothing is wrong."""
     hosts = lan.add(size)
-    lan.distance(hosts[-(size // 3) :], 0.1)
-    encrypted = lan.system.encrypted(lan.home)
+    lan.add_latency(hosts[-(size // 3) :], 0.1)
+    encrypted = lan.system.prepare_encryption(lan.home)
     for host in hosts:
         host.run(hosts[0], *encrypted)
     lan.wait_all_agree()
     began = time.time()
     time.sleep(for_s)
-    return [Figure(f"suspicions in {for_s:g} s", lan.record.count("suspect", since=began), most=0)]
-
-
-def one_link_is_cut(lan: Network, size: int, within_s: float) -> list[Figure]:
-    """Two hosts can't reach each other, but all others reach both."""
-    lan.add_hooks("member-failed")
-    *_, one, other = lan.start(size)
-    lan.cut([one], [other])
-    _happens(lambda: lan.record.count("dead") > 0 or "unreachable" in one.row_of(other), within_s)
     return [
-        Figure("times that one calls the other dead", lan.record.count("dead"), most=0),
-        Figure("hooks that ran", len(lan.hooks()), most=0),
-        Figure("nodes that don't say `unreachable`", "unreachable" not in one.row_of(other), most=0),
+        Measurement(f"suspicions in {for_s:g} s", lan.observations.count("suspect", since=began), limit=0)
     ]
 
 
-def a_process_freezes(lan: Network, size: int, rested_s: float) -> list[Figure]:
+def one_broken_link(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
+    """Two hosts can't reach each other, but all others reach both."""
+    lan.add_hooks("member-failed")
+    *_, one, other = lan.start(size)
+    lan.partition([one], [other])
+    _wait_for(
+        lambda: lan.observations.count("dead") > 0 or "unreachable" in one.get_member_row(other), within_s
+    )
+    return [
+        Measurement("times that one calls the other dead", lan.observations.count("dead"), limit=0),
+        Measurement("hooks that ran", len(lan.hooks()), limit=0),
+        Measurement(
+            "nodes that don't say `unreachable`", "unreachable" not in one.get_member_row(other), limit=0
+        ),
+    ]
+
+
+def frozen_process(lan: HostNetwork, size: int, rested_s: float) -> list[Measurement]:
     """A process stands still until all know it as dead, and then goes on. Before, all were at rest."""
     *others, frozen = lan.start(size)
     time.sleep(rested_s)
     began = time.time()
     frozen.freeze()
-    _wait_all_say(lan, "dead", others, [frozen])
-    dead_at = max(fact.at for fact in lan.record.facts("dead", of=[frozen.address], since=began))
+    _wait_for_status(lan, "dead", others, [frozen])
+    dead_at = max(fact.at for fact in lan.observations.find("dead", members=[frozen.address], since=began))
     thawed = time.time()
     frozen.thaw()
     return [
-        Figure("all know it as dead", dead_at - began, " s", 6.5),
-        _agree("all agree after it goes on", lan, thawed, 1, 20),
+        Measurement("all know it as dead", dead_at - began, " s", 6.5),
+        _measure_convergence("all agree after it goes on", lan, thawed, 1, 20),
     ]
 
 
-def a_machine_is_offline(lan: Network, size: int, for_s: float) -> list[Figure]:
+def offline_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """A machine loses its network until all others have lost it, and it all others."""
     lan.add_hooks("member-failed")
     *others, offline = lan.start(size)
     began = time.monotonic()
-    lan.cut([offline])
-    _wait_all_say(lan, "dead", others, [offline])
-    _wait_all_say(lan, "dead", [offline], others)
+    lan.partition([offline])
+    _wait_for_status(lan, "dead", others, [offline])
+    _wait_for_status(lan, "dead", [offline], others)
     time.sleep(max(0.0, began + for_s - time.monotonic()))
-    back = _agree("all agree after its return", lan, lan.heal(), 3, 40)
+    back = _measure_convergence("all agree after its return", lan, lan.heal(), 3, 40)
     own = [observer for observer, _, _ in lan.hooks() if observer == offline.address]
-    return [back, Figure("its own hooks for deaths", len(own), most=0)]
+    return [back, Measurement("its own hooks for deaths", len(own), limit=0)]
 
 
-def a_host_loses_packets(lan: Network, size: int, for_s: float) -> list[Figure]:
+def lossy_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """A fifth of all packets from and to one host are lost."""
     hosts = lan.start(size)
-    lan.lose(hosts[-1:], 0.2)
+    lan.add_packet_loss(hosts[-1:], 0.2)
     time.sleep(for_s)
-    return [Figure(f"false deaths in {for_s:g} s", lan.record.count("dead"), most=0)]
+    return [Measurement(f"false deaths in {for_s:g} s", lan.observations.count("dead"), limit=0)]
 
 
-def a_machine_is_busy(lan: Network, size: int, for_s: float) -> list[Figure]:
+def overloaded_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """One node gets a core only now and then, and answers late."""
     *_, busy = lan.start(size)
     began = time.time()
@@ -213,36 +234,38 @@ def a_machine_is_busy(lan: Network, size: int, for_s: float) -> list[Figure]:
         busy.thaw()
         time.sleep(0.25)
     return [
-        Figure(f"false deaths in {for_s:g} s", lan.record.count("dead", since=began), most=0),
-        Figure("suspicions", lan.record.count("suspect", since=began)),
+        Measurement(f"false deaths in {for_s:g} s", lan.observations.count("dead", since=began), limit=0),
+        Measurement("suspicions", lan.observations.count("suspect", since=began)),
     ]
 
 
-def two_hardly_get_through(lan: Network, size: int, for_s: float) -> list[Figure]:
+def two_barely_reachable(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
     """Four fifths of what two hosts send are lost."""
     *others, one, other = lan.start(size)
     began = time.time()
     lan.drop(sources=[one, other], share=0.8)
     time.sleep(for_s)
-    changes = _changes(lan, others, [one, other], began)
+    changes = _count_status_changes(lan, others, [one, other], began)
     return [
-        Figure(f"changes for each observer and node in {for_s:g} s", changes, most=1),
-        _agree("all agree after it ended", lan, lan.heal(), 1, 20),
+        Measurement(f"changes for each observer and node in {for_s:g} s", changes, limit=1),
+        _measure_convergence("all agree after it ended", lan, lan.heal(), 1, 20),
     ]
 
 
-def _changes(lan: Network, observers: Sequence[Host], members: Sequence[Host], since: float) -> float:
+def _count_status_changes(
+    lan: HostNetwork, observers: Sequence[Host], members: Sequence[Host], since: float
+) -> float:
     """Return how often an observer changed its mind between alive and dead about a member, on average."""
     changes = 0
     for observer in observers:
         for member in members:
-            facts = lan.record.facts(of=[member.address], by=[observer.address], since=since)
-            said = ["alive", *(fact.says for fact in facts if fact.says in ("alive", "dead"))]
+            facts = lan.observations.find(members=[member.address], observers=[observer.address], since=since)
+            said = ["alive", *(fact.status for fact in facts if fact.status in ("alive", "dead"))]
             changes += sum(before != after for before, after in pairwise(said))
     return changes / len(observers) / len(members)
 
 
-def two_are_deaf_again_and_again(lan: Network, size: int, times: int, for_s: float) -> list[Figure]:
+def two_flapping(lan: HostNetwork, size: int, times: int, for_s: float) -> list[Measurement]:
     """Two hosts get nothing for a while, are well for a while, and so on."""
     lan.add_hooks("member-failed", "member-join")
     *others, one, other = lan.start(size)
@@ -255,4 +278,6 @@ def two_are_deaf_again_and_again(lan: Network, size: int, times: int, for_s: flo
         time.sleep(for_s)
     well, deaf = ({host.address for host in hosts} for hosts in (others, (one, other)))
     ran = [who for who, _, whom in lan.hooks()[before:] if who in well and whom in deaf]
-    return [Figure(f"hooks for each observer and node in {times} times", len(ran) / len(others) / 2, most=4)]
+    return [
+        Measurement(f"hooks for each observer and node in {times} times", len(ran) / len(others) / 2, limit=4)
+    ]

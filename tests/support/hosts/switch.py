@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Protocol
 
-_DELAY = str(Path(__file__).with_name("hosts_delay.py"))
+_DELAY = str(Path(__file__).with_name("delay_link.py"))
 _PROGRAMS = ("unshare", "nsenter", "ip", "nft")
 _PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 _HOLD = "mount -t tmpfs tmpfs /run && echo held && exec cat"  # `cat` ends with its standard input
@@ -24,7 +24,7 @@ class HostsError(Exception):
     """No such network can be made here; the text says why."""
 
 
-class Plugged(Protocol):
+class SwitchPort(Protocol):
     """What the switch has to know of a host."""
 
     number: int
@@ -35,7 +35,7 @@ class Switch:
     """One bridge, where each host has a port and a network namespace behind it."""
 
     def __init__(self) -> None:
-        self._plugged: list[Plugged] = []
+        self._plugged: list[SwitchPort] = []
         self._faults: list[list[str]] = []
         self._delays: list[subprocess.Popen[bytes]] = []
         missing = [name for name in _PROGRAMS if shutil.which(name, path=_PATH) is None]
@@ -59,7 +59,7 @@ class Switch:
             self.close()
             raise
 
-    def plug(self, hosts: Sequence[Plugged]) -> None:
+    def plug(self, hosts: Sequence[SwitchPort]) -> None:
         """Give each host a network namespace, and a cable to the bridge."""
         cables = []
         for host in hosts:
@@ -76,8 +76,8 @@ class Switch:
 
     def drop(
         self,
-        sources: Collection[Plugged] = (),
-        targets: Collection[Plugged] = (),
+        sources: Collection[SwitchPort] = (),
+        targets: Collection[SwitchPort] = (),
         share: float = 1.0,
         what: str = "",
     ) -> None:
@@ -85,21 +85,23 @@ class Switch:
 
         `what` is a condition of `nft`, such as "tcp dport 5001".
         """
-        rule = [_of("ip saddr", sources), _of("ip daddr", targets), what]
+        rule = [_match_hosts("ip saddr", sources), _match_hosts("ip daddr", targets), what]
         if share < 1:
             rule.append(f"numgen random mod 1000 < {round(1000 * share)}")
         elif not what:  # as with a cable that is out, no host can find the other's MAC
-            self._faults.append([_of("arp saddr ip", sources), _of("arp daddr ip", targets), "drop"])
+            self._faults.append(
+                [_match_hosts("arp saddr ip", sources), _match_hosts("arp daddr ip", targets), "drop"]
+            )
         self._faults.append([*rule, "drop"])
         self._apply()
 
-    def cut(self, some: Collection[Plugged], others: Collection[Plugged] = ()) -> None:
+    def partition(self, some: Collection[SwitchPort], others: Collection[SwitchPort] = ()) -> None:
         """Let nothing through between some hosts and others, or all others, in both directions."""
         others = others or [host for host in self._plugged if host not in some]
         self.drop(some, others)
         self.drop(others, some)
 
-    def lose(self, hosts: Collection[Plugged], share: float) -> None:
+    def add_packet_loss(self, hosts: Collection[SwitchPort], share: float) -> None:
         """Lose a share of what these hosts send, and of what they get."""
         self.drop(sources=hosts, share=share)
         self.drop(targets=hosts, share=share)
@@ -117,7 +119,7 @@ class Switch:
         text = f"{table}\ndelete {table}\n{table} {{\nchain forwarded {{\n{hook}\n{rules}\n}}\n}}\n"
         self.run("nft", "-f", "-", text=text)
 
-    def distance(self, hosts: Collection[Plugged], one_way_s: float) -> None:
+    def add_latency(self, hosts: Collection[SwitchPort], one_way_s: float) -> None:
         """Move hosts to another site: whatever goes there or comes from there takes this long."""
         nth = len(self._delays)
         site = f"site{nth}"
@@ -139,7 +141,7 @@ class Switch:
         """What runs a program where the bridge is, put before it."""
         return ("nsenter", "-t", str(self.pid), "-U", "-m", "-n", "--preserve-credentials")
 
-    def ip(self, *commands: str, host: Plugged | None = None) -> None:
+    def ip(self, *commands: str, host: SwitchPort | None = None) -> None:
         """Run commands of `ip`, on the bridge or on a host."""
         where = () if host is None else ("-n", f"h{host.number}")
         self.run("ip", *where, "-batch", "-", text="".join(f"{command}\n" for command in commands))
@@ -164,5 +166,5 @@ class Switch:
             process.communicate()
 
 
-def _of(what: str, hosts: Collection[Plugged]) -> str:
+def _match_hosts(what: str, hosts: Collection[SwitchPort]) -> str:
     return f"{what} {{ {', '.join(host.ip for host in hosts)} }}" if hosts else ""

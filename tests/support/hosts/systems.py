@@ -11,11 +11,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from tests.support.processes import GOSSIPD
 
 PORT = 5001
-_GOSSIPD_SAYS = {
+_GOSSIPD_STATUSES = {
     "member_added": "alive",
     "member_answered": "alive",
     "member_unreachable": "alive",  # it stays a member
@@ -24,22 +24,22 @@ _GOSSIPD_SAYS = {
     "member_blacklisted": "dead",
     "member_forgotten": "unknown",
 }
-_GOSSIPD_TOLD = re.compile(rb'"event":"(%s)"' % "|".join(_GOSSIPD_SAYS).encode())
-_SERF_SAYS = {"Join": "alive", "Failed": "dead", "Leave": "left", "Reap": "unknown"}
-_SERF_TOLD = re.compile(rb"serf: EventMember(Join|Failed|Leave|Reap): (\S+)|Suspect (\S+) has failed")
+_GOSSIPD_EVENT = re.compile(rb'"event":"(%s)"' % "|".join(_GOSSIPD_STATUSES).encode())
+_SERF_STATUSES = {"Join": "alive", "Failed": "dead", "Leave": "left", "Reap": "unknown"}
+_SERF_EVENT = re.compile(rb"serf: EventMember(Join|Failed|Leave|Reap): (\S+)|Suspect (\S+) has failed")
 
 
-class Fact(NamedTuple):
+class Observation(NamedTuple):
     """At `at`, in Unix seconds, a node began to say something of a member, or said it again."""
 
     at: float
     observer: str
     member: str
-    says: str  # alive, suspect, dead, left or unknown
+    status: str  # alive, suspect, dead, left or unknown
     times: int = 1
 
 
-class System(Protocol):
+class MembershipSystem(Protocol):
     """A membership service."""
 
     name: str
@@ -47,10 +47,10 @@ class System(Protocol):
     def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
         """Return what starts a node; each of `hooks` is EVENT=PROGRAM."""
 
-    def encrypted(self, folder: Path) -> list[str]:
+    def prepare_encryption(self, directory: Path) -> list[str]:
         """Return arguments for nodes that talk so that nobody else can read it."""
 
-    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
+    def parse_log(self, observer: str, lines: Iterable[bytes]) -> Iterator[Observation]:
         """Return what lines of a log say of members."""
 
 
@@ -64,17 +64,17 @@ class Gossipd:
         command += ["--set", f"control.socket={control}"]
         return [*command, "--set", f"hooks.run={json.dumps(hooks)}"] if hooks else command
 
-    def encrypted(self, folder: Path) -> list[str]:
-        secret = folder / "cluster.secret"
-        secret.write_text(written([new_secret()]), "utf-8")
+    def prepare_encryption(self, directory: Path) -> list[str]:
+        secret = directory / "cluster.secret"
+        secret.write_text(format_secrets([generate_secret()]), "utf-8")
         return ["--secret", str(secret)]
 
-    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
-        for line in filter(_GOSSIPD_TOLD.search, lines):
+    def parse_log(self, observer: str, lines: Iterable[bytes]) -> Iterator[Observation]:
+        for line in filter(_GOSSIPD_EVENT.search, lines):
             fields = json.loads(line)
-            says = "left" if fields.get("reason") == "left" else _GOSSIPD_SAYS[fields["event"]]
+            says = "left" if fields.get("reason") == "left" else _GOSSIPD_STATUSES[fields["event"]]
             at = datetime.fromisoformat(fields["ts"]).timestamp()
-            yield Fact(at, observer, fields["member"], says, fields.get("repeated", 1))
+            yield Observation(at, observer, fields["member"], says, fields.get("repeated", 1))
 
 
 class Serf:
@@ -87,12 +87,14 @@ class Serf:
         command += ["-retry-interval=1s", f"-rpc-addr={address.partition(':')[0]}:7373"]
         return command + [f"-event-handler={hook}" for hook in hooks]
 
-    def encrypted(self, folder: Path) -> list[str]:
+    def prepare_encryption(self, directory: Path) -> list[str]:
         return [f"-encrypt={base64.b64encode(bytes(32)).decode()}"]
 
-    def facts(self, observer: str, lines: Iterable[bytes]) -> Iterator[Fact]:
+    def parse_log(self, observer: str, lines: Iterable[bytes]) -> Iterator[Observation]:
         now = time.time()  # its log has only whole seconds
         for line in lines:
-            if found := _SERF_TOLD.search(line):
+            if found := _SERF_EVENT.search(line):
                 event, member, suspect = (part and part.decode() for part in found.groups())
-                yield Fact(now, observer, member or suspect, _SERF_SAYS[event] if event else "suspect")
+                yield Observation(
+                    now, observer, member or suspect, _SERF_STATUSES[event] if event else "suspect"
+                )

@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 from gossip.util import doc_tables
 from tests.support.hosts import scenarios as stories
-from tests.support.hosts.network import network, why_not
-from tests.support.hosts.scenarios import Figure, Story
-from tests.support.hosts.systems import Gossipd, Serf, System
+from tests.support.hosts.network import create_network, find_skip_reason
+from tests.support.hosts.scenarios import HostScenario, Measurement
+from tests.support.hosts.systems import Gossipd, MembershipSystem, Serf
 
 
 class Row(NamedTuple):
@@ -26,33 +26,33 @@ class Row(NamedTuple):
 
     name: str
     what: str
-    story: Story
+    story: HostScenario
     args: Sequence[float] = ()
     for_serf: bool = True
     hosts: int = 0  # if not as many as the others have
 
 
 ROWS = (
-    Row("start", "{} nodes start within 50 s", stories.many_start, (50,), hosts=200),
-    Row("partition", "half of {} hosts is cut off for 4 min", stories.half_is_cut_off, (240,)),
-    Row("port", "a newcomer's port is opened late", stories.a_port_is_opened_late, (10,), for_serf=False),
-    Row("clock", "a newcomer's clock was 1 h ahead", stories.a_clock_is_wrong, (10,), for_serf=False),
-    Row("site", "a second site 200 ms away, encrypted", stories.a_site_is_far, (60,)),
-    Row("link", "one link between two hosts is cut", stories.one_link_is_cut, (30,), for_serf=False),
-    Row("freeze", "a process freezes", stories.a_process_freezes, (10,)),
-    Row("offline", "a machine is offline for 60 s", stories.a_machine_is_offline, (60,)),
-    Row("loss", "20 % of packets lost both ways at one host", stories.a_host_loses_packets, (120,)),
-    Row("busy", "one machine answers late", stories.a_machine_is_busy, (120,)),
-    Row("weak", "80 % of what two hosts send is lost", stories.two_hardly_get_through, (120,)),
-    Row("deaf", "two hosts are deaf every other 20 s", stories.two_are_deaf_again_and_again, (3, 20)),
+    Row("start", "{} nodes start within 50 s", stories.mass_start, (50,), hosts=200),
+    Row("partition", "half of {} hosts is cut off for 4 min", stories.half_partitioned, (240,)),
+    Row("port", "a newcomer's port is opened late", stories.port_opened_late, (10,), for_serf=False),
+    Row("clock", "a newcomer's clock was 1 h ahead", stories.skewed_clock, (10,), for_serf=False),
+    Row("site", "a second site 200 ms away, encrypted", stories.distant_site, (60,)),
+    Row("link", "one link between two hosts is cut", stories.one_broken_link, (30,), for_serf=False),
+    Row("freeze", "a process freezes", stories.frozen_process, (10,)),
+    Row("offline", "a machine is offline for 60 s", stories.offline_host, (60,)),
+    Row("loss", "20 % of packets lost both ways at one host", stories.lossy_host, (120,)),
+    Row("busy", "one machine answers late", stories.overloaded_host, (120,)),
+    Row("weak", "80 % of what two hosts send is lost", stories.two_barely_reachable, (120,)),
+    Row("deaf", "two hosts are deaf every other 20 s", stories.two_flapping, (3, 20)),
 )
 
 
-def measure(row: Row, hosts: int, system: System) -> Sequence[Figure]:
+def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurement]:
     """Tell a story with so many hosts."""
     print(f"hosts: {system.name}: {row.what.format(hosts)} ...", file=sys.stderr, flush=True)
     try:
-        with network(system) as lan:
+        with create_network(system) as lan:
             figures = row.story(lan, hosts, *row.args)
     except AssertionError as error:  # the story can't go on, and the next one can
         print(f"hosts: {str(error)[:2000]}", file=sys.stderr)
@@ -62,18 +62,18 @@ def measure(row: Row, hosts: int, system: System) -> Sequence[Figure]:
     return figures
 
 
-def lines(what: str, ours: Sequence[Figure], theirs: Sequence[Figure]) -> list[str]:
+def format_rows(what: str, ours: Sequence[Measurement], theirs: Sequence[Measurement]) -> list[str]:
     """Return a story's lines of the table, one for each figure that is bounded."""
     other = {figure.what: figure.text() for figure in theirs}
     found = []
-    for figure in ours or [Figure("could not be measured", inf, most=0)]:
-        if figure.most < inf:
-            value = figure.text() if figure.value <= figure.most else f"**{figure.text()}**"
+    for figure in ours or [Measurement("could not be measured", inf, limit=0)]:
+        if figure.limit < inf:
+            value = figure.text() if figure.value <= figure.limit else f"**{figure.text()}**"
             start = "…" if found else f"{what}:"
             cells = (
                 f"{start} {figure.what}",
                 value,
-                f"{figure.most:g}{figure.unit}",
+                f"{figure.limit:g}{figure.unit}",
                 other.get(figure.what, "-"),
             )
             found.append(f"| {' | '.join(cells)} |")
@@ -89,11 +89,11 @@ def main(argv: Sequence[str]) -> int:
         "--only", nargs="+", choices=names, default=names, metavar="ROW", help=", ".join(names)
     )
     parser.add_argument("--no-serf", action="store_true", help="leave Serf out")
-    doc_tables.add_write(parser, "hosts")
+    doc_tables.add_write_option(parser, "hosts")
     args = parser.parse_args(argv)
     if args.hosts is not None and not 4 <= args.hosts <= 250:
         parser.error("--hosts is 4 to 250")
-    if reason := why_not():
+    if reason := find_skip_reason():
         print(f"hosts: {reason}", file=sys.stderr)
         return 1
     serf = Serf() if shutil.which("serf") and not args.no_serf else None
@@ -104,10 +104,10 @@ def main(argv: Sequence[str]) -> int:
             hosts = args.hosts or row.hosts or 40
             ours = measure(row, hosts, Gossipd())
             theirs = measure(row, hosts, serf) if serf and row.for_serf else ()
-            table += lines(row.what.format(hosts), ours, theirs)
-    text = "\n".join([doc_tables.machine(monotonic() - began), "", *table])
+            table += format_rows(row.what.format(hosts), ours, theirs)
+    text = "\n".join([doc_tables.describe_host(monotonic() - began), "", *table])
     print(text)
-    doc_tables.write(args.write, "hosts", text)
+    doc_tables.write_table(args.write, "hosts", text)
     return 0
 
 

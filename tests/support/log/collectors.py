@@ -19,13 +19,13 @@ from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LogSettings, Settings
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.logger import EventLog
-from gossip.log.router import Outlet, open_outlet
+from gossip.log.router import LogRouter, open_log_router
 from tests.support.peers import until
 from tests.support.processes import ROOT, free_ports
 
 RSYSLOGD = shutil.which("rsyslogd") or shutil.which("rsyslogd", path="/usr/sbin:/sbin")
 SAMPLES = ROOT / "config" / "collectors"
-QUICK = LogSettings(
+FAST_LOG_SETTINGS = LogSettings(
     batch_wait_s=0.01, retry_base_s=0.01, retry_max_s=0.05, ship_timeout_s=60.0, buffer_max_events=100_000
 )
 Numbers = list[int]
@@ -33,60 +33,60 @@ Numbers = list[int]
 
 def with_sinks(*sinks: str, **log: Any) -> Settings:
     """Return settings with these sinks."""
-    return Settings(log=replace(QUICK, sinks=sinks, **log))
+    return Settings(log=replace(FAST_LOG_SETTINGS, sinks=sinks, **log))
 
 
-class Shipping:
+class ShippingLog:
     """A log that numbers what it says, and its outlet."""
 
-    def __init__(self, folder: Path, *sinks: str, **log: Any) -> None:
-        settings = with_sinks(*sinks, spool_dir=str(folder), **log)
-        outlet = open_outlet(settings, no_shell=True, at_terminal=False, above_prompt=None)
+    def __init__(self, directory: Path, *sinks: str, **log: Any) -> None:
+        settings = with_sinks(*sinks, spool_dir=str(directory), **log)
+        outlet = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
         assert outlet is not None
-        self.outlet: Outlet = outlet
+        self.router: LogRouter = outlet
         self.log = EventLog(outlet, "debug").bind("n")
-        self.told: list[tuple[str, dict[str, object]]] = []
+        self.reports: list[tuple[str, dict[str, object]]] = []
         self.crashes: list[object] = []
-        self.said = 0
-        self.outlet.ship(self._tell, self.crashes.append)
+        self.emitted = 0
+        self.router.start_shipping(self._record_report, self.crashes.append)
 
-    def say(self, count: int, text: str = "") -> None:
+    def emit_numbered(self, count: int, text: str = "") -> None:
         """Log so many events, each with the next number as a value."""
         for _ in range(count):
-            self.log.emit(SettingChanged("number", text, self.said))
-            self.said += 1
-            if self.said % 500 == 0:
+            self.log.emit(SettingChanged("number", text, self.emitted))
+            self.emitted += 1
+            if self.emitted % 500 == 0:
                 gevent.sleep(0)
 
-    def of(self, name: str) -> list[dict[str, object]]:
+    def reports_named(self, name: str) -> list[dict[str, object]]:
         """Return what was told under a name."""
-        return [fields for told, fields in self.told if told == name]
+        return [fields for told, fields in self.reports if told == name]
 
-    def _tell(self, event: Event) -> None:
+    def _record_report(self, event: Event) -> None:
         kind = next(kind for kind in CATALOGUE.values() if kind.event is type(event))
         names = zip(event.__struct_encode_fields__, event.__struct_fields__, strict=True)
-        self.told.append((kind.name, {name: getattr(event, attribute) for name, attribute in names}))
+        self.reports.append((kind.name, {name: getattr(event, attribute) for name, attribute in names}))
 
 
-Ship = Callable[..., Shipping]
+ShippingLogFactory = Callable[..., ShippingLog]
 
 
 @contextmanager
-def shipping() -> Iterator[Ship]:
+def shipping_logs() -> Iterator[ShippingLogFactory]:
     """Give what opens such logs; close them at the end, and fail when a shipper died."""
-    opened: list[Shipping] = []
+    opened: list[ShippingLog] = []
 
-    def start(folder: Path, *sinks: str, **log: Any) -> Shipping:
-        opened.append(Shipping(folder, *sinks, **log))
+    def start(folder: Path, *sinks: str, **log: Any) -> ShippingLog:
+        opened.append(ShippingLog(folder, *sinks, **log))
         return opened[-1]
 
     yield start
     for one in opened:
-        one.outlet.close(0.2)
+        one.router.close(0.2)
     assert not [crash for one in opened for crash in one.crashes]
 
 
-def numbers(lines: list[bytes]) -> Numbers:
+def event_numbers(lines: list[bytes]) -> Numbers:
     """Return the numbers of the events among whole lines of JSON, in order; fail for a torn line."""
     events = [json.loads(line) for line in lines]
     return [event["value"] for event in events if event["event"] == "setting_changed"]
@@ -95,14 +95,14 @@ def numbers(lines: list[bytes]) -> Numbers:
 class Rsyslogd:
     """A real one in the foreground, configured by the shipped sample."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         if RSYSLOGD is None:
             pytest.skip("rsyslogd is not installed; on Debian: apt-get install rsyslog")
         (self.port,) = free_ports(1)
-        self.out = folder / "events.jsonl"
-        self._conf, self._pid_file = folder / "rsyslog.conf", folder / "rsyslogd.pid"
+        self.out = directory / "events.jsonl"
+        self._conf, self._pid_file = directory / "rsyslog.conf", directory / "rsyslogd.pid"
         sample = (SAMPLES / "rsyslog.conf").read_text("utf-8")
-        own = {"/var/spool/rsyslog": folder, "/var/log/gossipd": folder, "6514": self.port}
+        own = {"/var/spool/rsyslog": directory, "/var/log/gossipd": directory, "6514": self.port}
         for text, value in own.items():
             assert text in sample
             sample = sample.replace(text, str(value))
@@ -116,7 +116,7 @@ class Rsyslogd:
             [RSYSLOGD, "-n", "-f", str(self._conf), "-i", str(self._pid_file)], stderr=subprocess.DEVNULL
         )
 
-    def end(self, number: signal.Signals = signal.SIGKILL) -> None:
+    def stop(self, number: signal.Signals = signal.SIGKILL) -> None:
         if self._popen is not None:
             self._popen.send_signal(number)
             self._popen.wait(60)
@@ -139,7 +139,7 @@ _TEXTS = ("plain", 'Größe 💥 "%s"\r\n\t\\', "2026-12-17", "12.5", "true", ""
 _TAGS = ({"app": "web", "größe [m]": "ü"}, {"app.kubernetes.io/name": "web-1"}, {"1": "a b"}, {})
 
 
-def every_event() -> list[dict[str, Any]]:
+def sample_events() -> list[dict[str, Any]]:
     """Return several of each event in the schema, so that its fields have all kinds of values."""
     schema = json.loads((ROOT / "config" / "events.schema.json").read_text("utf-8"))["$defs"]
     kinds = [shape for shape in schema.values() if "event" in shape.get("properties", {})]
@@ -185,9 +185,9 @@ def as_lines(events: Iterable[Mapping[str, Any]]) -> list[bytes]:
     return [json.dumps(event, separators=(",", ":")).encode("ascii") + b"\n" for event in events]
 
 
-def send_all(one: Shipping, events: Collection[Mapping[str, Any]]) -> None:
+def send_all(one: ShippingLog, events: Collection[Mapping[str, Any]]) -> None:
     """Ship these events as they are, and wait until the collector has them."""
     for line in as_lines(events):
-        one.outlet.write(line)
-    until(lambda: one.outlet.shippers()[0].sent == len(events), "all sent")
-    assert one.of("event_refused") == []
+        one.router.write(line)
+    until(lambda: one.router.shipper_views()[0].sent == len(events), "all sent")
+    assert one.reports_named("event_refused") == []

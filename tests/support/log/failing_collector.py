@@ -19,7 +19,7 @@ from tests.support.processes import HOST, free_ports
 FAULTS = ("500", "429", "reset", "half", "silent", "rubbish", "closed")
 
 
-class Collector:
+class FailingCollector:
     """Fails once for each of `faults`, in this order, then takes everything but what holds `poison`."""
 
     def __init__(
@@ -29,7 +29,7 @@ class Collector:
         self.poison = poison
         self.max_lines = max_lines
         self.event_s = event_s  # what it takes to store one
-        self.taken: list[dict[str, Any]] = []
+        self.accepted: list[dict[str, Any]] = []
         self.seen: list[dict[str, Any]] = []  # of batches that were not taken, too
         self.headers: list[dict[str, str]] = []
         self.answers: Counter[int] = Counter()
@@ -55,12 +55,12 @@ class Collector:
             self._server.server_close()
 
     def numbers(self) -> list[int]:
-        return [event["value"] for event in self.taken if event["event"] == "setting_changed"]
+        return [event["value"] for event in self.accepted if event["event"] == "setting_changed"]
 
 
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    owner: Collector
+    owner: FailingCollector
 
     def do_POST(self) -> None:
         owner, length = self.owner, int(self.headers["Content-Length"])
@@ -75,7 +75,7 @@ class _Handler(BaseHTTPRequestHandler):
         owner.headers.append(dict(self.headers) | {"path": self.path})
         owner.seen += events
         if fault in ("half", "closed"):  # it may have kept some, but does not say so
-            owner.taken += events[: len(events) // 2] if fault == "half" else []
+            owner.accepted += events[: len(events) // 2] if fault == "half" else []
             self.close_connection = True
         elif fault == "silent":
             owner.ended.wait(20)
@@ -91,7 +91,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._answer(413)
         else:
             time.sleep(owner.event_s * len(events))
-            owner.taken += events
+            owner.accepted += events
             with suppress(OSError):  # the node has given up
                 self._answer(204)
 
@@ -116,9 +116,9 @@ class _Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def collecting(*faults: str, **settings: Any) -> Iterator[Collector]:
+def running_collector(*faults: str, **settings: Any) -> Iterator[FailingCollector]:
     """Run a collector, already started."""
-    collector = Collector(*faults, **settings)
+    collector = FailingCollector(*faults, **settings)
     collector.start()
     yield collector
     collector.stop()

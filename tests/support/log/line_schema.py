@@ -31,7 +31,7 @@ def _validator(name: str) -> Draft202012Validator:
     return Draft202012Validator({"$defs": _definitions(), "$ref": f"#/$defs/{name}"})
 
 
-def problem_of(line: bytes) -> str | None:
+def schema_violation(line: bytes) -> str | None:
     """Return what the schema says against a line, or None."""
     shape = line.translate(_ONE_DIGIT)
     if shape in _checked:
@@ -52,7 +52,7 @@ def check_all_rendered() -> None:
 
     def render_and_check(logger: object, level: str, event_dict: Any) -> bytes:
         line = render(logger, level, event_dict)
-        problem = problem_of(line)
+        problem = schema_violation(line)
         if problem is not None:
             _problems.append(problem)
         return line

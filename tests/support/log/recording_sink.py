@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 
 
-class Lines:
+class RecordingSink:
     """Keeps lines in place of a writer."""
 
     def __init__(self) -> None:

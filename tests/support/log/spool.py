@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from gossip.log.ship.spool import Point, Spool
+from gossip.log.ship.spool import Spool, SpoolPosition
 
 MIB = 1_048_576
 LINE = b"%062d\n"
-BEGIN = Point(0, 0)
+BEGIN = SpoolPosition(0, 0)
 
 
 def never() -> bool:
     return False
 
 
-def lines(start: int, stop: int) -> list[bytes]:
+def numbered_lines(start: int, stop: int) -> list[bytes]:
     return [LINE % number for number in range(start, stop)]
 
 
-def read_all(spool: Spool, at: Point = BEGIN) -> list[int]:
+def read_all(spool: Spool, at: SpoolPosition = BEGIN) -> list[int]:
     """Read to the end, a little at a time."""
     found: list[int] = []
     while True:

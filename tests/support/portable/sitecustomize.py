@@ -15,7 +15,7 @@ import sys
 import termios
 import time
 
-LINUX_ALONE = {
+LINUX_ONLY = {
     _socket: (
         *("AF_NETLINK", "AF_PACKET", "AF_VSOCK", "IP_BIND_ADDRESS_NO_PORT", "SOCK_CLOEXEC", "SOCK_NONBLOCK"),
         *("SO_DOMAIN", "SO_PEERCRED", "SO_PROTOCOL", "TCP_CORK", "TCP_DEFER_ACCEPT", "TCP_INFO"),
@@ -120,7 +120,7 @@ def without_proc(function):
     return found
 
 
-for module, names in LINUX_ALONE.items():
+for module, names in LINUX_ONLY.items():
     for name in names:
         if hasattr(module, name):
             delattr(module, name)

@@ -116,7 +116,7 @@ class Terminal:
         self.wait(lambda: any(re.fullmatch(pattern, line) for line in self.seen))
         return next(m for line in self.seen if (m := re.fullmatch(pattern, line)))
 
-    def is_owners_turn(self) -> bool:
+    def is_child_in_foreground(self) -> bool:
         """Tell whether what is typed goes to the first program, and not to one that it started."""
         return os.tcgetpgrp(self._fd) == self.child.pid
 
@@ -132,13 +132,13 @@ class Terminal:
         self.wait(lambda: not self.read())  # its last words
         return self.child.wait()
 
-    def hold_answers(self) -> list[str]:
+    def hold_cursor_reports(self) -> list[str]:
         """Answer nothing from now on, and return the list that gets the answers."""
         held: list[str] = []
         self._screen.answer = held.append
         return held
 
-    def vanish(self) -> int:
+    def hang_up_and_wait(self) -> int:
         """Close the terminal, as the end of its window does, and return how the process ended."""
         self._hang_up()
         return self.child.wait(DEADLINE_S)

@@ -7,7 +7,7 @@ import signal
 import sys
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).parents[1])]
+sys.path[:0] = [str(Path(__file__).parents[3])]
 
 import gossipd
 
@@ -15,13 +15,13 @@ gossipd.patch()
 
 import gevent
 
-from gossip.api import Console
-from gossip.commands.registry import REGISTRY, Result, command
+from gossip.api import NodeApi
+from gossip.commands.registry import REGISTRY, CommandResult, command
 from gossip.core.events import StateChanged
 from gossip.core.wire.address import Address
 from gossip.shell.local import LocalShell
 from gossip.shell.prompt import Prompt
-from tests.support.fake_node import FakeConsole
+from tests.support.fake_node import FakeNodeApi
 
 BURST = 40
 CHANGED = Address("128.84.213.43", 9876)
@@ -29,35 +29,35 @@ TICKS = 30
 
 
 @command("tick", "let another greenlet run many times beside the prompt, and tell of it")
-def _tick(console: Console, args: list[str]) -> Result:
+def _tick(console: NodeApi, args: list[str]) -> CommandResult:
     def tick() -> None:
         for _ in range(TICKS):
             gevent.sleep(0.01)
         console.on_join(CHANGED)
 
     gevent.spawn(tick)
-    return Result(("ticking",))
+    return CommandResult(("ticking",))
 
 
 @command("block-me", "wait for long, as a join of a silent node does")
-def _wait(console: Console, args: list[str]) -> Result:
+def _wait(console: NodeApi, args: list[str]) -> CommandResult:
     print("waiting", flush=True)
     gevent.sleep(600)
-    return Result(("waited",))
+    return CommandResult(("waited",))
 
 
 @command("break-watch", "have a bug in what watch shows")
-def _break(console: Console, args: list[str]) -> Result:
+def _break(console: NodeApi, args: list[str]) -> CommandResult:
     console.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
-    return Result(("broken",))
+    return CommandResult(("broken",))
 
 
 def _main() -> int:
-    console = FakeConsole()
+    console = FakeNodeApi()
     prompt = Prompt(LocalShell(console), history_file=sys.argv[1])
-    console.on_join = lambda address: prompt.tell(f"{address} --> 7")
+    console.on_join = lambda address: prompt.notify(f"{address} --> 7")
     gevent.spawn(gevent.sleep, 3600)  # a node always waits for its next round
-    gevent.signal_handler(signal.SIGUSR1, _happen, prompt, console)
+    gevent.signal_handler(signal.SIGUSR1, _emit_state_change, prompt, console)
     gevent.signal_handler(signal.SIGUSR2, _burst, prompt)
     gevent.signal_handler(signal.SIGTERM, prompt.close)
     prompt.run([f"the fake node; {len(REGISTRY)} commands"])
@@ -65,15 +65,15 @@ def _main() -> int:
     return 0
 
 
-def _happen(prompt: Prompt, console: FakeConsole) -> None:
+def _emit_state_change(prompt: Prompt, console: FakeNodeApi) -> None:
     """Let a state change, which is news, and an event for those who trace."""
-    prompt.tell(f"{CHANGED} --> 7")
+    prompt.notify(f"{CHANGED} --> 7")
     console.emit(StateChanged(CHANGED, 1, 7, 1_630_281_124, "first-hand"))
 
 
 def _burst(prompt: Prompt) -> None:
     for number in range(BURST):
-        prompt.tell(f"news {number}")
+        prompt.notify(f"news {number}")
         gevent.sleep(0.02)
 
 

@@ -9,14 +9,14 @@ from pathlib import Path
 
 from tests.support.terminal import emulator
 
-HOST = Path(__file__).with_name("prompt_host.py")
+HOST_SCRIPT = Path(__file__).with_name("prompt_host.py")
 
 
-class Terminal(emulator.Terminal):
+class PromptTerminal(emulator.Terminal):
     """A prompt that waits for its first line."""
 
     def __init__(self, history: Path, **variables: str) -> None:
-        command = [sys.executable, str(HOST), str(history)]
+        command = [sys.executable, str(HOST_SCRIPT), str(history)]
         super().__init__(history.parent, command, rows=60, columns=90, **variables)
         self.wait_prompt("")
 

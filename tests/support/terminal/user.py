@@ -12,7 +12,7 @@ from tests.support.terminal.emulator import PROMPT, Terminal
 ENTER, CTRL_L = "\r", "\x0c"
 
 
-class User:
+class TerminalUser:
     """One who sits at a terminal, and checks in the node's log that it did what its screen says."""
 
     def __init__(self, screen: Terminal, own: str, log: Path) -> None:
@@ -23,7 +23,7 @@ class User:
         found = [json.loads(line) for line in lines if f'"event":"{name}"' in line]
         return [event for event in found if fields.items() <= event.items()]
 
-    def node_did(self, name: str, count: int = 1, **fields: object) -> None:
+    def wait_for_event(self, name: str, count: int = 1, **fields: object) -> None:
         wait_until(
             lambda: len(self.events(name, **fields)) >= count,
             lambda: f"{count} of {name} {fields}:\n{self._log.read_text()[-2000:]}",
@@ -49,5 +49,5 @@ class User:
         self.screen.wait(lambda: self.screen.prompt() == "")
         return found
 
-    def shows(self, row: int, pattern: str) -> None:
+    def wait_for_row(self, row: int, pattern: str) -> None:
         self.screen.wait(lambda: re.search(pattern, self.screen.row(row)) is not None)

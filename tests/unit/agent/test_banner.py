@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.agent.banner import open_to
+from gossip.agent.banner import describe_exposure
 from gossip.config.loader import load_settings
 
 
@@ -25,4 +25,4 @@ from gossip.config.loader import load_settings
     ],
 )
 def test_it_says_in_words_what_others_can_reach(sets: list[str], said: str) -> None:
-    assert open_to(load_settings(sets=sets)) == said
+    assert describe_exposure(load_settings(sets=sets)) == said

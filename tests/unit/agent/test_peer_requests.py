@@ -9,7 +9,7 @@ import pytest
 from gevent import Greenlet
 from gevent.event import Event as Flag
 
-from gossip.agent.peer_requests import Outgoing
+from gossip.agent.peer_requests import PeerRequests
 from gossip.core.wire.address import Address
 
 PEER, OTHER = Address("10.0.0.2", 7000), Address("10.0.0.3", 7000)
@@ -21,11 +21,11 @@ def crashed() -> list[Greenlet]:
 
 
 @pytest.fixture
-def calls(crashed: list[Greenlet]) -> Outgoing:
-    return Outgoing(crashed.append)
+def calls(crashed: list[Greenlet]) -> PeerRequests:
+    return PeerRequests(crashed.append)
 
 
-def test_a_call_waits_for_those_before_it_to_the_same_peer_only(calls: Outgoing) -> None:
+def test_a_call_waits_for_those_before_it_to_the_same_peer_only(calls: PeerRequests) -> None:
     ends, begun = [Flag() for _ in range(4)], []
 
     def call(number: int) -> int:
@@ -36,21 +36,25 @@ def test_a_call_waits_for_those_before_it_to_the_same_peer_only(calls: Outgoing)
     made = [calls.start(PEER, partial(call, number)) for number in range(3)]
     elsewhere = calls.start(OTHER, partial(call, 3))
     gevent.idle()
-    assert begun == [0, 3] and calls.get(PEER) is made[2]
+    assert begun == [0, 3] and calls.latest(PEER) is made[2]
     for number in range(4):
         ends[number].set()
     assert [one.get(timeout=60) for one in (*made, elsewhere)] == [0, 1, 2, 3]
     assert begun == [0, 3, 1, 2]
-    assert calls.get(PEER) is calls.get(OTHER) is None
+    assert calls.latest(PEER) is calls.latest(OTHER) is None
 
 
-def test_a_call_with_a_bug_is_told_of_and_holds_up_no_other(calls: Outgoing, crashed: list[Greenlet]) -> None:
+def test_a_call_with_a_bug_is_told_of_and_holds_up_no_other(
+    calls: PeerRequests, crashed: list[Greenlet]
+) -> None:
     calls.start(PEER, lambda: {}["bug"])
     assert calls.start(PEER, lambda: "answer").get(timeout=60) == "answer"
     assert [type(one.exception) for one in crashed] == [KeyError]
 
 
-def test_at_the_end_calls_get_some_time_and_then_are_ended(calls: Outgoing, crashed: list[Greenlet]) -> None:
+def test_at_the_end_calls_get_some_time_and_then_are_ended(
+    calls: PeerRequests, crashed: list[Greenlet]
+) -> None:
     soon, never = calls.start(PEER, lambda: gevent.sleep(0.01)), calls.start(OTHER, Flag().wait)
     calls.finish(0.5)
     assert soon.successful() and soon.value is None

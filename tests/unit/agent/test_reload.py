@@ -9,13 +9,13 @@ import gevent
 import pytest
 from gevent.event import Event
 
-from gossip.agent.reload import Tuning
+from gossip.agent.reload import ConfigReloader
 from gossip.config.loader import SETTINGS, with_values
-from gossip.core.redaction import setting_text
-from gossip.core.settings import Difference, Settings
+from gossip.core.redaction import format_setting
+from gossip.core.settings import SettingDifference, Settings
 from tests.support.config_helpers import KEYS
-from tests.support.fake_node import FakeConsole
-from tests.support.live_settings import LIVE, NEEDS_RESTART, with_other
+from tests.support.fake_node import FakeNodeApi
+from tests.support.live_settings import LIVE, NEEDS_RESTART, with_other_value
 
 
 def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
@@ -27,12 +27,14 @@ def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
 # How: `change` and `reload` of Tuning.
 
 
-def tuned_by(console: FakeConsole, settings: Settings, reread: Any = None) -> Tuning:
-    return Tuning(settings, reread, console.used.append, console.status, console.tuning._log)
+def tuned_by(console: FakeNodeApi, settings: Settings, reread: Any = None) -> ConfigReloader:
+    return ConfigReloader(
+        settings, reread, console.applied_settings.append, console.status, console.config._log
+    )
 
 
-def lying_by(strategy: str | None) -> FakeConsole:
-    console = FakeConsole()
+def lying_by(strategy: str | None) -> FakeNodeApi:
+    console = FakeNodeApi()
     console.strategy = strategy
     return console
 
@@ -42,8 +44,8 @@ def test_a_reload_takes_other_secrets_but_neither_the_first_nor_none() -> None:
         running, wanted = (
             with_values(Settings(), [("tls.secret", it), ("tls.cert", cert)]) for it in (before, after)
         )
-        tuned = tuned_by(FakeConsole(), running, lambda: wanted).reload()
-        return len(tuned.changed), len(tuned.waiting)
+        tuned = tuned_by(FakeNodeApi(), running, lambda: wanted).reload()
+        return len(tuned.changed), len(tuned.needs_restart)
 
     assert told(("old",), ("new", "old")) == told((), ("new",), "cert.pem") == (1, 0)
     assert told((), ("new",)) == told(("new",), ()) == (0, 1)
@@ -51,22 +53,24 @@ def test_a_reload_takes_other_secrets_but_neither_the_first_nor_none() -> None:
 
 @pytest.mark.parametrize("key", KEYS)
 def test_what_is_shown_of_a_setting_can_be_typed(key: str) -> None:
-    for settings in (Settings(), with_other(Settings(), key) if key in LIVE else Settings()):
-        console = FakeConsole()
+    for settings in (Settings(), with_other_value(Settings(), key) if key in LIVE else Settings()):
+        console = FakeNodeApi()
         tuning = tuned_by(console, settings)
-        done = tuning.change(f"{key}={setting_text(attrgetter(key)(settings))}")
-        assert done.changed == () and console.used == []
+        done = tuning.change(f"{key}={format_setting(attrgetter(key)(settings))}")
+        assert done.changed == () and console.applied_settings == []
         assert (done.problem != "") == (key in NEEDS_RESTART)
 
 
 def test_followers_are_told_in_turn_and_only_of_what_is_new() -> None:
-    console, told = FakeConsole(), list[Settings]()
-    console.tuning.follow(told.append)
-    assert console.tuning.change("streams.dialled=4").changed == ()
+    console, told = FakeNodeApi(), list[Settings]()
+    console.config.subscribe(told.append)
+    assert console.config.change("streams.dialled=4").changed == ()
     assert told == []
-    assert console.tuning.change(" streams.dialled = 3 ").changed == (Difference("streams.dialled", 4, 3),)
-    assert told == console.used == [console.tuning.now]
-    assert console.tuning.now.streams.dialled == 3
+    assert console.config.change(" streams.dialled = 3 ").changed == (
+        SettingDifference("streams.dialled", 4, 3),
+    )
+    assert told == console.applied_settings == [console.config.current]
+    assert console.config.current.streams.dialled == 3
 
 
 @pytest.mark.parametrize(
@@ -95,10 +99,10 @@ def test_followers_are_told_in_turn_and_only_of_what_is_new() -> None:
     ],
 )
 def test_what_cannot_be_changes_nothing(text: str, problem: str, is_misuse: bool) -> None:
-    console = FakeConsole()
-    done = console.tuning.change(text)
+    console = FakeNodeApi()
+    done = console.config.change(text)
     assert (done.problem, done.is_misuse, done.changed) == (problem, is_misuse, ())
-    assert console.tuning.now == Settings() and console.used == []
+    assert console.config.current == Settings() and console.applied_settings == []
 
 
 REMOTE = [("node.listen", "10.0.0.7:5001"), ("adversary.allow_remote", True)]
@@ -119,26 +123,29 @@ def test_what_permits_a_lie_cannot_go_while_the_node_lies() -> None:
 def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
     running = with_values(Settings(), [*REMOTE, ("adversary.on", True), ("adversary.strategy", "forge")])
     wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
-    tuning = tuned_by(FakeConsole(), running, lambda: wanted)
+    tuning = tuned_by(FakeNodeApi(), running, lambda: wanted)
     assert tuning.reload().problem.startswith("while this node lies (forge): expected a node.listen on loop")
-    assert tuning.now == running
+    assert tuning.current == running
 
 
 def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
     wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("streams.dialled", 5)])
-    console = FakeConsole()
+    console = FakeNodeApi()
     tuning = tuned_by(console, Settings(), lambda: wanted)
     tuning.change("pull.max_new_lines=99")
     done = tuning.reload()
-    assert done.changed == (Difference("pull.max_new_lines", 99, 256), Difference("streams.dialled", 4, 5))
-    assert done.waiting == (Difference("node.listen", "127.0.0.1:5001", "127.0.0.1:7"),)
-    assert tuning.now == with_values(Settings(), [("streams.dialled", 5)])
-    assert len(console.used) == 2
-    assert tuning.reload().changed == () and len(console.used) == 2
+    assert done.changed == (
+        SettingDifference("pull.max_new_lines", 99, 256),
+        SettingDifference("streams.dialled", 4, 5),
+    )
+    assert done.needs_restart == (SettingDifference("node.listen", "127.0.0.1:5001", "127.0.0.1:7"),)
+    assert tuning.current == with_values(Settings(), [("streams.dialled", 5)])
+    assert len(console.applied_settings) == 2
+    assert tuning.reload().changed == () and len(console.applied_settings) == 2
 
 
 def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
-    console, answered = FakeConsole(), Event()
+    console, answered = FakeNodeApi(), Event()
     dialled = iter((4, 3))
     tuning = tuned_by(
         console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
@@ -149,4 +156,4 @@ def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     gevent.sleep(0)
     answered.set()
     assert len(gevent.joinall(waiting)) == 3
-    assert [settings.streams.dialled for settings in console.used] == [3, 5]
+    assert [settings.streams.dialled for settings in console.applied_settings] == [3, 5]

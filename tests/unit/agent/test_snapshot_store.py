@@ -21,31 +21,31 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.agent.snapshot_store import DamagedFile, Store, StoreError
-from gossip.core.membership.local_node import ByHand, Identity
-from gossip.core.snapshot import KeptBlacklisted, KeptMember, Snapshot
+from gossip.agent.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
+from gossip.core.membership.local_node import Identity, ManualOverride
+from gossip.core.snapshot import PersistedMember, PersistedTombstone, Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import say
+from gossip.core.wire.record import sign_record
 from gossip.net.signatures import Ed25519
 from tests.support import fork_server
-from tests.support.peers import no_descriptor_left
+from tests.support.peers import no_descriptor_leak
 
 ADDRESS = Address("127.0.0.1", 5001)
 SIX = Address("::1", 5001)
 SECRET = bytes(range(32))
-SAID = say(SIX, 1_630_281_124_000, 7, "web \u00fc", {"role": "db"}, "prod", SECRET, Ed25519())
+SAID = sign_record(SIX, 1_630_281_124_000, 7, "web \u00fc", {"role": "db"}, "prod", SECRET, Ed25519())
 
 
 @pytest.fixture(autouse=True)
 def closes_its_files() -> Iterator[None]:
-    with no_descriptor_left():
+    with no_descriptor_leak():
         yield
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[Store]:
-    with_lock = Store(str(tmp_path), ADDRESS)
+def store(tmp_path: Path) -> Iterator[SnapshotStore]:
+    with_lock = SnapshotStore(str(tmp_path), ADDRESS)
     yield with_lock
     with_lock.close()
 
@@ -55,12 +55,12 @@ def snapshot(last: int, members: int = 2, address: Address = ADDRESS) -> Snapsho
         address,
         Identity(SECRET, last),
         tuple(
-            KeptMember(Entry(Address("10.0.0.1", 1 + i), 1_630_281_124 + i, i % 10), None, "join")
+            PersistedMember(Entry(Address("10.0.0.1", 1 + i), 1_630_281_124 + i, i % 10), None, "join")
             for i in range(members)
         ),
         (
-            KeptBlacklisted(SIX, "refused", 12.5, 99.25, 3, SAID.entry, SAID),
-            KeptBlacklisted(Address("10.0.0.9", 9), "blocked", 12.5, None, 0, None, None),
+            PersistedTombstone(SIX, "refused", 12.5, 99.25, 3, SAID.entry, SAID),
+            PersistedTombstone(Address("10.0.0.9", 9), "blocked", 12.5, None, 0, None, None),
         ),
     )
 
@@ -72,15 +72,15 @@ def files(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir() if path.suffix != ".lock"}
 
 
-def set_aside(store: Store, data: bytes) -> str:
+def set_aside(store: SnapshotStore, data: bytes) -> str:
     """Put `data` in the file's place and load: it must be moved, unchanged. Return the reason."""
     store.path.write_bytes(data)
-    with pytest.raises(DamagedFile) as damaged:
+    with pytest.raises(DamagedSnapshotError) as damaged:
         store.load()
-    assert damaged.value.aside.read_bytes() == data
+    assert damaged.value.moved_to.read_bytes() == data
     assert not store.path.exists()
     assert store.load() is None
-    damaged.value.aside.unlink()
+    damaged.value.moved_to.unlink()
     return str(damaged.value)
 
 
@@ -90,13 +90,13 @@ def set_aside(store: Store, data: bytes) -> str:
 @pytest.mark.parametrize("address", [ADDRESS, SIX])
 def test_what_was_saved_is_loaded_also_by_the_next_process(tmp_path: Path, address: Address) -> None:
     folder = tmp_path / "made" / "as needed"
-    store = Store(str(folder), address)
+    store = SnapshotStore(str(folder), address)
     assert store.load() is None
     for kept in (snapshot(1, 3, address), snapshot(0, 0, address), snapshot(2, 500, address)):
         store.save(kept)
         assert store.load() == kept
     store.close()
-    again = Store(str(folder), address)
+    again = SnapshotStore(str(folder), address)
     assert again.load() == kept
     assert list(files(folder)) == [store.path.name]
     again.close()
@@ -129,7 +129,7 @@ class HalfWritten:
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "No space left on device"), Crash()])
 @pytest.mark.parametrize("step", ["open", "write", "fsync", "replace", "open 2", "fsync 2"])
 def test_a_save_that_stops_at_any_step_leaves_a_file_that_loads(
-    store: Store, monkeypatch: pytest.MonkeyPatch, step: str, error: BaseException
+    store: SnapshotStore, monkeypatch: pytest.MonkeyPatch, step: str, error: BaseException
 ) -> None:
     store.save(OLD)
     name, _, nth = step.partition(" ")
@@ -175,7 +175,7 @@ def test_kill_9_in_the_midst_of_saves_leaves_the_last_that_was_finished_or_the_n
     program = tmp_path / "save.py"
     program.write_text(SAVE_FOR_EVER)
     for begin in range(0, 20_000, 1000):
-        store = Store(str(tmp_path), ADDRESS)
+        store = SnapshotStore(str(tmp_path), ADDRESS)
         store.save(snapshot(begin, members=300))
         store.close()
         with fork_server.start(
@@ -188,7 +188,7 @@ def test_kill_9_in_the_midst_of_saves_leaves_the_last_that_was_finished_or_the_n
             told += child.stdout.read()
         assert child.returncode == -signal.SIGKILL, "the child failed by itself"
         finished = int(told.split()[-1])
-        store = Store(str(tmp_path), ADDRESS)
+        store = SnapshotStore(str(tmp_path), ADDRESS)
         kept = store.load()
         assert kept is not None
         last = kept.identity.latest_ms
@@ -200,7 +200,7 @@ def test_kill_9_in_the_midst_of_saves_leaves_the_last_that_was_finished_or_the_n
 # Damage.
 
 
-def test_a_file_cut_at_any_length_is_set_aside(store: Store) -> None:
+def test_a_file_cut_at_any_length_is_set_aside(store: SnapshotStore) -> None:
     store.save(OLD)
     whole = store.path.read_bytes()
     for length in range(len(whole) - 1):
@@ -209,7 +209,7 @@ def test_a_file_cut_at_any_length_is_set_aside(store: Store) -> None:
     assert store.load() == OLD
 
 
-def test_a_file_with_any_byte_changed_is_set_aside(store: Store) -> None:
+def test_a_file_with_any_byte_changed_is_set_aside(store: SnapshotStore) -> None:
     store.save(OLD)
     whole = store.path.read_bytes()
     for at in range(len(whole)):
@@ -221,7 +221,7 @@ def test_a_file_with_any_byte_changed_is_set_aside(store: Store) -> None:
     st.binary(max_size=200) | st.recursive(st.none() | st.text(), st.lists).map(json.dumps).map(str.encode)
 )
 @settings(deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_a_file_of_something_else_is_set_aside(store: Store, data: bytes) -> None:
+def test_a_file_of_something_else_is_set_aside(store: SnapshotStore, data: bytes) -> None:
     assert set_aside(store, data)
 
 
@@ -230,7 +230,7 @@ def signed(body: bytes, **header: object) -> bytes:
     return json.dumps(head).encode() + b"\n" + body + b"\n"
 
 
-def body_of(store: Store, kept: Snapshot) -> bytes:
+def body_of(store: SnapshotStore, kept: Snapshot) -> bytes:
     store.save(kept)
     return store.path.read_bytes().split(b"\n")[1]
 
@@ -249,31 +249,31 @@ def body_of(store: Store, kept: Snapshot) -> bytes:
     ],
 )
 def test_a_whole_file_that_says_what_it_must_not_is_set_aside(
-    store: Store, kept: Snapshot, header: dict[str, object], change: tuple[bytes, bytes], reason: str
+    store: SnapshotStore, kept: Snapshot, header: dict[str, object], change: tuple[bytes, bytes], reason: str
 ) -> None:
     body = body_of(store, kept)
     assert set_aside(store, signed(body.replace(*change), **header))
     store.path.write_bytes(signed(body.replace(*change), **header))
-    with pytest.raises(DamagedFile, match=f"(?i){reason}"):
+    with pytest.raises(DamagedSnapshotError, match=f"(?i){reason}"):
         store.load()
 
 
-def test_a_file_from_before_anything_was_set_by_hand_is_loaded(store: Store) -> None:
-    by_hand = {"node.state": ByHand("7", "0"), "tags.role": ByHand("db", "")}
-    store.save(replace(OLD, identity=replace(OLD.identity, by_hand=by_hand)))
+def test_a_file_from_before_anything_was_set_by_hand_is_loaded(store: SnapshotStore) -> None:
+    by_hand = {"node.state": ManualOverride("7", "0"), "tags.role": ManualOverride("db", "")}
+    store.save(replace(OLD, identity=replace(OLD.identity, overrides=by_hand)))
     kept = store.load()
-    assert kept is not None and kept.identity.by_hand == by_hand
+    assert kept is not None and kept.identity.overrides == by_hand
     body = json.loads(body_of(store, OLD))
     del body["identity"]["by_hand"]
     store.path.write_bytes(signed(json.dumps(body).encode()))
     assert store.load() == OLD
 
 
-def test_damaged_files_do_not_overwrite_each_other(store: Store, tmp_path: Path) -> None:
+def test_damaged_files_do_not_overwrite_each_other(store: SnapshotStore, tmp_path: Path) -> None:
     (tmp_path / "127.0.0.1_5001.damaged-2").symlink_to("nowhere")
     for data in (b"first", b"second", b"third"):
         store.path.write_bytes(data)
-        with pytest.raises(DamagedFile):
+        with pytest.raises(DamagedSnapshotError):
             store.load()
         store.save(OLD)
     (tmp_path / "127.0.0.1_5001.damaged-2").unlink()
@@ -290,32 +290,32 @@ def test_a_folder_that_cannot_be_used_is_one_line(
 ) -> None:
     (tmp_path / "file").write_text("")
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(StoreError, match=r"node\.data_dir = .*cannot be used") as error:
-        Store(folder, ADDRESS)
+    with pytest.raises(SnapshotStoreError, match=r"node\.data_dir = .*cannot be used") as error:
+        SnapshotStore(folder, ADDRESS)
     assert "\n" not in str(error.value)
 
 
 def test_a_file_that_can_be_neither_read_nor_set_aside_is_one_line(
-    store: Store, monkeypatch: pytest.MonkeyPatch
+    store: SnapshotStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store.path.mkdir()
-    with pytest.raises(StoreError, match=r"^\S+json: cannot be read \(Is a directory\)$"):
+    with pytest.raises(SnapshotStoreError, match=r"^\S+json: cannot be read \(Is a directory\)$"):
         store.load()
     store.path.rmdir()
     store.path.write_bytes(b"damaged")
     monkeypatch.setattr(os, "replace", lambda *_: os.rmdir("/proc"))
-    with pytest.raises(StoreError, match=r"^\S+json: damaged, cannot be set aside \([^\n]+\)$"):
+    with pytest.raises(SnapshotStoreError, match=r"^\S+json: damaged, cannot be set aside \([^\n]+\)$"):
         store.load()
     assert store.path.read_bytes() == b"damaged"
 
 
 def test_nobody_else_can_lock_a_new_folder_or_its_lock_file(tmp_path: Path) -> None:
-    Store(str(tmp_path / "data"), ADDRESS).close()
+    SnapshotStore(str(tmp_path / "data"), ADDRESS).close()
     folder, (lock,) = tmp_path / "data", (tmp_path / "data").iterdir()
     assert [path.stat().st_mode & 0o777 for path in (folder, lock)] == [0o700, 0o600]
 
 
-def test_nobody_else_can_read_the_secret_key(store: Store) -> None:
+def test_nobody_else_can_read_the_secret_key(store: SnapshotStore) -> None:
     before = os.umask(0)
     try:
         store.save(OLD)
@@ -325,14 +325,14 @@ def test_nobody_else_can_read_the_secret_key(store: Store) -> None:
 
 
 def test_files_that_came_back_without_their_modes_are_private_again(tmp_path: Path) -> None:
-    store = Store(str(tmp_path), ADDRESS)
+    store = SnapshotStore(str(tmp_path), ADDRESS)
     store.save(OLD)
     store.close()
     left = store.path.with_suffix(".tmp")  # by a power cut
     left.touch()
     for path in tmp_path.iterdir():
         path.chmod(0o644)
-    with left.open("rb") as reading, closing(Store(str(tmp_path), ADDRESS)) as again:
+    with left.open("rb") as reading, closing(SnapshotStore(str(tmp_path), ADDRESS)) as again:
         assert store.path.stat().st_mode & 0o777 == 0o600
         assert store.path.with_suffix(".lock").stat().st_mode & 0o777 == 0o600
         again.save(OLD)
@@ -342,14 +342,14 @@ def test_files_that_came_back_without_their_modes_are_private_again(tmp_path: Pa
 
 
 def test_the_lock_is_one_per_folder_and_address_and_held_until_the_close(tmp_path: Path) -> None:
-    store = Store(str(tmp_path), ADDRESS)
-    with pytest.raises(StoreError, match=r"another process runs 127\.0\.0\.1:5001 on it; [^\n]+$"):
-        Store(str(tmp_path), ADDRESS)
-    Store(str(tmp_path), SIX).close()
-    Store(str(tmp_path / "other"), ADDRESS).close()
+    store = SnapshotStore(str(tmp_path), ADDRESS)
+    with pytest.raises(SnapshotStoreError, match=r"another process runs 127\.0\.0\.1:5001 on it; [^\n]+$"):
+        SnapshotStore(str(tmp_path), ADDRESS)
+    SnapshotStore(str(tmp_path), SIX).close()
+    SnapshotStore(str(tmp_path / "other"), ADDRESS).close()
     store.close()
-    again = Store(str(tmp_path), ADDRESS)
+    again = SnapshotStore(str(tmp_path), ADDRESS)
     store.close()  # its descriptor's number is the other's now
-    with pytest.raises(StoreError, match="another process"):
-        Store(str(tmp_path), ADDRESS)
+    with pytest.raises(SnapshotStoreError, match="another process"):
+        SnapshotStore(str(tmp_path), ADDRESS)
     again.close()

@@ -14,9 +14,9 @@ import pytest
 from gevent import Greenlet
 
 from gossip.agent import snapshot_store as keeper_module
-from gossip.agent.snapshot_store import Keeper
-from tests.support.daemons import Facts
-from tests.support.peers import PATIENCE_S, until
+from gossip.agent.snapshot_store import SnapshotWriter
+from tests.support.daemons import RecordingLog
+from tests.support.peers import WAIT_TIMEOUT_S, until
 
 FULL = OSError(errno.ENOSPC, "No space left on device")
 NEVER = 3600.0
@@ -42,7 +42,7 @@ class FakeStore:
         self.inside += 1
         self.most_inside = max(self.most_inside, self.inside)
         try:
-            assert self.gate.wait(PATIENCE_S)
+            assert self.gate.wait(WAIT_TIMEOUT_S)
             if self.error is not None:
                 raise self.error
             self.saved.append(snapshot)
@@ -58,21 +58,21 @@ class Kept:
 
     def __init__(self) -> None:
         self.store = FakeStore()
-        self.log = Facts()
+        self.log = RecordingLog()
         self.crashes: list[Greenlet] = []
         self.taken = 0
         calls: Any = (self._take, self.log, self.crashes.append)
-        self.keeper = Keeper(self.store, *calls)  # type: ignore[arg-type]
+        self.keeper = SnapshotWriter(self.store, *calls)  # type: ignore[arg-type]
 
     def _take(self) -> Any:
         self.taken += 1
         return self.taken
 
     def ask(self) -> None:
-        self.keeper.ask()
+        self.keeper.schedule_save()
 
     def told(self) -> list[tuple[str, object]]:
-        return [(name, fields.get("reason")) for name, fields in self.log.facts]
+        return [(name, fields.get("reason")) for name, fields in self.log.rendered]
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ def kept() -> Iterator[Kept]:
     yield one
     one.store.gate.set()
     one.store.error = None
-    one.keeper.close(PATIENCE_S)
+    one.keeper.close(WAIT_TIMEOUT_S)
 
 
 Times = Callable[[float, float], None]
@@ -92,7 +92,7 @@ def times(monkeypatch: pytest.MonkeyPatch) -> Times:
     """Set how soon after a change is saved, and how soon a failed save is tried again."""
 
     def set_times(after_s: float, retry_s: float) -> None:
-        monkeypatch.setattr(keeper_module, "_AFTER_S", after_s)
+        monkeypatch.setattr(keeper_module, "_SAVE_DELAY_S", after_s)
         monkeypatch.setattr(keeper_module, "_RETRY_S", retry_s)
 
     return set_times
@@ -117,7 +117,7 @@ def test_many_changes_at_once_are_one_save_and_so_are_those_before_the_close(
         kept.ask()
     gevent.sleep(0.05)
     assert (kept.store.saved, kept.taken) == ([1], 1)
-    kept.keeper.close(PATIENCE_S)
+    kept.keeper.close(WAIT_TIMEOUT_S)
     assert kept.store.saved == [1, 2]
 
 
@@ -138,7 +138,7 @@ def test_changes_without_end_are_saved_at_most_once_a_second_and_the_last_is_amo
 
 
 def test_the_shipped_times() -> None:
-    assert (keeper_module._AFTER_S, keeper_module._RETRY_S) == (1.0, 5.0)
+    assert (keeper_module._SAVE_DELAY_S, keeper_module._RETRY_S) == (1.0, 5.0)
 
 
 # A disk that fails.
@@ -189,9 +189,9 @@ def test_a_save_for_a_user_waits_for_no_timer_and_says_why_it_failed(kept: Kept,
     assert kept.store.saved == [1]
     kept.store.error = FULL
     why = f"{kept.store.path}: {FULL.strerror}"
-    assert (kept.keeper.save(), kept.keeper.problem) == (why, why)
+    assert (kept.keeper.save(), kept.keeper.last_error) == (why, why)
     kept.store.error = None
-    assert (kept.keeper.save(), kept.keeper.problem) == ("", "")
+    assert (kept.keeper.save(), kept.keeper.last_error) == ("", "")
 
 
 def test_users_who_change_something_during_a_save_share_the_next_one(kept: Kept, times: Times) -> None:
@@ -203,7 +203,7 @@ def test_users_who_change_something_during_a_save_share_the_next_one(kept: Kept,
     gevent.sleep(0.02)
     assert not any(user.ready() for user in users)
     kept.store.gate.set()
-    gevent.joinall(users, timeout=PATIENCE_S)
+    gevent.joinall(users, timeout=WAIT_TIMEOUT_S)
     assert ([user.value for user in users], kept.store.saved) == ([""] * 9, [1, 2])
 
 
@@ -230,8 +230,8 @@ def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(kept: Kep
 
 def test_the_close_saves_last_once_and_lets_go(kept: Kept) -> None:
     kept.ask()
-    kept.keeper.close(PATIENCE_S)
-    kept.keeper.close(PATIENCE_S)
+    kept.keeper.close(WAIT_TIMEOUT_S)
+    kept.keeper.close(WAIT_TIMEOUT_S)
     kept.ask()
     kept.ask()
     gevent.sleep(0.02)
@@ -249,11 +249,11 @@ def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
     kept.ask()
     until(lambda: kept.store.inside, "the slow save")
     kept.ask()
-    closing = gevent.spawn(kept.keeper.close, PATIENCE_S)
+    closing = gevent.spawn(kept.keeper.close, WAIT_TIMEOUT_S)
     gevent.sleep(0.02)
     assert kept.store.closed_after == []
     kept.store.gate.set()
-    closing.get(timeout=PATIENCE_S)
+    closing.get(timeout=WAIT_TIMEOUT_S)
     gevent.sleep(0.02)
     assert kept.store.saved == ([] if error else [1, 2])
     assert (kept.store.begun, len(kept.store.closed_after)) == (2, 1)
@@ -271,6 +271,6 @@ def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(kept: Ke
 
 def test_a_folder_that_is_abandoned_is_let_go_without_a_save(kept: Kept) -> None:
     kept.keeper.abandon()
-    kept.keeper.close(PATIENCE_S)
+    kept.keeper.close(WAIT_TIMEOUT_S)
     kept.ask()
     assert (kept.store.saved, kept.store.closed_after) == ([], [0])

@@ -16,18 +16,18 @@ import pytest
 from gevent import get_hub
 from gevent import socket as cooperative
 
-from gossip.alerts.delivery import MaybeDelivered, NotDelivered, send
-from gossip.alerts.formatting import Message
+from gossip.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
+from gossip.alerts.formatting import AlertMessage
 from gossip.cli.main import main
 from gossip.config.loader import load_settings
-from gossip.config.receivers import Recipient, read_recipient
-from gossip.core.redaction import setting_text
-from gossip.core.wire.record import marks_of
-from tests.support.alerts.scripted_http import ASKED, OK, Answering, servers_with_answers
+from gossip.config.receivers import ReceiverSpec, parse_receiver
+from gossip.core.redaction import format_setting
+from gossip.core.wire.record import fingerprint_receivers
+from tests.support.alerts.scripted_http import OK, REQUESTS, StartServer, scripted_servers
 from tests.support.config_helpers import error_of
 from tests.support.processes import free_ports
 
-TEXT = Message("web-1 is dead.", {"event": "lost", "alive": 2})
+TEXT = AlertMessage("web-1 is dead.", {"event": "lost", "alive": 2})
 KEY = "T0/B0/abcdEFGHijklMNOPqrstUVWX"
 URL = f"https://hooks.slack.com/services/{KEY}"
 
@@ -35,27 +35,30 @@ URL = f"https://hooks.slack.com/services/{KEY}"
 @pytest.mark.parametrize(
     ("text", "recipient"),
     [
-        (URL, Recipient("json", "https://hooks.slack.com/…", URL)),
-        ("https://ntfy.sh/topic", Recipient("ntfy", "https://ntfy.sh/…", "https://ntfy.sh/topic")),
-        ("https://ntfy.h/t", Recipient("ntfy", "https://ntfy.h/…", "https://ntfy.h/t")),
-        ("ntfy+http://h:80/t", Recipient("ntfy", "ntfy+http://h:80/…", "http://h:80/t")),
+        (URL, ReceiverSpec("json", "https://hooks.slack.com/…", URL)),
+        ("https://ntfy.sh/topic", ReceiverSpec("ntfy", "https://ntfy.sh/…", "https://ntfy.sh/topic")),
+        ("https://ntfy.h/t", ReceiverSpec("ntfy", "https://ntfy.h/…", "https://ntfy.h/t")),
+        ("ntfy+http://h:80/t", ReceiverSpec("ntfy", "ntfy+http://h:80/…", "http://h:80/t")),
         (
             "https://discord.com/api/webhooks/1/x",
-            Recipient("json", "https://discord.com/…", "https://discord.com/api/webhooks/1/x/slack"),
+            ReceiverSpec("json", "https://discord.com/…", "https://discord.com/api/webhooks/1/x/slack"),
         ),
         (
             "https://canary.discord.com/api/webhooks/1/x?thread_id=2",
-            Recipient(
+            ReceiverSpec(
                 "json",
                 "https://canary.discord.com/…",
                 "https://canary.discord.com/api/webhooks/1/x/slack?thread_id=2",
             ),
         ),
-        ("exec:/bin/sms --to 'a b'", Recipient("exec", "exec:/bin/sms", program=("/bin/sms", "--to", "a b"))),
+        (
+            "exec:/bin/sms --to 'a b'",
+            ReceiverSpec("exec", "exec:/bin/sms", program=("/bin/sms", "--to", "a b")),
+        ),
     ],
 )
-def test_a_recipient_is_a_url_or_a_program(text: str, recipient: Recipient) -> None:
-    assert read_recipient(text) == recipient
+def test_a_recipient_is_a_url_or_a_program(text: str, recipient: ReceiverSpec) -> None:
+    assert parse_receiver(text) == recipient
 
 
 @pytest.mark.parametrize(
@@ -94,14 +97,14 @@ def test_several_may_be_one_text() -> None:
 
 def test_nobody_sees_more_than_the_host() -> None:
     urls = load_settings(sets=[f"notify.urls={URL}"]).notify.urls
-    assert urls == (URL,) and setting_text(urls) == "https://hooks.slack.com/…"
+    assert urls == (URL,) and format_setting(urls) == "https://hooks.slack.com/…"
 
 
 @pytest.mark.parametrize("url", [URL, URL.removeprefix("https://")])
 def test_a_command_without_its_keys_is_still_one(url: str) -> None:
     """`doctor` reads the settings of a running node so."""
     (command,) = load_settings(sets=[f"notify.urls=exec:sh -c 'curl -d @- {url}'"]).notify.urls
-    assert read_recipient(setting_text(command)).program == (
+    assert parse_receiver(format_setting(command)).program == (
         "sh",
         "-c",
         f"curl -d @- {url.partition('/services')[0]}/…",
@@ -109,8 +112,8 @@ def test_a_command_without_its_keys_is_still_one(url: str) -> None:
 
 
 def test_a_recipient_has_the_same_mark_at_all_nodes_and_no_key_in_it() -> None:
-    assert marks_of((URL,)) == marks_of(("https://hooks.slack.com/services/other",))
-    assert len({*marks_of((URL, f"{URL}2", "https://ntfy.sh/x")).split(",")}) == 3
+    assert fingerprint_receivers((URL,)) == fingerprint_receivers(("https://hooks.slack.com/services/other",))
+    assert len({*fingerprint_receivers((URL, f"{URL}2", "https://ntfy.sh/x")).split(",")}) == 3
 
 
 class Chat(BaseHTTPRequestHandler):
@@ -149,11 +152,11 @@ def post(url: str) -> list[str]:
     """Send a message; return what was said of the state of the call."""
     said: list[str] = []
 
-    def compose() -> Message:
+    def compose() -> AlertMessage:
         said.append("sending")
         return TEXT
 
-    send(read_recipient(url), compose)
+    send_alert(parse_receiver(url), compose)
     return said
 
 
@@ -182,21 +185,21 @@ def test_who_sends_knows_whether_it_was_taken(chat: str, monkeypatch: pytest.Mon
 
 
 @pytest.fixture
-def answering() -> Iterator[Answering]:
-    with servers_with_answers() as start:
+def answering() -> Iterator[StartServer]:
+    with scripted_servers() as start:
         yield start
 
 
 @pytest.mark.parametrize("status", [301, 307, 308])
-def test_a_message_follows_a_chat_that_has_moved(answering: Answering, status: int) -> None:
+def test_a_message_follows_a_chat_that_has_moved(answering: StartServer, status: int) -> None:
     post(f"{answering(f'HTTP/1.1 {status} x{chr(10)}Location: /new?a=b{chr(10) * 2}', OK)}/old")
-    assert ASKED == [("POST", "/old", "Basic bWU6cGFzcw=="), ("POST", "/new?a=b", "Basic bWU6cGFzcw==")]
+    assert REQUESTS == [("POST", "/old", "Basic bWU6cGFzcw=="), ("POST", "/new?a=b", "Basic bWU6cGFzcw==")]
 
 
-def test_another_host_gets_no_password(answering: Answering) -> None:
+def test_another_host_gets_no_password(answering: StartServer) -> None:
     new = answering(OK).replace("me:pass@127.0.0.1", "localhost")
     post(answering(f"HTTP/1.1 308 x\nLocation: {new}/\n\n"))
-    assert ASKED[1:] == [("POST", "/", "")]
+    assert REQUESTS[1:] == [("POST", "/", "")]
 
 
 @pytest.mark.parametrize(
@@ -210,7 +213,7 @@ def test_another_host_gets_no_password(answering: Answering) -> None:
         ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "takes no more messages for 200 s"),
     ],
 )
-def test_what_leads_nowhere_is_no_success(answering: Answering, answer: str, why: str) -> None:
+def test_what_leads_nowhere_is_no_success(answering: StartServer, answer: str, why: str) -> None:
     with pytest.raises(NotDelivered, match=why):
         post(answering(answer))
 
@@ -219,13 +222,13 @@ def test_what_leads_nowhere_is_no_success(answering: Answering, answer: str, why
     ("answer", "why"),
     [("", "without an answer"), ("220 mail\n", "no HTTP"), ("HTTP/1.1 103 x\n\n" * 30, "no HTTP")],
 )
-def test_what_answers_otherwise_may_have_taken_it(answering: Answering, answer: str, why: str) -> None:
+def test_what_answers_otherwise_may_have_taken_it(answering: StartServer, answer: str, why: str) -> None:
     with pytest.raises(MaybeDelivered, match=why):
         post(answering(answer))
 
 
 def test_an_address_that_leads_nowhere_is_passed_over(
-    answering: Answering, monkeypatch: pytest.MonkeyPatch
+    answering: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As IPv6 often does, which comes first."""
     url = answering(OK)
@@ -236,10 +239,10 @@ def test_an_address_that_leads_nowhere_is_passed_over(
     place = "127.0.0.2", int(url.rpartition(":")[2])
     with socket.create_server(place, backlog=0), socket.create_connection(place):  # it answers nobody else
         post(url)
-    assert len(ASKED) == 1
+    assert len(REQUESTS) == 1
 
 
-def test_what_comes_before_an_answer_is_none(answering: Answering) -> None:
+def test_what_comes_before_an_answer_is_none(answering: StartServer) -> None:
     post(answering(f"HTTP/1.1 100 x\n\nHTTP/1.1 103 x\nLink: </a>\n\n{OK}"))
 
 
@@ -251,10 +254,10 @@ def test_what_comes_before_an_answer_is_none(answering: Answering) -> None:
         (f"Retry-After: {formatdate(0, usegmt=True)}", ""),
     ],
 )
-def test_a_chat_that_has_had_too_many_gets_it_later(answering: Answering, headers: str, body: str) -> None:
+def test_a_chat_that_has_had_too_many_gets_it_later(answering: StartServer, headers: str, body: str) -> None:
     began = time.monotonic()
     post(answering(f"HTTP/1.1 429 x\nContent-Length: {len(body)}\n{headers or 'A: b'}\n\n{body}", OK))
-    assert len(ASKED) == 2
+    assert len(REQUESTS) == 2
     assert time.monotonic() > began + (0.1 if "GMT" in headers else 0.3)
 
 
@@ -277,9 +280,9 @@ def test_a_program_reads_the_text(tmp_path: Path) -> None:
 def test_a_program_may_do_as_it_likes(script: str) -> None:
     """It reads the whole text to its end or not at all, writes much, or leaves a child behind."""
     machines = [{"name": "\U0001f600" * 64, "why": "ü" * 64}] * 100
-    message = Message("x" * 1999, {"event": "lost", "machines": machines})
+    message = AlertMessage("x" * 1999, {"event": "lost", "machines": machines})
     began = time.monotonic()
-    send(read_recipient(f"exec:sh -c '{script}'"), lambda: message)
+    send_alert(parse_receiver(f"exec:sh -c '{script}'"), lambda: message)
     assert time.monotonic() < began + 10
 
 

@@ -10,11 +10,11 @@ import pytest
 from gevent import socket
 from gevent.pywsgi import WSGIServer
 
-from gossip.alerts.delivery import NotDelivered, send
-from gossip.alerts.formatting import Message, Sight, message
+from gossip.alerts.delivery import NotDelivered, send_alert
+from gossip.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.alerts.incidents import Incident
-from gossip.alerts.scheduler import Send
-from gossip.config.receivers import read_recipient
+from gossip.alerts.scheduler import PendingAlert
+from gossip.config.receivers import parse_receiver
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.net import http_client
@@ -110,7 +110,7 @@ def chats(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     server.stop()
 
 
-def outage_of(names: list[str]) -> Message:
+def outage_of(names: list[str]) -> AlertMessage:
     """Return what is said if on each of these machines a service of its own fails."""
     views = {
         Address("10.0.0.7", 5001 + number): MemberView(
@@ -119,7 +119,7 @@ def outage_of(names: list[str]) -> Message:
         for number, name in enumerate(names)
     }
     incidents = [Incident(each, str(view.name), False, 0.0, 0.0, 0.0) for each, view in views.items()]
-    return message(Send("lost", incidents), Sight([*views.values()], 9.0))
+    return compose_alert(PendingAlert("lost", incidents), AlertContext([*views.values()], 9.0))
 
 
 @pytest.mark.parametrize("url", CHATS)
@@ -127,7 +127,7 @@ def outage_of(names: list[str]) -> Message:
 def test_an_outage_is_told_whole_however_much_fails(chats: None, url: str, mark: str) -> None:
     for count in (1, 100):
         told = outage_of([f"service-{number}-{mark * 40}" for number in range(count)])
-        send(read_recipient(f"http://{url}"), lambda told=told: told)
+        send_alert(parse_receiver(f"http://{url}"), lambda told=told: told)
         assert HEARD.pop() == told.text and not HEARD
 
 
@@ -135,4 +135,4 @@ def test_the_chats_are_strict(chats: None) -> None:
     """If they took everything, they would prove nothing."""
     for url in [url for url, chat in CHATS.items() if chat not in (mattermost, slack)]:
         with pytest.raises(NotDelivered, match="HTTP 4"):
-            send(read_recipient(f"http://{url}"), lambda: Message("x" * 30_000, {}))
+            send_alert(parse_receiver(f"http://{url}"), lambda: AlertMessage("x" * 30_000, {}))

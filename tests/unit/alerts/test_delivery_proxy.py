@@ -13,11 +13,11 @@ from gevent import socket, ssl
 from gevent.pywsgi import WSGIServer
 from gevent.server import StreamServer
 
-from gossip.alerts.delivery import send
-from gossip.alerts.formatting import Message
-from gossip.config.receivers import read_recipient
+from gossip.alerts.delivery import send_alert
+from gossip.alerts.formatting import AlertMessage
+from gossip.config.receivers import parse_receiver
 from tests.support.processes import free_ports
-from tests.support.tls import authority
+from tests.support.tls import named_ca
 
 SITE = "localhost"
 ASKED: list[bytes] = []
@@ -27,8 +27,8 @@ ASKED: list[bytes] = []
 def chat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A chat at https, which answers to a name only."""
     ca, context = tmp_path / "ca.pem", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    authority("Ours").cert_pem.write_to_path(ca)
-    authority("Ours").issue_cert(SITE).configure_cert(context)
+    named_ca("Ours").cert_pem.write_to_path(ca)
+    named_ca("Ours").issue_cert(SITE).configure_cert(context)
     monkeypatch.setenv("SSL_CERT_FILE", str(ca))
     for name in ("HTTPS_PROXY", "all_proxy", "ALL_PROXY", "no_proxy", "NO_PROXY"):
         monkeypatch.delenv(name, raising=False)
@@ -71,7 +71,7 @@ def proxy() -> Iterator[str]:
 
 
 def post(url: str) -> None:
-    send(read_recipient(url), lambda: Message("web-1 is dead.", {}))
+    send_alert(parse_receiver(url), lambda: AlertMessage("web-1 is dead.", {}))
 
 
 def test_a_message_goes_through_the_proxy(chat: str, proxy: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,14 +10,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.alerts.formatting import Sight, inert, message
-from gossip.alerts.incidents import Incident, Sent
-from gossip.alerts.scheduler import Send
+from gossip.alerts.formatting import AlertContext, compose_alert, escape_for_chat
+from gossip.alerts.incidents import Delivery, Incident
+from gossip.alerts.scheduler import PendingAlert
 from gossip.core.effects import Instant
 from gossip.core.views import member_text
-from gossip.core.views.history import Happening
+from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberView
-from gossip.core.wire.health_tags import Service
+from gossip.core.wire.health_tags import FailingCheck
 
 NOW = Instant(1_800_000_000.0 + 12 * 60, 1000.0)  # 08:00 UTC, and twelve minutes
 
@@ -28,7 +28,7 @@ def view(
     """Show a machine of twelve, four in each rack; dead for a reason, ill or well."""
     name = f"web-{number}" if name is None else name
     tags = {"rack": "abc"[(number - 1) // 4], "role": "web"}
-    failing = tuple(Service(service, 1, reason) for service, reason in (ill or {}).items())
+    failing = tuple(FailingCheck(service, 1, reason) for service, reason in (ill or {}).items())
     return MemberView(
         f"10.0.0.{number}:5001",
         0,
@@ -51,11 +51,11 @@ def said(lost: Sequence[MemberView], kind: str = "lost", **more: object) -> str:
         for service in ([every.name for every in each.failing] or [more.pop("service", "")])
     ]
     for incident in incidents if kind != "lost" else ():
-        incident.back = 280.0 + 720 if kind == "back" else None
-        incident.sent["lost"] = Sent(300.0, others[0].entry.address)
-    dead = [each for each in lost if each.fate == "dead"]
-    sight = Sight([*lost, *others], NOW.wall, dead)
-    return message(Send(kind, incidents, **more), sight).text  # type: ignore[arg-type]
+        incident.recovered_at = 280.0 + 720 if kind == "back" else None
+        incident.deliveries["lost"] = Delivery(300.0, others[0].entry.address)
+    dead = [each for each in lost if each.tombstone_status == "dead"]
+    sight = AlertContext([*lost, *others], NOW.wall, dead)
+    return compose_alert(PendingAlert(kind, incidents, **more), sight).text  # type: ignore[arg-type]
 
 
 RACK_B = [view(number, "timeout") for number in range(5, 9)]
@@ -110,33 +110,33 @@ def test_a_message_names_the_cause(lost: list[MemberView], more: dict[str, objec
 )
 def test_who_came_and_went_and_is_dead_now_is_dead(service: str, often: str, now: str) -> None:
     lost = view(3, "" if service else "timeout")
-    incident = Incident(lost.entry.address, service, True, 280.0, NOW.wall, 280.0, times=3)
+    incident = Incident(lost.entry.address, service, True, 280.0, NOW.wall, 280.0, failure_count=3)
     past = [
-        Happening(NOW.wall - ago_s, kind, lost.entry.address, failing=failing)
+        HistoryEntry(NOW.wall - ago_s, kind, lost.entry.address, failing=failing)
         for ago_s in (200, 100, 10)
         for kind, failing in (("well", {}), ("ill", {"web": ""}))
     ]
     for at, text in ((300.0, often), (600.0, now)):
-        sight = Sight([lost, view(1)], NOW.wall + at - 300, past=lambda _: past)
-        assert message(Send("lost", [incident], at=at), sight).text.startswith(text)
+        sight = AlertContext([lost, view(1)], NOW.wall + at - 300, history_of=lambda _: past)
+        assert compose_alert(PendingAlert("lost", [incident], refreshed_at=at), sight).text.startswith(text)
 
 
 def test_people_hear_of_more_failures_even_if_these_have_no_name() -> None:
     ill = replace(view(2, ill={"web": "HTTP 503"}), more_failing=7)
-    incident = Incident(ill.entry.address, member_text.A_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
+    incident = Incident(ill.entry.address, member_text.UNNAMED_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
     for kind, text in (("lost", "7 other services fail on web-2 since"), ("back", "All other services work")):
-        sight = Sight([ill, view(1)], NOW.wall)
-        assert message(Send(kind, [incident]), sight).text.startswith(text)  # type: ignore[arg-type]
+        sight = AlertContext([ill, view(1)], NOW.wall)
+        assert compose_alert(PendingAlert(kind, [incident]), sight).text.startswith(text)  # type: ignore[arg-type]
 
 
 def test_long_names_that_differ_at_their_ends_can_be_told_apart() -> None:
     names = [f"shop-frontend-deployment-7d4b9c6f5d-8x{end}kq" for end in "ab"]
-    assert len({*map(inert, names)}) == 2
+    assert len({*map(escape_for_chat, names)}) == 2
 
 
 def test_a_common_name_stays_as_it_is() -> None:
     for name in ("web-1", "db_2.7", "Küche", "東京", "10.0.0.7:5001"):
-        assert inert(name) == name
+        assert escape_for_chat(name) == name
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,7 @@ def test_a_name_means_nothing_to_a_chat(name: str) -> None:
 
 @given(st.text())
 def test_a_name_is_short_and_on_one_line(name: str) -> None:
-    shown = inert(name)
+    shown = escape_for_chat(name)
     assert shown.isprintable() and len(shown) <= 40 and not re.search(r"[@<>*`]|://", shown)
 
 
@@ -181,7 +181,7 @@ def test_a_message_fits_into_any_chat_and_counts_what_it_leaves_out(kind: str, r
     assert next(each for each in others if " on " in each).startswith("all")
     found = re.search(rf" And (\d+) other services {rest}\.", text)
     assert found is not None
-    sent = [service for service in services if f"{inert(service)} " in text]
+    sent = [service for service in services if f"{escape_for_chat(service)} " in text]
     assert len(sent) + int(found[1]) == len(services)
 
 
@@ -195,8 +195,8 @@ def test_what_happened_while_the_chat_was_away_fits_into_one_message(mark: str) 
         Incident(each.entry.address, "", False, 0.0, NOW.wall - 100 * nth, 0.0)
         for nth, each in enumerate(dead)
     ]
-    sight = Sight([view(1)], NOW.wall, dead)
-    text = message(Send("lost", incidents), sight).text
+    sight = AlertContext([view(1)], NOW.wall, dead)
+    text = compose_alert(PendingAlert("lost", incidents), sight).text
     found = re.search(r"And (\d+) other machines\. 1 of 40 with role web still works\.", text)
     assert len(text.encode()) <= 2000 and text.startswith("1-") and found is not None
     assert text.count(" is dead since ") + int(found[1]) == len(dead)

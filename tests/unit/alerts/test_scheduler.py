@@ -7,48 +7,48 @@ from random import Random
 
 import pytest
 
-from gossip.alerts.budget import BUDGET_ALERTS_MAX, Budget, Spent
-from gossip.alerts.claims import Claim, Kind
-from gossip.alerts.incidents import Incident, Incidents, Sent
-from gossip.alerts.scheduler import Scene, Turns
+from gossip.alerts.budget import BUDGET_ALERTS_MAX, AlertBudget, BudgetCharge
+from gossip.alerts.claims import AlertKind, DeliveryClaim
+from gossip.alerts.incidents import Delivery, Incident, IncidentTracker
+from gossip.alerts.scheduler import AlertScheduler, SenderView
 from gossip.core.effects import Instant
 from gossip.core.wire.address import Address
-from tests.support.alerts.scheduler_cluster import Stage
+from tests.support.alerts.scheduler_cluster import SchedulerCluster
 
 OWN, LIAR, OTHER = (Address(f"10.0.0.{number}", 5001) for number in (1, 2, 3))
 
-Story = Callable[[Stage], object]
+Story = Callable[[SchedulerCluster], object]
 
 
 def says(story: Story, until: float = 140.0, size: int = 12) -> list[list[str]]:
     """Tell a story with several seeds, and return what came in the chat each time."""
     found = []
     for seed in range(4):
-        stage = Stage(size, seed)
+        stage = SchedulerCluster(size, seed)
         story(stage)
         stage.run(until)
         found.append([post.kind for post in stage.posts])
     return found
 
 
-def comes_and_goes(stage: Stage) -> None:
+def comes_and_goes(stage: SchedulerCluster) -> None:
     for nth in range(6):
         stage.at(20 * nth, lambda: stage.kill(3))
         stage.at(20 * nth + 10, lambda: stage.start(3))
 
 
-def comes_and_goes_and_stays(stage: Stage) -> None:
+def comes_and_goes_and_stays(stage: SchedulerCluster) -> None:
     comes_and_goes(stage)
     stage.at(120, lambda: stage.start(3))
 
 
-def all_restart_during_an_outage(stage: Stage) -> None:
+def all_restart_during_an_outage(stage: SchedulerCluster) -> None:
     stage.kill(3)
     stage.at(30, lambda: stage.restart(*{*range(12)} - {3}))
     stage.at(60, lambda: stage.start(3))
 
 
-def all_others_are_upgraded(stage: Stage) -> None:
+def all_others_are_upgraded(stage: SchedulerCluster) -> None:
     """One after the other, at any time; each is away for a moment, or for longer than anybody remembers."""
     stage.kill(3, is_silent=stage.rng.random() < 0.5)
     at = stage.rng.uniform(0, 40)
@@ -59,12 +59,12 @@ def all_others_are_upgraded(stage: Stage) -> None:
     stage.at(max(60, at), lambda: stage.start(3))
 
 
-def chat_is_away(stage: Stage) -> None:
+def chat_is_away(stage: SchedulerCluster) -> None:
     stage.chat = lambda node: "is away" if stage.now < 100 else "takes"
     stage.kill(3)
 
 
-def chat_is_away_and_the_machine_is_back(stage: Stage) -> None:
+def chat_is_away_and_the_machine_is_back(stage: SchedulerCluster) -> None:
     chat_is_away(stage)
     stage.at(50, lambda: stage.start(3))
 
@@ -72,7 +72,7 @@ def chat_is_away_and_the_machine_is_back(stage: Stage) -> None:
 def only_some_reach_the_chat(side: range, some: range) -> Story:
     """Cut off a side for a minute. The others' calls to the chat hang, and come through when it heals."""
 
-    def story(stage: Stage) -> None:
+    def story(stage: SchedulerCluster) -> None:
         stage.chat = lambda node: "takes" if node in some or stage.now >= 60 else "hangs"
         stage.cut(side)
         stage.at(60, stage.heal)
@@ -80,14 +80,14 @@ def only_some_reach_the_chat(side: range, some: range) -> Story:
     return story
 
 
-def one_is_offline(stage: Stage) -> None:
+def one_is_offline(stage: SchedulerCluster) -> None:
     """It can't reach the chat either, until the network heals; then the chat is there before the others."""
     stage.chat = lambda node: "is away" if node == 5 and stage.now < 60 else "takes"
     stage.cut({5})
     stage.at(60, stage.heal)
 
 
-def one_is_offline_again_and_again(stage: Stage) -> None:
+def one_is_offline_again_and_again(stage: SchedulerCluster) -> None:
     """It sees all others come and go, and it is the one that does."""
     stage.chat = lambda node: "is away" if node == 5 and stage.now % 24 < 12 else "takes"
     for nth in range(4):
@@ -95,7 +95,7 @@ def one_is_offline_again_and_again(stage: Stage) -> None:
         stage.at(24 * nth + 12, stage.heal)
 
 
-def nobody_knows_whether_it_came(stage: Stage) -> None:
+def nobody_knows_whether_it_came(stage: SchedulerCluster) -> None:
     stage.chat = lambda node: "takes, but does not say so"
     stage.kill(3)
 
@@ -130,7 +130,7 @@ def test_one_outage_is_one_message(story: Story, messages: list[str]) -> None:
 
 def test_people_read_the_same_whoever_has_restarted_meanwhile() -> None:
     for seed in range(150):
-        stage = Stage(4, seed)
+        stage = SchedulerCluster(4, seed)
         all_others_are_upgraded(stage)
         stage.run(420)
         assert [post.kind for post in stage.posts] in (["lost", "back"], ["lost", "again", "back"]), seed
@@ -147,7 +147,7 @@ def test_a_machine_that_comes_and_goes_is_not_back_before_it_stays() -> None:
     """
     twice = 0
     for seed in range(60):
-        rng, stage, now = Random(seed), Stage(4, seed), 0.0
+        rng, stage, now = Random(seed), SchedulerCluster(4, seed), 0.0
         stage.chat = lambda node, stage=stage: "is away" if node == 2 and stage.sides(2) else "takes"
         for _ in range(rng.randint(2, 5)):
             late_s = rng.choice([0.0, 2.0, 5.0, 9.0])
@@ -168,22 +168,22 @@ def test_a_machine_that_comes_and_goes_is_not_back_before_it_stays() -> None:
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_member_that_invents_failing_services_has_a_budget_and_the_rest_is_counted(restarts: bool) -> None:
-    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    turns, scene, messages = AlertScheduler(OWN), SenderView([OWN], 9), []
     for second in range(600):
         now = Instant(1_800_000_000.0 + second, float(second))
         if restarts and second % 50 == 42:
-            kept, turns = turns.to_keep(now), Turns(OWN)
+            kept, turns = turns.snapshot(now), AlertScheduler(OWN)
             turns.restore(*kept, now)
         if second % 5 == 0:
-            turns.incidents.well(LIAR, now, f"shop-{second - 5}")
-            turns.incidents.lost(LIAR, now, f"shop-{second}")
+            turns.incidents.record_recovery(LIAR, now, f"shop-{second - 5}")
+            turns.incidents.record_failure(LIAR, now, f"shop-{second}")
         if second == 300:
-            turns.incidents.lost(OTHER, now, is_silent=True)
-        order = turns.look(now, scene)
-        order = order and turns.renewed(order, now, scene)
+            turns.incidents.record_failure(OTHER, now, is_silent=True)
+        order = turns.poll(now, scene)
+        order = order and turns.refresh(order, now, scene)
         if order is not None:
-            turns.sent(order, now, is_sure=True)
-            messages.append((second, order.kind, {each.member for each in order.incidents}, order.left_out))
+            turns.record_sent(order, now, is_confirmed=True)
+            messages.append((second, order.kind, {each.member for each in order.incidents}, order.suppressed))
     about_liar = [second for second, _, members, _ in messages if members == {LIAR}]
     assert len(about_liar) == 4 and about_liar[2] < 30 and about_liar[3] > 300
     (about_other,) = [message for message in messages if OTHER in message[2]]
@@ -191,30 +191,30 @@ def test_a_member_that_invents_failing_services_has_a_budget_and_the_rest_is_cou
 
 
 def test_a_machine_whose_services_failed_all_day_can_still_die() -> None:
-    budget, sent = Budget(), Instant(1_800_000_000.0, 0.0)
-    incidents = Incidents()
-    incidents.lost(LIAR, sent, "web")
+    budget, sent = AlertBudget(), Instant(1_800_000_000.0, 0.0)
+    incidents = IncidentTracker()
+    incidents.record_failure(LIAR, sent, "web")
     (web,) = incidents
     for number in range(9):
-        budget.spend(Spent(LIAR, True, OWN, number, 0.0))
-    incidents.lost(LIAR, sent)
+        budget.charge(BudgetCharge(LIAR, True, OWN, number, 0.0))
+    incidents.record_failure(LIAR, sent)
     (death,) = incidents
-    assert budget.free_at(web) > 0.0 > budget.free_at(death)
+    assert budget.allowed_at(web) > 0.0 > budget.allowed_at(death)
 
 
 def test_a_machine_that_is_drained_just_after_its_return_is_said_to_be_back() -> None:
-    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    turns, scene, messages = AlertScheduler(OWN), SenderView([OWN], 9), []
     for second in range(90):
         now = Instant(1_800_000_000.0 + second, float(second))
         if second == 1:
-            turns.incidents.lost(OTHER, now)
+            turns.incidents.record_failure(OTHER, now)
         elif second == 40:
-            turns.incidents.well(OTHER, now)
+            turns.incidents.record_recovery(OTHER, now)
         elif second == 45:
-            turns.incidents.dismiss(OTHER, is_here=True)
-        order = turns.look(now, scene)
+            turns.incidents.dismiss(OTHER, keep_recovery=True)
+        order = turns.poll(now, scene)
         if order is not None:
-            turns.sent(order, now, is_sure=True)
+            turns.record_sent(order, now, is_confirmed=True)
             messages.append(order.kind)
     assert messages == ["lost", "back"]
 
@@ -223,25 +223,27 @@ def test_a_machine_that_is_drained_just_after_its_return_is_said_to_be_back() ->
 def test_people_know_what_fails_on_a_machine_that_restarts_in_order(
     still_fails: bool, follow: list[str]
 ) -> None:
-    turns, scene, messages = Turns(OWN), Scene([OWN], 9), []
+    turns, scene, messages = AlertScheduler(OWN), SenderView([OWN], 9), []
     for second in range(200):
         now = Instant(1_800_000_000.0 + second, float(second))
         if second == 1:
-            turns.incidents.lost(OTHER, now, "web")
+            turns.incidents.record_failure(OTHER, now, "web")
         elif second == 30:
-            turns.incidents.leave(OTHER, now)
+            turns.incidents.record_leave(OTHER, now)
         elif second == 90:
-            turns.incidents.well(OTHER, now)
-            (turns.incidents.lost if still_fails else turns.incidents.well)(OTHER, now, "web")
-        order = turns.look(now, scene)
-        if order is not None and turns.renewed(order, now, scene):
-            turns.sent(order, now, is_sure=True)
+            turns.incidents.record_recovery(OTHER, now)
+            (turns.incidents.record_failure if still_fails else turns.incidents.record_recovery)(
+                OTHER, now, "web"
+            )
+        order = turns.poll(now, scene)
+        if order is not None and turns.refresh(order, now, scene):
+            turns.record_sent(order, now, is_confirmed=True)
             messages.append((order.kind, second > 90))
     assert messages == [("lost", False), *((kind, True) for kind in follow)]
 
 
 def test_a_rack_that_is_away_for_long_is_told_three_times() -> None:
-    def rack(stage: Stage) -> None:
+    def rack(stage: SchedulerCluster) -> None:
         stage.kill(1, 2, 3, 4)
         stage.at(600, lambda: stage.start(1, 2, 3, 4))
 
@@ -250,7 +252,7 @@ def test_a_rack_that_is_away_for_long_is_told_three_times() -> None:
 
 def test_a_sender_that_dies_in_its_turn_is_reported_with_the_others() -> None:
     for seed in range(20):
-        stage = Stage(12, seed)
+        stage = SchedulerCluster(12, seed)
         stage.chat = lambda node, stage=stage: "kills" if stage.dead == {3} else "takes"
         stage.kill(3)
         stage.run(40)
@@ -260,7 +262,7 @@ def test_a_sender_that_dies_in_its_turn_is_reported_with_the_others() -> None:
 
 def test_a_liar_that_sends_first_delays_a_message_but_does_not_prevent_it() -> None:
     for seed in range(4):
-        honest, stage = Stage(12, seed), Stage(12, seed)
+        honest, stage = SchedulerCluster(12, seed), SchedulerCluster(12, seed)
         honest.kill(3)
         honest.run(20)
         stage.liars = {honest.posts[0].sender}
@@ -270,21 +272,21 @@ def test_a_liar_that_sends_first_delays_a_message_but_does_not_prevent_it() -> N
         assert post.kind == "again" and post.sender not in stage.liars and post.at < 315
 
 
-def dies_twice(stage: Stage) -> None:
+def dies_twice(stage: SchedulerCluster) -> None:
     for at in (0, 40):
         stage.at(at, lambda: stage.kill(3))
         stage.at(at + 20, lambda: stage.start(3))
 
 
-def one_of_two_is_back(stage: Stage) -> None:
+def one_of_two_is_back(stage: SchedulerCluster) -> None:
     stage.kill(3, 4)
     stage.at(30, lambda: stage.start(3))
 
 
-def one_dies_while_another_waits_for_its_budget(stage: Stage) -> None:
-    for turns in stage.turns:
+def one_dies_while_another_waits_for_its_budget(stage: SchedulerCluster) -> None:
+    for turns in stage.schedulers:
         for number in range(4):
-            turns._budget.spend(Spent(stage.nodes[4], False, OWN, number, 0.0))
+            turns._budget.charge(BudgetCharge(stage.nodes[4], False, OWN, number, 0.0))
     stage.kill(4)
     stage.at(100, lambda: stage.kill(3))
 
@@ -299,8 +301,8 @@ def one_dies_while_another_waits_for_its_budget(stage: Stage) -> None:
         (one_dies_while_another_waits_for_its_budget, "lost", 103),
     ],
 )
-def test_who_claims_before_its_turn_is_not_believed(story: Story, kind: Kind, at: float) -> None:
-    honest, stage = Stage(12, 0), Stage(12, 0)
+def test_who_claims_before_its_turn_is_not_believed(story: Story, kind: AlertKind, at: float) -> None:
+    honest, stage = SchedulerCluster(12, 0), SchedulerCluster(12, 0)
     story(honest)
     honest.run(200)
     told = [(post.sender, post.kind) for post in honest.posts]
@@ -313,12 +315,12 @@ def test_who_claims_before_its_turn_is_not_believed(story: Story, kind: Kind, at
 
 
 def test_a_liar_that_fails_since_yesterday_moves_no_turn() -> None:
-    honest = Stage(12, 0)
+    honest = SchedulerCluster(12, 0)
     honest.kill(3)
     honest.run(20)
     first = honest.posts[0].sender
     for liar in {*range(12)} - {3, first}:
-        stage = Stage(12, 0)
+        stage = SchedulerCluster(12, 0)
         stage.kill(3)
         stage.at(3, lambda stage=stage, liar=liar: stage.fail(liar, since_s=3600.0 * (1 + liar)))
         stage.at(8, lambda stage=stage, liar=liar: stage.claim(liar, "lost", 3, liar))
@@ -328,24 +330,26 @@ def test_a_liar_that_fails_since_yesterday_moves_no_turn() -> None:
 
 @pytest.mark.parametrize("honest", [False, True])
 def test_a_node_that_was_away_believes_who_was_there_unless_that_is_a_single_one(honest: bool) -> None:
-    turns, scene, messages = Turns(OWN), Scene([OWN, LIAR], 9), []
+    turns, scene, messages = AlertScheduler(OWN), SenderView([OWN, LIAR], 9), []
     sender = Address("10.0.0.9", 5001)
     for second in range(60):
         now = Instant(1_800_000_000.0 + second, float(second))
         if second == 1:
-            turns.incidents.lost(OTHER, now, "web")
+            turns.incidents.record_failure(OTHER, now, "web")
             (web,) = turns.incidents
-            web.sent["lost"] = web.sent["again"] = Sent(now.mono, sender)
+            web.deliveries["lost"] = web.deliveries["again"] = Delivery(now.mono, sender)
         elif second == 10:
-            turns.incidents.well(OTHER, now, "web")
-            turns.woke(now, 20.0)
+            turns.incidents.record_recovery(OTHER, now, "web")
+            turns.pause(now, 20.0)
         elif second == 20:
-            turns.incidents.hear(sender, Claim("back", int(1000 * now.wall), True, [web.mark]), now)
+            turns.incidents.record_claim(
+                sender, DeliveryClaim("back", int(1000 * now.wall), True, [web.fingerprint]), now
+            )
         elif second == 30:
-            turns.incidents.leave_to_others(dict.fromkeys([sender, LIAR][: 1 + honest], 0.0), 5.0, now)
-        order = turns.look(now, scene)
+            turns.incidents.presume_reported(dict.fromkeys([sender, LIAR][: 1 + honest], 0.0), 5.0, now)
+        order = turns.poll(now, scene)
         if order is not None:
-            turns.sent(order, now, is_sure=True)
+            turns.record_sent(order, now, is_confirmed=True)
             messages.append(order.kind)
     assert messages == ["back"] * (not honest)
 
@@ -355,23 +359,23 @@ def test_a_service_is_reported_only_if_all_others_were_away_as_well(
     started: float, messages: list[str]
 ) -> None:
     """Then nobody says that people know of it. Who was there may have heard it from one that has gone."""
-    turns, scene, found = Turns(OWN), Scene([OWN, LIAR], 9), []
+    turns, scene, found = AlertScheduler(OWN), SenderView([OWN, LIAR], 9), []
     for second in range(150):
         now = Instant(1_800_000_000.0 + second, float(second))
         if second == 50:
-            turns.incidents.lost(OTHER, now, "web", since_s=40.0)
-            turns.incidents.leave_to_others({LIAR: 1_800_000_000.0 + started}, 0.0, now)
-        order = turns.look(now, scene)
+            turns.incidents.record_failure(OTHER, now, "web", since_s=40.0)
+            turns.incidents.presume_reported({LIAR: 1_800_000_000.0 + started}, 0.0, now)
+        order = turns.poll(now, scene)
         if order is not None:
-            turns.sent(order, now, is_sure=True)
+            turns.record_sent(order, now, is_confirmed=True)
             found.append(order.kind)
     assert found == messages
 
 
 def test_the_alert_budget_remembers_only_as_many_alerts_as_affect_the_delay():
-    budget = Budget()
+    budget = AlertBudget()
     for number in range(1000):
-        budget.spend(Spent(LIAR, True, LIAR, number, float(number)))
-    remembered = budget.to_keep(Instant(0.0, 0.0))
-    assert [each.number for each in remembered] == list(range(1000 - BUDGET_ALERTS_MAX, 1000))
-    assert budget.free_at(Incident(OTHER, "web", False, 0.0, 0.0, 0.0)) == 999.0 + 1800.0
+        budget.charge(BudgetCharge(LIAR, True, LIAR, number, float(number)))
+    remembered = budget.snapshot(Instant(0.0, 0.0))
+    assert [each.alert_id for each in remembered] == list(range(1000 - BUDGET_ALERTS_MAX, 1000))
+    assert budget.allowed_at(Incident(OTHER, "web", False, 0.0, 0.0, 0.0)) == 999.0 + 1800.0

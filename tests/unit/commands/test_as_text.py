@@ -7,11 +7,11 @@ import pytest
 from gossip.api import JoinReport
 from gossip.commands import as_text, notices
 from gossip.core import events
-from gossip.core.views.models import MemberView, Status
+from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.util.tables import aligned
-from tests.support.fake_node import gone
+from gossip.util.tables import align_columns
+from tests.support.fake_node import tombstone_view
 
 A = Address("127.0.0.1", 5001)
 B = Address("::1", 5002)
@@ -35,7 +35,7 @@ B = Address("::1", 5002)
     ],
 )
 def test_duration(seconds: float | None, text: str) -> None:
-    assert as_text.duration(seconds) == text
+    assert as_text.format_duration(seconds) == text
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_duration(seconds: float | None, text: str) -> None:
     [(None, "-"), (0.0, "<1ms"), (0.0123, "12ms"), (0.9994, "999ms"), (0.9996, "1.0s"), (12.34, "12.3s")],
 )
 def test_round_trip(seconds: float | None, text: str) -> None:
-    assert as_text.round_trip(seconds) == text
+    assert as_text.format_round_trip(seconds) == text
 
 
 def test_member_table_is_aligned() -> None:
@@ -64,7 +64,7 @@ def test_member_table_is_aligned() -> None:
         MemberView(str(Address("10.10.10.11", 7)), 9, 1, 1, 1, None, "caller", strikes=1),
         MemberView(str(Address("10.10.10.12", 7)), 9, 1, 1, 1, None, "caller", strikes=1, distrusted_s=9),
     ]
-    assert as_text.member_table(members) == [
+    assert as_text.format_member_table(members) == [
         "address            state  health",
         "127.0.0.1:5001     1      ok",
         "[::1]:5002         2      ok",
@@ -72,7 +72,7 @@ def test_member_table_is_aligned() -> None:
         "10.10.10.11:7      9      1 strike",
         "10.10.10.12:7      9      distrusted",
     ]
-    assert as_text.member_table(members, has_times=True) == [
+    assert as_text.format_member_table(members, has_times=True) == [
         "address            state  health       age    contact  round-trip",
         "127.0.0.1:5001     1      ok           1h02m  -        -",
         "[::1]:5002         2      ok           9s     never    -",
@@ -84,19 +84,19 @@ def test_member_table_is_aligned() -> None:
 
 def test_blacklist_table() -> None:
     rows = [
-        gone(A, "refused", 65, 7.5, 2),
-        gone(B, "timeout", 65, 7.5, 2, status="unreachable"),
-        gone(B, "left", 65, 7.5, 2, status="left"),
-        gone(B, "blocked", 1, None, 0, status="blocked"),
+        tombstone_view(A, "refused", 65, 7.5, 2),
+        tombstone_view(B, "timeout", 65, 7.5, 2, status="unreachable"),
+        tombstone_view(B, "left", 65, 7.5, 2, status="left"),
+        tombstone_view(B, "blocked", 1, None, 0, status="blocked"),
     ]
-    assert as_text.blacklist_table(rows) == [
+    assert as_text.format_blacklist_table(rows) == [
         "address         status                since  next retry       retries",
         "127.0.0.1:5001  dead: refused         1m05s  7s               2",
         "[::1]:5002      unreachable: timeout  1m05s  7s               2",
         "[::1]:5002      left                  1m05s  7s               2",
         "[::1]:5002      blocked               1s     never (blocked)  0",
     ]
-    assert as_text.blacklist_table([]) == ["the blacklist is empty"]
+    assert as_text.format_blacklist_table([]) == ["the blacklist is empty"]
 
 
 @pytest.mark.parametrize(
@@ -126,18 +126,18 @@ def test_blacklist_table() -> None:
     ],
 )
 def test_join_report(report: JoinReport, text: str) -> None:
-    assert as_text.join_report(report) == text
+    assert as_text.format_join_report(report) == text
 
 
 def test_toolbar() -> None:
-    honest = Status(Entry(A, 1, 3), 12, 5, {"dead": 1, "left": 2, "blocked": 0}, None, "verify")
-    assert as_text.toolbar(honest) == "127.0.0.1:5001 --> 3 | 5 members | 1 dead, 2 left"
-    unreached = Status(Entry(A, 1, 3), 12, 5, {}, None, "verify", is_called=False)
-    assert "5 members | no member calls it | round" in as_text.toolbar(unreached, has_round=True)
-    ill = Status(Entry(A, 1, 3), 12, 5, {}, None, "verify", ill="drained: new disk")
-    assert as_text.toolbar(ill).endswith("5 members | drained: new disk")
-    liar = Status(Entry(A, 1, 3), 12, 1, {}, "rubbish", "hearsay")
-    assert as_text.toolbar(liar, has_round=True) == (
+    honest = NodeStatus(Entry(A, 1, 3), 12, 5, {"dead": 1, "left": 2, "blocked": 0}, None, "verify")
+    assert as_text.format_toolbar(honest) == "127.0.0.1:5001 --> 3 | 5 members | 1 dead, 2 left"
+    unreached = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", is_reachable=False)
+    assert "5 members | no member calls it | round" in as_text.format_toolbar(unreached, has_round=True)
+    ill = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", unhealthy_reason="drained: new disk")
+    assert as_text.format_toolbar(ill).endswith("5 members | drained: new disk")
+    liar = NodeStatus(Entry(A, 1, 3), 12, 1, {}, "rubbish", "hearsay")
+    assert as_text.format_toolbar(liar, has_round=True) == (
         "127.0.0.1:5001 --> 3 | 1 member | ADVERSARIAL: rubbish | trust hearsay | round 12"
     )
 
@@ -160,7 +160,7 @@ def test_toolbar() -> None:
             "127.0.0.1:5001 is blacklisted: misbehaving; next retry in 10s",
         ),
         (events.MemberBlacklisted(A, "left", 10), "127.0.0.1:5001 has left"),
-        (events.QuestionHeard(A, "gossipd:retire", str(B)), "127.0.0.1:5001 retires [::1]:5002"),
+        (events.QueryReceived(A, "gossipd:retire", str(B)), "127.0.0.1:5001 retires [::1]:5002"),
         (
             events.MemberUnreachable(A, B),
             "127.0.0.1:5001 lives, but only others reach it, such as [::1]:5002",
@@ -170,23 +170,26 @@ def test_toolbar() -> None:
             "127.0.0.1:5001 is alive and calls this node, but this node can't reach it",
         ),
         (
-            events.MemberUnsteady(A, 3, "web-1"),
+            events.MemberFlapping(A, 3, "web-1"),
             "web-1 (127.0.0.1:5001) is unsteady: it died or came back 3 times within five minutes",
         ),
-        (events.MemberIll(A, "", 1, drained="new disk"), "127.0.0.1:5001 is drained: new disk"),
+        (events.MemberUnhealthy(A, "", 1, drained="new disk"), "127.0.0.1:5001 is drained: new disk"),
         (
-            events.MemberIll(A, "", 1, failing={"web": "HTTP 503"}),
+            events.MemberUnhealthy(A, "", 1, failing={"web": "HTTP 503"}),
             "127.0.0.1:5001 says that web fails: HTTP 503",
         ),
-        (events.MemberSteady(A, 61.0), "127.0.0.1:5001 is steady again after 1m01s"),
-        (events.CutOff(7), "this node is probably cut off: it lost 7 members at once, and hears nobody"),
-        (events.BackInTouch(9.0), "this node is back in touch after 9s"),
+        (events.MemberStable(A, 61.0), "127.0.0.1:5001 is steady again after 1m01s"),
         (
-            events.ClockWrong(3600.0),
+            events.PartitionDetected(7),
+            "this node is probably cut off: it lost 7 members at once, and hears nobody",
+        ),
+        (events.PartitionHealed(9.0), "this node is back in touch after 9s"),
+        (
+            events.ClockSkewed(3600.0),
             "this machine's clock is 1h00m ahead of the others': they refuse this node",
         ),
         (
-            events.ClockWrong(-90.0),
+            events.ClockSkewed(-90.0),
             "this machine's clock is 1m30s behind the others': they refuse this node",
         ),
         (events.MemberAdded(A, 2, 3, "first-hand"), "127.0.0.1:5001 has joined, its state is 2"),
@@ -212,10 +215,10 @@ def test_toolbar() -> None:
             events.MemberDescribed(A, "", {}, "first-hand", "web-1", {}),
             "web-1 (127.0.0.1:5001) is without a name now",
         ),
-        (events.StateChanged(A, 1, 2, 3, events.signed_through(B)), "127.0.0.1:5001 --> 2"),
+        (events.StateChanged(A, 1, 2, 3, events.format_relayed_source(B)), "127.0.0.1:5001 --> 2"),
         (events.StateChanged(A, 1, 2, 3, "first-hand", "web-1"), "web-1 (127.0.0.1:5001) --> 2"),
         (events.KeyChanged(A), None),
-        (events.MemberForgiven(A, 2, 125), "127.0.0.1:5001 is back after 2m05s, its state is 2"),
+        (events.MemberRejoined(A, 2, 125), "127.0.0.1:5001 is back after 2m05s, its state is 2"),
         (events.MemberForgotten(A), "127.0.0.1:5001 forgotten"),
         (
             events.OwnEntryRefuted(B, 9, 4, 10),
@@ -226,7 +229,7 @@ def test_toolbar() -> None:
             "the clock jumped: this node's last timestamp was 1h00m ahead, and has been replaced",
         ),
         (
-            events.NotCalled(A),
+            events.NoInboundConnections(A),
             "no member calls this node: can they reach 127.0.0.1:5001? If not, they don't list it",
         ),
         (events.StrikeGiven(B, "a\x1b", 2), r"[::1]:5002 misbehaved: a\x1b (strike 2)"),
@@ -245,7 +248,7 @@ def test_toolbar() -> None:
         (events.JoinFailed("a:1", "refused"), "can't join a:1: refused; trying again"),
         (events.JoinFailed("a:1", "tls_x", "why"), "can't join a:1: tls_x: why; trying again"),
         (events.JoinFailed("a:1", "cluster_mismatch", "it is"), None),
-        (events.JoinAnswered("a:1"), "a:1 answers now"),
+        (events.JoinRecovered("a:1"), "a:1 answers now"),
         (
             events.HookFailed("query=x\x1b", "query:up", A, 1.0, None, "exit status 1"),
             r"the hook query=x\x1b failed on query:up: exit status 1",
@@ -259,27 +262,27 @@ def test_toolbar() -> None:
             "the hook x didn't run on member-join: too many events wait for it",
         ),
         (events.HookFinished("x", "member-join", A, 1.0, None), None),
-        (events.SuspicionHeard(A, B), None),
-        (events.CallerRefused("10.0.0.2", "bad_hello"), None),
+        (events.SuspicionReceived(A, B), None),
+        (events.ClientRefused("10.0.0.2", "bad_hello"), None),
         (events.PeerDistrusted(B, 600), "[::1]:5002 is distrusted for 10m00s"),
         (events.OwnStateSet(1, 2, 3), None),
         (events.MemberSuspected(A, 1), None),
         (events.MemberBlocked(A), None),
-        (events.EntryRestamped(A, 1, 2, "x"), None),
+        (events.EntryRefreshed(A, 1, 2, "x"), None),
     ],
 )
 def test_news(event: events.Event, text: str | None) -> None:
-    assert notices.news(event, lambda node: MemberView(str(node), 0)) == text
+    assert notices.format_notice(event, lambda node: MemberView(str(node), 0)) == text
 
 
 def test_news_calls_nodes_by_their_names() -> None:
     names = {A: "web-1", B: "db\x1b"}
-    line = notices.news(
+    line = notices.format_notice(
         events.MemberUnreachable(A, B), lambda node: MemberView(str(node), 0, name=names[node])
     )
     assert line == r"web-1 (127.0.0.1:5001) lives, but only others reach it, such as db\x1b ([::1]:5002)"
 
 
 def test_columns_are_aligned_as_terminals_show_them() -> None:
-    rows = aligned([("name", "address"), ("東京", "a"), ("Köln", "b"), ("Ko\u0308ln", "c")])
+    rows = align_columns([("name", "address"), ("東京", "a"), ("Köln", "b"), ("Ko\u0308ln", "c")])
     assert rows == ["name  address", "東京  a", "Köln  b", "Ko\u0308ln  c"]

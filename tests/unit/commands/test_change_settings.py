@@ -6,25 +6,25 @@ import json
 
 import pytest
 
-from gossip.agent.reload import Tuning
+from gossip.agent.reload import ConfigReloader
 from gossip.commands import overview
-from gossip.commands.line_completion import candidates
-from gossip.commands.registry import REGISTRY, run
+from gossip.commands.line_completion import complete_line
+from gossip.commands.registry import REGISTRY, run_command
 from gossip.config.loader import ConfigError, with_values
-from gossip.core.events import MemberWell, SettingChanged, StateChanged
+from gossip.core.events import MemberHealthy, SettingChanged, StateChanged
 from gossip.core.settings import HookSettings, Settings
 from gossip.core.wire.address import Address
-from gossip.shell.prompt import is_reported
+from gossip.shell.prompt import is_reported_by_command
 from tests.support.config_helpers import KEYS
-from tests.support.fake_node import PEER, FakeConsole
+from tests.support.fake_node import PEER, FakeNodeApi
 
 
 @pytest.fixture
-def console() -> FakeConsole:
-    return FakeConsole()
+def console() -> FakeNodeApi:
+    return FakeNodeApi()
 
 
-def rereading(console: FakeConsole, *found: Settings | str) -> FakeConsole:
+def rereading(console: FakeNodeApi, *found: Settings | str) -> FakeNodeApi:
     """Let a console read these settings at its reloads, one by one; a text is what is wrong with them."""
     left = list(found)
 
@@ -34,15 +34,17 @@ def rereading(console: FakeConsole, *found: Settings | str) -> FakeConsole:
             raise ConfigError(each)
         return each
 
-    console.tuning = Tuning(Settings(), reread, console.used.append, console.status, console.tuning._log)
+    console.config = ConfigReloader(
+        Settings(), reread, console.applied_settings.append, console.status, console.config._log
+    )
     return console
 
 
 def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_restart(
-    console: FakeConsole,
+    console: FakeNodeApi,
 ) -> None:
-    run(console, "set gossip.interval_s 1.5")
-    header, *rows = run(console, "set").lines
+    run_command(console, "set gossip.interval_s 1.5")
+    header, *rows = run_command(console, "set").lines
     assert header.split() == ["setting", "value", "default", "needs"]
     assert [row.split()[0] for row in rows] == KEYS
     assert max(map(len, rows)) < 80  # a terminal has that many columns, and may leave the last one empty
@@ -51,18 +53,18 @@ def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_rest
     assert by_key["streams.dialled"] == ["4"]
     assert by_key["node.listen"] == ["127.0.0.1:5001", "restart"]
     assert by_key["node.join"] == ["[]"]
-    assert [row.split()[0] for row in run(console, "set gossip").lines[1:]] == [
+    assert [row.split()[0] for row in run_command(console, "set gossip").lines[1:]] == [
         key for key in KEYS if key.startswith("gossip.")
     ]
 
 
-def test_set_changed_lists_what_is_not_as_by_default(console: FakeConsole) -> None:
-    assert run(console, "set --changed").lines == ("all settings have their defaults",)
-    run(console, "set pull.max_new_lines=99")
-    assert [line.split() for line in run(console, "set --changed").lines[1:]] == [
+def test_set_changed_lists_what_is_not_as_by_default(console: FakeNodeApi) -> None:
+    assert run_command(console, "set --changed").lines == ("all settings have their defaults",)
+    run_command(console, "set pull.max_new_lines=99")
+    assert [line.split() for line in run_command(console, "set --changed").lines[1:]] == [
         ["pull.max_new_lines", "99", "256"]
     ]
-    assert json.loads(run(console, "set --changed --json").lines[0]) == [
+    assert json.loads(run_command(console, "set --changed --json").lines[0]) == [
         {
             "setting": "pull.max_new_lines",
             "value": 99,
@@ -116,8 +118,8 @@ def test_set_changed_lists_what_is_not_as_by_default(console: FakeConsole) -> No
         ("reload", ("nothing has changed",)),
     ],
 )
-def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[str, ...]) -> None:
-    assert run(console, line).lines == lines
+def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
+    assert run_command(console, line).lines == lines
 
 
 @pytest.mark.parametrize(
@@ -148,87 +150,87 @@ def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[st
         ),
     ],
 )
-def test_what_cannot_be_gets_one_line(console: FakeConsole, line: str, error: str, is_misuse: bool) -> None:
-    result = run(console, line)
-    assert (result.ok, result.is_misuse) == (error == "", is_misuse)
+def test_what_cannot_be_gets_one_line(console: FakeNodeApi, line: str, error: str, is_misuse: bool) -> None:
+    result = run_command(console, line)
+    assert (result.ok, result.is_usage_error) == (error == "", is_misuse)
     assert result.lines[0].startswith(error)
     assert (len(result.lines) == 1) == (error != "")
-    assert console.used == []
+    assert console.applied_settings == []
 
 
-def test_tags_are_listed_changed_and_taken_away(console: FakeConsole) -> None:
+def test_tags_are_listed_changed_and_taken_away(console: FakeNodeApi) -> None:
     for line in ("set tags.role db", "set tags.zone=eu", "set tags.role web"):
-        assert run(console, line).ok
-    assert console.tuning.now.tags == {"role": "web", "zone": "eu"}
-    assert [line.split() for line in run(console, "set tags").lines[1:]] == [
+        assert run_command(console, line).ok
+    assert console.config.current.tags == {"role": "web", "zone": "eu"}
+    assert [line.split() for line in run_command(console, "set tags").lines[1:]] == [
         ["tags.role", "web", '""'],
         ["tags.zone", "eu", '""'],
     ]
-    assert run(console, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
-    assert run(console, 'set tags.role ""').lines == ('tags.role: web -> ""',)
-    assert run(console, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
-    refused = run(console, f"set tags.note {'x' * 600}")
+    assert run_command(console, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
+    assert run_command(console, 'set tags.role ""').lines == ('tags.role: web -> ""',)
+    assert run_command(console, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
+    refused = run_command(console, f"set tags.note {'x' * 600}")
     assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
-    assert run(console, "reload").lines == ('tags.zone: eu -> ""',)
-    assert console.used[-1].tags == {}
+    assert run_command(console, "reload").lines == ('tags.zone: eu -> ""',)
+    assert console.applied_settings[-1].tags == {}
 
 
-def test_what_is_set_already_is_shown_escaped(console: FakeConsole) -> None:
-    (line,) = run(console, ["set", "node.join=[] #\u009b31m\u202e"]).lines
+def test_what_is_set_already_is_shown_escaped(console: FakeNodeApi) -> None:
+    (line,) = run_command(console, ["set", "node.join=[] #\u009b31m\u202e"]).lines
     assert line == r"node.join is already [] #\x9b31m\u202e"
 
 
-def test_a_reload_tells_each_difference_and_what_waits(console: FakeConsole) -> None:
+def test_a_reload_tells_each_difference_and_what_waits(console: FakeNodeApi) -> None:
     wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("gossip.interval_s", 1.5)])
     rereading(console, wanted, wanted, wanted)
-    assert run(console, "reload").lines == (
+    assert run_command(console, "reload").lines == (
         "gossip.interval_s: 3.0 -> 1.5",
         "node.listen: needs a restart, still 127.0.0.1:5001",
     )
-    assert json.loads(run(console, "reload --json").lines[0]) == {
+    assert json.loads(run_command(console, "reload --json").lines[0]) == {
         "changed": [],
         "needs_restart": [{"setting": "node.listen", "value": "127.0.0.1:5001", "wanted": "127.0.0.1:7"}],
     }
-    run(console, "set gossip.interval_s 9")
-    assert json.loads(run(console, "reload --json").lines[0])["changed"] == [
+    run_command(console, "set gossip.interval_s 9")
+    assert json.loads(run_command(console, "reload --json").lines[0])["changed"] == [
         {"setting": "gossip.interval_s", "previous": 9.0, "value": 1.5}
     ]
 
 
-def test_a_reload_names_what_is_hardly_meant(console: FakeConsole) -> None:
+def test_a_reload_names_what_is_hardly_meant(console: FakeNodeApi) -> None:
     rereading(console, with_values(Settings(), [("tags.allow", "10.0.0.0/8")]))
-    assert run(console, "reload").lines == (
+    assert run_command(console, "reload").lines == (
         'tags.allow: "" -> 10.0.0.0/8',
         'careful: allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?',
     )
 
 
-def test_a_reload_that_cannot_be_is_one_line(console: FakeConsole) -> None:
+def test_a_reload_that_cannot_be_is_one_line(console: FakeNodeApi) -> None:
     rereading(console, "my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600")
-    result = run(console, "reload")
-    assert not result.ok and not result.is_misuse
+    result = run_command(console, "reload")
+    assert not result.ok and not result.is_usage_error
     assert result.lines == (
         "not reloaded: my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600",
     )
-    assert console.used == []
+    assert console.applied_settings == []
 
 
-def test_completion_offers_settings_with_their_meaning_and_then_values(console: FakeConsole) -> None:
-    offers = {offer.text: offer.meaning for offer in candidates(console, "set ")}
+def test_completion_offers_settings_with_their_meaning_and_then_values(console: FakeNodeApi) -> None:
+    offers = {offer.text: offer.description for offer in complete_line(console, "set ")}
     assert list(offers) == [f"{key} " for key in KEYS]
     assert offers["gossip.interval_s "] == "now 3.0, a number from 0.02 to 3600"
     assert offers["node.listen "] == "now 127.0.0.1:5001, ip:port; needs a restart"
     assert all(offers.values())
-    assert [offer.text for offer in candidates(console, "set gossip.t")] == [
+    assert [offer.text for offer in complete_line(console, "set gossip.t")] == [
         "gossip.trust ",
         "gossip.trust_advertised ",
     ]
-    assert [offer.text for offer in candidates(console, "set gossip.trust ")] == ["verify", "hearsay"]
-    assert [offer.text for offer in candidates(console, "set gossip.trust_advertised t")] == ["true"]
-    assert "forge" in [offer.text for offer in candidates(console, "set adversary.strategy ")]
-    assert candidates(console, "set streams.dialled ") == []
-    assert candidates(console, "set gossip.trust verify ") == []
-    assert {offer.text for offer in candidates(console, "set --")} == {"--changed", "--json"}
+    assert [offer.text for offer in complete_line(console, "set gossip.trust ")] == ["verify", "hearsay"]
+    assert [offer.text for offer in complete_line(console, "set gossip.trust_advertised t")] == ["true"]
+    assert "forge" in [offer.text for offer in complete_line(console, "set adversary.strategy ")]
+    assert complete_line(console, "set streams.dialled ") == []
+    assert complete_line(console, "set gossip.trust verify ") == []
+    assert {offer.text for offer in complete_line(console, "set --")} == {"--changed", "--json"}
 
 
 @pytest.mark.parametrize(
@@ -244,33 +246,33 @@ def test_completion_offers_settings_with_their_meaning_and_then_values(console: 
 )
 def test_the_news_of_what_a_command_does_is_not_shown_again(command: str, port: int, name: str) -> None:
     def of(port: int, name: str | None) -> str:
-        news = overview.news(FakeConsole(), MemberWell(Address("127.0.0.1", port), 9.0, name))
+        news = overview.notice_for_event(FakeNodeApi(), MemberHealthy(Address("127.0.0.1", port), 9.0, name))
         assert news is not None
         return news
 
-    assert is_reported(of(port, name), command, "web-1")
-    assert not is_reported(of(5003, "web-2"), command, "web-1")
-    assert not is_reported(of(port, name), "members", "web-1")
+    assert is_reported_by_command(of(port, name), command, "web-1")
+    assert not is_reported_by_command(of(5003, "web-2"), command, "web-1")
+    assert not is_reported_by_command(of(port, name), "members", "web-1")
 
 
 def test_a_change_is_news_but_not_to_who_made_it() -> None:
-    line = overview.news(FakeConsole(), SettingChanged("gossip.trust", "verify", "hearsay"))
+    line = overview.notice_for_event(FakeNodeApi(), SettingChanged("gossip.trust", "verify", "hearsay"))
     assert line == "gossip.trust: verify -> hearsay"
     for command in ("set gossip.trust hearsay", "reload", "reload --json"):
-        assert is_reported(line, command, "web-1")
-        state = overview.news(FakeConsole(), StateChanged(PEER, 1, 3, 1, "first-hand"))
-        assert state is not None and not is_reported(state, command, "web-1")
-    assert not is_reported(line, "members", "web-1")
+        assert is_reported_by_command(line, command, "web-1")
+        state = overview.notice_for_event(FakeNodeApi(), StateChanged(PEER, 1, 3, 1, "first-hand"))
+        assert state is not None and not is_reported_by_command(state, command, "web-1")
+    assert not is_reported_by_command(line, "members", "web-1")
     assert {"set", "reload"} <= REGISTRY.keys()
 
 
-def test_no_secret_in_a_setting_is_shown(console: FakeConsole) -> None:
+def test_no_secret_in_a_setting_is_shown(console: FakeNodeApi) -> None:
     secret = "user=curl https://h/?key=SECRET"
     settings = Settings(hooks=HookSettings(run=(secret,)))
     rereading(console, settings)
-    assert "https://h/?key=" in run(console, "reload --json").lines[0]
-    console.tuning.live.now = settings
+    assert "https://h/?key=" in run_command(console, "reload --json").lines[0]
+    console.config.live.current = settings
     for line in ("set", "set hooks.run", "set hooks.run --json", "set hooks.run []"):
-        outcome = run(console, line)
+        outcome = run_command(console, line)
         shown = "".join(map(str, outcome.lines))
         assert "SECRET" not in shown and "https://h/?key=" in shown

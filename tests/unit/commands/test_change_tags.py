@@ -7,21 +7,21 @@ import json
 import pytest
 
 from gossip.commands import overview
-from gossip.commands.line_completion import candidates
-from gossip.commands.registry import run
+from gossip.commands.line_completion import complete_line
+from gossip.commands.registry import run_command
 from gossip.core.events import SettingChanged
-from gossip.shell.prompt import is_reported
-from tests.support.fake_node import FakeConsole
+from gossip.shell.prompt import is_reported_by_command
+from tests.support.fake_node import FakeNodeApi
 
 
 def test_tags_are_set_removed_and_shown() -> None:
-    console = FakeConsole()
-    assert run(console, "tags").lines == ("this node has no tags; tags role=db sets one",)
-    assert run(console, "tags zone=eu role=db").lines == ("role=db zone=eu",)
-    assert run(console, "tags zone= note=a=b").lines == ("note=a=b role=db",)
-    assert json.loads(run(console, "tags --json").lines[0]) == {"tags": {"role": "db", "note": "a=b"}}
-    news = overview.news(console, SettingChanged("tags.role", "a", "b"))
-    assert news == "tags.role: a -> b" and is_reported(news, "tags role=b", "web-1")
+    console = FakeNodeApi()
+    assert run_command(console, "tags").lines == ("this node has no tags; tags role=db sets one",)
+    assert run_command(console, "tags zone=eu role=db").lines == ("role=db zone=eu",)
+    assert run_command(console, "tags zone= note=a=b").lines == ("note=a=b role=db",)
+    assert json.loads(run_command(console, "tags --json").lines[0]) == {"tags": {"role": "db", "note": "a=b"}}
+    news = overview.notice_for_event(console, SettingChanged("tags.role", "a", "b"))
+    assert news == "tags.role: a -> b" and is_reported_by_command(news, "tags role=b", "web-1")
 
 
 @pytest.mark.parametrize(
@@ -33,19 +33,19 @@ def test_tags_are_set_removed_and_shown() -> None:
     ],
 )
 def test_what_no_word_can_carry_changes_nothing(line: str, error: str, is_misuse: bool) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.own_tags = {"role": "db"}
-    result = run(console, line)
-    assert (result.lines, result.ok, result.is_misuse) == ((error,), False, is_misuse)
+    result = run_command(console, line)
+    assert (result.lines, result.ok, result.is_usage_error) == ((error,), False, is_misuse)
     assert console.own_tags == {"role": "db"}
 
 
 def test_words_in_quotes_may_have_spaces() -> None:
-    console = FakeConsole()
-    assert run(console, """tags 'rack=a b' note="it's" x='""").lines == ("note=it's rack='a b' x='",)
-    assert run(console, """event say don't 'two  words' --tag rack='a b'""").ok
+    console = FakeNodeApi()
+    assert run_command(console, """tags 'rack=a b' note="it's" x='""").lines == ("note=it's rack='a b' x='",)
+    assert run_command(console, """event say don't 'two  words' --tag rack='a b'""").ok
     assert console.sent == [("say", "don't two  words", {"rack": "a b"})]
-    assert "a b" in run(console, "members --tag 'rack=a b'").lines[1]
+    assert "a b" in run_command(console, "members --tag 'rack=a b'").lines[1]
 
 
 @pytest.mark.parametrize(
@@ -59,22 +59,22 @@ def test_words_in_quotes_may_have_spaces() -> None:
     ],
 )
 def test_a_tag_means_the_same_everywhere(tag: str, says: str | None) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.own_tags = {"role": "db"}
-    console.members = lambda: [FakeConsole.members(console)[0]]  # type: ignore[method-assign]
-    result = run(console, f"event deploy --tag {tag}")
+    console.members = lambda: [FakeNodeApi.members(console)[0]]  # type: ignore[method-assign]
+    result = run_command(console, f"event deploy --tag {tag}")
     assert result.ok is (says is None)
     assert says is None or result.lines == (says,)
     if not tag.endswith("*"):  # which stands for any text there
-        listed = run(console, f"members --alive --tag {tag}")
-        assert listed.is_misuse is result.is_misuse
-        assert ("no member matches" in listed.lines) is (not result.ok and not result.is_misuse)
+        listed = run_command(console, f"members --alive --tag {tag}")
+        assert listed.is_usage_error is result.is_usage_error
+        assert ("no member matches" in listed.lines) is (not result.ok and not result.is_usage_error)
 
 
 def test_the_tags_there_are_can_be_completed() -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.own_tags = {"role": "db", "zone": "eu"}
-    assert [offer.text for offer in candidates(console, "tags ")] == ["role=db", "zone=eu"]
-    assert [offer.text for offer in candidates(console, "tags role=web z")] == ["zone=eu"]
-    assert [offer.text for offer in candidates(console, "event deploy --tag r")] == ["role=db"]
-    assert "role=db" in [offer.text for offer in candidates(console, "members --tag ")]
+    assert [offer.text for offer in complete_line(console, "tags ")] == ["role=db", "zone=eu"]
+    assert [offer.text for offer in complete_line(console, "tags role=web z")] == ["zone=eu"]
+    assert [offer.text for offer in complete_line(console, "event deploy --tag r")] == ["role=db"]
+    assert "role=db" in [offer.text for offer in complete_line(console, "members --tag ")]

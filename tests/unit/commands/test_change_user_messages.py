@@ -9,43 +9,43 @@ import gevent
 import pytest
 from gevent.event import Event as Flag
 
-from gossip.api import Answer
+from gossip.api import QueryResponse
 from gossip.commands import overview
-from gossip.commands.as_text import DATA, kind_of
-from gossip.commands.registry import run
-from gossip.core.events import UserEventHeard
+from gossip.commands.as_text import DATA, line_kind
+from gossip.commands.registry import run_command
+from gossip.core.events import UserEventReceived
 from gossip.core.wire.address import Address
 from gossip.shell.local import LocalShell
-from gossip.shell.prompt import is_reported
+from gossip.shell.prompt import is_reported_by_command
 from gossip.shell.remote import Shell
-from tests.support.control_socket import Serve, until
-from tests.support.fake_node import OWN, PEER, FakeConsole
+from tests.support.control_socket import ControlFactory, until
+from tests.support.fake_node import OWN, PEER, FakeNodeApi
 
 MUTE = Address("10.0.0.9", 5001)
 ANSWERS = [
-    Answer(PEER, "web-01", "up 3 days\n", took_s=0.01),
-    Answer(OWN, "", "one\n\x1b[2Jtwo"),
-    Answer(MUTE, "", "", "no answer within 5 s", 5.0),
-    Answer(PEER, "", ""),
+    QueryResponse(PEER, "web-01", "up 3 days\n", took_s=0.01),
+    QueryResponse(OWN, "", "one\n\x1b[2Jtwo"),
+    QueryResponse(MUTE, "", "", "no answer within 5 s", 5.0),
+    QueryResponse(PEER, "", ""),
 ]
 SHOWN = ("web-01: up 3 days", f"{OWN}:", "  one", "  \\x1b[2Jtwo", f"{PEER}: (no text)")
 MISSING = f"{MUTE}: no answer within 5 s"
 
 
 @pytest.fixture
-def console() -> FakeConsole:
-    made = FakeConsole()
+def console() -> FakeNodeApi:
+    made = FakeNodeApi()
     made.answers = ANSWERS
     return made
 
 
-def test_an_event_takes_a_text_of_several_words_and_tags(console: FakeConsole) -> None:
-    assert run(console, "event deploy").lines == ("sent deploy to all members",)
+def test_an_event_takes_a_text_of_several_words_and_tags(console: FakeNodeApi) -> None:
+    assert run_command(console, "event deploy").lines == ("sent deploy to all members",)
     console.own_tags = {"role": "web", "zone": "eu=1"}
-    found = run(console, "event deploy v42  now --tag role=web --tag zone=eu=1")
+    found = run_command(console, "event deploy v42  now --tag role=web --tag zone=eu=1")
     assert found.lines == ("sent deploy to members with role=web and zone=eu=1",)
     assert console.sent == [("deploy", "", {}), ("deploy", "v42 now", {"role": "web", "zone": "eu=1"})]
-    run(console, 'event deploy ""')
+    run_command(console, 'event deploy ""')
     assert console.sent[-1] == ("deploy", "", {})
 
 
@@ -62,33 +62,39 @@ def test_an_event_takes_a_text_of_several_words_and_tags(console: FakeConsole) -
     ],
 )
 def test_what_cannot_be_sent_is_one_line(line: str, error: str, is_misuse: bool) -> None:
-    found = run(FakeConsole(), line)
-    assert (found.ok, found.lines, found.is_misuse) == (False, (error,), is_misuse)
+    found = run_command(FakeNodeApi(), line)
+    assert (found.ok, found.lines, found.is_usage_error) == (False, (error,), is_misuse)
 
 
-def test_answers_come_first_and_then_why_there_are_no_others(console: FakeConsole) -> None:
-    found = run(console, "ask uptime a b --tag role=web --timeout 2.5")
+def test_answers_come_first_and_then_why_there_are_no_others(console: FakeNodeApi) -> None:
+    found = run_command(console, "ask uptime a b --tag role=web --timeout 2.5")
     assert console.sent == [("uptime", "a b", {"role": "web"}, 2.5)]
     assert (found.ok, found.lines) == (False, (*SHOWN, MISSING))
     console.answers = ANSWERS[:2]
-    assert run(console, "ask uptime").ok
+    assert run_command(console, "ask uptime").ok
 
 
-def test_many_that_cannot_answer_take_two_lines(console: FakeConsole) -> None:
-    console.answers = [Answer(PEER, f"web-{number}", "", "it has no hook for up") for number in range(12)]
-    console.answers += [Answer(MUTE, "", "", "no answer within 5 s")]
-    assert run(console, "ask up").lines == ("web-0: it has no hook for up", "11 others: the same", MISSING)
+def test_many_that_cannot_answer_take_two_lines(console: FakeNodeApi) -> None:
+    console.answers = [
+        QueryResponse(PEER, f"web-{number}", "", "it has no hook for up") for number in range(12)
+    ]
+    console.answers += [QueryResponse(MUTE, "", "", "no answer within 5 s")]
+    assert run_command(console, "ask up").lines == (
+        "web-0: it has no hook for up",
+        "11 others: the same",
+        MISSING,
+    )
 
 
-def test_one_member_can_be_asked(console: FakeConsole) -> None:
-    assert run(console, f"ask uptime --to {PEER.port}").lines[0] == SHOWN[0]
+def test_one_member_can_be_asked(console: FakeNodeApi) -> None:
+    assert run_command(console, f"ask uptime --to {PEER.port}").lines[0] == SHOWN[0]
     assert console.sent == [("uptime", "", {}, 5.0, PEER)]
 
 
-def test_scripts_get_a_line_of_json_for_each_member(console: FakeConsole) -> None:
-    found = run(console, "ask uptime --json")
+def test_scripts_get_a_line_of_json_for_each_member(console: FakeNodeApi) -> None:
+    found = run_command(console, "ask uptime --json")
     rows = [json.loads(line) for line in found.lines]
-    assert {kind_of(line) for line in found.lines} == {DATA}
+    assert {line_kind(line) for line in found.lines} == {DATA}
     assert rows[0] == {
         "address": str(PEER),
         "name": "web-01",
@@ -103,13 +109,13 @@ def test_scripts_get_a_line_of_json_for_each_member(console: FakeConsole) -> Non
 
 
 @pytest.fixture(params=["in the same process", "through the control socket"])
-def shell(request: pytest.FixtureRequest, console: FakeConsole, serve: Serve) -> Any:
+def shell(request: pytest.FixtureRequest, console: FakeNodeApi, serve: ControlFactory) -> Any:
     if request.param == "in the same process":
         return LocalShell(console)
-    return serve(console).shell()
+    return serve(console).connect_shell()
 
 
-def test_each_answer_is_shown_as_it_comes(console: FakeConsole, shell: Shell) -> None:
+def test_each_answer_is_shown_as_it_comes(console: FakeNodeApi, shell: Shell) -> None:
     may_go_on, shown = Flag(), list[str]()
     console.on_answer = lambda: may_go_on.wait() and None  # type: ignore[func-returns-value]
     asking = gevent.spawn(shell.run, "ask uptime", shown.append)
@@ -120,7 +126,7 @@ def test_each_answer_is_shown_as_it_comes(console: FakeConsole, shell: Shell) ->
     assert tuple(shown) == SHOWN
 
 
-def test_who_stops_waiting_can_go_on_at_once(console: FakeConsole, shell: Shell) -> None:
+def test_who_stops_waiting_can_go_on_at_once(console: FakeNodeApi, shell: Shell) -> None:
     shown = list[str]()
     console.on_answer = lambda: gevent.sleep(600)
     for count in (1, 2):
@@ -131,7 +137,7 @@ def test_who_stops_waiting_can_go_on_at_once(console: FakeConsole, shell: Shell)
 
 
 def test_the_news_of_a_sent_event_is_not_shown_again() -> None:
-    line = overview.news(FakeConsole(), UserEventHeard(OWN, "deploy", "v42"))
+    line = overview.notice_for_event(FakeNodeApi(), UserEventReceived(OWN, "deploy", "v42"))
     assert line is not None
-    assert is_reported(line, "event deploy v42", "web-1")
-    assert not is_reported(line, "event other", "web-1")
+    assert is_reported_by_command(line, "event deploy v42", "web-1")
+    assert not is_reported_by_command(line, "event other", "web-1")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.commands.completion import Candidate
-from gossip.commands.line_completion import candidates
+from gossip.commands.completion import Suggestion
+from gossip.commands.line_completion import complete_line
 from gossip.commands.registry import REGISTRY
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
-from gossip.shell.history import matching
-from gossip.shell.keys import ROWS, displays
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole, gone
+from gossip.shell.history import fuzzy_search
+from gossip.shell.keys import MENU_ROWS, menu_labels
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 
 ILL, BLOCKED = Address("10.0.0.9", 5001), Address("10.0.0.10", 5001)
 MEANINGS = {
@@ -24,17 +24,17 @@ MEANINGS = {
 
 
 @pytest.fixture
-def console() -> FakeConsole:
-    made = FakeConsole()
+def console() -> FakeNodeApi:
+    made = FakeNodeApi()
     made.others += [
         MemberView(str(ILL), 7, 1_630_281_200, 49.0, 30.0, None, "caller", failures=2, status="suspect")
     ]
-    made.blocked += [gone(BLOCKED, "blocked", 4.0, None, 0)]
+    made.blocked += [tombstone_view(BLOCKED, "blocked", 4.0, None, 0)]
     return made
 
 
-def _texts(console: FakeConsole, text: str) -> list[str]:
-    return [text[: len(text) - c.replaces] + c.text for c in candidates(console, text)]
+def _texts(console: FakeNodeApi, text: str) -> list[str]:
+    return [text[: len(text) - c.replaces] + c.text for c in complete_line(console, text)]
 
 
 @pytest.mark.parametrize(
@@ -50,21 +50,21 @@ def _texts(console: FakeConsole, text: str) -> list[str]:
     ],
 )
 def test_the_addresses_that_fit_first_and_what_each_is(
-    console: FakeConsole, text: str, offered: list[Address]
+    console: FakeNodeApi, text: str, offered: list[Address]
 ) -> None:
-    found = candidates(console, text)
-    assert [(one.text, one.meaning) for one in found] == [(str(at), MEANINGS[str(at)]) for at in offered]
+    found = complete_line(console, text)
+    assert [(one.text, one.description) for one in found] == [(str(at), MEANINGS[str(at)]) for at in offered]
     assert _texts(console, f"{text}x") == []
 
 
-def test_a_liar_comes_first_where_one_looks_for_whom_to_block(console: FakeConsole) -> None:
+def test_a_liar_comes_first_where_one_looks_for_whom_to_block(console: FakeNodeApi) -> None:
     liar, rude = Address("10.0.0.11", 5001), Address("10.0.0.12", 5001)
     console.others = [
         *console.others[:1],
         MemberView(str(rude), 2, 1, 1.0, 1.0, None, "caller", strikes=2),
         MemberView(str(liar), 2, 1, 1.0, 1.0, None, "caller", distrusted_s=9.0),
     ]
-    found = [(one.text, one.meaning) for one in candidates(console, "block ")][:3]
+    found = [(one.text, one.description) for one in complete_line(console, "block ")][:3]
     assert found == [
         (str(liar), "member, state 2, distrusted"),
         (str(rude), "member, state 2, 2 strikes"),
@@ -92,37 +92,43 @@ def test_a_liar_comes_first_where_one_looks_for_whom_to_block(console: FakeConso
         ("!", []),
     ],
 )
-def test_completion(console: FakeConsole, text: str, completed: list[str]) -> None:
+def test_completion(console: FakeNodeApi, text: str, completed: list[str]) -> None:
     assert _texts(console, text) == completed
 
 
 def test_an_empty_line_offers_every_command_with_its_meaning_those_that_look_first() -> None:
-    found = candidates(FakeConsole(), "")
+    found = complete_line(FakeNodeApi(), "")
     assert sorted(one.text.strip() for one in found) == sorted(name for name in REGISTRY if len(name) > 1)
-    assert all(one.meaning for one in found)
+    assert all(one.description for one in found)
     order = [one.text.strip() for one in found]
     assert order.index("members") < order.index("join") < order.index("quit")
 
 
 def test_a_menu_shows_meanings_where_they_fit_and_else_names_only() -> None:
-    offers = [Candidate("join ", "connect"), Candidate("block ", "blacklist for good")]
-    assert displays(offers, 80) == ["join   connect", "block  blacklist for good"]
-    assert displays(offers, 20) == ["join", "block"]
-    assert displays([Candidate("東京", "a"), Candidate("web-1", "b")], 80) == ["東京   a", "web-1  b"]
-    many = [Candidate(f"command{number}", "m" * 30) for number in range(ROWS + 1)]
-    assert displays(many, 80) == [one.text for one in many]
-    assert displays(many, 100)[0] == f"command0  {'m' * 30}"
-    assert displays([Candidate("7", "now"), Candidate("8", "")], 80) == ["7", "8"]
-    assert displays([], 80) == []
+    offers = [Suggestion("join ", "connect"), Suggestion("block ", "blacklist for good")]
+    assert menu_labels(offers, 80) == ["join   connect", "block  blacklist for good"]
+    assert menu_labels(offers, 20) == ["join", "block"]
+    assert menu_labels([Suggestion("東京", "a"), Suggestion("web-1", "b")], 80) == ["東京   a", "web-1  b"]
+    many = [Suggestion(f"command{number}", "m" * 30) for number in range(MENU_ROWS + 1)]
+    assert menu_labels(many, 80) == [one.text for one in many]
+    assert menu_labels(many, 100)[0] == f"command0  {'m' * 30}"
+    assert menu_labels([Suggestion("7", "now"), Suggestion("8", "")], 80) == ["7", "8"]
+    assert menu_labels([], 80) == []
 
 
 def test_history_is_searched_by_letters_in_order_the_closest_first() -> None:
     typed = ["members --sort age", "join 127.0.0.1:5002", "blacklist", "members", "mem", "members"]
-    assert matching("mbr", typed) == ["members", "members --sort age"]
-    assert matching("J5", typed) == ["join 127.0.0.1:5002"]
-    assert matching("ms", typed) == ["members", "members --sort age"]
-    assert matching("b", typed) == ["members", "blacklist", "members --sort age"]
-    assert matching("", typed) == ["members", "mem", "blacklist", "join 127.0.0.1:5002", "members --sort age"]
-    assert matching("lb", typed) == []
-    assert matching("aa", ["ba", "a ba"]) == ["a ba"]
-    assert len(matching("x", [f"x{number}" for number in range(100)])) == 40
+    assert fuzzy_search("mbr", typed) == ["members", "members --sort age"]
+    assert fuzzy_search("J5", typed) == ["join 127.0.0.1:5002"]
+    assert fuzzy_search("ms", typed) == ["members", "members --sort age"]
+    assert fuzzy_search("b", typed) == ["members", "blacklist", "members --sort age"]
+    assert fuzzy_search("", typed) == [
+        "members",
+        "mem",
+        "blacklist",
+        "join 127.0.0.1:5002",
+        "members --sort age",
+    ]
+    assert fuzzy_search("lb", typed) == []
+    assert fuzzy_search("aa", ["ba", "a ba"]) == ["a ba"]
+    assert len(fuzzy_search("x", [f"x{number}" for number in range(100)])) == 40

@@ -6,12 +6,12 @@ from hypothesis import strategies as st
 
 from gossip.api import JoinReport
 from gossip.commands import overview, registry
-from gossip.commands.line_completion import candidates
-from gossip.commands.registry import REGISTRY, Command, Result, run
+from gossip.commands.line_completion import complete_line
+from gossip.commands.registry import REGISTRY, Command, CommandResult, run_command
 from gossip.core.events import MemberAdded
 from gossip.core.wire.address import Address
-from gossip.shell.prompt import is_reported
-from tests.support.fake_node import BAD, OWN, FakeConsole
+from gossip.shell.prompt import is_reported_by_command
+from tests.support.fake_node import BAD, OWN, FakeNodeApi
 
 STRANGER = (
     "127.0.0.1:5009 has never been a member.",
@@ -20,8 +20,8 @@ STRANGER = (
 
 
 @pytest.fixture
-def console() -> FakeConsole:
-    return FakeConsole()
+def console() -> FakeNodeApi:
+    return FakeNodeApi()
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,8 @@ def console() -> FakeConsole:
         ),
     ],
 )
-def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[str, ...]) -> None:
-    assert run(console, line) == Result(lines)
+def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
+    assert run_command(console, line) == CommandResult(lines)
 
 
 @pytest.mark.parametrize(
@@ -168,9 +168,9 @@ def test_what_a_command_answers(console: FakeConsole, line: str, lines: tuple[st
     ],
 )
 def test_bad_input_is_one_line_saying_what_would_be_right(
-    console: FakeConsole, line: str, error: str
+    console: FakeNodeApi, line: str, error: str
 ) -> None:
-    result = run(console, line)
+    result = run_command(console, line)
     assert (result.lines, result.ok) == ((error,), False)
     assert console.own.state == 3
     assert console.strategy is None
@@ -192,20 +192,22 @@ def test_bad_input_is_one_line_saying_what_would_be_right(
     ],
 )
 def test_what_could_never_be_done_is_told_from_what_is_refused(
-    console: FakeConsole, line: str, is_misuse: bool
+    console: FakeNodeApi, line: str, is_misuse: bool
 ) -> None:
-    result = run(console, line)
-    assert (result.ok, result.is_misuse) == (False, is_misuse)
+    result = run_command(console, line)
+    assert (result.ok, result.is_usage_error) == (False, is_misuse)
 
 
 @pytest.mark.parametrize(
     "line", ["+10.0.0.2:7000", "+ 10.0.0.2:7000", " +10.0.0.2:7000 ", "join 10.0.0.2:7000"]
 )
-def test_join_says_what_it_found(console: FakeConsole, line: str) -> None:
+def test_join_says_what_it_found(console: FakeNodeApi, line: str) -> None:
     found = Address("10.0.0.2", 7000)
-    assert run(console, line) == Result(("10.0.0.2:7000 failed: refused; it is blacklisted",), ok=False)
+    assert run_command(console, line) == CommandResult(
+        ("10.0.0.2:7000 failed: refused; it is blacklisted",), ok=False
+    )
     console.reports[found] = JoinReport(str(found), None, 4, 2)
-    assert run(console, line) == Result(("10.0.0.2:7000 --> 4: a member",))
+    assert run_command(console, line) == CommandResult(("10.0.0.2:7000 --> 4: a member",))
 
 
 @pytest.mark.parametrize(
@@ -223,46 +225,46 @@ def test_join_says_what_it_found(console: FakeConsole, line: str) -> None:
 def test_a_join_reports_the_news_of_whom_it_joins(line: str, reports: bool) -> None:
     for name in ("", "web-2"):
         event = MemberAdded(Address("10.0.0.2", 7000), 1, 1, "first-hand", name)
-        news = overview.news(FakeConsole(), event)
-        assert news is not None and is_reported(news, line, "web-1") is reports
+        news = overview.notice_for_event(FakeNodeApi(), event)
+        assert news is not None and is_reported_by_command(news, line, "web-1") is reports
 
 
-def test_switches_reach_the_node(console: FakeConsole) -> None:
-    run(console, "Y")
+def test_switches_reach_the_node(console: FakeNodeApi) -> None:
+    run_command(console, "Y")
     assert console.strategy == "rubbish"
-    run(console, "adversary replay")
+    run_command(console, "adversary replay")
     assert console.strategy == "replay"
-    run(console, "N")
+    run_command(console, "N")
     assert console.strategy is None
     console.refuses = "a loopback address"
-    assert run(console, "Y") == Result(("refused: expected a loopback address",), ok=False)
+    assert run_command(console, "Y") == CommandResult(("refused: expected a loopback address",), ok=False)
     assert console.strategy is None
-    assert run(console, "N").ok
-    run(console, "4")
+    assert run_command(console, "N").ok
+    run_command(console, "4")
     assert console.own.state == 4
 
 
 def test_a_machine_is_not_said_to_be_drained_if_others_can_not_hear_it(
-    console: FakeConsole, monkeypatch: pytest.MonkeyPatch
+    console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: list[str | None] = []
     monkeypatch.setattr(console, "drain", told.append)
-    result = run(console, "drain new disk")
+    result = run_command(console, "drain new disk")
     assert not result.ok and "the tags leave no room" in str(result.lines[0])
     assert told == ["new disk", None]
 
 
-def test_a_port_that_several_have_is_not_enough(console: FakeConsole) -> None:
+def test_a_port_that_several_have_is_not_enough(console: FakeNodeApi) -> None:
     other = Address("10.0.0.2", OWN.port)
-    run(console, f"block {other}")
-    result = run(console, f"explain {OWN.port}")
+    run_command(console, f"block {other}")
+    result = run_command(console, f"explain {OWN.port}")
     assert result.lines == (f"2 nodes have port {OWN.port}: expected one of {OWN}, {other}",)
-    assert result.is_misuse
+    assert result.is_usage_error
 
 
 @pytest.mark.parametrize("line", ["quit", "exit"])
-def test_quit_stops_the_node(console: FakeConsole, line: str) -> None:
-    assert run(console, line) == Result(stop=True)
+def test_quit_stops_the_node(console: FakeNodeApi, line: str) -> None:
+    assert run_command(console, line) == CommandResult(stop=True)
     assert console.is_stopped
 
 
@@ -280,34 +282,34 @@ def test_quit_stops_the_node(console: FakeConsole, line: str) -> None:
     ],
 )
 def test_a_comment_is_left_out_and_a_text_with_its_sign_is_not(line: str, kept: str) -> None:
-    assert registry.without_comment(line) == kept
+    assert registry.strip_comment(line) == kept
 
 
 @pytest.mark.parametrize(("line", "digit"), [("0", 0), (" 9\r\n", 9), ("7 # by mistake", 7)])
 def test_a_digit_sets_the_state_and_says_how_to_take_that_back(
-    console: FakeConsole, line: str, digit: int
+    console: FakeNodeApi, line: str, digit: int
 ) -> None:
     hint = "all members see that state now; 3 takes it back"
-    assert run(console, line) == Result((f"127.0.0.1:5001 --> {digit}",), hint=hint)
-    assert run(console, line) == Result((f"127.0.0.1:5001 --> {digit}",))
+    assert run_command(console, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",), hint=hint)
+    assert run_command(console, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",))
 
 
-def test_words_that_a_program_gives_have_no_comments(console: FakeConsole) -> None:
-    run(console, ["tags", "note=#", "x=a # b"])
-    assert run(console, "tags").lines == ("note=# x='a # b'",)
+def test_words_that_a_program_gives_have_no_comments(console: FakeNodeApi) -> None:
+    run_command(console, ["tags", "note=#", "x=a # b"])
+    assert run_command(console, "tags").lines == ("note=# x='a # b'",)
 
 
-def test_members_and_blacklist_are_aligned(console: FakeConsole) -> None:
-    assert run(console, "members").lines == (
+def test_members_and_blacklist_are_aligned(console: FakeNodeApi) -> None:
+    assert run_command(console, "members").lines == (
         "address             state  health",
         "127.0.0.1:5001      3      ok",
         "128.84.213.13:5678  1      ok",
     )
-    assert run(console, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"
+    assert run_command(console, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"
 
 
-def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(console: FakeConsole) -> None:
-    first, second = run(console, "help").lines, run(console, "help more").lines
+def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(console: FakeNodeApi) -> None:
+    first, second = run_command(console, "help").lines, run_command(console, "help more").lines
     assert first[-1] == "help more lists the rest; help COMMAND explains one; Tab completes"
     for page in (first, second):
         assert len(page) <= 24 - 3  # what was typed, the prompt, and the toolbar
@@ -324,17 +326,17 @@ def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(co
     assert usages[-6:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N", "q"]
 
 
-def test_a_new_command_is_one_function(console: FakeConsole, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_command_is_one_function(console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "REGISTRY", dict(REGISTRY))
 
     @registry.command("hello", "greet")
-    def _hello(console: object, args: list[str]) -> Result:
-        return Result(("hello",))
+    def _hello(console: object, args: list[str]) -> CommandResult:
+        return CommandResult(("hello",))
 
-    assert run(console, "hello") == Result(("hello",))
-    assert "hello" in [line.split()[0] for line in run(console, "help").lines]
+    assert run_command(console, "hello") == CommandResult(("hello",))
+    assert "hello" in [line.split()[0] for line in run_command(console, "help").lines]
     with pytest.raises(ValueError, match="registered twice"):
-        registry.register(Command("hello", "hello", "again", _hello))
+        registry.register_command(Command("hello", "hello", "again", _hello))
 
 
 OPTIONS = sorted({f"--{option.name}" for found in REGISTRY.values() for option in found.options})
@@ -347,37 +349,37 @@ _LINES = st.one_of(st.text(), st.lists(st.one_of(_WORDS, st.text(max_size=9))).m
 @example("event \x1b")
 @given(_LINES)
 def test_any_text_gives_printable_lines(line: str) -> None:
-    result = run(FakeConsole(), line)
+    result = run_command(FakeNodeApi(), line)
     assert all(shown.isprintable() for shown in result.lines)
     assert result.ok or len(result.lines) == 1
 
 
 @pytest.mark.parametrize("line", ["members --help", "members -h"])
-def test_a_command_explains_itself(console: FakeConsole, line: str) -> None:
-    assert run(console, line) == run(console, "help members")
-    run(console, "ask df -h")
+def test_a_command_explains_itself(console: FakeNodeApi, line: str) -> None:
+    assert run_command(console, line) == run_command(console, "help members")
+    run_command(console, "ask df -h")
     assert console.sent[0][:2] == ("df", "-h")
 
 
 @given(_LINES)
 def test_any_text_can_be_completed(text: str) -> None:
-    for candidate in candidates(FakeConsole(), text):
+    for candidate in complete_line(FakeNodeApi(), text):
         assert 0 <= candidate.replaces <= len(text)
 
 
 def test_a_command_whose_files_were_replaced_fails_alone(
-    console: FakeConsole, monkeypatch: pytest.MonkeyPatch
+    console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def strategies() -> None:
         raise ImportError("cannot import name 'Scene'")
 
     monkeypatch.setattr(console, "strategies", strategies)
     monkeypatch.setattr(console, "set_adversary", lambda _: strategies())
-    outcome = run(console, "adversary forge")
+    outcome = run_command(console, "adversary forge")
     assert not outcome.ok and "restart this node" in outcome.lines[0]
 
 
 def test_a_command_reads_no_members_unless_it_needs_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     monkeypatch.setattr(console, "members", lambda: pytest.fail("there may be 10,000"))
-    assert run(console, "state 7").ok
+    assert run_command(console, "state 7").ok

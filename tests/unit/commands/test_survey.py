@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from gossip.commands.registry import run
-from gossip.core.views.disagreement import Opinions, told
+from gossip.commands.registry import run_command
+from gossip.core.views.disagreement import LivenessSurvey, describe_survey
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole, gone
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 
 A, B, C, D, E, F, G, H = (Address("10.0.0.1", port) for port in range(1, 9))
 NAMES = dict(zip((A, B, C, D, E, F, G, H), "abcdefgh", strict=True))
@@ -22,7 +22,7 @@ def sentences(
 ) -> list[str]:
     alive = {each: name for each, name in NAMES.items() if name not in dead}
     gone = {each: name for each, name in NAMES.items() if name in dead}
-    return told(Opinions(A, alive, gone, said, silent, others))
+    return describe_survey(LivenessSurvey(A, alive, gone, said, silent, others))
 
 
 def others_say(*but: Address, **other: set[Address]) -> dict[Address, set[Address]]:
@@ -63,13 +63,13 @@ def test_who_differs_is_said_in_a_sentence(found: list[str], lines: list[str]) -
 
 
 def test_the_command_asks_each_member_for_its_table() -> None:
-    console = FakeConsole()
-    console.blocked = [gone(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
+    console = FakeNodeApi()
+    console.blocked = [tombstone_view(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
     console.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
-    assert run(console, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
-    (line,) = run(console, "disagree --json").lines
+    assert run_command(console, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
+    (line,) = run_command(console, "disagree --json").lines
     assert json.loads(line)["differences"] == [
         {"address": str(BAD), "alive": [str(PEER)], "dead": [str(OWN)]}
     ]
     console.tables.clear()
-    assert run(console, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")
+    assert run_command(console, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")

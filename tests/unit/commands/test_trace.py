@@ -13,24 +13,24 @@ import pytest
 from gevent import Greenlet
 
 from gossip.commands import trace
-from gossip.commands.registry import run
+from gossip.commands.registry import run_command
 from gossip.control import sockets
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.event_docs import choices_of, fields_of
 from gossip.log.logger import EventLog
-from gossip.shell.local import Lines, LocalShell
+from gossip.shell.local import LineQueue, LocalShell
 from gossip.shell.remote import Shell
-from tests.support.control_socket import Serve, until
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole
+from tests.support.control_socket import ControlFactory, until
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
 
 WALL = 1_795_421_000.25
 OTHER = Address("10.0.0.9", 5001)
 
 
 def _told(event: ev.Event, about: Address = PEER) -> str:
-    line = trace.traced(event, WALL, about, OWN)
+    line = trace.format_traced_event(event, WALL, about, OWN)
     assert line is not None
     clock, rest = line[:8], line[10:]
     assert clock == time.strftime("%H:%M:%S", time.localtime(WALL))
@@ -50,14 +50,14 @@ def _told(event: ev.Event, about: Address = PEER) -> str:
             "pull failed | for round, 0.2 ms, 0 bytes, refused, failures in a row: 2",
         ),
         (
-            ev.HintHeard(PEER, str(OTHER), 1_630_281_124, 7),
+            ev.HintReceived(PEER, str(OTHER), 1_630_281_124, 7),
             f"hint heard | from {OTHER}, of 1630281124, state 7",
         ),
         (
-            ev.HintHeard(OTHER, str(PEER), 1_630_281_124, 7),
+            ev.HintReceived(OTHER, str(PEER), 1_630_281_124, 7),
             f"hint heard | about {OTHER}, it said so, of 1630281124, state 7",
         ),
-        (ev.SuspicionHeard(PEER, OTHER), f"suspicion heard | from {OTHER}"),
+        (ev.SuspicionReceived(PEER, OTHER), f"suspicion heard | from {OTHER}"),
         (
             ev.StateChanged(PEER, 1, 2, 5, "first-hand"),
             "state changed | before 1, state 2, of 5, first-hand",
@@ -68,11 +68,13 @@ def _told(event: ev.Event, about: Address = PEER) -> str:
         (ev.StreamOpened(PEER, dialled=True), "stream opened | dialled"),
         (ev.StreamEnded(PEER, dialled=False), "stream ended"),
         (
-            ev.MemberDescribed(PEER, "web-1", {"zone": "eu", "role": "\x1b"}, ev.signed_through(OTHER)),
+            ev.MemberDescribed(
+                PEER, "web-1", {"zone": "eu", "role": "\x1b"}, ev.format_relayed_source(OTHER)
+            ),
             rf"member described | name web-1, role=\x1b zone=eu, signed, through {OTHER}",
         ),
         (
-            ev.StateChanged(OTHER, 1, 2, 5, ev.signed_through(PEER)),
+            ev.StateChanged(OTHER, 1, 2, 5, ev.format_relayed_source(PEER)),
             f"state changed | about {OTHER}, before 1, state 2, of 5, signed, through {PEER}",
         ),
         (ev.ClusterMismatch(PEER, "\u202e\x1b", "prod"), r"cluster mismatch | theirs \u202e\x1b, ours prod"),
@@ -85,11 +87,11 @@ def test_an_event_is_one_line(event: ev.Event, told: str) -> None:
 
 def test_events_of_others_are_left_out_and_the_own_ones_name_no_address() -> None:
     own_set = ev.OwnStateSet(1, 2, 5)
-    for event in (ev.HintHeard(OTHER, str(BAD), 5, 7), own_set, ev.CallerRefused("10.0.0.9", "bad_hello")):
-        assert not trace.concerns(event, PEER, OWN)
+    for event in (ev.HintReceived(OTHER, str(BAD), 5, 7), own_set, ev.ClientRefused("10.0.0.9", "bad_hello")):
+        assert not trace.event_concerns(event, PEER, OWN)
     assert _told(own_set, OWN) == "own state set | before 1, state 2, of 5"
     assert _told(ev.OwnEntryRefuted(PEER, 9, 4, 10)).startswith("own entry refuted | seen timestamp 9")
-    assert trace.concerns(ev.OwnEntryRefuted(PEER, 9, 4, 10), OWN, OWN)
+    assert trace.event_concerns(ev.OwnEntryRefuted(PEER, 9, 4, 10), OWN, OWN)
 
 
 def _examples() -> Iterator[ev.Event]:
@@ -117,22 +119,22 @@ def test_as_json_an_event_is_what_the_log_says(event: ev.Event) -> None:
         render_dropped = None
 
     EventLog(Sink(), "debug").bind(str(OWN)).emit(event)  # type: ignore[arg-type]
-    expected, found = json.loads(logged[0]), json.loads(trace.json_line(event, WALL, OWN))
+    expected, found = json.loads(logged[0]), json.loads(trace.format_event_json(event, WALL, OWN))
     assert re.fullmatch(r"2026-11-2\dT\d\d:\d\d:\d\d\.250000Z", found.pop("ts"))
     assert expected.pop("ts")
     assert expected.pop("id")  # that of a line of the log
     assert found == expected
-    assert all(" " <= shown <= "~" for shown in trace.as_line(event, PEER, WALL))
+    assert all(" " <= shown <= "~" for shown in trace.format_event_text(event, PEER, WALL))
 
 
 # The command, and the shells that follow.
 
 
 def test_the_command_shows_what_is_known_and_opens_the_trace() -> None:
-    result = run(FakeConsole(), f"trace {PEER}")
+    result = run_command(FakeNodeApi(), f"trace {PEER}")
     assert result.lines[0].startswith(f"{PEER} is well")
     assert result.opens == f"trace {PEER}"
-    as_json = run(FakeConsole(), f"trace {PEER} --json")
+    as_json = run_command(FakeNodeApi(), f"trace {PEER} --json")
     assert (as_json.lines, as_json.opens) == ((), f"trace {PEER} --json")
 
 
@@ -147,7 +149,7 @@ def _tracing(shell: Shell, shown: list[str], *, json: bool = False) -> Greenlet:
 
 
 def test_a_local_shell_traces_until_it_is_interrupted() -> None:
-    console, shown = FakeConsole(), list[str]()
+    console, shown = FakeNodeApi(), list[str]()
     greenlet = _tracing(LocalShell(console), shown)
     until(lambda: bool(console.watchers))
     console.emit(ev.MemberForgotten(OTHER))
@@ -159,14 +161,14 @@ def test_a_local_shell_traces_until_it_is_interrupted() -> None:
     assert not console.watchers
 
 
-def test_an_attached_shell_traces_until_it_is_interrupted(serve: Serve) -> None:
+def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory) -> None:
     served, shown = serve(), list[str]()
-    shell = served.shell()
+    shell = served.connect_shell()
     greenlet = _tracing(shell, shown, json=True)
     client = next(iter(served.server._clients))
     until(lambda: client.tracer is not None)
-    served.server.tell(ev.MemberForgotten(OTHER))
-    served.server.tell(ev.MemberForgotten(PEER))
+    served.server.publish(ev.MemberForgotten(OTHER))
+    served.server.publish(ev.MemberForgotten(PEER))
     until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [json.loads(line)["event"] for line in shown[:-1]] == ["member_forgotten"]
@@ -176,43 +178,43 @@ def test_an_attached_shell_traces_until_it_is_interrupted(serve: Serve) -> None:
 
 
 def test_a_silence_longer_than_connecting_may_take_ends_nothing(
-    serve: Serve, monkeypatch: pytest.MonkeyPatch
+    serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sockets, "_CONNECT_S", 0.02)
-    shell = serve().shell()
+    shell = serve().connect_shell()
     gevent.sleep(0.1)  # the silence
     assert shell.run("state").ok
 
 
-def test_what_a_client_traces_is_checked_and_another_takes_its_place(serve: Serve) -> None:
+def test_what_a_client_traces_is_checked_and_another_takes_its_place(serve: ControlFactory) -> None:
     served = serve()
-    client = served.dial()
-    refused = client.ask(b'{"do":"trace","id":1,"address":"x"}\n')
+    client = served.connect_raw()
+    refused = client.request(b'{"do":"trace","id":1,"address":"x"}\n')
     assert (refused["ok"], refused["is_misuse"]) == (False, True)
     assert refused["lines"][0].startswith("x is not an address")
     for address in (PEER, BAD):
-        assert client.ask(b'{"do":"trace","id":2,"address":"%s"}\n' % str(address).encode())["ok"]
-    served.server.tell(ev.MemberForgotten(PEER))
-    served.server.tell(ev.MemberForgotten(BAD))
+        assert client.request(b'{"do":"trace","id":2,"address":"%s"}\n' % str(address).encode())["ok"]
+    served.server.publish(ev.MemberForgotten(PEER))
+    served.server.publish(ev.MemberForgotten(BAD))
     told = client.read()
     assert (told["is"], told["lost"], told["line"][10:]) == ("trace", 0, "member forgotten")
-    assert client.ask(b'{"do":"untrace","id":3}\n')["id"] == 3
-    served.server.tell(ev.MemberForgotten(BAD))
+    assert client.request(b'{"do":"untrace","id":3}\n')["id"] == 3
+    served.server.publish(ev.MemberForgotten(BAD))
     assert client.run("state")["ok"]
 
 
 def test_lines_that_nobody_shows_are_counted() -> None:
-    lines, shown = Lines(), list[str]()
+    lines, shown = LineQueue(), list[str]()
     for number in range(600):
         lines.put(str(number))
     lines.put(None)
-    lines.show(shown.append)
+    lines.consume(shown.append)
     assert shown[:2] == ["1", "2"]
     assert len(shown) == 499
-    again = Lines()
+    again = LineQueue()
     for number in range(600):
         again.put(str(number))
-    following = gevent.spawn(again.show, shown.append)
+    following = gevent.spawn(again.consume, shown.append)
     until(lambda: shown[-1] == "(100 lines left out)")
     again.put(None)
     following.get(timeout=60)

@@ -7,18 +7,18 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from config_helpers import KEYS, declared_range
 from msgspec import to_builtins
 
 from gossip.cli.main import main
 from gossip.config import reference
-from gossip.config.loader import DEFAULT_FILE, SETTINGS, advertised, load_settings
+from gossip.config.loader import DEFAULT_FILE, SETTINGS, advertised_address, load_settings
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
+from tests.support.config_helpers import KEYS, declared_range
 
 COMMENTS = {
     f"{section.name}.{name}": comment
-    for section in reference.sections()
+    for section in reference.parse_sections()
     for name, comment, _ in section.settings()
 }
 
@@ -37,7 +37,7 @@ def test_the_short_file_has_only_defaults_and_takes_a_minute() -> None:
 
 
 def test_the_reference_holds_every_default_and_nothing_else() -> None:
-    held = tomllib.loads(reference.FILE.read_text("utf-8"))
+    held = tomllib.loads(reference.REFERENCE_FILE.read_text("utf-8"))
     defaults = to_builtins(Settings())
     for section in defaults.values():
         section |= {key: list(value) for key, value in section.items() if isinstance(value, tuple)}
@@ -69,7 +69,7 @@ def test_the_reference_says_which_settings_need_a_restart(key: str) -> None:
 
 
 def test_the_page_of_settings_is_up_to_date() -> None:
-    assert reference.page() == reference.PAGE_FILE.read_text("utf-8"), "run `make docs`"
+    assert reference.render_page() == reference.PAGE_FILE.read_text("utf-8"), "run `make docs`"
 
 
 def settings_printed(capsys: pytest.CaptureFixture[str], *name: str) -> str:
@@ -169,9 +169,9 @@ def test_name_and_tags_may_be_as_long_as_a_word_has_room() -> None:
 
 
 def test_advertised_is_the_listening_address_unless_set() -> None:
-    assert advertised(Settings()) == Address("127.0.0.1", 5001)
+    assert advertised_address(Settings()) == Address("127.0.0.1", 5001)
     sets = ["node.listen=0.0.0.0:5001", "node.advertise=10.0.0.7:5002"]
-    assert advertised(load_settings(sets=sets)) == Address("10.0.0.7", 5002)
+    assert advertised_address(load_settings(sets=sets)) == Address("10.0.0.7", 5002)
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:5001", "[::]:5001"])

@@ -6,13 +6,13 @@ import re
 from pathlib import Path
 
 import pytest
-from config_helpers import KEYS, declared_range, error_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.config.loader import ConfigError, flat, load_settings
+from gossip.config.loader import ConfigError, flatten_tables, load_settings
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.util.program import PYTHON
+from gossip.util.program import FROM_PYTHON_OPTION
+from tests.support.config_helpers import KEYS, declared_range, error_of
 
 
 @pytest.fixture
@@ -223,7 +223,7 @@ def test_mistake_in_a_set(text: str, expected: str) -> None:
 )
 def test_a_program_hears_of_its_mistakes_in_python(given: dict[str, object], expected: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        load_settings("/dev/null", options=flat(given, PYTHON))
+        load_settings("/dev/null", options=flatten_tables(given, FROM_PYTHON_OPTION))
     assert expected in str(caught.value)
 
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.config.arguments import Parser
-from gossip.config.loader import ConfigError, load_settings, value_of
+from gossip.config.arguments import CommandLineParser
+from gossip.config.loader import ConfigError, get_setting_value, load_settings
 
 MEANT = {
     "interval_s": [
@@ -78,9 +78,9 @@ MEANT = {
 def test_a_value_means_what_it_says(key: str, written: str, value: object, tmp_path: Path) -> None:
     section, _, name = key.partition(".")
     (tmp_path / "s.toml").write_text(f"[{section}]\n{name} = {written}\n", "utf-8")
-    found = value_of(load_settings(tmp_path / "s.toml"), key)
+    found = get_setting_value(load_settings(tmp_path / "s.toml"), key)
     assert (found, type(found)) == (value, type(value))
-    assert value_of(load_settings("/dev/null", [f"{key}={written}"]), key) == value
+    assert get_setting_value(load_settings("/dev/null", [f"{key}={written}"]), key) == value
 
 
 def test_what_a_relation_needs_is_read_in_the_same_way() -> None:
@@ -92,7 +92,7 @@ def test_what_a_relation_needs_is_read_in_the_same_way() -> None:
     ("typed", "found"), [("3", 3), ("3s", 3), (" 5 min", 300), ("1e3", 1000), (".5", 0.5)]
 )
 def test_a_time_on_the_command_line_may_have_its_unit(typed: str, found: float) -> None:
-    parser = Parser(prog="x")
+    parser = CommandLineParser(prog="x")
     parser.add_argument("--wait-s", type=float)
     assert parser.parse_args(["--wait-s", typed]).wait_s == found
 

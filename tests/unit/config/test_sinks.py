@@ -7,12 +7,12 @@ import re
 from pathlib import Path
 
 import pytest
-from config_helpers import error_of
 
 from gossip.config.loader import load_settings
-from gossip.config.sinks import Sink, names_of, parse_sink
+from gossip.config.sinks import Sink, parse_sink, sink_display_names
 from gossip.log.ship.spool import offset_path
-from gossip.util.formatting import shown
+from gossip.util.formatting import format_value
+from tests.support.config_helpers import error_of
 from tests.support.processes import ROOT
 
 SAMPLES = ROOT / "config" / "collectors"
@@ -114,9 +114,11 @@ def test_one_file_is_no_two_sinks_however_it_is_spelt(spellings: list[str], is_t
         spellings.append("hard")
     for other in spellings[1:]:
         error = error_of(sets=[f"log.sinks=file:b.log,file:{other}"])
-        assert error.endswith(f'{shown("file:" + other)}: expected each sink once; "file:b.log" is the same')
+        assert error.endswith(
+            f'{format_value("file:" + other)}: expected each sink once; "file:b.log" is the same'
+        )
         error = error_of(sets=["log.sinks=file:b.log", f"log.file={other}"])
-        same = f'log.file = {shown(other)} is that of the sink "file:b.log"'
+        same = f'log.file = {format_value(other)} is that of the sink "file:b.log"'
         assert error.endswith(f": expected two files, but {same}")
     assert load_settings(sets=["log.sinks=file:b.log,file:a/b.log", "log.file=c.log"]).log.file == "c.log"
 
@@ -170,7 +172,7 @@ def test_the_manual_names_all_fields_whose_names_with_dots_elasticsearch_may_ref
 
 def test_what_is_seen_of_sinks_has_no_secret_and_still_differs(tmp_path: Path) -> None:
     sinks = [parse_sink(f"https://h/in?key=SECRET-{number}") for number in range(2)]
-    assert names_of(sinks) == ["https://h:443/in?key=…", "https://h:443/in?key=… (2)"]
+    assert sink_display_names(sinks) == ["https://h:443/in?key=…", "https://h:443/in?key=… (2)"]
     before = tmp_path / f"https-h-443-in-key-SECRET-1-{sinks[1].digest}.offset"  # as older versions called it
     before.touch()
     path = offset_path(tmp_path, sinks[1])

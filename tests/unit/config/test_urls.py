@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.config.urls import ascii_name, read_url
+from gossip.config.urls import parse_url, to_ascii_hostname
 from tests.support.config_helpers import error_of
 
 SCHEMES = ("http", "https")
@@ -28,7 +28,7 @@ LONG = "a" * 64
     ],
 )
 def test_what_a_browser_takes_is_read_as_it_does(text: str, url: str) -> None:
-    assert read_url(text, SCHEMES, "").geturl() == url
+    assert parse_url(text, SCHEMES, "").geturl() == url
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_what_a_browser_takes_is_read_as_it_does(text: str, url: str) -> None:
 )
 def test_all_else_is_refused_and_says_what_is_right(text: str, expected: str) -> None:
     with pytest.raises(ValueError, match="expected ") as caught:
-        read_url(text, SCHEMES, "expected a web address")
+        parse_url(text, SCHEMES, "expected a web address")
     assert expected in str(caught.value)
 
 
@@ -71,20 +71,20 @@ def test_all_else_is_refused_and_says_what_is_right(text: str, expected: str) ->
 def test_what_is_read_can_be_sent(rest: str) -> None:
     """`http.client` takes only ASCII, and look-ups only what fits into DNS."""
     try:
-        url = read_url(f"http://{rest}", SCHEMES, "")
+        url = parse_url(f"http://{rest}", SCHEMES, "")
     except ValueError as error:
         assert type(error) is ValueError  # and no UnicodeError
         return
     assert f"{url.netloc}{url.path}{url.query}".isascii()
     assert url.hostname and (url.port or 80) > 0
     url.hostname.encode("idna")
-    assert read_url(url.geturl(), SCHEMES, "").geturl() == url.geturl()
+    assert parse_url(url.geturl(), SCHEMES, "").geturl() == url.geturl()
 
 
 @pytest.mark.parametrize("name", ["a..b", f"{LONG}.example", "ä ö", "a/b"])
 def test_a_name_that_no_name_server_can_know_is_refused(name: str) -> None:
     with pytest.raises(ValueError, match="expected a host's name"):
-        ascii_name(name)
+        to_ascii_hostname(name)
 
 
 @pytest.mark.parametrize("url", ["http://a..b/KEY", "http://h:80a/KEY", "“http://h/KEY”", "http:/h/KEY"])

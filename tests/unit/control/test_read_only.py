@@ -15,14 +15,15 @@ from typing import cast
 import gevent
 import pytest
 
-from gossip.client.connection import dial
+from gossip.client.connection import connect_to_node as dial
 from gossip.commands.registry import CHANGE, REGISTRY
 from gossip.control import server, sockets
-from gossip.control.client import Link
-from gossip.control.credentials import may_change, user
-from gossip.control.sockets import SocketError, listen_at, reach
-from tests.support.control_socket import Client, Serve, Served
-from tests.support.fake_node import OWN, PEER, FakeConsole
+from gossip.control.client import ControlClient
+from gossip.control.credentials import has_write_access, user_name
+from gossip.control.sockets import SocketError, listen_at
+from gossip.control.sockets import connect_to_node as reach
+from tests.support.control_socket import ControlFactory, ControlFixture, RawControlClient
+from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.processes import DEADLINE_S
 
 STRANGER = 54_321
@@ -61,9 +62,9 @@ CHANGES = {
 @pytest.fixture
 def service(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Let the test's socket be the service's, on a machine without other nodes."""
-    monkeypatch.setattr(sockets, "SERVICE", socket_path)
-    monkeypatch.setattr(sockets, "is_told_apart", lambda: True)  # CI runs as nobody
-    monkeypatch.setattr(sockets, "_TEMPORARY", (".",))  # a path may have 103 bytes
+    monkeypatch.setattr(sockets, "SERVICE_SOCKET", socket_path)
+    monkeypatch.setattr(sockets, "can_identify_peers", lambda: True)  # CI runs as nobody
+    monkeypatch.setattr(sockets, "_TEMP_DIRECTORIES", (".",))  # a path may have 103 bytes
     monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
@@ -71,15 +72,15 @@ def service(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def reader(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Client:
-    monkeypatch.setattr(server, "may_change", lambda sock: False)
-    return serve().dial()
+def reader(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> RawControlClient:
+    monkeypatch.setattr(server, "has_write_access", lambda sock: False)
+    return serve().connect_raw()
 
 
 def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = native.socketpair()
     with closing(pair[0]), closing(pair[1]):
-        assert may_change(pair[0])
+        assert has_write_access(pair[0])
     is_root = os.geteuid() == 0
     if is_root:
         os.seteuid(STRANGER)
@@ -91,7 +92,7 @@ def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) 
         else:  # it can't become a stranger, so the node is one
             monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
     with closing(pair[0]), closing(pair[1]):
-        assert not may_change(pair[0])
+        assert not has_write_access(pair[0])
 
 
 @pytest.mark.parametrize(
@@ -105,17 +106,17 @@ def test_each_system_has_its_own_order(
     monkeypatch.setattr(native, "SO_PEERCRED", 17, raising=False)
     for own, may in ((3_000_000_000, True), (5, False), (77, False)):
         monkeypatch.setattr(os, "geteuid", lambda own=own: own)
-        assert may_change(cast(native.socket, peer)) is may
+        assert has_write_access(cast(native.socket, peer)) is may
 
 
-def test_everybody_finds_the_service_and_their_own_node_first(service: Path, serve: Serve) -> None:
+def test_everybody_finds_the_service_and_their_own_node_first(service: Path, serve: ControlFactory) -> None:
     with pytest.raises(SocketError, match=r"^c\.sock: no node listens there$"):
         reach(None)
-    serve(FakeConsole())
+    serve(FakeNodeApi())
     assert stat.S_IMODE(service.stat().st_mode) == 0o660
     elsewhere = gevent.get_hub().threadpool  # it waits for the server, which runs here
     for where in (None, str(OWN), str(OWN.port), str(service)):
-        with closing(elsewhere.apply(lambda where: Link(reach(where)), (where,))) as link:
+        with closing(elsewhere.apply(lambda where: ControlClient(reach(where)), (where,))) as link:
             assert link.address == str(OWN)
     with closing(elsewhere.apply(dial, (None,))) as link:
         assert link.where == str(service), "its address may be another one after a restart"
@@ -124,33 +125,35 @@ def test_everybody_finds_the_service_and_their_own_node_first(service: Path, ser
         own.accept()[0].close()
 
 
-def test_a_reader_sees_everything(reader: Client) -> None:
+def test_a_reader_sees_everything(reader: RawControlClient) -> None:
     for line in READS:
         outcome = reader.run(line.format(peer=PEER))
         assert outcome["ok"] or "refused" in outcome["lines"][0], outcome  # nobody is at that address
-    assert reader.ask(b'{"do":"complete","id":1,"text":"block "}\n')["offers"]
-    assert reader.ask(b'{"do":"look","id":1}\n')["picture"]["rows"]
-    assert reader.ask(b'{"do":"follow","id":1,"json":true}\n')["ok"]
+    assert reader.request(b'{"do":"complete","id":1,"text":"block "}\n')["offers"]
+    assert reader.request(b'{"do":"look","id":1}\n')["picture"]["rows"]
+    assert reader.request(b'{"do":"follow","id":1,"json":true}\n')["ok"]
 
 
-def test_a_reader_changes_nothing(serve: Serve, reader: Client) -> None:
+def test_a_reader_changes_nothing(serve: ControlFactory, reader: RawControlClient) -> None:
     assert CHANGES.keys() == {name for name, found in REGISTRY.items() if found.group == CHANGE}
-    who = f"only {user(os.geteuid())}"
+    who = f"only {user_name(os.geteuid())}"
     for line in (*CHANGES.values(), "stop", "pull 10.9.8.7:80"):
         outcome = reader.run(line.format(peer=PEER))
         assert not outcome["ok"] and not outcome["stop"], line
         assert who in outcome["lines"][0], outcome
-    assert not reader.ask(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
+    assert not reader.request(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
     assert reader.run("quit")["stop"]
 
 
-def test_readers_leave_room_for_the_nodes_user(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
-    served: Served = serve(max_clients=1)
-    monkeypatch.setattr(server, "may_change", lambda sock: False)
-    assert served.dial().hello["is"] == "hello"
-    assert served.dial().hello["is"] == "problem"
-    monkeypatch.setattr(server, "may_change", lambda sock: True)
-    assert served.dial().hello["is"] == "hello"
+def test_readers_leave_room_for_the_nodes_user(
+    serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served: ControlFixture = serve(max_clients=1)
+    monkeypatch.setattr(server, "has_write_access", lambda sock: False)
+    assert served.connect_raw().hello["is"] == "hello"
+    assert served.connect_raw().hello["is"] == "problem"
+    monkeypatch.setattr(server, "has_write_access", lambda sock: True)
+    assert served.connect_raw().hello["is"] == "hello"
 
 
 def test_who_may_not_ask_hears_who_may(service: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,6 +162,6 @@ def test_who_may_not_ask_hears_who_may(service: Path, monkeypatch: pytest.Monkey
     def refuse(path: Path) -> set[int]:
         raise PermissionError(13, "Permission denied")
 
-    monkeypatch.setattr(sockets, "trusted_at", refuse)
+    monkeypatch.setattr(sockets, "trusted_uids", refuse)
     with pytest.raises(SocketError, match=r"only .*, root and members of the group .* can ask this machine"):
         reach(None)

@@ -15,21 +15,28 @@ from gevent import Timeout, socket
 
 from gossip.commands import as_json
 from gossip.control import protocol, server
-from gossip.control.client import Link, one_line
+from gossip.control.client import ControlClient, join_if_plain
 from gossip.control.sockets import SocketError, connect
 from gossip.core.events import (
     MemberForgotten,
     PullFinished,
-    Purpose,
+    RequestPurpose,
     SettingChanged,
     StateChanged,
     StrikeGiven,
 )
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import End
+from gossip.core.wire.reply import ReplyEnd
 from gossip.shell.remote import RemoteShell
-from tests.support.control_socket import DEADLINE_S, Client, GreenLink, Serve, on_hub, until
-from tests.support.fake_node import OWN, PEER, FakeConsole
+from tests.support.control_socket import (
+    DEADLINE_S,
+    ControlFactory,
+    GeventControlClient,
+    RawControlClient,
+    to_gevent_socket,
+    until,
+)
+from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.processes import ROOT
 
 FORGOTTEN = Address("10.9.9.9", 5001)
@@ -37,8 +44,8 @@ FORGOTTEN = Address("10.9.9.9", 5001)
 # What it answers.
 
 
-def test_a_session_as_the_documentation_has_it(serve: Serve) -> None:
-    client = serve().dial()
+def test_a_session_as_the_documentation_has_it(serve: ControlFactory) -> None:
+    client = serve().connect_raw()
     own = {"pid": os.getpid(), "folder": os.getcwd(), "name": "", "keeps_history": True}
     assert client.hello == {"is": "hello", "node": str(OWN), "version": 1, **own}
     outcome: dict[str, Any] = {"is": "outcome", "id": 1, "ok": True, "stop": False, "is_misuse": False}
@@ -47,7 +54,7 @@ def test_a_session_as_the_documentation_has_it(serve: Serve) -> None:
     assert client.run("tabel")["is_misuse"] is True
     assert client.run("members")["kinds"] == {"0": "header", "1": "own"}
     assert client.run("members --json")["kinds"] == {"0": "data"}
-    assert client.ask(b'{"do":"complete","id":7,"text":"join 12"}\n') == {
+    assert client.request(b'{"do":"complete","id":7,"text":"join 12"}\n') == {
         "is": "offers",
         "id": 7,
         "offers": [
@@ -59,37 +66,37 @@ def test_a_session_as_the_documentation_has_it(serve: Serve) -> None:
     assert client.read() is None
 
 
-def test_a_very_long_line_arrives_whole(serve: Serve) -> None:
-    console = FakeConsole()
+def test_a_very_long_line_arrives_whole(serve: ControlFactory) -> None:
+    console = FakeNodeApi()
     console.others *= 1000
-    (line,) = serve(console).dial().run("members --json")["lines"]
-    assert len(line) > 100_000 and line == as_json.members(console.members())
+    (line,) = serve(console).connect_raw().run("members --json")["lines"]
+    assert len(line) > 100_000 and line == as_json.encode_members(console.members())
 
 
 def test_a_plain_command_is_a_line_that_older_nodes_read() -> None:
-    assert one_line(["tags", "role=db", "--json"]) == "tags role=db --json"
+    assert join_if_plain(["tags", "role=db", "--json"]) == "tags role=db --json"
     for words in (["tags", "rack=a b"], ["event", "deploy", ""], ["event", "deploy", 'say "yes"']):
-        assert one_line(words) == words
+        assert join_if_plain(words) == words
 
 
-def test_a_program_gives_words_that_may_have_spaces_and_look_like_options(serve: Serve) -> None:
+def test_a_program_gives_words_that_may_have_spaces_and_look_like_options(serve: ControlFactory) -> None:
     served = serve()
-    client = served.dial()
+    client = served.connect_raw()
     words = ["event", "--tag=role=the  db", "--", "deploy", "--tag  x\n y"]
-    assert client.ask(b'{"do":"run","id":1,"line":["tags","role=the  db"]}\n')["ok"]
-    assert client.ask(json.dumps({"do": "run", "id": 2, "line": words}).encode() + b"\n")["ok"]
+    assert client.request(b'{"do":"run","id":1,"line":["tags","role=the  db"]}\n')["ok"]
+    assert client.request(json.dumps({"do": "run", "id": 2, "line": words}).encode() + b"\n")["ok"]
     console = served.console
     assert console.sent == [("deploy", "--tag  x\n y", {"role": "the  db"})]
     assert console.own_tags == {"role": "the  db"}
 
 
-def test_a_program_gets_events_as_the_log_has_them_with_the_member(serve: Serve) -> None:
+def test_a_program_gets_events_as_the_log_has_them_with_the_member(serve: ControlFactory) -> None:
     served = serve()
-    client = served.dial()
-    assert client.ask(b'{"do":"follow","id":1,"json":true}\n')["ok"]
-    pull = PullFinished(PEER, Purpose.ROUND, 1.0, 9, 1, 0, {}, End.CLOSED)
+    client = served.connect_raw()
+    assert client.request(b'{"do":"follow","id":1,"json":true}\n')["ok"]
+    pull = PullFinished(PEER, RequestPurpose.ROUND, 1.0, 9, 1, 0, {}, ReplyEnd.CLOSED)
     for event in (pull, StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"), MemberForgotten(FORGOTTEN)):
-        served.server.tell(event)
+        served.server.publish(event)
     changed, forgotten = client.read(), client.read()
     said = {"event": "state_changed", "member": str(PEER), "previous": 0, "state": 1}
     assert said.items() <= changed["event"].items()
@@ -97,13 +104,13 @@ def test_a_program_gets_events_as_the_log_has_them_with_the_member(serve: Serve)
     assert (forgotten["member"]["address"], forgotten["member"]["status"]) == (str(FORGOTTEN), "unknown")
 
 
-def test_a_program_answers_questions_of_the_names_that_it_gave(serve: Serve) -> None:
+def test_a_program_answers_questions_of_the_names_that_it_gave(serve: ControlFactory) -> None:
     served = serve()
-    client, other = served.dial(), served.dial()
-    assert client.ask(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
-    assert other.ask(b'{"do":"answer","id":1,"name":"disk"}\n')["ok"]
-    assert (served.server.answers("load"), served.server.answers("uptime")) == (True, False)
-    replies = [served.server.ask(str(PEER), "load", text)[0] for text in ("now", "then", "later")]
+    client, other = served.connect_raw(), served.connect_raw()
+    assert client.request(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
+    assert other.request(b'{"do":"answer","id":1,"name":"disk"}\n')["ok"]
+    assert (served.server.handles_query("load"), served.server.handles_query("uptime")) == (True, False)
+    replies = [served.server.forward_query(str(PEER), "load", text)[0] for text in ("now", "then", "later")]
     asked = [client.read() for _ in replies]
     assert asked[0] == {"is": "question", "id": 1, "name": "load", "text": "now", "sender": str(PEER)}
     client.sock.sendall(b'{"do":"reply","id":2,"text":"0.5"}\n{"do":"reply","id":7}\n')
@@ -111,17 +118,17 @@ def test_a_program_answers_questions_of_the_names_that_it_gave(serve: Serve) -> 
     assert client.run("?")["ok"]
     client.close()
     assert replies[2].get(timeout=DEADLINE_S).problem == "its program has ended"
-    until(lambda: not served.server.answers("load"))
+    until(lambda: not served.server.handles_query("load"))
 
 
 @pytest.mark.parametrize("json", ["true", "false"])
-def test_what_was_lost_is_told_even_if_nothing_follows(serve: Serve, json: str) -> None:
+def test_what_was_lost_is_told_even_if_nothing_follows(serve: ControlFactory, json: str) -> None:
     served = serve()
-    client = served.dial()
-    assert client.ask(f'{{"do":"follow","id":1,"json":{json}}}\n'.encode())["ok"]
+    client = served.connect_raw()
+    assert client.request(f'{{"do":"follow","id":1,"json":{json}}}\n'.encode())["ok"]
     told = 300  # more than wait for one that does not read
     for _ in range(told):
-        served.server.tell(StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"))
+        served.server.publish(StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"))
     came = 0
     while not (answer := client.read())["lost"]:
         came += 1
@@ -130,14 +137,14 @@ def test_what_was_lost_is_told_even_if_nothing_follows(serve: Serve, json: str) 
 
 
 @pytest.mark.parametrize("line", ["quit", "exit", "detach"])
-def test_who_leaves_an_attached_shell_leaves_the_node_running(serve: Serve, line: str) -> None:
+def test_who_leaves_an_attached_shell_leaves_the_node_running(serve: ControlFactory, line: str) -> None:
     served = serve()
-    assert served.dial().run(line)["lines"] == [f"{OWN} keeps running; stop stops it"]
-    assert served.dial().run("state")["ok"]
+    assert served.connect_raw().run(line)["lines"] == [f"{OWN} keeps running; stop stops it"]
+    assert served.connect_raw().run("state")["ok"]
 
 
-def test_requests_in_one_piece_and_in_many_are_answered_in_order(serve: Serve) -> None:
-    client = serve().dial()
+def test_requests_in_one_piece_and_in_many_are_answered_in_order(serve: ControlFactory) -> None:
+    client = serve().connect_raw()
     many = b"".join(b'{"do":"run","id":%d,"line":"?"}\n' % number for number in range(50))
     for piece in (many[:7], many[7:1000], many[1000:]):
         client.sock.sendall(piece)
@@ -159,9 +166,9 @@ def test_requests_in_one_piece_and_in_many_are_answered_in_order(serve: Serve) -
         b'{"do":"run","id":1,"line":"\\ud800"}\n',
     ],
 )
-def test_strange_bytes_get_one_line_and_the_connection_goes_on(serve: Serve, raw: bytes) -> None:
-    client = serve().dial()
-    answer = client.ask(raw)
+def test_strange_bytes_get_one_line_and_the_connection_goes_on(serve: ControlFactory, raw: bytes) -> None:
+    client = serve().connect_raw()
+    answer = client.request(raw)
     if "problem" in answer:
         assert answer["problem"].startswith("expected a request, such as {")
         assert answer["problem"].isprintable()
@@ -170,42 +177,42 @@ def test_strange_bytes_get_one_line_and_the_connection_goes_on(serve: Serve, raw
     assert client.run("?")["ok"]
 
 
-def test_who_goes_on_with_strange_bytes_is_sent_away(serve: Serve) -> None:
+def test_who_goes_on_with_strange_bytes_is_sent_away(serve: ControlFactory) -> None:
     served = serve()
-    client = served.dial()
+    client = served.connect_raw()
     client.sock.sendall(b"x\n" * 1000)
     problems = [answer for answer in iter(client.read, None) if answer["is"] == "problem"]
     assert len(problems) == 20
     with suppress(ConnectionError):
-        endless = served.dial()
+        endless = served.connect_raw()
         endless.sock.sendall(b"y" * 100_000)
     assert endless.read()["problem"] == "a line is longer than 32768 bytes"
     assert endless.read() is None
-    assert served.dial().run("?")["ok"]
+    assert served.connect_raw().run("?")["ok"]
 
 
-def test_one_client_more_than_may_be_is_told_so(serve: Serve) -> None:
+def test_one_client_more_than_may_be_is_told_so(serve: ControlFactory) -> None:
     served = serve(max_clients=2)
-    first, _ = served.dial(), served.dial()
+    first, _ = served.connect_raw(), served.connect_raw()
     problem = "too many clients: control.max_clients is 2"
-    assert served.dial().hello == {"is": "problem", "problem": problem}
-    with pytest.raises(SocketError, match=problem), closing(on_hub(connect(served.path))) as sock:
-        Link(sock)
+    assert served.connect_raw().hello == {"is": "problem", "problem": problem}
+    with pytest.raises(SocketError, match=problem), closing(to_gevent_socket(connect(served.path))) as sock:
+        ControlClient(sock)
     first.close()
-    until(lambda: served.dial().hello["is"] == "hello")
+    until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
 # Clients that can't hold it up.
 
 
-def test_who_does_not_read_loses_news_and_delays_nobody(serve: Serve) -> None:
+def test_who_does_not_read_loses_news_and_delays_nobody(serve: ControlFactory) -> None:
     served = serve(timeout_s=600.0)
-    stuck, other = served.dial(), served.shell()
-    assert stuck.ask(b'{"do":"follow","id":1}\n')["ok"]
+    stuck, other = served.connect_raw(), served.connect_shell()
+    assert stuck.request(b'{"do":"follow","id":1}\n')["ok"]
     news: list[str] = []
     other.follow(lambda line, at: news.append(line))
     for number in range(3000):
-        served.server.tell(_news(number))
+        served.server.publish(_news(number))
         if number % 50 == 0:
             with Timeout(DEADLINE_S):  # sooner than the stuck one is given up
                 assert other.run("state").ok  # and so the other one has read
@@ -216,7 +223,7 @@ def test_who_does_not_read_loses_news_and_delays_nobody(serve: Serve) -> None:
 
     def is_told_of_losses() -> bool:
         nonlocal sent
-        served.server.tell(_news(sent))
+        served.server.publish(_news(sent))
         sent += 1
         return any(answer["lost"] for answer in got)
 
@@ -230,14 +237,14 @@ def _news(number: int) -> StrikeGiven:
     return StrikeGiven(PEER, "rejected_lines" * 10, number)
 
 
-def _collect(client: Client, got: list[Any]) -> None:
+def _collect(client: RawControlClient, got: list[Any]) -> None:
     for answer in iter(client.read, None):
         got.append(answer)
 
 
-def test_who_asks_and_does_not_read_is_disconnected(serve: Serve) -> None:
+def test_who_asks_and_does_not_read_is_disconnected(serve: ControlFactory) -> None:
     served = serve(timeout_s=0.1, max_clients=1)
-    greedy = served.dial()
+    greedy = served.connect_raw()
 
     def ask_on() -> None:
         with suppress(OSError):
@@ -247,11 +254,11 @@ def test_who_asks_and_does_not_read_is_disconnected(serve: Serve) -> None:
     asker = gevent.spawn(ask_on)
     asker.join(DEADLINE_S)
     assert asker.ready()
-    until(lambda: served.dial().hello["is"] == "hello")
+    until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
-def test_answers_that_are_not_read_do_not_pile_up(serve: Serve) -> None:
-    console = FakeConsole()
+def test_answers_that_are_not_read_do_not_pile_up(serve: ControlFactory) -> None:
+    console = FakeNodeApi()
     console.others *= 5000  # a picture of them is larger than what a socket holds
     pictures = 0
 
@@ -261,51 +268,53 @@ def test_answers_that_are_not_read_do_not_pile_up(serve: Serve) -> None:
 
     console.convergence = convergence  # type: ignore[method-assign]
     served = serve(console, timeout_s=0.5)
-    greedy = served.dial()
+    greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 100)
     until(lambda: served.server._clients == set())  # dropped, because it doesn't read
     assert pictures < 5
 
 
-def test_who_asked_for_much_and_left_gives_up_its_place(serve: Serve) -> None:
-    console = FakeConsole()
+def test_who_asked_for_much_and_left_gives_up_its_place(serve: ControlFactory) -> None:
+    console = FakeNodeApi()
     console.others *= 5000
     served = serve(console, timeout_s=600.0)
-    greedy = served.dial()
+    greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 400)
     until(lambda: bool(greedy.sock.recv(1)))
     greedy.close()
     until(lambda: served.server._clients == set())
 
 
-def test_one_that_says_nothing_is_disconnected(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_that_says_nothing_is_disconnected(
+    serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     served = serve()
-    follower = served.dial()
-    assert follower.ask(b'{"do":"follow","id":1}\n')["ok"]
+    follower = served.connect_raw()
+    assert follower.request(b'{"do":"follow","id":1}\n')["ok"]
     monkeypatch.setattr(server, "_IDLE_S", 0.05)
-    assert served.dial().read() is None
+    assert served.connect_raw().read() is None
     assert follower.run("?")["ok"]
 
 
-def test_a_command_that_waits_holds_up_its_own_client_only(serve: Serve) -> None:
-    console = FakeConsole()
+def test_a_command_that_waits_holds_up_its_own_client_only(serve: ControlFactory) -> None:
+    console = FakeNodeApi()
     may_end = gevent.event.Event()
     console.on_join = lambda address: may_end.wait()  # type: ignore[assignment, return-value]
     served = serve(console)
-    waiting, other = served.shell(), served.shell()
+    waiting, other = served.connect_shell(), served.connect_shell()
     joining = gevent.spawn(waiting.run, "join 10.0.0.2:7000")
     gevent.sleep(0)
     assert other.run("state 5").lines == (f"{OWN} --> 5",)
-    assert other.candidates("mem")[0].text == "members"
+    assert other.complete("mem")[0].text == "members"
     assert not joining.ready()
     may_end.set()
     assert not joining.get().ok
 
 
-def test_who_no_longer_waits_for_a_join_can_go_on_at_once(serve: Serve) -> None:
-    console, called = FakeConsole(), list[Address]()
+def test_who_no_longer_waits_for_a_join_can_go_on_at_once(serve: ControlFactory) -> None:
+    console, called = FakeNodeApi(), list[Address]()
     console.on_join = lambda address: called.append(address) or gevent.sleep(600)  # type: ignore[func-returns-value]
-    shell = serve(console).shell()
+    shell = serve(console).connect_shell()
     joining = gevent.spawn(shell.run, "join 10.0.0.2:7000", print)
     until(lambda: bool(called))
     joining.kill()
@@ -313,15 +322,15 @@ def test_who_no_longer_waits_for_a_join_can_go_on_at_once(serve: Serve) -> None:
 
 
 def test_a_crash_in_a_command_is_told_and_ends_that_client_only(
-    serve: Serve, capsys: pytest.CaptureFixture[str]
+    serve: ControlFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     served = serve(console)
     console.on_join = _crash
-    assert served.shell().run("join 10.0.0.2:7000").lines == (f"no answer: {OWN} has gone away",)
+    assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no answer: {OWN} has gone away",)
     until(lambda: bool(served.crashes))
     assert isinstance(served.crashes.pop().exception, ValueError)
-    assert served.shell().run("state").ok
+    assert served.connect_shell().run("state").ok
     assert "ValueError" in capsys.readouterr().err  # in production the log takes that
 
 
@@ -332,39 +341,41 @@ def _crash(address: Address) -> None:
 def test_an_answer_of_a_kind_that_only_a_newer_node_has_is_skipped() -> None:
     ours, theirs = socket.socketpair()
     with closing(theirs):
-        theirs.sendall(protocol.encode(protocol.Hello(str(OWN), 1)) + b'{"is":"song","id":1}\n')
-        theirs.sendall(protocol.encode(protocol.Outcome(1, True, ("done",))))
-        with Timeout(DEADLINE_S), closing(RemoteShell(GreenLink(ours))) as shell:
+        theirs.sendall(protocol.encode_message(protocol.Hello(str(OWN), 1)) + b'{"is":"song","id":1}\n')
+        theirs.sendall(protocol.encode_message(protocol.ResultMessage(1, True, ("done",))))
+        with Timeout(DEADLINE_S), closing(RemoteShell(GeventControlClient(ours))) as shell:
             assert shell.run("?").lines == ("done",)
 
 
 # Its end.
 
 
-def test_stop_stops_the_node_and_the_end_of_the_connection_says_that_it_is_down(serve: Serve) -> None:
-    console = FakeConsole()
+def test_stop_stops_the_node_and_the_end_of_the_connection_says_that_it_is_down(
+    serve: ControlFactory,
+) -> None:
+    console = FakeNodeApi()
     served = serve(console)
-    first, second = served.shell(), served.shell()
+    first, second = served.connect_shell(), served.connect_shell()
     outcome = first.run("stop")
     assert (outcome.ok, outcome.stop, outcome.lines) == (True, True, (f"{OWN} stops",))
     assert console.is_stopped
     assert second.run("state 7").lines == (f"{OWN} is stopping",)
     assert console.own.state == 3
     gone = f"no answer: {OWN} has gone away"
-    assert not first._node.ended.is_set()
+    assert not first._node.disconnected.is_set()
     served.server.close()
     for shell in (first, second):
         assert shell.run("state").lines == (gone,)
     assert not served.path.exists()
 
 
-def test_the_socket_of_another_is_left_in_its_place(serve: Serve) -> None:
+def test_the_socket_of_another_is_left_in_its_place(serve: ControlFactory) -> None:
     served = serve()
     served.path.unlink()
     other = serve()
     served.server.close()
     assert other.path.exists()
-    assert other.dial().run("?")["ok"]
+    assert other.connect_raw().run("?")["ok"]
 
 
 # The protocol's text.
@@ -376,25 +387,25 @@ def test_every_example_of_the_documentation_is_what_is_spoken() -> None:
     assert len(lines) >= 8
     for line in lines:
         is_request = '"do"' in line
-        read = protocol.read_request(line.encode()) if is_request else _answer(line)
-        assert json.loads(protocol.encode(read)) == json.loads(line)
+        read = protocol.parse_request(line.encode()) if is_request else _answer(line)
+        assert json.loads(protocol.encode_message(read)) == json.loads(line)
 
 
-def _answer(line: str | bytes) -> protocol.Answer:
-    return msgspec.json.decode(line, type=protocol.Answer)
+def _answer(line: str | bytes) -> protocol.ServerMessage:
+    return msgspec.json.decode(line, type=protocol.ServerMessage)
 
 
 def test_what_no_utf8_can_write_is_sent_all_the_same() -> None:
-    sent = protocol.encode(protocol.Outcome(1, True, ("a\ud800b",)))
-    assert _answer(sent) == protocol.Outcome(1, True, ("a?b",))
+    sent = protocol.encode_message(protocol.ResultMessage(1, True, ("a\ud800b",)))
+    assert _answer(sent) == protocol.ResultMessage(1, True, ("a?b",))
 
 
-def test_a_shell_learns_the_nodes_new_name(serve: Serve) -> None:
+def test_a_shell_learns_the_nodes_new_name(serve: ControlFactory) -> None:
     served = serve()
-    client = served.dial()
-    assert client.ask(b'{"do":"follow","id":1}\n')["ok"]
+    client = served.connect_raw()
+    assert client.request(b'{"do":"follow","id":1}\n')["ok"]
     served.console.own_name = "web-2"
-    served.server.tell(SettingChanged("node.name", "web-1", "web-2"))
+    served.server.publish(SettingChanged("node.name", "web-1", "web-2"))
     assert client.read()["is"] == "news"
     assert (client.read()["name"], client.run("quit")["lines"]) == (
         "web-2",

@@ -17,28 +17,32 @@ import pytest
 from gevent import Timeout, socket
 
 from gossip.control import client, sockets
-from gossip.control.sockets import Ambiguous, SocketError, listen_at, reach
+from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node, listen_at
 from gossip.core.wire.address import Address
 from gossip.deploy import bootstrap
 from gossip.deploy.inventory import inventory
-from tests.support.control_socket import Serve
+from tests.support.control_socket import ControlFactory
 
 STRANGER = 54_321
 
 
-def test_only_the_owner_may_open_it_and_nothing_else_is_left(socket_path: Path, serve: Serve) -> None:
+def test_only_the_owner_may_open_it_and_nothing_else_is_left(
+    socket_path: Path, serve: ControlFactory
+) -> None:
     serve()
     assert stat.S_IMODE(socket_path.stat().st_mode) == 0o600
     assert [found.name for found in Path(".").iterdir()] == ["c.sock"]
 
 
-def test_a_stale_socket_is_replaced_and_a_live_one_respected(socket_path: Path, serve: Serve) -> None:
+def test_a_stale_socket_is_replaced_and_a_live_one_respected(
+    socket_path: Path, serve: ControlFactory
+) -> None:
     with closing(native.socket(native.AF_UNIX)) as left:
         left.bind(str(socket_path))
     served = serve()
     with pytest.raises(SocketError, match=r"^c\.sock: another process listens there; choose another path$"):
         listen_at(socket_path, is_default=False)
-    assert served.dial().run("?")["ok"]
+    assert served.connect_raw().run("?")["ok"]
 
 
 def test_a_lock_on_the_folder_which_any_reader_can_take_holds_up_no_start(socket_path: Path) -> None:
@@ -54,7 +58,7 @@ def test_a_start_waits_for_another_one_of_this_user(
     socket_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sockets, "_LOCK_TRIES", 3)
-    with sockets._locked(Path(".")):
+    with sockets._directory_lock(Path(".")):
         (lock,) = Path(".").iterdir()
         assert stat.S_IMODE(lock.stat().st_mode) == 0o600
         with pytest.raises(SocketError, match="another process holds a lock"):
@@ -75,7 +79,7 @@ def test_one_that_hangs_holds_up_no_start_and_no_processor(socket_path: Path) ->
             listen_at(socket_path, is_default=False)
         began = time.process_time()
         with pytest.raises(SocketError, match=r"c\.sock: can't be reached \(timed out\)"):
-            reach(str(socket_path))
+            connect_to_node(str(socket_path))
         assert time.process_time() - began < sockets._CONNECT_S / 4
 
 
@@ -85,7 +89,7 @@ def test_what_is_no_socket_is_left_as_it_is(socket_path: Path) -> None:
         listen_at(socket_path, is_default=False)
     assert socket_path.read_text() == "precious"
     with pytest.raises(SocketError, match="no node listens there"):
-        reach(str(socket_path))
+        connect_to_node(str(socket_path))
 
 
 @pytest.mark.parametrize(
@@ -105,8 +109,8 @@ def runtime(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path
         (Path(folder) / "run").mkdir()
         (Path(folder) / "tmp").mkdir()
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(Path(folder) / "run"))
-        monkeypatch.setattr(sockets, "_TEMPORARY", (str(Path(folder) / "tmp"),))
-        monkeypatch.setattr(sockets, "SERVICE", Path(folder) / "service" / "control.sock")
+        monkeypatch.setattr(sockets, "_TEMP_DIRECTORIES", (str(Path(folder) / "tmp"),))
+        monkeypatch.setattr(sockets, "SERVICE_SOCKET", Path(folder) / "service" / "control.sock")
         monkeypatch.delenv("TMPDIR", raising=False)
         monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
         yield Path(folder)
@@ -120,18 +124,18 @@ def test_the_only_node_is_found_and_several_are_listed(
     runtime: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(SocketError, match="no running node of yours") as none:
-        reach(None)
-    assert not isinstance(none.value, Ambiguous)
+        connect_to_node(None)
+    assert not isinstance(none.value, AmbiguousNodeError)
     with closing(_listen("127.0.0.1:5001")):
-        reach(None).close()
+        connect_to_node(None).close()
         monkeypatch.delenv("XDG_RUNTIME_DIR")  # as a service is started
         with closing(_listen("[::1]:5002")):
             monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
-            with pytest.raises(Ambiguous, match=r"--socket: 127\.0\.0\.1:5001, \[::1\]:5002$"):
-                reach(None)
+            with pytest.raises(AmbiguousNodeError, match=r"--socket: 127\.0\.0\.1:5001, \[::1\]:5002$"):
+                connect_to_node(None)
             for chosen in ("127.0.0.1:5001", "[::1]:5002"):
-                reach(chosen).close()
-        reach(None).close()  # what the other one left is stale
+                connect_to_node(chosen).close()
+        connect_to_node(None).close()  # what the other one left is stale
     left = runtime / "run" / "gossipd" / "127.0.0.1_5001.sock"
     assert left.exists()
     with closing(_listen("127.0.0.1:5003")):
@@ -139,24 +143,24 @@ def test_the_only_node_is_found_and_several_are_listed(
 
 
 def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monkeypatch):
-    sockets.SERVICE.parent.mkdir()
+    sockets.SERVICE_SOCKET.parent.mkdir()
     with ExitStack() as stack:
-        stack.enter_context(closing(listen_at(sockets.SERVICE, is_default=False)))
+        stack.enter_context(closing(listen_at(sockets.SERVICE_SOCKET, is_default=False)))
         stack.enter_context(closing(_listen("127.0.0.1:5001")))
         monkeypatch.delenv("XDG_RUNTIME_DIR")
         stack.enter_context(closing(_listen("127.0.0.1:5002")))  # in the temporary directory
 
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
         monkeypatch.setenv("GOSSIPD_SOCKET_DIR", str(runtime / "isolated"))
-        monkeypatch.setattr(sockets, "_hello_at", pytest.fail)
+        monkeypatch.setattr(sockets, "_read_hello", pytest.fail)
         for choice in (None, "127.0.0.1:5001", "127.0.0.1:5002", "5001", "web-1"):
             with pytest.raises(SocketError, match=r"no running node|no node listens there"):
-                reach(choice)
+                connect_to_node(choice)
         assert inventory([]) == 3
         assert bootstrap.control_sockets() == []
 
         stack.enter_context(closing(_listen("127.0.0.1:5003")))
-        reach(None).close()
+        connect_to_node(None).close()
         assert bootstrap.control_sockets() == [str(runtime / "isolated" / "127.0.0.1_5003.sock")]
 
 
@@ -172,14 +176,14 @@ def test_several_are_listed_as_one_can_type_them(
     runtime: Path, monkeypatch: pytest.MonkeyPatch, names: list[str], listed: str
 ) -> None:
     def hello(path: Path, within_s: float = 0.0) -> dict[str, object]:
-        return {"name": names[int(path.stem[-1]) - 1]} if path != sockets.SERVICE else {}
+        return {"name": names[int(path.stem[-1]) - 1]} if path != sockets.SERVICE_SOCKET else {}
 
-    monkeypatch.setattr(sockets, "_hello_at", hello)
+    monkeypatch.setattr(sockets, "_read_hello", hello)
     with closing(_listen("127.0.0.1:5001")), closing(_listen("127.0.0.1:5002")):
-        with pytest.raises(Ambiguous, match=f"--socket: {re.escape(listed)}$"):
-            reach(None)
+        with pytest.raises(AmbiguousNodeError, match=f"--socket: {re.escape(listed)}$"):
+            connect_to_node(None)
         with pytest.raises(SocketError, match=f"is called web-9; running: {re.escape(listed)}$"):
-            reach("web-9")
+            connect_to_node("web-9")
         assert inventory([]) == 2  # as for any other command
 
 
@@ -188,9 +192,9 @@ def test_a_node_that_hangs_is_not_called_missing(runtime: Path, monkeypatch: pyt
     monkeypatch.setattr(client, "_HELLO_S", 0.05)
     with closing(_listen("127.0.0.1:5001")):
         with pytest.raises(SocketError, match=r"is called web-1; 127\.0\.0\.1:5001 doesn't answer$"):
-            reach("web-1")
+            connect_to_node("web-1")
         with pytest.raises(SocketError, match="no answer at the control socket: the node hangs"):
-            client.Link(reach("127.0.0.1:5001"))
+            client.ControlClient(connect_to_node("127.0.0.1:5001"))
 
 
 def test_a_folder_that_takes_no_socket_is_left_out(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,8 +204,8 @@ def test_a_folder_that_takes_no_socket_is_left_out(runtime: Path, monkeypatch: p
     monkeypatch.setenv("TMPDIR", str(runtime / "gone"))
     with closing(_listen("127.0.0.1:5001")):
         assert len(list((runtime / "tmp").glob("gossipd-*/*.sock"))) == 1
-        reach(None).close()
-        reach("127.0.0.1:5001").close()
+        connect_to_node(None).close()
+        connect_to_node("127.0.0.1:5001").close()
 
 
 def test_a_folder_that_others_may_write_is_not_used(runtime: Path) -> None:
@@ -210,16 +214,16 @@ def test_a_folder_that_others_may_write_is_not_used(runtime: Path) -> None:
         assert stat.S_IMODE(folder.stat().st_mode) == 0o700
         folder.chmod(0o770)
         with pytest.raises(SocketError, match="no running node of yours"):
-            reach(None)
+            connect_to_node(None)
         with pytest.raises(SocketError, match="gossipd: expected a folder with mode 0700 that belongs"):
             listen_at(folder / "s", is_default=True)
         with pytest.raises(SocketError, match="not used, because anybody may answer there"):
-            reach("127.0.0.1:5001")
+            connect_to_node("127.0.0.1:5001")
         with closing(_listen("127.0.0.1:5002")):  # in the next folder
-            reach(None).close()
-            reach("127.0.0.1:5002").close()
+            connect_to_node(None).close()
+            connect_to_node("127.0.0.1:5002").close()
         folder.chmod(0o700)
-        reach(None).close()
+        connect_to_node(None).close()
 
 
 def test_a_socket_that_a_stranger_may_have_planted_is_told_nothing(
@@ -233,13 +237,13 @@ def test_a_socket_that_a_stranger_may_have_planted_is_told_nothing(
             sock = listening.enter_context(closing(native.socket(native.AF_UNIX)))
             sock.bind(str(folder / "s"))
             sock.listen()
-            reach(str(folder / "s")).close()
+            connect_to_node(str(folder / "s")).close()
             if is_root:
                 os.chown(folder / "s", STRANGER, -1)
         if not is_root:  # it can't give its sockets away, so it looks at them with another's eyes
             monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
         for path in (open_to_all / "s", private / "link" / "s"):
             with pytest.raises(SocketError, match=r" belongs to .*, and anybody can write to .*/tmp;"):
-                reach(str(path))
+                connect_to_node(str(path))
         if is_root:  # for others, the whole folder is a stranger's
-            reach(str(private / "s")).close()  # only its owner can write there
+            connect_to_node(str(private / "s")).close()  # only its owner can write there

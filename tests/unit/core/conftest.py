@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.hypothesis_profiles import same_each_time
+from tests.support.hypothesis_profiles import load_profiles
 
-same_each_time()
+load_profiles()

@@ -7,47 +7,49 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from tests.support.core.harness import OWN, A, B, World, of_kind
+from tests.support.core.harness import OWN, A, B, NodeHarness, events_of_type
 
 
 def test_a_forged_own_entry_is_refuted_so_that_it_is_beaten_at_most_once_a_round() -> None:
-    world = World(node={"state": 3})
-    (a,) = world.admit_classic(A)
+    world = NodeHarness(node={"state": 3})
+    (a,) = world.admit_legacy(A)
     forged = Entry(OWN, int(world.now.wall) + 20, 9)
-    out = world.say(A, a, forged)
+    out = world.connect_and_reply(A, a, forged)
     assert out.events[1:] == [ev.OwnEntryRefuted(A, forged.timestamp, 9, forged.timestamp + 1)]
-    assert world.node.own.entry == Entry(OWN, forged.timestamp + 1, 3)
-    assert world.node.table.render().startswith(world.node.own.entry.line)
+    assert world.node.local_record.entry == Entry(OWN, forged.timestamp + 1, 3)
+    assert world.node.table.render().startswith(world.node.local_record.entry.line)
     again = Entry(OWN, forged.timestamp + 5, 9)
-    world.say(A, a, again)
-    assert world.node.own.entry == Entry(OWN, forged.timestamp + 1, 3)
+    world.connect_and_reply(A, a, again)
+    assert world.node.local_record.entry == Entry(OWN, forged.timestamp + 1, 3)
     world.tick()
-    world.answer(A, a, again)
-    assert world.node.own.entry.beats(again)
+    world.reply(A, a, again)
+    assert world.node.local_record.entry.supersedes(again)
 
 
 def test_a_liar_cannot_drive_the_own_timestamp_out_of_the_skew_that_others_allow() -> None:
-    world = World(node={"state": 3})
-    (a,) = world.admit_classic(A)
-    own = world.node.own.entry
-    world.say(A, a, Entry(OWN, int(world.now.wall) + 60, 9))
-    assert world.node.own.entry == own
+    world = NodeHarness(node={"state": 3})
+    (a,) = world.admit_legacy(A)
+    own = world.node.local_record.entry
+    world.connect_and_reply(A, a, Entry(OWN, int(world.now.wall) + 60, 9))
+    assert world.node.local_record.entry == own
     for _ in range(40):
         world.tick()
-        world.say(A, a, Entry(OWN, int(world.now.wall) + 29, 9))
-        assert world.node.own.entry.timestamp <= world.now.wall + 30
+        world.connect_and_reply(A, a, Entry(OWN, int(world.now.wall) + 29, 9))
+        assert world.node.local_record.entry.timestamp <= world.now.wall + 30
 
 
 def test_one_peers_word_leads_to_three_refutations_in_a_while_and_another_ones_to_more() -> None:
-    world = World(node={"state": 3}, attention={"distrust_s": 600.0})
-    words = world.admit_classic(A, B)
+    world = NodeHarness(node={"state": 3}, attention={"distrust_s": 600.0})
+    words = world.admit_legacy(A, B)
 
     def refutations(peer: Address, word: Entry, times: int) -> int:
         count = 0
         for _ in range(times):
             world.tick()
-            claim = world.node.own.entry._replace(timestamp=world.node.own.entry.timestamp + 1)
-            out = world.say(peer, word, claim)
+            claim = world.node.local_record.entry._replace(
+                timestamp=world.node.local_record.entry.timestamp + 1
+            )
+            out = world.connect_and_reply(peer, word, claim)
             count += any(isinstance(event, ev.OwnEntryRefuted) for event in out.events)
         return count
 
@@ -59,54 +61,56 @@ def test_one_peers_word_leads_to_three_refutations_in_a_while_and_another_ones_t
 
 
 def test_a_tie_with_a_greater_state_is_refuted_too() -> None:
-    world = World(node={"state": 3})
-    (a,) = world.admit_classic(A)
-    tie = world.node.own.entry._replace(state=4)
-    world.say(A, a, tie)
-    assert world.node.own.entry.beats(tie)
+    world = NodeHarness(node={"state": 3})
+    (a,) = world.admit_legacy(A)
+    tie = world.node.local_record.entry._replace(state=4)
+    world.connect_and_reply(A, a, tie)
+    assert world.node.local_record.entry.supersedes(tie)
 
 
 @pytest.mark.parametrize("changes", [1, 20])
 def test_a_state_that_was_set_while_the_clock_was_ahead_is_believed_once_it_is_right(changes: int) -> None:
-    world, neighbour = World(), World(own=A)
-    neighbour.say(OWN, world.node.own)
-    before = world.node.own
+    world, neighbour = NodeHarness(), NodeHarness(own=A)
+    neighbour.connect_and_reply(OWN, world.node.local_record)
+    before = world.node.local_record
     world.wall_ahead = 3600.0
     for state in range(changes):
         world.node.set_state(9 - state % 2, world.now)
-    ahead = world.node.own
-    neighbour.say(OWN, ahead.entry, ahead)
-    assert neighbour.believed() == {OWN: before}
+    ahead = world.node.local_record
+    neighbour.connect_and_reply(OWN, ahead.entry, ahead)
+    assert neighbour.accepted_records() == {OWN: before}
     world.wall_ahead = 0.0
     out = world.tick()
-    own = world.node.own
-    assert len(of_kind(out, ev.ClockJumped)) == 1
+    own = world.node.local_record
+    assert len(events_of_type(out, ev.ClockJumped)) == 1
     assert (own.state, own.entry.timestamp) == (ahead.state, int(world.now.wall))
-    neighbour.say(OWN, own.entry, own)
-    assert neighbour.believed() == {OWN: own}
-    assert not of_kind(world.tick(), ev.ClockJumped)
+    neighbour.connect_and_reply(OWN, own.entry, own)
+    assert neighbour.accepted_records() == {OWN: own}
+    assert not events_of_type(world.tick(), ev.ClockJumped)
 
 
 def test_a_burst_of_states_is_not_taken_for_a_jump_of_the_clock() -> None:
-    world = World()
+    world = NodeHarness()
     for number in range(500):
         world.node.set_state(8 + number % 2, world.now)
-    last = world.node.own
-    assert not of_kind(world.tick(1.0), ev.ClockJumped)
-    assert world.node.own == last
+    last = world.node.local_record
+    assert not events_of_type(world.tick(1.0), ev.ClockJumped)
+    assert world.node.local_record == last
 
 
 def test_one_of_our_nodes_that_lies_about_this_node_is_seen_to_do_so_and_one_of_pygossips_is_not() -> None:
     """That one may only have passed it on."""
-    world = World(node={"state": 3}, attention={"distrust_s": 600.0})
-    (a,), (b,) = world.admit(A), world.admit_classic(B)
+    world = NodeHarness(node={"state": 3}, attention={"distrust_s": 600.0})
+    (a,), (b,) = world.admit(A), world.admit_legacy(B)
     forged = Entry(OWN, int(world.now.wall) + 20, 9)
     for peer, said in ((A, a), (B, b)):
         world.tick()
-        world.say(peer, said, forged._replace(timestamp=world.node.own.entry.timestamp + 1))
+        world.connect_and_reply(
+            peer, said, forged._replace(timestamp=world.node.local_record.entry.timestamp + 1)
+        )
 
     def liars() -> set[Address]:
-        return {view.entry.address for view in world.node.shown.members(world.now) if view.contradicts}
+        return {view.entry.address for view in world.node.views.members(world.now) if view.contradicts}
 
     assert liars() == {A}
     world.mono += 601

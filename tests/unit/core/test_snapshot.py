@@ -12,14 +12,20 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.core import events as ev
-from gossip.core.effects import Join, Output, Purpose, SaveSnapshot
-from gossip.core.membership.hearsay import Hearsay
+from gossip.core.effects import Output, RequestPurpose, ResolveJoinNames, SaveSnapshot
+from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.local_node import Identity, OwnWord
-from gossip.core.membership.merge import Beliefs
-from gossip.core.membership.tombstones import GoneNode
+from gossip.core.membership.local_node import Identity, LocalNode
+from gossip.core.membership.merge import RecordMerger
+from gossip.core.membership.tombstones import Tombstone
 from gossip.core.settings import LiveSettings, Settings
-from gossip.core.snapshot import KeptBlacklisted, KeptMember, Snapshot, restore, take
+from gossip.core.snapshot import (
+    PersistedMember,
+    PersistedTombstone,
+    Snapshot,
+    restore_snapshot,
+    take_snapshot,
+)
 from gossip.core.user_messages import UserMessages
 from gossip.core.wire.entry import Entry
 from tests.support.core.harness import (
@@ -29,18 +35,18 @@ from tests.support.core.harness import (
     A,
     B,
     C,
-    World,
+    NodeHarness,
     addresses,
-    asked,
     at,
-    calls,
     entries,
-    nth,
-    of_kind,
-    pulls,
+    events_of_type,
+    nth_address,
+    request_purposes,
+    requested_peers,
+    requests_by_peer,
 )
 
-WORLD = World()
+WORLD = NodeHarness()
 
 
 def saves(out: Output) -> int:
@@ -51,13 +57,13 @@ def saves(out: Output) -> int:
 DATA = {"data_dir": "somewhere"}
 LIVE = LiveSettings(Settings())
 sources = st.sampled_from(["user", "caller", str(A)])
-words = st.builds(WORLD.word, addresses, st.integers(0, 9), st.integers(0, 1000))
+words = st.builds(WORLD.record, addresses, st.integers(0, 9), st.integers(0, 1000))
 members = st.one_of(
-    st.builds(KeptMember, entries, st.none(), sources),
-    st.builds(lambda word, source: KeptMember(word.entry, word, source), words, sources),
+    st.builds(PersistedMember, entries, st.none(), sources),
+    st.builds(lambda word, source: PersistedMember(word.entry, word, source), words, sources),
 )
 blacklisted = st.builds(
-    KeptBlacklisted,
+    PersistedTombstone,
     addresses,
     st.sampled_from(["refused", "misbehaving", "left"]),
     st.integers(WALL - 10_000, WALL).map(float),
@@ -78,180 +84,180 @@ snapshots = st.builds(
 
 
 def test_what_is_wrong_with_a_machine_is_kept_in_such_a_way_that_released_versions_read_it() -> None:
-    world = World()
-    other = World(own=A)
+    world = NodeHarness()
+    other = NodeHarness(own=A)
     for name in ("web", "db"):
-        other.node.note_check(name, "HTTP 503", other.now)
-    world.say(A, other.node.own)
+        other.node.set_health_check_result(name, "HTTP 503", other.now)
+    world.connect_and_reply(A, other.node.local_record)
     kept = msgspec.json.encode(world.node.snapshot(world.now))
     (member,) = json.loads(kept)["members"]
-    ill = other.node.own.ill
+    ill = other.node.local_record.health_failure
     assert ill is not None and [ill.since, ill.why] in member["word"]
-    world.node = world.new_node(kept=msgspec.json.decode(kept, type=Snapshot))
-    (_, view) = world.node.shown.members(world.now)
+    world.node = world.new_node(saved=msgspec.json.decode(kept, type=Snapshot))
+    (_, view) = world.node.views.members(world.now)
     assert [each.name for each in view.failing] == ["web", "db"]
 
 
 def test_what_an_earlier_version_took_for_a_users_tag_is_read_anew() -> None:
-    world = World()
-    said = world.word(A, takes_sealed=True)
+    world = NodeHarness()
+    said = world.record(A, accepts_sealed=True)
     kept = replace(
         world.node.snapshot(world.now),
-        members=(KeptMember(said.entry, said._replace(tags={"gossipd.calls": "sealed"}), "user"),),
+        members=(PersistedMember(said.entry, said._replace(tags={"gossipd.calls": "sealed"}), "user"),),
     )
-    world.node = world.new_node(kept=kept)
-    (_, view) = world.node.shown.members(world.now)
+    world.node = world.new_node(saved=kept)
+    (_, view) = world.node.views.members(world.now)
     assert view.tags == {}
 
 
 @given(snapshots, st.integers(0, 50), st.floats(0.0, 1e6))
 def test_what_is_taken_is_restored(kept: Snapshot, later_s: int, mono: float) -> None:
     """Times are saved by the wall clock, so the monotonic clock after the restart doesn't matter."""
-    listed = {record.address for record in kept.blacklist}
+    listed = {record.address for record in kept.tombstones}
     kept = replace(kept, members=tuple(one for one in kept.members if one.entry.address not in listed))
     now = at(float(round(mono)), WALL + later_s)
-    own = OwnWord(LIVE, OWN, ED, now, kept.identity)
-    membership = Membership(LIVE, own.word, Random(1))
-    hearsay = Hearsay(LIVE, membership, own, Random(1))
-    beliefs = Beliefs(LIVE, membership, membership.table, hearsay, own)
-    restore(membership, kept, now, own)
-    taken = take(membership, own, UserMessages(LIVE, own, beliefs, now), now)
+    own = LocalNode(LIVE, OWN, ED, now, kept.identity)
+    membership = Membership(LIVE, own.record, Random(1))
+    hearsay = HearsayVerifier(LIVE, membership, own, Random(1))
+    beliefs = RecordMerger(LIVE, membership, membership.table, hearsay, own)
+    restore_snapshot(membership, kept, now, own)
+    taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), now)
     assert taken == replace(kept, identity=own.identity)
-    assert own.identity == Identity(kept.identity.secret, own.word.time_ms)
+    assert own.identity == Identity(kept.identity.secret, own.record.incarnation_ms)
 
 
 def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     a, b, _ = world.admit(A, B, C)
     world.node.block(B, world.now)
     world.node.connect(C, world.now)
     world.fail(C)
     kept = world.node.snapshot(world.now)
     assert kept.address == OWN
-    assert kept.identity.latest_ms == world.node.own.time_ms
-    assert kept.members == (KeptMember(a.entry, a, "user"),)
-    by_hand, refused = kept.blacklist
-    assert by_hand == KeptBlacklisted(B, "blocked", world.now.wall, None, 0, b.entry, b)
+    assert kept.identity.latest_ms == world.node.local_record.incarnation_ms
+    assert kept.members == (PersistedMember(a.entry, a, "user"),)
+    by_hand, refused = kept.tombstones
+    assert by_hand == PersistedTombstone(B, "blocked", world.now.wall, None, 0, b.entry, b)
     assert (refused.address, refused.reason, refused.retries) == (C, "refused", 0)
     assert refused.retry_at is not None
     assert 0.5 <= refused.retry_at - world.now.wall <= 4.5  # two nodes try it three times in six seconds
 
 
-def restarted(world: World, down_s: float, mono: float = 5.0) -> World:
+def restarted(world: NodeHarness, down_s: float, mono: float = 5.0) -> NodeHarness:
     """Restart the node, with a monotonic clock that started over, and return it."""
     kept = world.node.snapshot(world.now)
-    again = World(2, mono=mono, node=DATA)
+    again = NodeHarness(2, mono=mono, node=DATA)
     again.wall_ahead = world.now.wall + down_s - again.now.wall
-    again.node = again.new_node(kept=kept)
+    again.node = again.new_node(saved=kept)
     return again
 
 
 def test_a_restarted_node_rejoins_its_members_without_an_address_to_join() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     words = world.admit(A, B)
     again = restarted(world, 60.0)
-    assert again.believed() == {word.address: word for word in words}
-    assert Join() not in again.node.handle_start(again.now).effects
+    assert again.accepted_records() == {word.address: word for word in words}
+    assert ResolveJoinNames() not in again.node.handle_start(again.now).effects
     first = again.tick()
-    assert Join() not in first.effects
-    (call,) = calls(first).values()
+    assert ResolveJoinNames() not in first.effects
+    (call,) = requests_by_peer(first).values()
     assert call.peer in (A, B)
-    assert call.request.startswith(b"#pull ")
-    assert again.node.shown.members(again.now)[1].learned_from == "user"
+    assert call.payload.startswith(b"#pull ")
+    assert again.node.views.members(again.now)[1].learned_from == "user"
 
 
 def test_two_members_of_one_name_are_not_reported_again_after_a_restart() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     for each in (A, B):
-        told = world.say(each, world.word(each, name="web"))
-    assert of_kind(told, ev.NameShared)
+        told = world.connect_and_reply(each, world.record(each, name="web"))
+    assert events_of_type(told, ev.NameConflict)
     again = restarted(world, 60.0)
-    changed = again.say(B, again.word(B, age_s=0, state=7, name="web"))
-    assert of_kind(changed, ev.StateChanged) and not of_kind(changed, ev.NameShared)
+    changed = again.connect_and_reply(B, again.record(B, age_s=0, state=7, name="web"))
+    assert events_of_type(changed, ev.StateChanged) and not events_of_type(changed, ev.NameConflict)
 
 
 def test_blocks_and_retry_times_outlive_a_restart() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     world.admit(A, B)
     world.node.block(B, world.now)
     world.node.connect(A, world.now)
     world.fail(A)
-    world.node.membership.gone.get(A).retry_at = world.mono + 9.0  # type: ignore[union-attr]
-    due = next(v.retry_in_s for v in world.node.shown.blacklist(world.now) if v.entry.address == A)
+    world.node.membership.tombstones.get(A).retry_at = world.mono + 9.0  # type: ignore[union-attr]
+    due = next(v.retry_in_s for v in world.node.views.tombstones(world.now) if v.entry.address == A)
     assert due is not None
     again = restarted(world, 2.0)
-    views = {view.entry.address: view for view in again.node.shown.blacklist(again.now)}
+    views = {view.entry.address: view for view in again.node.views.tombstones(again.now)}
     assert views[A].retry_in_s == pytest.approx(due - 2.0)
     assert (views[B].retry_in_s, views[B].blacklisted) == (None, "blocked")
-    assert pulls(again.tick(due - 2.5).effects) == []
-    assert (A, Purpose.RETRY) in asked(again.tick(1.0))
+    assert requested_peers(again.tick(due - 2.5).effects) == []
+    assert (A, RequestPurpose.RETRY) in request_purposes(again.tick(1.0))
     with pytest.raises(ValueError, match="blocked"):
         again.node.connect(B, again.now)
 
 
 def test_a_retry_that_was_due_while_the_node_was_down_is_due_at_once() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     world.node.connect(A, world.now)
     world.fail(A)
     again = restarted(world, 5000.0)
-    (view,) = again.node.shown.blacklist(again.now)
+    (view,) = again.node.views.tombstones(again.now)
     assert (view.retry_in_s, view.gone_s) == (0.0, pytest.approx(5000.0))
-    assert (A, Purpose.RETRY) in asked(again.tick(0.1))
+    assert (A, RequestPurpose.RETRY) in request_purposes(again.tick(0.1))
 
 
 def test_a_clock_that_went_back_while_the_node_was_down_blacklists_for_no_longer() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     world.node.connect(A, world.now)
     world.fail(A)
     again = restarted(world, -10_000.0)
-    (view,) = again.node.shown.blacklist(again.now)
+    (view,) = again.node.views.tombstones(again.now)
     assert view.gone_s == 0.0
     assert ev.MemberForgotten(A) in again.tick(86_401.0).events
 
 
 def test_a_clock_that_was_a_day_ahead_hides_a_restarted_node_from_nobody() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     world.wall_ahead = 86_400.0
     world.node.set_state(1, world.now)
     world.node.connect(A, world.now)
     world.fail(A)
     again = restarted(world, -86_400.0)
     again.node.handle_start(again.now)
-    neighbour = World(own=B)
+    neighbour = NodeHarness(own=B)
     neighbour.wall_ahead = again.now.wall - neighbour.now.wall
-    neighbour.say(OWN, again.node.table.render())
-    assert neighbour.believed() == {OWN: again.node.own}
-    (view,) = again.node.shown.blacklist(again.now)
+    neighbour.connect_and_reply(OWN, again.node.table.render())
+    assert neighbour.accepted_records() == {OWN: again.node.local_record}
+    (view,) = again.node.views.tombstones(again.now)
     assert view.retry_in_s is not None
     assert view.retry_in_s <= 12.5
-    assert again.node.snapshot(again.now).identity.latest_ms == again.node.own.time_ms
+    assert again.node.snapshot(again.now).identity.latest_ms == again.node.local_record.incarnation_ms
 
 
 def test_neither_the_node_itself_nor_the_blacklisted_are_restored_as_members() -> None:
-    own, a = OwnWord(LIVE, OWN, ED, at(0.0)), Entry(A, WALL, 1)
-    membership = Membership(LIVE, own.word, Random(1))
-    record = KeptBlacklisted(A, "refused", WALL, WALL + 1.0, 0, None, None)
-    members = (KeptMember(own.word.entry, own.word, ""), KeptMember(a, None, ""))
+    own, a = LocalNode(LIVE, OWN, ED, at(0.0)), Entry(A, WALL, 1)
+    membership = Membership(LIVE, own.record, Random(1))
+    record = PersistedTombstone(A, "refused", WALL, WALL + 1.0, 0, None, None)
+    members = (PersistedMember(own.record.entry, own.record, ""), PersistedMember(a, None, ""))
     kept = Snapshot(OWN, Identity(b"x" * 32, 0), members, (record,))
-    restore(membership, kept, at(0.0), own)
+    restore_snapshot(membership, kept, at(0.0), own)
     assert len(membership.table) == 0
-    assert isinstance(membership.gone.get(A), GoneNode)
+    assert isinstance(membership.tombstones.get(A), Tombstone)
 
 
 def test_a_node_without_a_data_dir_asks_for_no_snapshot() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
     outs = [world.node.handle_start(world.now), world.node.set_state(3, world.now), world.tick()]
     assert [saves(out) for out in outs] == [0, 0, 0]
 
 
 def test_every_change_worth_keeping_asks_once_until_the_snapshot_is_taken() -> None:
-    world = World(node=DATA)
+    world = NodeHarness(node=DATA)
     assert saves(world.node.handle_start(world.now)) == 1
     assert saves(world.tick()) == 0  # asked for already
     changes = [
-        lambda: world.say(A, world.word(A)),
-        lambda: world.say(A, world.word(A, state=3)),
+        lambda: world.connect_and_reply(A, world.record(A)),
+        lambda: world.connect_and_reply(A, world.record(A, state=3)),
         lambda: world.node.block(B, world.now),
         lambda: world.node.unblock(B, world.now),
         lambda: world.node.set_state(4, world.now),
@@ -261,24 +267,24 @@ def test_every_change_worth_keeping_asks_once_until_the_snapshot_is_taken() -> N
         world.mono += 10.0
         out = world.tick()
         assert saves(out) == 0  # nothing changed
-        world.answer_all()
+        world.reply_to_all()
         assert saves(change()) == 1
 
 
 def test_many_members_are_kept() -> None:
-    world = World(node=DATA)
-    world.admit(*(nth(number) for number in range(300)))
+    world = NodeHarness(node=DATA)
+    world.admit(*(nth_address(number) for number in range(300)))
     assert len(world.node.snapshot(world.now).members) == 300
 
 
 def test_words_that_were_signed_for_a_former_name_of_the_cluster_are_dropped() -> None:
     """Others would think that this node forges them."""
-    before = World(node={"cluster": "old"})
+    before = NodeHarness(node={"cluster": "old"})
     for peer in (A, B):
         before.node.connect(peer, before.now)
-        before.answer(peer, b"#cluster old", before.word(peer))
+        before.reply(peer, b"#cluster old", before.record(peer))
     kept = before.node.snapshot(before.now)
     for name, words in (("old", 2), ("new", 0)):
-        after = World(node={"cluster": name}, kept=kept)
-        assert after.believed().keys() == {A, B}
-        assert sum(after.node.table.word_of(peer) is not None for peer in (A, B)) == words
+        after = NodeHarness(node={"cluster": name}, saved=kept)
+        assert after.accepted_records().keys() == {A, B}
+        assert sum(after.node.table.record_of(peer) is not None for peer in (A, B)) == words

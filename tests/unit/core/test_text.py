@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.redaction import unsecret
-from gossip.core.text import distinct, in_place, printable
+from gossip.core.redaction import redact_secrets
+from gossip.core.text import escape_invisible, isolate_rtl, printable
 
 
 @given(st.text(), st.integers(4, 50))
@@ -52,16 +52,16 @@ def test_printable_keeps_what_is_and_escapes_the_rest() -> None:
     ],
 )
 def test_secrets_are_left_out_of_addresses_and_commands(text: str, shown: str) -> None:
-    assert unsecret(text) == shown
+    assert redact_secrets(text) == shown
 
 
 def test_names_that_differ_look_different() -> None:
-    assert distinct("web\u3164-1\ufe0f") == r"web\u3164-1\ufe0f"
+    assert escape_invisible("web\u3164-1\ufe0f") == r"web\u3164-1\ufe0f"
     for text in ("web-1", "東京", "é", "\u2764\ufe0f"):  # an emoji
-        assert distinct(text) == text
+        assert escape_invisible(text) == text
 
 
 def test_a_name_from_right_to_left_stays_in_its_column() -> None:
     name = "\u05e9\u05e8\u05ea \u05d0"
-    assert in_place(f"{name}-1  10.0.0.7:5001") == f"{name}\u200e-1  10.0.0.7:5001"
-    assert in_place("é  7") == "é  7"
+    assert isolate_rtl(f"{name}-1  10.0.0.7:5001") == f"{name}\u200e-1  10.0.0.7:5001"
+    assert isolate_rtl("é  7") == "é  7"

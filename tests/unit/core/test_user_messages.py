@@ -11,93 +11,95 @@ from hypothesis import strategies as st
 from gossip.core import events as ev
 from gossip.core import user_messages
 from gossip.core.effects import Output
-from gossip.core.user_messages import LINE_BYTES, TEXT_BYTES, read_message
+from gossip.core.user_messages import MAX_MESSAGE_BYTES, MAX_TEXT_BYTES, parse_user_message
 from gossip.core.wire.address import Address
-from tests.support.core.harness import OWN, A, B, C, World, of_kind, sent
+from tests.support.core.harness import OWN, A, B, C, NodeHarness, events_of_type, sent_lines
 
 names = st.from_regex(r"[A-Za-z0-9._:-]{1,64}", fullmatch=True)
-texts = st.text(max_size=TEXT_BYTES).filter(lambda text: len(text.encode("utf-8", "replace")) <= TEXT_BYTES)
+texts = st.text(max_size=MAX_TEXT_BYTES).filter(
+    lambda text: len(text.encode("utf-8", "replace")) <= MAX_TEXT_BYTES
+)
 
 
-def two(**sections: dict[str, object]) -> tuple[World, World, int]:
+def two(**sections: dict[str, object]) -> tuple[NodeHarness, NodeHarness, int]:
     """Return a node, and one at A that is its member with a stream to it."""
-    here, there = World(**sections), World(5, own=A)
-    here.say(A, there.node.own)
-    return here, there, here.dialled(A)
+    here, there = NodeHarness(**sections), NodeHarness(5, own=A)
+    here.connect_and_reply(A, there.node.local_record)
+    return here, there, here.open_outbound(A)
 
 
-def event_of(world: World, name: str = "deploy", text: str = "v42", **tags: str) -> bytes:
+def event_of(world: NodeHarness, name: str = "deploy", text: str = "v42", **tags: str) -> bytes:
     """Return the line of an event that this node's user sends."""
-    number = world.dialled(C) if C in world.believed() else None
+    number = world.open_outbound(C) if C in world.accepted_records() else None
     if number is None:
         world.admit(C)
-        number = world.dialled(C)
-    (line,) = sent(world.node.send_event(name, text, tags, world.now))[number]
+        number = world.open_outbound(C)
+    (line,) = sent_lines(world.node.send_event(name, text, tags, world.now))[number]
     return line
 
 
 def heard(out: Output) -> list[ev.Event]:
-    return of_kind(out, ev.UserEventHeard)
+    return events_of_type(out, ev.UserEventReceived)
 
 
 @given(names, texts)
 def test_an_event_arrives_as_it_was_sent(name: str, text: str) -> None:
     here, there, stream = two()
-    assert heard(here.news(stream, event_of(there, name, text))) == [
-        ev.UserEventHeard(A, name, text.encode("utf-8", "replace").decode())
+    assert heard(here.receive(stream, event_of(there, name, text))) == [
+        ev.UserEventReceived(A, name, text.encode("utf-8", "replace").decode())
     ]
 
 
 @given(st.binary(max_size=300))
 @pytest.mark.parametrize("begin", [b"#event ", b"#question ", b"#event 10.0.0.1:5001 5 a - - "])
 def test_rubbish_is_no_message(begin: bytes, data: bytes) -> None:
-    assert read_message(begin + data) is None
+    assert parse_user_message(begin + data) is None
 
 
 def test_an_event_is_heard_once_and_passed_on_at_once() -> None:
     here, there, stream = two()
     here.admit(B)
-    other = here.dialled(B)
+    other = here.open_outbound(B)
     line = event_of(there)
-    assert sent(here.news(stream, line)) == {other: [line]}
-    again = here.news(other, line)
-    assert (heard(again), sent(again)) == ([], {})
+    assert sent_lines(here.receive(stream, line)) == {other: [line]}
+    again = here.receive(other, line)
+    assert (heard(again), sent_lines(again)) == ([], {})
 
 
 def test_an_event_for_some_tags_is_passed_on_by_all_and_heard_by_those_that_have_them() -> None:
     here, there, stream = two(tags={"role": "web", "zone": "eu"})
     here.admit(B)
-    other = here.dialled(B)
+    other = here.open_outbound(B)
     for tags, reaches in (
         ({"role": "web"}, True),
         ({"role": "web", "zone": "eu"}, True),
         ({"role": "db"}, False),
         ({"role": "web", "rack": "1"}, False),
     ):
-        out = here.news(stream, event_of(there, **tags))
-        assert (bool(heard(out)), len(sent(out)[other])) == (reaches, 1)
+        out = here.receive(stream, event_of(there, **tags))
+        assert (bool(heard(out)), len(sent_lines(out)[other])) == (reaches, 1)
         assert bool(heard(here.node.send_event("mine", "", tags, here.now))) is reaches
 
 
 def test_a_node_that_was_cut_off_gets_events_with_its_next_pull() -> None:
     here, there, _ = two()
     event_of(there)
-    there.say(OWN, here.node.own)
-    request = here.node.merge.pull_line(here.now)
-    answer = there.node.answer(OWN.host, request, there.now)
+    there.connect_and_reply(OWN, here.node.local_record)
+    request = here.node.handlers.build_pull(here.now)
+    answer = there.node.reply_to(OWN.host, request, there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
-    assert heard(here.answer(A, *answer.splitlines())) == [ev.UserEventHeard(A, "deploy", "v42")]
-    assert there.node.messages.digests(there.now) == here.node.messages.digests(here.now) != []
+    assert heard(here.reply(A, *answer.splitlines())) == [ev.UserEventReceived(A, "deploy", "v42")]
+    assert there.node.messages.bucket_digests(there.now) == here.node.messages.bucket_digests(here.now) != []
 
 
 def test_pulls_cost_nothing_more_once_events_are_old() -> None:
-    world = World()
-    before = world.node.merge.pull_line(world.now)
+    world = NodeHarness()
+    before = world.node.handlers.build_pull(world.now)
     event_of(world)
-    assert len(world.node.merge.pull_line(world.now)) > 2 * len(before) - 10
+    assert len(world.node.handlers.build_pull(world.now)) > 2 * len(before) - 10
     world.mono += 61
-    assert len(world.node.merge.pull_line(world.now)) == len(before)
+    assert len(world.node.handlers.build_pull(world.now)) == len(before)
 
 
 # Lies.
@@ -108,27 +110,27 @@ def test_nobody_can_forge_an_event() -> None:
     line = event_of(there)
     for forged in (line.replace(b" deploy ", b" delete "), line.replace(b" djQy ", b" djQz ")):
         assert forged != line
-        out = here.news(stream, forged)
+        out = here.receive(stream, forged)
         assert not heard(out)
-        assert of_kind(out, ev.StrikeGiven, ev.StreamEnded)
-        stream = here.dialled(A)
+        assert events_of_type(out, ev.StrikeGiven, ev.StreamEnded)
+        stream = here.open_outbound(A)
 
 
 def test_a_stranger_and_a_member_under_another_key_send_no_events() -> None:
     here, there, stream = two()
-    stranger, restarted = World(7, own=B), World(8, own=A)
+    stranger, restarted = NodeHarness(7, own=B), NodeHarness(8, own=A)
     for world in (stranger, restarted):
-        out = here.news(stream, event_of(world))
-        assert (heard(out), sent(out), of_kind(out, ev.StrikeGiven)) == ([], {}, [])
-    assert heard(here.news(stream, event_of(there)))
+        out = here.receive(stream, event_of(world))
+        assert (heard(out), sent_lines(out), events_of_type(out, ev.StrikeGiven)) == ([], {}, [])
+    assert heard(here.receive(stream, event_of(there)))
 
 
 def test_a_member_that_misbehaved_or_is_blocked_sends_no_events() -> None:
     here, there, _ = two()
     here.admit(B)
-    stream = here.dialled(B)
+    stream = here.open_outbound(B)
     here.node.block(A, here.now)
-    assert not heard(here.news(stream, event_of(there)))
+    assert not heard(here.receive(stream, event_of(there)))
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["with data", "without data"])
@@ -136,15 +138,15 @@ def test_a_recorded_event_runs_nothing_after_a_restart(kept: bool) -> None:
     here, there, stream = two()
     there.wall_ahead = 30  # so that the event seems younger than the restart
     lines = [event_of(there)]
-    here.news(stream, *lines)
+    here.receive(stream, *lines)
     there.wall_ahead = 0
     lines.append(event_of(there, "later"))
-    here.news(stream, *lines)
+    here.receive(stream, *lines)
     snapshot = here.node.snapshot(here.now) if kept else None
     here.mono += 1
-    here.node = here.new_node(kept=snapshot)
-    here.say(A, there.node.own)
-    out = here.news(here.dialled(A), *lines)
+    here.node = here.new_node(saved=snapshot)
+    here.connect_and_reply(A, there.node.local_record)
+    out = here.receive(here.open_outbound(A), *lines)
     assert [event.name for event in heard(out)] == ([] if kept else ["deploy"])  # type: ignore[attr-defined]
 
 
@@ -154,18 +156,18 @@ def test_an_event_counts_for_a_minute(ahead_s: int, is_heard: bool) -> None:
     here.mono += 100  # a node that has just started obeys nothing older than itself
     there.mono += 100
     there.wall_ahead = ahead_s
-    assert bool(heard(here.news(stream, event_of(there)))) is is_heard
+    assert bool(heard(here.receive(stream, event_of(there)))) is is_heard
 
 
 def test_a_clock_that_is_set_lets_nobody_repeat_an_event() -> None:
     here, there, stream = two()
     line = event_of(there)
-    here.news(stream, line)
+    here.receive(stream, line)
     for ahead_s in (3600, 0, -30, 0):
         here.wall_ahead = ahead_s
-        here.answer_all()
+        here.reply_to_all()
         here.tick(1)
-        assert not heard(here.news(here.dialled(A), line))
+        assert not heard(here.receive(here.open_outbound(A), line))
 
 
 @pytest.mark.parametrize("wrong_s", [3600, -3600])
@@ -174,8 +176,8 @@ def test_a_clock_that_was_wrong_at_the_start_keeps_no_event_away(wrong_s: int) -
     here.wall_ahead = wrong_s
     here.node = here.new_node()
     here.wall_ahead = 0
-    here.say(A, there.node.own)
-    assert heard(here.news(here.dialled(A), event_of(there)))
+    here.connect_and_reply(A, there.node.local_record)
+    assert heard(here.receive(here.open_outbound(A), event_of(there)))
 
 
 def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_comes() -> None:
@@ -184,56 +186,59 @@ def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_co
     event_of(there, "reboot")
     there.wall_ahead = 0
     for world in (here, there):
-        world.answer_all()
+        world.reply_to_all()
         world.tick(3600 - 30)
-    here.answer_all()
-    answer = there.node.answer(OWN.host, here.node.merge.pull_line(here.now), there.now)
+    here.reply_to_all()
+    answer = there.node.reply_to(OWN.host, here.node.handlers.build_pull(here.now), there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
-    assert not heard(here.answer(A, *answer.splitlines()))
+    assert not heard(here.reply(A, *answer.splitlines()))
 
 
 def test_events_from_before_a_change_of_the_clusters_name_make_nobody_a_liar() -> None:
-    before = World(5, own=A)
+    before = NodeHarness(5, own=A)
     event_of(before)
     red = {"cluster": "red"}
-    here, there = World(node=red), World(6, own=A, kept=before.node.snapshot(before.now), node=red)
-    here.say(A, there.node.own)
-    answer = there.node.answer(OWN.host, here.node.merge.pull_line(here.now), there.now)
+    here, there = (
+        NodeHarness(node=red),
+        NodeHarness(6, own=A, saved=before.node.snapshot(before.now), node=red),
+    )
+    here.connect_and_reply(A, there.node.local_record)
+    answer = there.node.reply_to(OWN.host, here.node.handlers.build_pull(here.now), there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
-    assert not of_kind(here.answer(A, *answer.splitlines()), ev.StrikeGiven)
+    assert not events_of_type(here.reply(A, *answer.splitlines()), ev.StrikeGiven)
 
 
 def test_of_forged_events_the_first_is_enough() -> None:
     here, there, stream = two()
     line = event_of(there)
     forged = [line.replace(b" deploy ", b" delete%d " % number) for number in range(3)]
-    here.node._own._signatures.verify = verify = Mock(return_value=False)  # type: ignore[method-assign]
-    here.news(stream, *forged)
+    here.node._local._signatures.verify = verify = Mock(return_value=False)  # type: ignore[method-assign]
+    here.receive(stream, *forged)
     assert verify.call_count == 1
 
 
 def test_callers_share_the_events_that_they_get() -> None:
-    world = World()
+    world = NodeHarness()
     for _ in range(99):
-        world.node.send_event("a", "x" * TEXT_BYTES, {}, world.now)
-    request = world.node.merge.pull_line(world.now).rpartition(b" ")[0]
-    first, second = (list(world.node.answer(A.host, request, world.now) or ()) for _ in range(2))
+        world.node.send_event("a", "x" * MAX_TEXT_BYTES, {}, world.now)
+    request = world.node.handlers.build_pull(world.now).rpartition(b" ")[0]
+    first, second = (list(world.node.reply_to(A.host, request, world.now) or ()) for _ in range(2))
     of_its_own = [piece for piece in second if not any(piece is other for other in first)]
-    assert sum(map(len, of_its_own)) < LINE_BYTES  # type: ignore[arg-type]
+    assert sum(map(len, of_its_own)) < MAX_MESSAGE_BYTES  # type: ignore[arg-type]
 
 
 def test_a_member_that_floods_fills_no_memory_and_keeps_no_other_from_being_heard() -> None:
     here, there, stream = two()
-    other = World(9, own=B)
-    here.say(B, other.node.own)
+    other = NodeHarness(9, own=B)
+    here.connect_and_reply(B, other.node.local_record)
     told = 0
     for number in range(150):
-        there.node.messages._by_origin.clear()  # a liar has no limit for itself
-        told += len(heard(here.news(stream, event_of(there, f"n{number}"))))
+        there.node.messages._by_sender.clear()  # a liar has no limit for itself
+        told += len(heard(here.receive(stream, event_of(there, f"n{number}"))))
     assert told == 100
-    assert heard(here.news(stream, event_of(other)))
+    assert heard(here.receive(stream, event_of(other)))
     here.mono += 200
     here.node.messages.expire(here.now)
     assert here.node.messages.lines == []
@@ -242,15 +247,15 @@ def test_a_member_that_floods_fills_no_memory_and_keeps_no_other_from_being_hear
 def test_a_machine_that_is_many_members_keeps_no_other_from_being_heard(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(user_messages, "_IN_ALL", 40)
+    monkeypatch.setattr(user_messages, "_SHARED_QUOTA", 40)
     here, there, stream = two()
     for port in range(20):
-        sybil = World(port, own=Address(B.host, 6000 + port))
-        here.say(sybil.node.own.address, sybil.node.own)
-        told = [bool(heard(here.news(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
+        sybil = NodeHarness(port, own=Address(B.host, 6000 + port))
+        here.connect_and_reply(sybil.node.local_record.address, sybil.node.local_record)
+        told = [bool(heard(here.receive(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
         assert told[0]
     assert len(here.node.messages.lines) < 4 * 40
-    assert all(heard(here.news(stream, event_of(there, f"n{number}"))) for number in range(20))
+    assert all(heard(here.receive(stream, event_of(there, f"n{number}"))) for number in range(20))
 
 
 # What the user is told.
@@ -266,20 +271,20 @@ def test_a_machine_that_is_many_members_keeps_no_other_from_being_heard(
 )
 def test_what_can_not_be_sent_is_said(name: str, text: str, problem: str) -> None:
     with pytest.raises(ValueError, match=problem.replace(".", r"\.")):
-        World().node.send_event(name, text, {}, World().now)
+        NodeHarness().node.send_event(name, text, {}, NodeHarness().now)
 
 
 def test_a_long_text_leaves_less_room_for_tags() -> None:
-    world = World()
+    world = NodeHarness()
     with pytest.raises(ValueError, match=r"together are [0-9]+ bytes too long"):
         world.node.send_event("a", "x" * 512, {"role": "x" * 200}, world.now)
     with pytest.raises(ValueError, match="at most 512 bytes for all tags, not 605"):
         world.node.send_event("a", "", {"role": "x" * 600}, world.now)
-    assert len(event_of(world, "a" * 64, "x" * 512, role="web")) <= LINE_BYTES
+    assert len(event_of(world, "a" * 64, "x" * 512, role="web")) <= MAX_MESSAGE_BYTES
 
 
 def test_too_many_events_are_refused_where_they_are_sent() -> None:
-    world = World()
+    world = NodeHarness()
     for _ in range(100):
         world.node.send_event("a", "", {}, world.now)
     with pytest.raises(ValueError, match="others take no more than 100 events in 120 s"):
@@ -292,20 +297,20 @@ def test_too_many_events_are_refused_where_they_are_sent() -> None:
 # Questions.
 
 
-def question(there: World, peer: Address = OWN) -> bytes:
-    return there.node.messages.question(peer, "uptime", "now", there.now)
+def question(there: NodeHarness, peer: Address = OWN) -> bytes:
+    return there.node.messages.create_query(peer, "uptime", "now", there.now)
 
 
 def test_a_member_may_ask_once_and_from_its_own_ip() -> None:
     here, there, _ = two()
     line = question(there)
-    assert here.node.answer(A.host, line, here.now) is None
+    assert here.node.reply_to(A.host, line, here.now) is None
     for host, found in (
-        (B.host, ev.CallerRefused(B.host, "forged_address")),
-        (A.host, ev.QuestionHeard(A, "uptime", "now")),
-        (A.host, ev.CallerRefused(A.host, "repeated")),
+        (B.host, ev.ClientRefused(B.host, "forged_address")),
+        (A.host, ev.QueryReceived(A, "uptime", "now")),
+        (A.host, ev.ClientRefused(A.host, "repeated")),
     ):
-        assert here.node.handle_question(host, line, here.now).events == [found]
+        assert here.node.handle_query(host, line, here.now).events == [found]
 
 
 def test_others_may_not_ask() -> None:
@@ -313,11 +318,11 @@ def test_others_may_not_ask() -> None:
     for line, problem in (
         (question(there, C), "not_for_this_node"),
         (question(there).replace(b" uptime ", b" reboot "), "forged"),
-        (question(World(8, own=A)), "unknown_key"),
+        (question(NodeHarness(8, own=A)), "unknown_key"),
         (event_of(there), "bad_line"),
         (b"#question ", "bad_line"),
     ):
-        assert here.node.handle_question(A.host, line, here.now).events == [ev.CallerRefused(A.host, problem)]
+        assert here.node.handle_query(A.host, line, here.now).events == [ev.ClientRefused(A.host, problem)]
 
 
 def test_a_recorded_question_runs_nothing_after_a_restart_without_data() -> None:
@@ -325,63 +330,65 @@ def test_a_recorded_question_runs_nothing_after_a_restart_without_data() -> None
     line = question(there)
     here.mono += 1
     here.node = here.new_node()
-    here.say(A, there.node.own)
-    assert here.node.handle_question(A.host, line, here.now).events == [ev.CallerRefused(A.host, "too_old")]
+    here.connect_and_reply(A, there.node.local_record)
+    assert here.node.handle_query(A.host, line, here.now).events == [ev.ClientRefused(A.host, "too_old")]
 
 
 def test_a_member_that_asks_much_can_still_send_events() -> None:
     here, there, stream = two()
     refused = [
-        of_kind(here.node.handle_question(A.host, question(there), here.now), ev.CallerRefused)
+        events_of_type(here.node.handle_query(A.host, question(there), here.now), ev.ClientRefused)
         for _ in range(101)
     ]
-    assert refused == [*([[]] * 100), [ev.CallerRefused(A.host, "too_many")]]
-    assert heard(here.news(stream, event_of(there)))
+    assert refused == [*([[]] * 100), [ev.ClientRefused(A.host, "too_many")]]
+    assert heard(here.receive(stream, event_of(there)))
 
 
 def test_a_question_is_not_passed_on() -> None:
     here, there, _ = two()
-    assert here.node.handle_question(A.host, question(there), here.now).effects == []
-    there.say(OWN, here.node.own)
-    answer = here.node.answer(A.host, there.node.merge.pull_line(there.now), here.now)
+    assert here.node.handle_query(A.host, question(there), here.now).effects == []
+    there.connect_and_reply(OWN, here.node.local_record)
+    answer = here.node.reply_to(A.host, there.node.handlers.build_pull(there.now), here.now)
     assert isinstance(answer, bytes) and b"#question" not in answer
 
 
 # What the program itself sends.
 
 
-def told_by(world: World) -> bytes:
+def told_by(world: NodeHarness) -> bytes:
     """Return the line by which a node says that it told people."""
     world.admit(C)
-    number = world.dialled(C)
-    (line,) = sent(world.node.tell_notifiers("lost", "x", world.now))[number]
+    number = world.open_outbound(C)
+    (line,) = sent_lines(world.node.send_notifier_event("lost", "x", world.now))[number]
     return line
 
 
 def test_the_programs_events_reach_only_those_who_notify_and_no_user() -> None:
     for urls in ((), ("exec:true",)):
         here, there, stream = two(notify={"urls": urls})
-        out = here.news(stream, told_by(there))
+        out = here.receive(stream, told_by(there))
         assert heard(out) == []
-        assert of_kind(out, ev.NotifierHeard) == [ev.NotifierHeard(A, "gossipd:lost", "x")] * len(urls)
+        assert events_of_type(out, ev.AlertNoticeReceived) == [
+            ev.AlertNoticeReceived(A, "gossipd:lost", "x")
+        ] * len(urls)
     with pytest.raises(ValueError, match="for gossipd itself"):
         there.node.send_event("gossipd:lost", "x", {}, there.now)
 
 
 def test_a_users_events_leave_room_for_the_programs() -> None:
     here, there, stream = two(notify={"urls": ("exec:true",)})
-    for nth in range(user_messages._PER_SENDER):
-        here.news(stream, event_of(there, "x", str(nth)))
+    for nth in range(user_messages._MAX_PER_SENDER):
+        here.receive(stream, event_of(there, "x", str(nth)))
     with pytest.raises(ValueError, match="others take no more"):
         there.node.send_event("x", "", {}, there.now)
-    assert of_kind(here.news(stream, told_by(there)), ev.NotifierHeard)
+    assert events_of_type(here.receive(stream, told_by(there)), ev.AlertNoticeReceived)
 
 
 def test_members_see_who_notifies_but_not_as_a_tag() -> None:
-    here = World()
-    other = World(own=A, notify={"urls": ("https://ntfy.sh/x",)}, tags={"role": "db"})
-    here.say(A, other.node.own)
-    view = here.node.shown.members(here.now)[1]
+    here = NodeHarness()
+    other = NodeHarness(own=A, notify={"urls": ("https://ntfy.sh/x",)}, tags={"role": "db"})
+    here.connect_and_reply(A, other.node.local_record)
+    view = here.node.views.members(here.now)[1]
     assert view.notifies and view.tags == {"role": "db"}
-    mark = other.node.own.notifies
-    assert (here.node.shown.senders(mark), here.node.shown.senders(mark[1:])) == ([OWN, A], [OWN])
+    mark = other.node.local_record.receivers
+    assert (here.node.views.alert_senders(mark), here.node.views.alert_senders(mark[1:])) == ([OWN, A], [OWN])

@@ -16,13 +16,19 @@ from typing import Any, ClassVar
 import pytest
 
 from gossip.cli.main import main
-from gossip.config.secret_file import UNFINISHED, new_secret, read_secrets, successors, written
-from gossip.deploy import InstallError, bootstrap
+from gossip.config.secret_file import (
+    ROTATION_UNFINISHED_COMMENT,
+    format_secrets,
+    generate_secret,
+    next_rotation_step,
+    parse_secrets,
+)
+from gossip.deploy import DeployError, bootstrap
 from gossip.deploy.fleet import Fleet
-from gossip.deploy.secret_rotation import is_one_of, named
-from gossip.net.tls.certificates import secret_of
-from gossip.net.tls.der import read_certificate
-from gossip.net.tls.secret import pass_for
+from gossip.deploy.secret_rotation import identify_secret, matches_host
+from gossip.net.tls.certificates import parse_secret_name
+from gossip.net.tls.der import parse_certificate
+from gossip.net.tls.secret import issue_pass
 
 BOOT = Lock()  # its paths are those of one machine
 NAMES = ("web-1", "web-2", "guest")
@@ -50,10 +56,10 @@ class There:
         text = self.file.read_text()
         if "BEGIN" in text:
             blocks = text.replace("-----BEGIN CERT", "\0-----BEGIN CERT").split("\0")[1:]
-            issuers = [read_certificate(ssl.PEM_cert_to_DER_cert(block)).issuer for block in blocks]
-            self.shows, *self.accepts = [known.text for known in map(secret_of, issuers) if known]
+            issuers = [parse_certificate(ssl.PEM_cert_to_DER_cert(block)).issuer for block in blocks]
+            self.shows, *self.accepts = [known.text for known in map(parse_secret_name, issuers) if known]
         else:
-            self.accepts = [named(each).text for each in read_secrets(text)]
+            self.accepts = [identify_secret(each).text for each in parse_secrets(text)]
             self.shows = self.accepts[0]
 
     def ask(self, **order: Any) -> dict[str, Any]:
@@ -63,10 +69,10 @@ class There:
         if "node" in order:
             return self._answer(**order["request"])
         with BOOT, pytest.MonkeyPatch.context() as patch:
-            patch.setattr(bootstrap, "SETTINGS", str(self.settings))
+            patch.setattr(bootstrap, "SETTINGS_FILE", str(self.settings))
             said = json.dumps([{"value": [self.named]}])
-            patch.setattr(bootstrap, "answer_of", lambda node, request: {"ok": True, "lines": [said]})
-            return bootstrap.secret_of(**order)
+            patch.setattr(bootstrap, "forward_request", lambda node, request: {"ok": True, "lines": [said]})
+            return bootstrap.update_secret(**order)
 
     def _answer(self, do: str, line: str = "") -> dict[str, Any]:
         if do == "look":
@@ -85,11 +91,11 @@ class There:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, There]:
     """Two machines with the secret that is in the file `secret`, and one with a pass."""
     monkeypatch.chdir(tmp_path)
-    secret = new_secret()
-    Path("secret").write_text(written([secret]))
-    texts = [written([secret]), written([secret]), pass_for(["10.0.0.2"], [secret])]
+    secret = generate_secret()
+    Path("secret").write_text(format_secrets([secret]))
+    texts = [format_secrets([secret]), format_secrets([secret]), issue_pass(["10.0.0.2"], [secret])]
     found = {name: There(tmp_path / name, text) for name, text in zip(NAMES, texts, strict=True)}
-    monkeypatch.setattr(Fleet, "reach", lambda fleet, name, where: found[name.rpartition("@")[2]])
+    monkeypatch.setattr(Fleet, "connect", lambda fleet, name, where: found[name.rpartition("@")[2]])
     return found
 
 
@@ -99,8 +105,8 @@ def test_however_often_it_stops_it_goes_on_and_all_understand_each_other(
 ) -> None:
     rng, off = Random(seed), set[str]()
     if seed % 2:  # passes understand each other, too
-        there, secrets = cluster["web-2"], read_secrets(Path("secret").read_text())
-        there.file.write_text(pass_for(["10.0.0.1"], secrets))
+        there, secrets = cluster["web-2"], parse_secrets(Path("secret").read_text())
+        there.file.write_text(issue_pass(["10.0.0.1"], secrets))
         there.reload()
 
     def fail(name: str) -> None:
@@ -108,15 +114,15 @@ def test_however_often_it_stops_it_goes_on_and_all_understand_each_other(
             assert one.shows in other.accepts
         if name in off or rng.random() < 0.1:
             off.add(name)
-            raise InstallError("it is off")
+            raise DeployError("it is off")
 
     for name, there in cluster.items():
         there.fails = lambda name=name: fail(name)  # type: ignore[misc]
     while main(["secret", "--replace", "secret", *NAMES]):
         off.clear()
-    (new,) = read_secrets(Path("secret").read_text())
-    assert new.number == 2 and Path("secret").read_text() == written([new])
-    assert [there.accepts for there in cluster.values()] == [[named(new).text]] * 3
+    (new,) = parse_secrets(Path("secret").read_text())
+    assert new.number == 2 and Path("secret").read_text() == format_secrets([new])
+    assert [there.accepts for there in cluster.values()] == [[identify_secret(new).text]] * 3
     assert {there.file.stat().st_mode & 0o777 for there in cluster.values()} == {0o640}
 
 
@@ -126,7 +132,7 @@ def test_nobody_is_locked_out_who_is_not_given_up(
     before = Path("secret").read_text()
     assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 1
     assert "1 member would be locked out: guest, 10.0.0.2:5001." in capsys.readouterr().out
-    cluster["guest"].file.write_text(written([new_secret()]))
+    cluster["guest"].file.write_text(format_secrets([generate_secret()]))
     assert main(["secret", "--replace", "secret", *NAMES]) == 1
     assert "guest  it has another secret; " in capsys.readouterr().out
     assert Path("secret").read_text() == before
@@ -141,23 +147,25 @@ def test_a_machine_that_is_given_up_halfway_does_not_keep_the_new_secret(
 ) -> None:
     def fail() -> None:
         if len(cluster["web-2"].accepts) > 1 and cluster["web-2"].shows.startswith(str(step)):
-            raise InstallError("it is off")
+            raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
     assert main(["secret", "--replace", "secret", *NAMES]) == 1
     assert main(["secret", "--replace", "secret", *NAMES, "--without", "web-2"]) == 0
-    (new,) = read_secrets(Path("secret").read_text())
-    assert new.number == 3 and cluster["web-1"].accepts == cluster["guest"].accepts == [named(new).text]
-    assert named(new).text not in cluster["web-2"].accepts and len(cluster["web-2"].accepts) == 2
+    (new,) = parse_secrets(Path("secret").read_text())
+    assert new.number == 3 and cluster["web-1"].accepts == cluster["guest"].accepts == [
+        identify_secret(new).text
+    ]
+    assert identify_secret(new).text not in cluster["web-2"].accepts and len(cluster["web-2"].accepts) == 2
 
 
 def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
     cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (old,), (new, other) = read_secrets(Path("secret").read_text()), (new_secret(2), new_secret(2))
+    (old,), (new, other) = parse_secrets(Path("secret").read_text()), (generate_secret(2), generate_secret(2))
     for there, copy in (([new], [old]), ([old, new], [old]), ([old, new], [old, other])):
-        cluster["web-1"].file.write_text(written(there))
-        Path("copy").write_text(written(copy))
+        cluster["web-1"].file.write_text(format_secrets(there))
+        Path("copy").write_text(format_secrets(copy))
         assert main(["secret", "--replace", "copy", *NAMES]) == 1
         assert "web-1  it has a newer secret; " in capsys.readouterr().out
 
@@ -169,14 +177,14 @@ def test_it_goes_on_from_any_copy_of_the_file_and_never_back(
     cluster: dict[str, There], reached: int, copied: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The file was copied in one step, and the machines have got to another one since."""
-    steps = [read_secrets(Path("secret").read_text())]
+    steps = [parse_secrets(Path("secret").read_text())]
     for _ in range(3):
-        steps.append(successors(steps[-1]))
+        steps.append(next_rotation_step(steps[-1]))
     for name in ("web-1", "web-2"):
-        cluster[name].file.write_text(written(steps[reached]))
-    cluster["guest"].file.write_text(pass_for(["10.0.0.2"], steps[reached]))
+        cluster[name].file.write_text(format_secrets(steps[reached]))
+    cluster["guest"].file.write_text(issue_pass(["10.0.0.2"], steps[reached]))
     accepted = [there.reload() or {*there.accepts} for there in cluster.values()]
-    Path("copy").write_text(written(steps[copied]) + UNFINISHED)
+    Path("copy").write_text(format_secrets(steps[copied]) + ROTATION_UNFINISHED_COMMENT)
 
     def look() -> None:
         for one, other in permutations(cluster.values(), 2):
@@ -187,13 +195,15 @@ def test_it_goes_on_from_any_copy_of_the_file_and_never_back(
     for there in cluster.values():
         there.fails = look
     assert main(["secret", "--replace", "copy", *NAMES]) == 0
-    assert Path("copy").read_text() == written(steps[3])
-    assert {*map(tuple, (there.accepts for there in cluster.values()))} == {(named(steps[3][0]).text,)}
+    assert Path("copy").read_text() == format_secrets(steps[3])
+    assert {*map(tuple, (there.accepts for there in cluster.values()))} == {
+        (identify_secret(steps[3][0]).text,)
+    }
     assert ("To replace secret 2 (" in capsys.readouterr().out) is (reached == 3)
     for there in cluster.values():
         there.fails = lambda: None
     assert main(["secret", "--replace", "copy", *NAMES]) == 0
-    assert [each.number for each in read_secrets(Path("copy").read_text())] == [3]
+    assert [each.number for each in parse_secrets(Path("copy").read_text())] == [3]
 
 
 def test_who_forgets_a_machine_in_the_last_step_hears_that_it_accepts_the_old_secret(
@@ -201,8 +211,8 @@ def test_who_forgets_a_machine_in_the_last_step_hears_that_it_accepts_the_old_se
 ) -> None:
     def fail() -> None:
         text = Path("secret").read_text()
-        if UNFINISHED in text and len(read_secrets(text)) == 1:
-            raise InstallError("it is off")
+        if ROTATION_UNFINISHED_COMMENT in text and len(parse_secrets(text)) == 1:
+            raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
     assert main(["secret", "--replace", "secret", *NAMES]) == 1
@@ -220,7 +230,9 @@ def test_a_machine_whose_pass_is_too_old_gets_no_secret_instead(
     cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
 ) -> None:
     for file in (Path("secret"), cluster["web-1"].file, cluster["web-2"].file):  # replaced twice without it
-        file.write_text(written([new_secret(3)]) if file.name == "secret" else Path("secret").read_text())
+        file.write_text(
+            format_secrets([generate_secret(3)]) if file.name == "secret" else Path("secret").read_text()
+        )
     assert main(["secret", "--replace", "secret", *NAMES]) == 1
     said = capsys.readouterr().out
     assert "guest  it has another secret; `gossipd install --secret` brings it a new pass" in said
@@ -231,16 +243,17 @@ def test_it_goes_on_by_the_file_of_a_node_on_this_machine(cluster: dict[str, The
 
     def fail() -> None:
         if next(calls) >= 11:
-            raise InstallError("it is off")
+            raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
     assert main(["secret", "--replace", own, *NAMES]) == 1
     assert (
-        cluster["web-1"].accepts != cluster["web-2"].accepts and len(read_secrets(Path(own).read_text())) == 1
+        cluster["web-1"].accepts != cluster["web-2"].accepts
+        and len(parse_secrets(Path(own).read_text())) == 1
     )
     cluster["web-2"].fails = lambda: None
     assert main(["secret", "--replace", own, *NAMES]) == 0
-    assert {each.number for each in read_secrets(Path(own).read_text())} == {2}
+    assert {each.number for each in parse_secrets(Path(own).read_text())} == {2}
 
 
 def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
@@ -248,7 +261,7 @@ def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
 ) -> None:
     before, theirs = (
         Path("secret").read_text(),
-        written([*read_secrets(Path("secret").read_text()), new_secret(2)]),
+        format_secrets([*parse_secrets(Path("secret").read_text()), generate_secret(2)]),
     )
     calls, first = count(), cluster["web-1"]
 
@@ -302,7 +315,7 @@ def test_a_machine_whose_disk_is_full_or_that_has_no_secret_says_so(
     def rewrite(path: str, text: str) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(bootstrap, "rewrite", rewrite)
+    monkeypatch.setattr(bootstrap, "replace_file", rewrite)
     assert main(["secret", "--replace", "secret", *NAMES]) == 1
     assert f"web-1  {cluster['web-1'].file}: No space left on device\n" in capsys.readouterr().out
     cluster["web-2"].file.unlink()
@@ -341,10 +354,10 @@ def test_a_machine_whose_node_is_off_gets_the_new_secret_and_is_not_called_locke
 
 
 def test_a_secret_that_stands_twice_in_a_file_counts_once(cluster: dict[str, There]) -> None:
-    (old,) = read_secrets(Path("secret").read_text())
-    Path("secret").write_text(written([old, old]))
+    (old,) = parse_secrets(Path("secret").read_text())
+    Path("secret").write_text(format_secrets([old, old]))
     assert main(["secret", "--replace", "secret", *NAMES]) == 0
-    assert [each.number for each in read_secrets(Path("secret").read_text())] == [2]
+    assert [each.number for each in parse_secrets(Path("secret").read_text())] == [2]
 
 
 @pytest.mark.parametrize(
@@ -356,5 +369,5 @@ def test_a_secret_that_stands_twice_in_a_file_counts_once(cluster: dict[str, The
     ],
 )
 def test_a_machine_is_given_up_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
-    assert is_one_of([word], *names)
-    assert not is_one_of([word], "web-8", "fd00::8", "10.0.1.9")
+    assert matches_host([word], *names)
+    assert not matches_host([word], "web-8", "fd00::8", "10.0.1.9")

@@ -25,13 +25,20 @@ from gossip.agent.services import open_dns
 from gossip.agent.start_error import StartError
 from gossip.config.loader import load_settings
 from gossip.core.settings import DnsSettings
-from gossip.core.views.models import MemberView, Status
+from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.address import Address
 from gossip.discovery import dns as discovery
-from gossip.discovery.dns import DnsServer, Zone
+from gossip.discovery.dns import DnsServer, DnsZone
 from tests.support.config_helpers import error_of
-from tests.support.daemons import Start
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, effort, free_addresses, in_thread, until
+from tests.support.daemons import StartDaemon
+from tests.support.peers import (
+    ON_LOOPBACK,
+    WAIT_TIMEOUT_S,
+    free_addresses,
+    in_thread,
+    relative_cpu_cost,
+    until,
+)
 from tests.support.processes import HOST, free_ports
 
 pytestmark = ON_LOOPBACK
@@ -48,8 +55,8 @@ class Shown:
     def __init__(self, *members: MemberView) -> None:
         self.known, self.version, self.looks = list(members), 1, 0
 
-    def status(self) -> Status:
-        return Status(self.known[0].entry, 1, len(self.known), 0, None, "verify", self.version)
+    def status(self) -> NodeStatus:
+        return NodeStatus(self.known[0].entry, 1, len(self.known), 0, None, "verify", self.version)
 
     def members(self) -> list[MemberView]:
         self.looks += 1
@@ -65,11 +72,13 @@ SMALL = (
 )
 
 
-def zone_of(*members: MemberView, domain: str = "gossip") -> Zone:
-    return Zone(domain, Shown(*(members or SMALL)), lambda: None)
+def zone_of(*members: MemberView, domain: str = "gossip") -> DnsZone:
+    return DnsZone(domain, Shown(*(members or SMALL)), lambda: None)
 
 
-def ask(zone: Zone, name: str, kind: str = "A", room: int | None = 1232, **query: Any) -> dns.message.Message:
+def ask(
+    zone: DnsZone, name: str, kind: str = "A", room: int | None = 1232, **query: Any
+) -> dns.message.Message:
     """Ask a question, and read the answer strictly."""
     question = dns.message.make_query(name, kind, **{"use_edns": 0, "payload": 4096, **query})
     wire = zone.answer(question.to_wire(), room)
@@ -181,7 +190,7 @@ def test_it_says_whether_recursion_was_wanted_and_never_that_it_does_it(flag: in
 
 def test_a_node_that_joins_says_that_it_cannot_answer_yet() -> None:
     problem: list[str | None] = ["it still joins"]
-    zone = Zone("gossip", Shown(*SMALL), lambda: problem[0])
+    zone = DnsZone("gossip", Shown(*SMALL), lambda: problem[0])
     assert ask(zone, "nope.role.gossip").rcode() == ask(zone, "web.role.gossip").rcode() == Rcode.SERVFAIL
     assert ask(zone, "example.org").rcode() == Rcode.REFUSED
     problem[0] = None
@@ -194,7 +203,7 @@ def test_whoever_comes_or_goes_is_noticed_and_members_are_read_only_then(
     now = [100.0]
     monkeypatch.setattr(discovery, "monotonic", lambda: now[0])
     node = Shown(*SMALL)
-    zone = Zone("gossip", node, lambda: None)
+    zone = DnsZone("gossip", node, lambda: None)
     assert [len(ask(zone, "web.role.gossip").answer) for _ in range(9)] == [2] * 9
     assert node.looks == 1
     del node.known[1]
@@ -202,7 +211,7 @@ def test_whoever_comes_or_goes_is_noticed_and_members_are_read_only_then(
     assert len(ask(zone, "web.role.gossip").answer) == 1
     assert node.looks == 2
 
-    zone._again_at = now[0] + 0.05  # as if that had taken 5 ms
+    zone._next_rebuild_at = now[0] + 0.05  # as if that had taken 5 ms
     node.version += 1
     ask(zone, "web.role.gossip")
     assert node.looks == 2
@@ -245,7 +254,7 @@ def test_what_does_not_fit_is_left_out_whole_and_comes_over_tcp() -> None:
 def test_an_answer_with_a_thousand_members_holds_up_nobody() -> None:
     query = dns.message.make_query("_http._tcp.web.role.gossip", "SRV").to_wire()
     assert len(zone_of(*CROWD).answer(query)) > 40_000
-    assert effort(lambda: zone_of(*CROWD).answer, query) < 4
+    assert relative_cpu_cost(lambda: zone_of(*CROWD).answer, query) < 4
 
 
 # What strangers send.
@@ -298,7 +307,7 @@ def serving(*members: MemberView) -> Iterator[tuple[int, DnsServer]]:
 
 
 def dial(port: int) -> socket.socket:
-    return socket.create_connection((HOST, port), timeout=PATIENCE_S)
+    return socket.create_connection((HOST, port), timeout=WAIT_TIMEOUT_S)
 
 
 def say(sock: socket.socket, query: bytes) -> None:
@@ -330,14 +339,14 @@ def test_a_caller_may_ask_several_times_and_one_that_asks_nothing_is_ended() -> 
 
 
 def test_a_crowd_of_idle_callers_keeps_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(discovery, "_CALLERS_MAX", 3)
+    monkeypatch.setattr(discovery, "_CLIENTS_MAX", 3)
     with serving() as (port, server):
         idle = [dial(port) for _ in range(5)]
         assert idle[0].recv(1) == idle[1].recv(1) == b""
         with dial(port) as sock:
             say(sock, QUERY)
             assert hear(sock)
-        until(lambda: len(server._callers) <= 3, "room")
+        until(lambda: len(server._clients) <= 3, "room")
         for sock in idle:
             sock.close()
     monkeypatch.setattr(discovery, "_IDLE_S", 0.05)
@@ -350,11 +359,11 @@ def test_no_network_gets_much_from_a_sender_that_may_be_forged(monkeypatch: pyte
         sent: dict[str, list[bytes]] = {}
         monkeypatch.setattr(server, "_datagrams", FakeSocket(sent))
         monkeypatch.setattr(discovery, "monotonic", lambda: 100.0)
-        monkeypatch.setattr(discovery, "_BYTES_A_SECOND", 3000)
+        monkeypatch.setattr(discovery, "_BYTES_PER_SECOND", 3000)
         query = dns.message.make_query("web.role.gossip", "A").to_wire()
         for _ in range(20):
             for host in ("203.0.113.7", "2001:db8::1", "2001:db8::2", HOST):
-                server._reply(query, (host, 53))
+                server._handle_datagram(query, (host, 53))
         whole, short = len(sent[HOST][0]), len(sent["203.0.113.7"][-1])
         assert short <= len(query) < whole
         assert {len(answer) for answer in sent[HOST]} == {whole}
@@ -362,7 +371,7 @@ def test_no_network_gets_much_from_a_sender_that_may_be_forged(monkeypatch: pyte
         for answers in victims:
             assert sum(len(answer) for answer in answers if len(answer) > short) <= 3000
         monkeypatch.setattr(discovery, "monotonic", lambda: 101.0)
-        server._reply(query, ("203.0.113.7", 53))
+        server._handle_datagram(query, ("203.0.113.7", 53))
         assert len(sent["203.0.113.7"][-1]) == whole
 
 
@@ -381,7 +390,9 @@ def test_dig_reads_every_kind_of_answer() -> None:
     def dig(port: int, *args: str) -> str:
         command = ["dig", f"@{HOST}", "-p", str(port), "+norec", "+timeout=20", *args]
         # With gevent's subprocess, gevent would take the status of all later children of this process.
-        run = partial(subprocess.run, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE_S)
+        run = partial(
+            subprocess.run, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=WAIT_TIMEOUT_S
+        )
         done = in_thread(run, command)
         assert done.returncode == 0 and b"WARNING" not in done.stdout, done.stdout
         return str(done.stdout.decode())
@@ -436,7 +447,7 @@ def test_long_names_keep_out_of_the_way() -> None:
     assert len(ask(zone_of(*odd), "web.role.gossip").answer) == 4
 
 
-def test_a_port_in_use_is_told_in_one_line(start: Start) -> None:
+def test_a_port_in_use_is_told_in_one_line(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     node = start(own)
     with serving() as (port, _):

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from gossip.discovery import follow
-from gossip.discovery.follow import CommandFailed, Failed, Follower, run, write_file
+from gossip.discovery.follow import ExecError, Follower, FollowError, run_command, write_file
 from gossip.discovery.templates import Template
-from tests.support.hosts.network import why_not
-from tests.support.processes import ROOT, LoudNode, Process, Spawn, free_ports, settings, wait_until
+from tests.support.hosts.network import find_skip_reason
+from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings, wait_until
 
 OWN, TWO, THREE = (f"127.0.0.1:500{number}" for number in (1, 2, 3))
 NEWS = {"is": "news", "line": "x", "lost": 0}
@@ -79,7 +79,7 @@ class Bench:
             "--exec",
             command,
         ]
-        self.args = follow._arguments([*words, *args])
+        self.args = follow._parse_arguments([*words, *args])
         self.follower = Follower(self.args, Template(str(self.template), {}))
 
     def show(self, *looks: Look) -> list[str]:
@@ -116,7 +116,7 @@ def test_a_node_that_is_still_joining_empties_no_file(
     # It has started again. `node.join` has names: it says itself that it is joining.
     assert bench.show(look(incomplete="it knows no other member yet")) == ["5001,5002,5003"]
     # It has none, and is alone until others call it. What became of the last one it never learns.
-    monkeypatch.setattr(follow, "_REUNION_S", 600.0)
+    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 600.0)
     assert bench.show(*[look()] * 3, look(TWO)) == ["5001,5002,5003"] * 4
     shown = capsys.readouterr().err.splitlines()
     assert [line.partition("; ")[0] for line in shown[1:]] == [
@@ -124,7 +124,7 @@ def test_a_node_that_is_still_joining_empties_no_file(
         f"gossipd: {OWN} has started again and doesn't know 2 members yet",
         f"gossipd: {OWN} has started again and doesn't know 1 member yet",
     ]
-    monkeypatch.setattr(follow, "_REUNION_S", 0)
+    monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 0)
     assert bench.show(look(TWO)) == ["5001,5002"]
 
 
@@ -135,7 +135,7 @@ def test_a_lonely_node_that_knows_of_the_deaths_is_believed(bench: Bench) -> Non
 def test_a_burst_of_changes_is_one_write(bench: Bench) -> None:
     bench.args.wait_s = 0.001
     node: Any = ScriptedNode([look(TWO)], bench.text, news=5)
-    assert bench.follower._look(node) == look(TWO)
+    assert bench.follower._fetch_when_quiet(node) == look(TWO)
     assert node._news == 0
 
 
@@ -158,7 +158,7 @@ def test_a_command_that_fails_runs_again_at_the_next_change(
     assert bench.count() == 2
     assert capsys.readouterr().err.count("ended with status 3; tried again at the next change") == 2
     bench.args.once = True
-    with pytest.raises(CommandFailed, match="ended with status 3"):
+    with pytest.raises(ExecError, match="ended with status 3"):
         bench.show(look(TWO, dead=[THREE]))
 
 
@@ -185,8 +185,8 @@ def test_a_stop_waits_for_the_command(tmp_path: Path) -> None:
 
 def test_a_command_that_hangs_is_killed_with_what_it_started(tmp_path: Path) -> None:
     pid = tmp_path / "pid"
-    with pytest.raises(CommandFailed, match=r"was killed after 1 s"):
-        run(["sh", "-c", f"sleep 60 & echo $! > {pid}; wait"], 1.0)
+    with pytest.raises(ExecError, match=r"was killed after 1 s"):
+        run_command(["sh", "-c", f"sleep 60 & echo $! > {pid}; wait"], 1.0)
     child = Path(f"/proc/{pid.read_text().strip()}/stat")
     wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "the end of its child")
 
@@ -215,7 +215,7 @@ def test_a_file_keeps_its_mode_and_nothing_is_left_beside_it(tmp_path: Path) -> 
 
 def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
     """As /etc/hosts of a container."""
-    if reason := why_not():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     (tmp_path / "outside").write_text("a long line\n")
     (tmp_path / "hosts").touch()
@@ -230,7 +230,7 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
 def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     bench = Bench(tmp_path, "--output", str(tmp_path / "no" / "out"), "--once")
     node: Any = ScriptedNode([look()], bench.text)
-    with pytest.raises(Failed, match=r"no/out: can't be written \(No such file or directory\)"):
+    with pytest.raises(FollowError, match=r"no/out: can't be written \(No such file or directory\)"):
         bench.follower.follow(node)
 
 
@@ -263,9 +263,9 @@ def test_it_needs_no_package_of_a_node() -> None:
 def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
     output, runs = tmp_path / "members.conf", tmp_path / "runs"
     ports = free_ports(2)
-    first = spawn(LoudNode, ports[0], *settings(tags__http=8001))
+    first = spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
     join = settings(node__join=first.address)
-    second = spawn(LoudNode, ports[1], *join, *settings(tags__http=8002))
+    second = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8002))
     words = ("follow", "--template", "nginx", "--output", str(output), "--socket", first.address)
     following = spawn(Process, *words, "--wait-s", "0.1", "--exec", f"sh -c 'echo ran >> {runs}'")
 
@@ -282,10 +282,10 @@ def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
     first.kill()
     wait_until(lambda: "stays as it is until a node answers" in following.stderr, lambda: following.stderr)
     second.kill()
-    spawn(LoudNode, ports[0], *settings(tags__http=8001))
+    spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
     wait_until(lambda: "doesn't know 1 member yet" in following.stderr, lambda: following.stderr)
     assert output.stat().st_ino == held
-    again = spawn(LoudNode, ports[1], *join, *settings(tags__http=8003))
+    again = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8003))
     wait_for(8001, 8003)
     ran = runs.read_text()
     again.kill()

@@ -13,13 +13,13 @@ from types import MappingProxyType
 import gevent
 import pytest
 
-from gossip.config.hooks import read_hook
+from gossip.config.hooks import parse_hook
 from gossip.core import events as ev
 from gossip.core.settings import HookSettings, LiveSettings, Settings
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.discovery.hooks import Hooks
-from gossip.net.queries import ANSWER_BYTES, NoAnswer
+from gossip.net.queries import MAX_ANSWER_BYTES, QueryError
 from tests.support.peers import until
 from tests.support.processes import ROOT
 
@@ -79,11 +79,11 @@ class HookedNode:
         self.take(ev.MemberBlacklisted(address, reason, 10.0))
 
     def send(self, sender: Address, name: str, text: str = "") -> None:
-        self.take(ev.UserEventHeard(sender, name, text))
+        self.take(ev.UserEventReceived(sender, name, text))
 
     def take(self, event: ev.Event) -> None:
         assert self.hooks is not None
-        self.hooks.take(event)
+        self.hooks.handle_event(event)
 
 
 @pytest.fixture
@@ -96,7 +96,7 @@ def node(tmp_path: Path, closes_its_sockets: None) -> Iterator[HookedNode]:
 
 
 def refused(ask: Callable[[], object]) -> str:
-    with pytest.raises(NoAnswer) as caught:
+    with pytest.raises(QueryError) as caught:
         ask()
     return str(caught.value)
 
@@ -117,7 +117,7 @@ def refused(ask: Callable[[], object]) -> str:
     ],
 )
 def test_a_hook_is_written_as_for_serf(line: str, events: tuple[str, ...], program: tuple[str, ...]) -> None:
-    hook = read_hook(line)
+    hook = parse_hook(line)
     assert (hook.events, hook.program) == (events, program)
 
 
@@ -126,7 +126,7 @@ def test_a_hook_is_written_as_for_serf(line: str, events: tuple[str, ...], progr
 )
 def test_a_wrong_line_says_what_is_wrong(line: str) -> None:
     with pytest.raises(ValueError, match=r"expected|quotation"):
-        read_hook(line)
+        parse_hook(line)
 
 
 # When they run.
@@ -267,12 +267,14 @@ def test_a_program_that_takes_too_long_ends_with_its_children(node: HookedNode) 
 
 def test_a_program_may_ignore_its_input_and_print_without_end(node: HookedNode) -> None:
     node.run("query=head -c 1000000 /dev/zero", accept_from=("10.0.0.2",))
-    assert node.run("query=head -c 1000000 /dev/zero").answer(OWN, "x", "y" * 4000) == bytes(ANSWER_BYTES)
+    assert node.run("query=head -c 1000000 /dev/zero").answer_query(OWN, "x", "y" * 4000) == bytes(
+        MAX_ANSWER_BYTES
+    )
 
 
 def test_what_a_program_leaves_behind_lives_on(node: HookedNode) -> None:
     left = "(until [ -e answered ]; do sleep 0.01; done; touch late) & echo done"
-    assert node.run(f"query={node.script(left)}").answer(OWN, "x", "") == b"done\n"
+    assert node.run(f"query={node.script(left)}").answer_query(OWN, "x", "") == b"done\n"
     (node.folder / "answered").touch()
     until((node.folder / "late").exists, "what was left behind")
 
@@ -287,7 +289,7 @@ def test_what_a_program_leaves_behind_lives_on(node: HookedNode) -> None:
 )
 def test_a_failure_is_told(node: HookedNode, program: str, reason: str) -> None:
     hooks = node.run(f"query={program}")
-    assert refused(lambda: hooks.answer(OWN, "x", "")) == f"its hook failed: {reason}"
+    assert refused(lambda: hooks.answer_query(OWN, "x", "")) == f"its hook failed: {reason}"
     (failed,) = node.wait(1)
     assert isinstance(failed, ev.HookFailed) and failed.reason == reason
 
@@ -358,13 +360,13 @@ def test_only_those_in_accept_from_are_obeyed(node: HookedNode) -> None:
     hook = node.script("cat >> out; echo yes")
     hooks = node.run(hook)
     node.send(WEB, "deploy", "evil")
-    assert refused(lambda: hooks.answer(WEB, "load", "evil")) == f"it accepts nothing from {WEB}"
+    assert refused(lambda: hooks.answer_query(WEB, "load", "evil")) == f"it accepts nothing from {WEB}"
     assert node.wait(2) == [
         ev.HookSkipped(hook, f"{on}", WEB, "not_accepted") for on in ("user:deploy", "query:load")
     ]
-    node.settings.now = Settings(hooks=HookSettings(accept_from=("10.0.0.2/32",)))
-    assert hooks.answer(WEB, "load", "good") == b"yes\n"
-    assert refused(lambda: hooks.answer(OTHER, "load", "evil")) == f"it accepts nothing from {OTHER}"
+    node.settings.current = Settings(hooks=HookSettings(accept_from=("10.0.0.2/32",)))
+    assert hooks.answer_query(WEB, "load", "good") == b"yes\n"
+    assert refused(lambda: hooks.answer_query(OTHER, "load", "evil")) == f"it accepts nothing from {OTHER}"
     assert node.read() == "good\n"
 
 
@@ -373,14 +375,14 @@ def test_only_those_in_accept_from_are_obeyed(node: HookedNode) -> None:
 
 def test_the_first_output_is_the_answer(node: HookedNode) -> None:
     hooks = node.run("true", "query:up=sh -c 'echo $SERF_QUERY_NAME $SERF_EVENT; cat'", "query:none=true")
-    assert hooks.answer(OWN, "up", "a b") == b"up query\na b\n"
-    assert hooks.answer(OWN, "none", "") == b""
+    assert hooks.answer_query(OWN, "up", "a b") == b"up query\na b\n"
+    assert hooks.answer_query(OWN, "none", "") == b""
 
 
 def test_a_question_does_not_run_a_program_after_its_asker_has_left(node: HookedNode) -> None:
     waits = "while [ ! -e go ]; do sleep 0.01; done"
     hooks = node.run(node.script(f"read text; echo $text >> out; {waits}"))
-    asking = [gevent.spawn(hooks.answer, OWN, "x", text) for text in "abc"]
+    asking = [gevent.spawn(hooks.answer_query, OWN, "x", text) for text in "abc"]
     until(lambda: (node.folder / "out").exists(), "the first program")
     asking[1].kill()
     (node.folder / "go").touch()
@@ -389,7 +391,9 @@ def test_a_question_does_not_run_a_program_after_its_asker_has_left(node: Hooked
 
 
 def test_without_a_hook_there_is_no_answer(node: HookedNode) -> None:
-    assert refused(lambda: node.run("query:up=true").answer(OWN, "down", "")) == "it has no hook for down"
+    assert (
+        refused(lambda: node.run("query:up=true").answer_query(OWN, "down", "")) == "it has no hook for down"
+    )
 
 
 def test_the_time_of_events_grows(node: HookedNode) -> None:
@@ -406,12 +410,12 @@ def test_a_node_that_is_cut_off_tells_deaths_once_it_knows_who_is_really_dead(no
     node.run(f"member-failed,member-join={hook}")
     node.join(WEB, "web")
     node.join(OTHER, "other")
-    node.take(ev.CutOff(3))
+    node.take(ev.PartitionDetected(3))
     node.lose(WEB)
     node.lose(OTHER)
     node.set(WEB, name="web")
-    node.take(ev.MemberForgiven(WEB, 0, 60.0, "web"))
-    node.take(ev.BackInTouch(60.0))
+    node.take(ev.MemberRejoined(WEB, 0, 60.0, "web"))
+    node.take(ev.PartitionHealed(60.0))
     node.wait(3)
     assert node.read() == "member-join web\nmember-join other\nmember-failed other\n"
 
@@ -420,14 +424,14 @@ def test_a_member_that_comes_and_goes_runs_no_hook_until_it_is_steady(node: Hook
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"))
     node.join(WEB, "web")
     node.lose(WEB)
-    node.take(ev.MemberUnsteady(WEB, 3, "web"))
+    node.take(ev.MemberFlapping(WEB, 3, "web"))
     for _ in range(3):
         node.set(WEB, name="web")
-        node.take(ev.MemberForgiven(WEB, 0, 1.0, "web"))
+        node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
         node.lose(WEB)
-    node.take(ev.MemberSteady(WEB, 60.0, "web"))  # it is as the last hook said
+    node.take(ev.MemberStable(WEB, 60.0, "web"))  # it is as the last hook said
     node.set(WEB, name="web")
-    node.take(ev.MemberForgiven(WEB, 0, 1.0, "web"))
+    node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
     node.wait(3)
     assert node.read() == "member-join web\nmember-failed web\nmember-join web\n"
 
@@ -436,10 +440,10 @@ def test_a_member_that_comes_and_goes_runs_no_hook_until_it_is_steady(node: Hook
 def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgotten(node, removal):
     hooks = node.run(f"member-failed={node.script('echo $GOSSIPD_MEMBER_NAME >> out')}")
     node.join(WEB, "web")
-    node.take(ev.CutOff(3))
+    node.take(ev.PartitionDetected(3))
     node.lose(WEB)
     node.take(removal(WEB))
-    node.take(ev.BackInTouch(60.0))
+    node.take(ev.PartitionHealed(60.0))
     node.wait(1)
     assert node.read() == "web\n"
     assert WEB not in {*hooks._members, *hooks._held, *hooks._gone}

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from gossip.discovery.templates import Template, TemplateProblem, without_own_blocks
-from gossip.util.program import shipped
+from gossip.discovery.templates import Template, TemplateError, strip_managed_blocks
+from gossip.util.program import list_shipped_directory
 from tests.support.doc_samples import sample
 from tests.support.processes import free_ports
 
@@ -78,7 +78,7 @@ def test_a_tag_ends_no_line_or_word(render: Render, expression: str, value: str)
         + expression
         + " }};\n{% endfor %}\n}"
     )
-    with pytest.raises(TemplateProblem, match=r"t\.j2:3: .* could mean more than a word there"):
+    with pytest.raises(TemplateError, match=r"t\.j2:3: .* could mean more than a word there"):
         render(text, member(2, http=value))
 
 
@@ -106,7 +106,7 @@ def test_what_is_made_to_be_written_is_written(render: Render) -> None:
     ],
 )
 def test_a_mistake_names_file_and_line(render: Render, text: str, problem: str) -> None:
-    with pytest.raises(TemplateProblem, match=problem):
+    with pytest.raises(TemplateError, match=problem):
         render(text, member(2, empty=""))
 
 
@@ -128,7 +128,7 @@ def test_a_template_from_windows_is_the_same(tmp_path: Path) -> None:
 )
 def test_a_template_that_cannot_be_read_is_named(data: bytes, problem: str, tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_bytes(data)
-    with pytest.raises(TemplateProblem, match=rf"/t\.j2: {problem}"):
+    with pytest.raises(TemplateError, match=rf"/t\.j2: {problem}"):
         Template(str(tmp_path / "t.j2"), {})
 
 
@@ -213,8 +213,15 @@ def needs(program: str, package: str) -> Any:
 
 
 def test_there_are_templates_for_the_usual_programs() -> None:
-    assert list(shipped("templates")) == ["envoy", "haproxy", "hosts", "nginx", "prometheus", "ssh_config"]
-    for name, path in shipped("templates").items():
+    assert list(list_shipped_directory("templates")) == [
+        "envoy",
+        "haproxy",
+        "hosts",
+        "nginx",
+        "prometheus",
+        "ssh_config",
+    ]
+    for name, path in list_shipped_directory("templates").items():
         assert path.read_text().startswith(f"{{#- {name}: "), "say first what it is"
 
 
@@ -292,7 +299,7 @@ def test_envoy_gets_endpoints(tmp_path: Path) -> None:
     ids=["usual", "of Windows", "two begins", "no end", "many begins"],
 )
 def test_only_whole_blocks_of_ours_are_taken_out(text: str, others: str) -> None:
-    assert without_own_blocks(text) == others
+    assert strip_managed_blocks(text) == others
 
 
 def test_hosts_keeps_the_other_lines_and_gives_nobody_another_name() -> None:

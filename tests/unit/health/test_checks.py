@@ -12,17 +12,17 @@ from threading import Thread
 import gevent
 import pytest
 
-from gossip.config.checks import Check, read_check
+from gossip.config.checks import CheckSpec, parse_check
 from gossip.config.loader import load_settings
 from gossip.core import events as ev
 from gossip.core.settings import HealthSettings
-from gossip.core.wire.health_tags import Ill, Service
-from gossip.core.wire.record import TAGS_BYTES, read_word
+from gossip.core.wire.health_tags import FailingCheck, HealthFailure
+from gossip.core.wire.record import MAX_TAGS_BYTES, parse_record
 from gossip.health import checks
-from gossip.health.checks import Checks
-from tests.support.alerts.scripted_http import ASKED, OK, Answering, servers_with_answers
+from gossip.health.checks import HealthChecker
+from tests.support.alerts.scripted_http import OK, REQUESTS, StartServer, scripted_servers
 from tests.support.config_helpers import error_of
-from tests.support.core.harness import A, World, of_kind
+from tests.support.core.harness import A, NodeHarness, events_of_type
 from tests.support.peers import until
 from tests.support.processes import DEADLINE_S, free_ports
 
@@ -32,15 +32,15 @@ OFTEN = HealthSettings(every_s=0.02, timeout_s=5.0)
 @pytest.mark.parametrize(
     ("text", "check"),
     [
-        ("http://127.0.0.1:8080/health?full=1", Check("http", "http://127.0.0.1:8080/health?full=1")),
-        ("https://web.example.org", Check("https", "https://web.example.org")),
-        ("tcp://127.0.0.1:5432", Check("tcp", "127.0.0.1:5432")),
-        ("tcp://[::1]:5432", Check("tcp", "[::1]:5432")),
-        ("exec:/bin/disk-ok 'a b'", Check("exec", program=("/bin/disk-ok", "a b"))),
+        ("http://127.0.0.1:8080/health?full=1", CheckSpec("http", "http://127.0.0.1:8080/health?full=1")),
+        ("https://web.example.org", CheckSpec("https", "https://web.example.org")),
+        ("tcp://127.0.0.1:5432", CheckSpec("tcp", "127.0.0.1:5432")),
+        ("tcp://[::1]:5432", CheckSpec("tcp", "[::1]:5432")),
+        ("exec:/bin/disk-ok 'a b'", CheckSpec("exec", program=("/bin/disk-ok", "a b"))),
     ],
 )
-def test_a_check_is_a_web_address_a_port_or_a_program(text: str, check: Check) -> None:
-    assert read_check(text) == check
+def test_a_check_is_a_web_address_a_port_or_a_program(text: str, check: CheckSpec) -> None:
+    assert parse_check(text) == check
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_a_check_is_a_web_address_a_port_or_a_program(text: str, check: Check) -
 )
 def test_anything_else_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"expected |no closing"):
-        read_check(text)
+        parse_check(text)
     assert "checks.web" in error_of(sets=[f"checks.web={text}"])
 
 
@@ -85,17 +85,17 @@ class Told:
         self.now: dict[str, str | None] = {}
         self.lacking: list[str] = []
         crashes: list[gevent.Greenlet] = []
-        self.checks = Checks(self.now.__setitem__, self.lacking.append, crashes.append, 1024)
-        self.checks.use(checks, OFTEN)
+        self.checks = HealthChecker(self.now.__setitem__, self.lacking.append, crashes.append, 1024)
+        self.checks.configure(checks, OFTEN)
 
     def wait(self, name: str, why: str | None) -> None:
         until(lambda: name in self.now and self.now[name] == why, f"{name}: {why}, not {self.now}")
 
 
 def test_a_first_failure_is_looked_at_soon_however_rare_the_check_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks, "_AGAIN_S", 0.02)
+    monkeypatch.setattr(checks, "_RETRY_MAX_S", 0.02)
     told = Told()
-    told.checks.use({"db": "exec:false"}, HealthSettings(every_s=3600.0))
+    told.checks.configure({"db": "exec:false"}, HealthSettings(every_s=3600.0))
     told.wait("db", "exit status 1")
     told.checks.close()
 
@@ -133,7 +133,7 @@ def test_a_service_fails_and_is_well_again(
     told.wait("disk", "97 % full")
     monkeypatch.setattr(Page, "status", 302)
     told.wait("web", None)
-    told.checks.use({}, OFTEN)
+    told.checks.configure({}, OFTEN)
     assert set(told.now.values()) == {None}  # nothing that is no longer checked fails
     told.checks.close()
 
@@ -163,7 +163,7 @@ def test_people_read_the_line_that_says_why(
     program, why = (text.replace("{port}", str(port)).replace("{page}", page) for text in (program, why))
     told = Told()
     timeout_s = 1.0 if "1 s" in why else DEADLINE_S
-    told.checks.use(
+    told.checks.configure(
         {"web": f"exec:sh -c {shlex.quote(program)}"}, HealthSettings(every_s=0.02, timeout_s=timeout_s)
     )
     until(lambda: "web" in told.now, "a failure")
@@ -172,8 +172,8 @@ def test_people_read_the_line_that_says_why(
 
 
 @pytest.fixture
-def answering() -> Iterator[Answering]:
-    with servers_with_answers() as start:
+def answering() -> Iterator[StartServer]:
+    with scripted_servers() as start:
         yield start
 
 
@@ -189,12 +189,12 @@ def answering() -> Iterator[Answering]:
         ("HTTP/1.1 200 OK\n" + "A: b\n" * 200, "answers no HTTP"),
     ],
 )
-def test_only_the_status_of_an_answer_counts(answering: Answering, answer: str, why: str | None) -> None:
+def test_only_the_status_of_an_answer_counts(answering: StartServer, answer: str, why: str | None) -> None:
     told = Told()
-    told.checks.use({"web": f"{answering(answer)}/ä?€"}, OFTEN)
+    told.checks.configure({"web": f"{answering(answer)}/ä?€"}, OFTEN)
     told.wait("web", why)
     told.checks.close()
-    assert ASKED[0][:2] == ("GET", "/%C3%A4?%E2%82%AC")
+    assert REQUESTS[0][:2] == ("GET", "/%C3%A4?%E2%82%AC")
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
@@ -206,7 +206,7 @@ def test_a_service_that_hangs_fails(scheme: str, closes_its_sockets: None) -> No
         silent.listen()
         told = Told()
         url = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}/"
-        told.checks.use({"web": url}, HealthSettings(every_s=0.02, timeout_s=0.1))
+        told.checks.configure({"web": url}, HealthSettings(every_s=0.02, timeout_s=0.1))
         told.wait("web", "no answer within 0.1 s")
         told.checks.close()
 
@@ -215,56 +215,68 @@ def test_a_service_that_hangs_fails(scheme: str, closes_its_sockets: None) -> No
 
 
 def test_all_members_hear_that_a_machine_should_not_be_used_and_why() -> None:
-    world = World(tags={"role": "web"})
+    world = NodeHarness(tags={"role": "web"})
     world.admit(A)
-    (told,) = of_kind(world.node.note_check("web", "HTTP 503", world.now), ev.MemberIll)
+    (told,) = events_of_type(
+        world.node.set_health_check_result("web", "HTTP 503", world.now), ev.MemberUnhealthy
+    )
     assert told.why == "web fails: HTTP 503"
-    word = read_word(world.node.own.line)
+    word = parse_record(world.node.local_record.line)
     since = int(world.now.wall)
     assert word is not None
-    assert word.ill == Ill(since, "web fails: HTTP 503", (Service("web", since, "HTTP 503"),))
+    assert word.health_failure == HealthFailure(
+        since, "web fails: HTTP 503", (FailingCheck("web", since, "HTTP 503"),)
+    )
     assert word.tags == {"role": "web"}
-    own = world.node.shown.members(world.now)[0]
+    own = world.node.views.members(world.now)[0]
     assert (own.ill, own.usable) == ("web fails: HTTP 503", False)
     world.mono += 60
-    assert of_kind(world.node.note_check("web", "HTTP 503", world.now), ev.MemberIll) == []
-    (well,) = of_kind(world.node.note_check("web", None, world.now), ev.MemberWell)
+    assert (
+        events_of_type(world.node.set_health_check_result("web", "HTTP 503", world.now), ev.MemberUnhealthy)
+        == []
+    )
+    (well,) = events_of_type(world.node.set_health_check_result("web", None, world.now), ev.MemberHealthy)
     assert well.after_s == 60
-    assert world.node.shown.members(world.now)[0].usable
+    assert world.node.views.members(world.now)[0].usable
 
 
 def test_a_drained_machine_stays_so_across_a_restart() -> None:
-    world = World()
+    world = NodeHarness()
     world.node.drain("new disk", world.now)
-    world.node = world.new_node(kept=world.node.snapshot(world.now))
-    assert world.node.own.ill is not None and world.node.own.ill.why == "drained: new disk"
+    world.node = world.new_node(saved=world.node.snapshot(world.now))
+    assert (
+        world.node.local_record.health_failure is not None
+        and world.node.local_record.health_failure.why == "drained: new disk"
+    )
     world.node.drain(None, world.now)
-    assert world.node.own.ill is None
+    assert world.node.local_record.health_failure is None
 
 
 def test_a_member_is_left_out_while_it_says_so_unless_the_settings_keep_it() -> None:
     for keep_ill in (False, True):
-        world = World(health={"keep_ill": keep_ill})
-        other = World(own=A)
+        world = NodeHarness(health={"keep_ill": keep_ill})
+        other = NodeHarness(own=A)
         other.node.drain("", other.now)
-        told = world.say(A, other.node.own)
-        assert [event.why for event in of_kind(told, ev.MemberIll)] == ["drained"]
-        assert world.node.shown.members(world.now)[1].usable is keep_ill
+        told = world.connect_and_reply(A, other.node.local_record)
+        assert [event.why for event in events_of_type(told, ev.MemberUnhealthy)] == ["drained"]
+        assert world.node.views.members(world.now)[1].usable is keep_ill
 
 
 def test_that_a_machine_fails_fits_beside_any_tags() -> None:
-    world = World(tags={"a": "x" * (TAGS_BYTES - 40)})
-    world.node.note_check("web", "a long story " * 10, world.now)
-    ill = world.node.own.ill
+    world = NodeHarness(tags={"a": "x" * (MAX_TAGS_BYTES - 40)})
+    world.node.set_health_check_result("web", "a long story " * 10, world.now)
+    ill = world.node.local_record.health_failure
     assert ill is not None and "web fails: a long".startswith(ill.why)
-    assert read_word(world.node.own.line).ill == ill  # type: ignore[union-attr]
+    assert parse_record(world.node.local_record.line).health_failure == ill  # type: ignore[union-attr]
 
 
 def test_what_fails_on_another_machine_is_checked_at_once(tmp_path: Path) -> None:
     told = Told()
-    told.checks.use({"web": f"exec:test ! -e {tmp_path}/ill"}, HealthSettings(every_s=600.0, timeout_s=5.0))
+    told.checks.configure(
+        {"web": f"exec:test ! -e {tmp_path}/ill"}, HealthSettings(every_s=600.0, timeout_s=5.0)
+    )
     told.wait("web", None)
     (tmp_path / "ill").touch()
-    told.checks.hurry({"db": "HTTP 503", "web": ""})
+    told.checks.expedite({"db": "HTTP 503", "web": ""})
     told.wait("web", "exit status 1")
     told.checks.close()

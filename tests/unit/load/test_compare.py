@@ -11,28 +11,28 @@ import pytest
 from gevent.event import Event
 
 from gossip.load import compare
-from gossip.load.clients import KINDS
-from gossip.load.command import climb, kept_rate, ramp_lines
-from gossip.load.compare import ROUNDS, Difference, program_of
-from gossip.load.options import parse
-from gossip.load.report import Options, Summary
+from gossip.load.clients import CLIENT_KINDS
+from gossip.load.command import format_ramp, max_sustained_rate, run_ramp
+from gossip.load.compare import ROUNDS, MetricComparison, checkout_version
+from gossip.load.options import parse_options
+from gossip.load.report import LoadOptions, LoadSummary
 from gossip.load.tally import Tally
 from gossip.load.target import TargetError
 from tests.support.processes import ROOT
 
 
-def difference(rng: Random, change: float) -> Difference:
+def difference(rng: Random, change: float) -> MetricComparison:
     """Make figures of a machine whose speed wanders by a third, with noise of 2 % on top."""
     pace = [rng.uniform(1.0, 1.33) for _ in range(ROUNDS)]
     there, here = ([each * rng.gauss(1.0, 0.02) for each in pace] for _ in range(2))
-    return Difference(there, [each * (1 + change) for each in here])
+    return MetricComparison(there, [each * (1 + change) for each in here])
 
 
 def test_a_tenth_more_is_found_and_no_change_is_called_one() -> None:
     rng = Random(7)
-    assert sum(difference(rng, 0.1).is_real for _ in range(100)) > 90
-    assert sum(difference(rng, 0.0).is_real for _ in range(100)) <= 3
-    assert abs(difference(rng, 0.1).share - 0.1) < 0.05
+    assert sum(difference(rng, 0.1).is_significant for _ in range(100)) > 90
+    assert sum(difference(rng, 0.0).is_significant for _ in range(100)) <= 3
+    assert abs(difference(rng, 0.1).relative_change - 0.1) < 0.05
 
 
 def test_a_listener_that_was_slower_is_found_by_its_cpu_time(
@@ -49,44 +49,46 @@ def test_a_listener_that_was_slower_is_found_by_its_cpu_time(
     monkeypatch.setattr(compare, "_WARMUP_S", 0.0)
     monkeypatch.setattr(compare, "_REPEATS", 4)
     few = ["--clients", "50", "--duration-s", "0.05", "--members", "5"]
-    options = parse(["--against", str(tmp_path), *few, "--mix", ",".join(f"{kind}=1" for kind in KINDS)])
+    options = parse_options(
+        ["--against", str(tmp_path), *few, "--mix", ",".join(f"{kind}=1" for kind in CLIENT_KINDS)]
+    )
     done: list[int] = []
-    found = compare.compare(options, options.against, Event(), done.append)
+    found = compare.compare_versions(options, options.against, Event(), done.append)
     assert done == [1]
-    assert found["cpu_us_per_pull"].share < -0.1
+    assert found["cpu_us_per_pull"].relative_change < -0.1
 
 
 def test_a_comparison_shows_quartiles_and_the_difference() -> None:
-    found = {"pulls_per_s": Difference([1000.0, 1010.0, 990.0] * 6, [2000.0] * 18)}
-    assert [" ".join(line.split()) for line in compare.as_lines("before", found)] == [
+    found = {"pulls_per_s": MetricComparison([1000.0, 1010.0, 990.0] * 6, [2000.0] * 18)}
+    assert [" ".join(line.split()) for line in compare.format_comparison("before", found)] == [
         "before here difference in 18 rounds",
         "pulls/s 1,000 (990 to 1,010) 2,000 (2,000 to 2,000) +100.0%, more than noise",
     ]
 
 
 def test_another_version_is_a_folder_or_a_commit(tmp_path: Path) -> None:
-    with program_of(str(ROOT)) as program:
+    with checkout_version(str(ROOT)) as program:
         assert program == ROOT / "gossipd.py"
     for neither in (str(tmp_path), "--output=x"):
         with pytest.raises(TargetError, match="expected a folder with gossipd"):
-            program_of(neither).__enter__()
+            checkout_version(neither).__enter__()
 
 
-def measured(options: Options, limit: float = 1000.0) -> Summary:
+def measured(options: LoadOptions, limit: float = 1000.0) -> LoadSummary:
     """Return the summary of a node that answers so many pulls a second, in 1 ms as long as it keeps up."""
     assert options.rate is not None and options.duration_s is not None
     tally = Tally(elapsed_s=options.duration_s)
     for _ in range(int(min(options.rate, limit) * options.duration_s)):
         tally.latency_us["honest"].record(1000 if options.rate <= limit else 80_000)
-    return Summary("x", options, [tally], None, False)
+    return LoadSummary("x", options, [tally], None, False)
 
 
 def test_the_rate_rises_until_the_node_no_longer_keeps_up() -> None:
-    options = replace(parse(["--spawn", "--ramp"]), duration_s=0.5)
-    steps = climb(options, measured, lambda: False)
+    options = replace(parse_options(["--spawn", "--ramp"]), duration_s=0.5)
+    steps = run_ramp(options, measured, lambda: False)
     assert [step.rate for step in steps] == sorted(step.rate for step in steps)
-    assert 900 < kept_rate(steps) < 1060
-    lines = ramp_lines(steps)
-    assert lines[-1] == f"The node keeps up with {kept_rate(steps):,.0f} pulls/s."
+    assert 900 < max_sustained_rate(steps) < 1060
+    lines = format_ramp(steps)
+    assert lines[-1] == f"The node keeps up with {max_sustained_rate(steps):,.0f} pulls/s."
     assert lines[1].endswith(" 1 █") and lines[-2].endswith("█" * 40)
-    assert climb(options, measured, lambda: True) == []
+    assert run_ramp(options, measured, lambda: True) == []

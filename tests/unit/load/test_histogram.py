@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.load.histogram import Histogram, rank_of
+from gossip.load.histogram import Histogram, quantile_rank
 
 VALUES = st.lists(st.one_of(st.integers(0, 5000), st.integers(0, 2**40)), max_size=200)
 SHARES = st.one_of(st.sampled_from([0.0, 0.5, 0.9, 0.99, 0.999, 1.0]), st.floats(0, 1))
@@ -21,7 +21,7 @@ def of(values: list[int]) -> Histogram:
 
 @given(VALUES.filter(bool), SHARES)
 def test_a_quantile_is_the_sorted_one_to_three_digits(values: list[int], share: float) -> None:
-    exact = sorted(values)[rank_of(share, len(values)) - 1]
+    exact = sorted(values)[quantile_rank(share, len(values)) - 1]
     found = of(values).quantile(share)
     assert exact <= found <= exact + exact / 1024
     if exact < 2048:
@@ -59,7 +59,7 @@ def test_memory_is_of_digits_and_not_of_values() -> None:
     ("share", "count", "rank"), [(0.07, 100, 7), (0.999, 1000, 999), (0, 5, 1), (1, 5, 5), (0.5, 3, 2)]
 )
 def test_rank(share: float, count: int, rank: int) -> None:
-    assert rank_of(share, count) == rank
+    assert quantile_rank(share, count) == rank
 
 
 def test_what_is_below_nothing_is_our_bug() -> None:

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.load.clients import KINDS
-from gossip.load.options import parse, parse_mix, shares
-from gossip.load.report import Server, Summary, as_json, as_lines
+from gossip.load.clients import CLIENT_KINDS
+from gossip.load.options import distribute_clients, parse_mix, parse_options
+from gossip.load.report import LoadSummary, ServerUsage, format_summary, summary_to_json
 from gossip.load.tally import Tally
 from tests.support.config_helpers import refused_in_one_line
 
@@ -42,23 +42,23 @@ MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
     ],
 )
 def test_refused_in_one_line(args: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert said in refused_in_one_line(parse, args, capsys)
+    assert said in refused_in_one_line(parse_options, args, capsys)
 
 
 def test_loopback_needs_no_permission() -> None:
     for target in ("127.0.0.1:5001", "127.200.0.1:5001", "[::1]:5001"):
-        assert str(parse([target]).target) == target
+        assert str(parse_options([target]).target) == target
 
 
 # Its pure parts.
 
-MIXES = st.dictionaries(st.sampled_from(list(KINDS)), st.integers(1, 1000), min_size=1)
+MIXES = st.dictionaries(st.sampled_from(list(CLIENT_KINDS)), st.integers(1, 1000), min_size=1)
 
 
-@given(MIXES, st.integers(len(KINDS), 5000))
+@given(MIXES, st.integers(len(CLIENT_KINDS), 5000))
 def test_clients_are_shared_out_by_weight(mix: dict[str, int], clients: int) -> None:
     assert parse_mix(",".join(f"{kind}={weight}" for kind, weight in mix.items())) == mix
-    given_ = shares(mix, clients)
+    given_ = distribute_clients(mix, clients)
     assert sum(given_.values()) == clients
     for kind, weight in mix.items():
         assert given_[kind] >= 1
@@ -67,7 +67,7 @@ def test_clients_are_shared_out_by_weight(mix: dict[str, int], clients: int) -> 
 
 def summary(
     *args: str, failed: int = 0, is_node_busy: bool = False, processes: int = 1, **tally: float
-) -> Summary:
+) -> LoadSummary:
     """Return that of a load of 2 s in which a pull took 1 ms, one 2 ms, and so on to 100 ms."""
     parts = [Tally(**{"elapsed_s": 2.0, "cpu_s": 1.0, **tally}) for _ in range(processes)]  # type: ignore[arg-type]
     for value in range(1000, 101_000, 1000):
@@ -75,19 +75,19 @@ def summary(
     parts[0].connections["honest"] = 100
     if failed:
         parts[0].errors["honest", "reset"] = failed
-    server = Server(123, 0.01, 1.9 * is_node_busy, 50 * 2**20, 2**20)
-    return Summary("x", parse(["127.0.0.1:5001", *args]), parts, server, False)
+    server = ServerUsage(123, 0.01, 1.9 * is_node_busy, 50 * 2**20, 2**20)
+    return LoadSummary("x", parse_options(["127.0.0.1:5001", *args]), parts, server, False)
 
 
 def test_the_summary_tells_quantiles_and_the_cost_to_the_server() -> None:
-    told = as_json(summary())
+    told = summary_to_json(summary())
     times = {"p50": 50.015, "p90": 90.047, "p99": 99.007, "p99_9": 100.0, "max": 100.0, "mean": 50.5}
     assert told["latency_ms"] == times
     assert told["pulls_per_s"] == 50
     cost = {"cpu_us_per_pull": 100.0, "cpu_share": 0.005, "rss_bytes": 50 * 2**20, "rss_growth_bytes": 2**20}
     assert told["server"] == {"pid": 123} | cost
     json.dumps(told)
-    assert any("CPU 100 µs a pull" in line for line in as_lines(summary()))
+    assert any("CPU 100 µs a pull" in line for line in format_summary(summary()))
 
 
 @pytest.mark.parametrize(
@@ -98,9 +98,9 @@ def test_the_summary_tells_quantiles_and_the_cost_to_the_server() -> None:
         (summary(generator_late=2), "The clients fell behind"),
     ],
 )
-def test_clients_that_were_the_bottleneck_say_so_first(made: Summary, said: str) -> None:
+def test_clients_that_were_the_bottleneck_say_so_first(made: LoadSummary, said: str) -> None:
     assert made.was_bottleneck
-    assert as_lines(made)[0].startswith(said)
+    assert format_summary(made)[0].startswith(said)
     for well in (summary(), summary(cpu_s=1.8, is_node_busy=True)):
         assert (well.was_bottleneck, well.notes) == (False, [])
 
@@ -127,15 +127,17 @@ def test_a_closed_loop_says_what_it_can_not_show() -> None:
 def test_a_limit_has_an_exit_status_of_its_own(limit: str, status: int, found: str) -> None:
     made = summary("--expect", limit, failed=4 if "failed" in limit else 0)
     assert made.exit_status == status
-    assert as_lines(made)[0] == f"expected {limit}: {found}"
-    assert as_json(made)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
+    assert format_summary(made)[0] == f"expected {limit}: {found}"
+    assert summary_to_json(made)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
 
 
 def test_a_load_without_answers_reaches_nothing() -> None:
-    nothing = Summary("x", parse(["127.0.0.1:5001", "--expect", "p99<1s"]), [Tally()], None, False)
+    nothing = LoadSummary(
+        "x", parse_options(["127.0.0.1:5001", "--expect", "p99<1s"]), [Tally()], None, False
+    )
     assert nothing.exit_status == 3
 
 
 def test_only_a_failed_pull_makes_the_exit_status() -> None:
     assert (summary().exit_status, summary(failed=3).exit_status) == (0, 1)
-    assert any("honest reset 3" in line for line in as_lines(summary(failed=3)))
+    assert any("honest reset 3" in line for line in format_summary(summary(failed=3)))

@@ -17,21 +17,21 @@ from gossip.config import reference
 from gossip.core.events import Event
 from gossip.core.settings import LEVELS, MODULES
 from gossip.core.wire.address import Address
-from gossip.log.catalogue import CATALOGUE, Kind
+from gossip.log.catalogue import CATALOGUE, EventSpec
 from gossip.log.event_docs import (
-    _OF_EVENT,
-    FIELDS,
+    _EVENT_FIELD_DOCS,
+    FIELD_DOCS,
     PAGE_FILE,
     SCHEMA_FILE,
+    build_event_schema,
+    build_schema,
     fields_of,
-    page,
-    schema,
-    schema_of,
-    schema_text,
+    render_page,
+    render_schema,
 )
-from gossip.log.event_docs import MODULES as MEANT
+from gossip.log.event_docs import MODULE_DOCS as MEANT
 from gossip.log.logger import EventLog
-from tests.support.log.line_schema import problem_of
+from tests.support.log.line_schema import schema_violation
 
 ALL = [pytest.param(kind, id=name) for name, kind in CATALOGUE.items()]
 
@@ -42,11 +42,11 @@ def test_every_event_is_in_the_catalogue() -> None:
 
 
 @pytest.mark.parametrize("kind", ALL)
-def test_an_event_is_documented_and_its_fields_are_of_known_types(kind: Kind) -> None:
+def test_an_event_is_documented_and_its_fields_are_of_known_types(kind: EventSpec) -> None:
     assert kind.event.__doc__ and not kind.event.__doc__.startswith(f"{kind.event.__name__}("), (
         f"{kind.event.__name__}: say what happened, in its docstring"
     )
-    properties = schema_of(kind)["properties"]
+    properties = build_event_schema(kind)["properties"]
     assert [name for name in kind.event.__struct_encode_fields__ if name not in properties] == []
     assert not {"ts", "level", "event", "node", "id", "repeated", "self"} & set(
         kind.event.__struct_encode_fields__
@@ -55,22 +55,22 @@ def test_an_event_is_documented_and_its_fields_are_of_known_types(kind: Kind) ->
 
 
 @pytest.mark.parametrize("kind", ALL)
-def test_what_repeats_have_in_common_is_fields_that_are_always_there(kind: Kind) -> None:
+def test_what_repeats_have_in_common_is_fields_that_are_always_there(kind: EventSpec) -> None:
     always = {name for name, _, is_optional in fields_of(kind.event) if not is_optional}
     assert set(kind.repeats) <= always
 
 
 def test_every_meaning_is_used() -> None:
     used = {(kind.name, name) for kind in CATALOGUE.values() for name in kind.event.__struct_encode_fields__}
-    assert set(FIELDS) == {name for _, name in used}
-    assert set(_OF_EVENT) <= {f"{event}.{name}" for event, name in used}
+    assert set(FIELD_DOCS) == {name for _, name in used}
+    assert set(_EVENT_FIELD_DOCS) <= {f"{event}.{name}" for event, name in used}
     assert set(MEANT) == set(MODULES) == {kind.module for kind in CATALOGUE.values()}
 
 
 def test_the_generated_files_are_up_to_date() -> None:
-    assert page() == PAGE_FILE.read_text("utf-8"), "run `make docs`"
-    assert schema_text() == SCHEMA_FILE.read_text("utf-8"), "run `make docs`"
-    Draft202012Validator.check_schema(json.loads(schema_text()))
+    assert render_page() == PAGE_FILE.read_text("utf-8"), "run `make docs`"
+    assert render_schema() == SCHEMA_FILE.read_text("utf-8"), "run `make docs`"
+    Draft202012Validator.check_schema(json.loads(render_schema()))
 
 
 def test_the_command_events_explains_each_event(capsys: pytest.CaptureFixture[str]) -> None:
@@ -103,7 +103,7 @@ def test_an_unknown_type_of_a_field_is_refused() -> None:
 
     kind = CATALOGUE["node_stopped"]._replace(event=Odd, name="odd")
     with pytest.raises(TypeError, match=r"Odd\.name: .*complex"):
-        schema_of(kind)
+        build_event_schema(kind)
 
 
 ADDRESSES = st.builds(
@@ -118,7 +118,7 @@ VALUES: dict[Any, st.SearchStrategy[Any]] = {
 
 
 @cache
-def events_of(kind: Kind) -> st.SearchStrategy[Event]:
+def events_of(kind: EventSpec) -> st.SearchStrategy[Event]:
     """Make events from the types of their fields."""
     fields = zip(kind.event.__struct_fields__, fields_of(kind.event), strict=True)
     values = {attribute: (VALUES.get(hint, st.from_type(hint)), may) for attribute, (_, hint, may) in fields}
@@ -141,15 +141,15 @@ class Lines:
 @settings(max_examples=10)  # of each kind
 @given(data=st.data())
 @pytest.mark.parametrize("kind", ALL)
-def test_any_event_of_these_types_keeps_to_the_schema(kind: Kind, data: Any) -> None:
+def test_any_event_of_these_types_keeps_to_the_schema(kind: EventSpec, data: Any) -> None:
     sink = Lines()
     log = EventLog(sink, "debug").bind("127.0.0.1:5001")
     log.emit(data.draw(events_of(kind)))
-    assert problem_of(sink.lines[0]) is None
+    assert schema_violation(sink.lines[0]) is None
 
 
 def test_the_reference_of_settings_names_every_module() -> None:
-    text = reference.part("log.levels")
+    text = reference.find_excerpt("log.levels")
     assert all(re.search(rf"\b{module}\b", text) for module in MODULES)
 
 
@@ -160,7 +160,7 @@ def line(**changed: object) -> bytes:
 
 
 def test_the_schema_refuses_what_is_missing_unknown_or_of_another_type() -> None:
-    assert problem_of(line()) is None
+    assert schema_violation(line()) is None
     for changed in (
         {"round": None},
         {"node": None},
@@ -172,10 +172,10 @@ def test_the_schema_refuses_what_is_missing_unknown_or_of_another_type() -> None
         {"ts": "2026-11-23 02:21:59"},
         {"event": "node_paused"},
     ):
-        assert problem_of(line(**changed)) is not None, changed
+        assert schema_violation(line(**changed)) is not None, changed
 
 
 def test_the_schema_chooses_an_event_by_its_name() -> None:
-    whole = schema()
+    whole = build_schema()
     assert [one["$ref"] for one in whole["oneOf"]] == [f"#/$defs/{name}" for name in CATALOGUE]
     assert all(whole["$defs"][name]["properties"]["event"] == {"const": name} for name in CATALOGUE)

@@ -16,10 +16,10 @@ from gossip.core.events import SettingChanged
 from gossip.core.settings import LogSettings
 from gossip.log.destinations import LogFile
 from gossip.log.logger import EventLog
-from gossip.log.router import OutletError, open_outlet
-from gossip.log.writer import Writer
-from gossip.shell.local import AbovePrompt
-from tests.support.log.collectors import numbers, with_sinks
+from gossip.log.router import LogOpenError, open_log_router
+from gossip.log.writer import LogWriter
+from gossip.shell.local import PromptLogSink
+from tests.support.log.collectors import event_numbers, with_sinks
 from tests.support.peers import until
 
 LINE = b'{"ts":"2026-11-23T00:00:00.000000Z","event":"setting_changed","value":%4d}\n'
@@ -50,7 +50,7 @@ def test_it_turns_by_size_and_keeps_as_many_as_asked(tmp_path: Path) -> None:
     assert file.put(lines(0, 5 * per_file), never)[0] == 5 * per_file
     file.close()
     assert sorted(one.name for one in tmp_path.iterdir()) == ["log", "log.1", "log.2"]
-    found = [numbers((tmp_path / name).read_bytes().splitlines()) for name in ("log.2", "log.1", "log")]
+    found = [event_numbers((tmp_path / name).read_bytes().splitlines()) for name in ("log.2", "log.1", "log")]
     assert [len(part) for part in found] == [per_file] * 3
     assert [number for part in found for number in part] == list(range(2 * per_file, 5 * per_file))
 
@@ -76,8 +76,8 @@ def test_it_turns_by_age_which_a_restart_does_not_take_back(tmp_path: Path) -> N
     clock.now += 1
     second.put(lines(3, 4), never)
     second.close()
-    assert numbers((tmp_path / "log.1").read_bytes().splitlines()) == [0, 1, 2]
-    assert numbers(path.read_bytes().splitlines()) == [3]
+    assert event_numbers((tmp_path / "log.1").read_bytes().splitlines()) == [0, 1, 2]
+    assert event_numbers(path.read_bytes().splitlines()) == [3]
 
 
 def test_a_clock_that_is_set_back_does_not_make_it_young_for_years(tmp_path: Path) -> None:
@@ -108,29 +108,29 @@ def test_without_an_age_it_turns_by_size_only(tmp_path: Path) -> None:
 def test_it_is_reopened_where_somebody_moved_it_away(tmp_path: Path, is_sink: bool) -> None:
     path = tmp_path / "log"
     settings = with_sinks(f"file:{path}") if is_sink else with_sinks(file=str(path))
-    outlet = open_outlet(settings, no_shell=True, at_terminal=False, above_prompt=None)
+    outlet = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
     assert outlet is not None
     log = EventLog(outlet, "info").bind("n")
     log.emit(SettingChanged("number", "", 0))
-    until(lambda: numbers(path.read_bytes().splitlines()) == [0])
+    until(lambda: event_numbers(path.read_bytes().splitlines()) == [0])
     moved = path.rename(tmp_path / "moved")
     log.emit(SettingChanged("number", "", 1))
-    until(lambda: numbers(moved.read_bytes().splitlines()) == [0, 1])
+    until(lambda: event_numbers(moved.read_bytes().splitlines()) == [0, 1])
     outlet.reopen()
     log.emit(SettingChanged("number", "", 2))
     outlet.close(5)
-    assert numbers(moved.read_bytes().splitlines()) == [0, 1]
-    assert numbers(path.read_bytes().splitlines()) == [2]
+    assert event_numbers(moved.read_bytes().splitlines()) == [0, 1]
+    assert event_numbers(path.read_bytes().splitlines()) == [2]
 
 
 def test_what_cannot_be_renamed_or_opened_costs_events_only(tmp_path: Path) -> None:
     folder = tmp_path / "gone"
     folder.mkdir()
     file = LogFile(str(folder / "log"), LogSettings(rotate_max_bytes=4096))
-    writer = Writer(file, 1000)
+    writer = LogWriter(file, 1000)
     for line in lines(0, 10):
         writer.write(line)
-    until(lambda: len(numbers((folder / "log").read_bytes().splitlines())) == 10)
+    until(lambda: len(event_numbers((folder / "log").read_bytes().splitlines())) == 10)
     (folder / "log").unlink()
     folder.rmdir()
     file.reopen()
@@ -146,30 +146,30 @@ def test_a_file_that_may_not_be_moved_grows_and_no_event_is_lost(tmp_path: Path)
     in_the_way.touch()
     file = LogFile(str(path), LogSettings(rotate_max_bytes=4096, rotate_keep=1))
     assert [file.put(lines(start, start + 100), never)[0] for start in (0, 100)] == [100, 100]
-    assert numbers(path.read_bytes().splitlines()) == list(range(200))
+    assert event_numbers(path.read_bytes().splitlines()) == list(range(200))
     in_the_way.unlink()
     in_the_way.parent.rmdir()
     file.put(lines(200, 201), never)
     file.close()
-    assert numbers((tmp_path / "log.1").read_bytes().splitlines()) == list(range(200))
-    assert numbers(path.read_bytes().splitlines()) == [200]
+    assert event_numbers((tmp_path / "log.1").read_bytes().splitlines()) == list(range(200))
+    assert event_numbers(path.read_bytes().splitlines()) == [200]
 
 
 def test_a_path_that_cannot_be_opened_is_one_line(tmp_path: Path) -> None:
     for path in (tmp_path, tmp_path / "no" / "log"):
-        with pytest.raises(OutletError, match=f"log.sinks: 'file:{path}': cannot be opened"):
-            open_outlet(with_sinks(f"file:{path}"), no_shell=True, at_terminal=False, above_prompt=None)
+        with pytest.raises(LogOpenError, match=f"log.sinks: 'file:{path}': cannot be opened"):
+            open_log_router(with_sinks(f"file:{path}"), no_shell=True, at_terminal=False, above_prompt=None)
 
 
 def test_a_local_sink_and_the_log_file_each_get_every_line(tmp_path: Path) -> None:
     a, b = tmp_path / "a", tmp_path / "b"
     settings = with_sinks(f"file:{a}", file=str(b))
-    outlet = open_outlet(settings, no_shell=True, at_terminal=False, above_prompt=None)
+    outlet = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
     assert outlet is not None
     EventLog(outlet, "info").bind("n").emit(SettingChanged("number", "", 7))
     outlet.close(5)
     assert a.read_bytes() == b.read_bytes() and json.loads(a.read_bytes())["value"] == 7
-    assert outlet.shippers() == [] and outlet.dropped == 0
+    assert outlet.shipper_views() == [] and outlet.dropped == 0
 
 
 def test_a_pipe_is_written_to_and_never_turns(tmp_path: Path) -> None:
@@ -249,13 +249,13 @@ def test_a_file_whose_first_line_is_damaged_is_written_to(tmp_path: Path) -> Non
 def test_one_that_is_the_terminal_is_written_above_the_prompt_and_not_over_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    above = AbovePrompt()
+    above = PromptLogSink()
     shown: list[str] = []
-    above.show_by(shown.append)
+    above.attach(shown.append)
     with (tmp_path / "terminal").open("w") as terminal:
         monkeypatch.setattr("sys.stdout", terminal)
         settings = with_sinks(f"file:{terminal.name}", f"file:{tmp_path / 'log'}")
-        outlet = open_outlet(settings, no_shell=False, at_terminal=True, above_prompt=above)
+        outlet = open_log_router(settings, no_shell=False, at_terminal=True, above_prompt=above)
     assert outlet is not None
     outlet.write(LINE % 0)
     outlet.close(5.0)

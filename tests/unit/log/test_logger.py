@@ -15,19 +15,19 @@ from structlog.typing import EventDict
 
 from gossip.core.events import (
     AdversarySet,
-    EntryRestamped,
+    EntryRefreshed,
     Event,
     MemberAdded,
     MemberBlacklisted,
     PullFailed,
     PullFinished,
-    Purpose,
+    RequestPurpose,
 )
 from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.legacy_table import Reason
-from gossip.core.wire.reply import End
-from gossip.log.catalogue import check_names
+from gossip.core.wire.legacy_table import RejectReason
+from gossip.core.wire.reply import ReplyEnd
+from gossip.log.catalogue import check_event_names
 from gossip.log.daemon_events import (
     ControlOpened,
     EventsDropped,
@@ -35,9 +35,9 @@ from gossip.log.daemon_events import (
     ListenerExhausted,
     NodeStopped,
 )
-from gossip.log.logger import EventLog, event_log, timestamp
-from gossip.log.writer import open_destination
-from tests.support.log.recording_sink import Lines
+from gossip.log.logger import EventLog, create_event_log, format_timestamp
+from gossip.log.writer import open_log_writer
+from tests.support.log.recording_sink import RecordingSink
 
 PEER = Address("10.0.0.2", 7000)
 EXHAUSTED = ListenerExhausted("too many open files")
@@ -46,7 +46,7 @@ EXHAUSTED = ListenerExhausted("too many open files")
 def logged(tmp_path: Path, *events: Event, level: str = "debug") -> list[dict[str, object]]:
     """Return the lines that a node logs for events, as objects."""
     path = tmp_path / "log.json"
-    writer = open_destination(str(path), no_shell=False, at_terminal=True, max_events=1000)
+    writer = open_log_writer(str(path), no_shell=False, at_terminal=True, max_events=1000)
     assert writer is not None
     log = EventLog(writer, level).bind("127.0.0.1:5001")
     for event in events:
@@ -69,13 +69,13 @@ def test_keys_are_in_order_and_fields_are_plain(tmp_path: Path) -> None:
 
 
 def test_a_timestamp_has_six_decimals_on_the_full_second_too() -> None:
-    assert timestamp(0) == "1970-01-01T00:00:00.000000Z"
-    assert timestamp(1_630_281_124_000_007_999) == "2021-08-29T23:52:04.000007Z"
+    assert format_timestamp(0) == "1970-01-01T00:00:00.000000Z"
+    assert format_timestamp(1_630_281_124_000_007_999) == "2021-08-29T23:52:04.000007Z"
 
 
 def test_levels_are_filtered(tmp_path: Path) -> None:
     events = (
-        EntryRestamped(PEER, 1, 2, "pull"),
+        EntryRefreshed(PEER, 1, 2, "pull"),
         MemberAdded(PEER, 1, 2, "pull"),
         PullFailed(PEER, "round", 1.0, 0, "refused", 1),
         AdversarySet(None),
@@ -100,9 +100,13 @@ JSON_TEXT = st.text(st.characters(exclude_categories=["Cs"]))
 @settings(deadline=None)  # the first line compiles the schema
 @given(text=JSON_TEXT, node=JSON_TEXT)
 def test_any_text_is_one_printable_line_and_comes_back(text: str, node: str) -> None:
-    sink = Lines()
+    sink = RecordingSink()
     log = EventLog(sink, "debug").bind(node)
-    log.emit(PullFinished(PEER, Purpose.ROUND, 0.0, 0, 0, 0, {Reason.FUTURE: 2}, End.CLOSED, sample=text))
+    log.emit(
+        PullFinished(
+            PEER, RequestPurpose.ROUND, 0.0, 0, 0, 0, {RejectReason.FUTURE: 2}, ReplyEnd.CLOSED, sample=text
+        )
+    )
     log.emit(GreenletCrashed(text, text))
     assert len(sink.lines) == 2
     for line in sink.lines:
@@ -115,14 +119,14 @@ def test_any_text_is_one_printable_line_and_comes_back(text: str, node: str) -> 
 @settings(deadline=None)
 @given(text=st.text(st.one_of(st.characters(categories=["Cs"]), st.characters())))
 def test_lone_surrogates_are_replaced(text: str) -> None:
-    sink = Lines()
+    sink = RecordingSink()
     EventLog(sink, "debug").bind("n").emit(ControlOpened(text))
     replaced = "".join("\ufffd" if "\ud800" <= c <= "\udfff" else c for c in text)
     assert json.loads(sink.lines[0])["socket"] == replaced
 
 
 def test_control_characters_do_not_reach_a_terminal() -> None:
-    sink = Lines()
+    sink = RecordingSink()
     EventLog(sink, "debug").bind("n").emit(ControlOpened("\x1b[2J\x7f\x9b\u2028\r\n\0😀"))
     assert sink.lines[0].endswith(rb'"socket":"\u001b[2J\u007f\u009b\u2028\r\n\u0000\ud83d\ude00"}' + b"\n")
 
@@ -131,7 +135,7 @@ def test_a_structlog_processor_can_be_added() -> None:
     def hide_path(_: object, __: str, event_dict: EventDict) -> EventDict:
         return event_dict | {"socket": f"hidden from {event_dict['node']}"}
 
-    sink = Lines()
+    sink = RecordingSink()
     log = EventLog(sink, "debug").bind("n")
     log.processors.insert(-1, hide_path)
     log.emit(ControlOpened("/run/gossipd/n.sock"))
@@ -145,11 +149,14 @@ def test_a_file_is_appended_to(tmp_path: Path) -> None:
 
 
 def test_levels_of_modules_override_the_level_and_change_at_run_time() -> None:
-    sink = Lines()
+    sink = RecordingSink()
     logs = EventLog(sink, "warning", ["membership=debug", "pull=error"])
     log = logs.bind("n")
-    added, failed = MemberAdded(PEER, 1, 2, "pull"), PullFailed(PEER, Purpose.ROUND, 1.0, 0, "refused", 1)
-    for event in (EntryRestamped(PEER, 1, 2, "pull"), added, failed, AdversarySet(None), NodeStopped(1, 0)):
+    added, failed = (
+        MemberAdded(PEER, 1, 2, "pull"),
+        PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, "refused", 1),
+    )
+    for event in (EntryRefreshed(PEER, 1, 2, "pull"), added, failed, AdversarySet(None), NodeStopped(1, 0)):
         log.emit(event)
     assert [line["event"] for line in sink.read()] == ["entry_restamped", "member_added", "adversary_set"]
     logs.set_levels("error", ["pull=warning"])
@@ -161,7 +168,7 @@ def test_levels_of_modules_override_the_level_and_change_at_run_time() -> None:
 
 
 def test_a_planned_stop_is_no_warning() -> None:
-    sink = Lines()
+    sink = RecordingSink()
     logs = EventLog(sink, "info")
     for level in ("info", "warning"):
         logs.set_levels(level)
@@ -174,21 +181,21 @@ def test_a_planned_stop_is_no_warning() -> None:
 
 
 def test_events_are_left_out_by_name() -> None:
-    sink = Lines()
-    logs = event_log(sink, LogSettings(leave_out=("member_added",)))
+    sink = RecordingSink()
+    logs = create_event_log(sink, LogSettings(leave_out=("member_added",)))
     logs.set_levels("debug")
     for event in (MemberAdded(PEER, 1, 2, "pull"), NodeStopped(1, 0)):
         logs.bind("n").emit(event)
     assert [line["event"] for line in sink.read()] == ["node_stopped"]
     with pytest.raises(ValueError, match=r"there is no event \"pull_finish\"; did you mean pull_finished\?"):
-        check_names(["pull_finish"])
+        check_event_names(["pull_finish"])
 
 
 def test_lines_have_the_names_of_the_node_and_of_the_member() -> None:
-    sink, own = Lines(), Address("127.0.0.1", 5001)
+    sink, own = RecordingSink(), Address("127.0.0.1", 5001)
     log = EventLog(sink, "info").bind(str(own))
-    log.call_by_name(own, {own: "web-1", PEER: "db-1"}.get)  # type: ignore[arg-type]
-    log.emit(PullFailed(PEER, Purpose.ROUND, 1.0, 0, "refused", 1))
+    log.set_name_lookup(own, {own: "web-1", PEER: "db-1"}.get)  # type: ignore[arg-type]
+    log.emit(PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, "refused", 1))
     log.emit(NodeStopped(1, 0))
     assert [(line["node_name"], line.get("member_name")) for line in sink.read()] == [
         *(("web-1", "db-1"), ("web-1", None)),
@@ -204,21 +211,21 @@ def test_an_event_that_the_catalogue_lacks_is_a_bug() -> None:
 
 
 def test_lines_of_a_node_are_numbered_without_gaps_and_filtered_events_take_no_number() -> None:
-    sink = Lines()
+    sink = RecordingSink()
     logs = EventLog(sink, "info")
     for node in ("a", "b", "a"):
-        logs.bind(node).emit(EntryRestamped(PEER, 1, 2, "pull"))
+        logs.bind(node).emit(EntryRefreshed(PEER, 1, 2, "pull"))
         logs.bind(node).emit(NodeStopped(1, 0))
     ids = [str(line["id"]).split("/") for line in sink.read()]
     assert [(node, number) for node, _, number in ids] == [("a", "1"), ("b", "1"), ("a", "2")]
     assert len({boot for _, boot, _ in ids}) == 1
-    again = Lines()
+    again = RecordingSink()
     EventLog(again, "info").bind("a").emit(NodeStopped(1, 0))
     assert again.read()[0]["id"] != sink.read()[0]["id"]
 
 
 def test_the_report_of_drops_takes_no_number_of_a_node_for_other_destinations_lack_it() -> None:
-    sink = Lines()
+    sink = RecordingSink()
     logs = EventLog(sink, "error")
     logs.bind("a").emit(GreenletCrashed("", ""))
     assert sink.render_dropped is not None
@@ -250,12 +257,12 @@ class Clock:
             function()
         self.now = now
 
-    def sampled(self, sink: Lines) -> EventLog:
+    def sampled(self, sink: RecordingSink) -> EventLog:
         return EventLog(sink, "debug", (), (10.0, 2, 8), self.call_later, lambda: self.now)
 
 
 def test_repeats_are_told_of_in_one_line_when_their_time_is_over() -> None:
-    sink, clock = Lines(), Clock()
+    sink, clock = RecordingSink(), Clock()
     log = clock.sampled(sink).bind("n")
     for _ in range(43):
         log.emit(EXHAUSTED)
@@ -274,7 +281,7 @@ def test_repeats_are_told_of_in_one_line_when_their_time_is_over() -> None:
 
 
 def test_repeats_that_are_held_back_at_the_end_are_told_of() -> None:
-    sink, clock = Lines(), Clock()
+    sink, clock = RecordingSink(), Clock()
     logs = clock.sampled(sink)
     for node in ("a", "b"):
         for _ in range(5):
@@ -285,8 +292,8 @@ def test_repeats_that_are_held_back_at_the_end_are_told_of() -> None:
 
 
 def test_the_real_timer_tells_of_repeats_too() -> None:
-    sink = Lines()
-    log = event_log(sink, LogSettings(repeat_window_s=0.05, repeat_burst=1)).bind("n")
+    sink = RecordingSink()
+    log = create_event_log(sink, LogSettings(repeat_window_s=0.05, repeat_burst=1)).bind("n")
     for _ in range(4):
         log.emit(EXHAUSTED)
     with gevent.Timeout(60):  # a busy machine may be so slow that a window ends among the four
@@ -295,12 +302,12 @@ def test_the_real_timer_tells_of_repeats_too() -> None:
 
 
 def test_repeats_do_not_wait_for_the_end_of_a_window_of_the_length_before() -> None:
-    sink, clock = Lines(), Clock()
+    sink, clock = RecordingSink(), Clock()
     logs = EventLog(sink, "debug", (), (3600.0, 1, 8), clock.call_later, lambda: clock.now)
     log = logs.bind("n")
     log.emit(EXHAUSTED)
     log.emit(EXHAUSTED)
-    logs.use(LogSettings(repeat_window_s=1.0, repeat_burst=1))
+    logs.apply_settings(LogSettings(repeat_window_s=1.0, repeat_burst=1))
     assert sink.read()[-1]["repeated"] == 1
     for _ in range(3):
         log.emit(EXHAUSTED)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from gossip.core.events import Event, MemberAdded
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE
-from gossip.log.logger import Sampler
+from gossip.log.logger import RepeatSampler
 from gossip.net.tls.errors import TlsReason
 from gossip.net.tls.events import TlsRefused
 
@@ -21,18 +21,18 @@ def refused(caller: object, reason: TlsReason = TlsReason.EXPIRED, number: int =
     return TlsRefused(str(caller), reason, str(number))
 
 
-def offer(sampler: Sampler, event: Event, now: float) -> bool:
-    return sampler.passes(KINDS[type(event)], event, now)
+def offer(sampler: RepeatSampler, event: Event, now: float) -> bool:
+    return sampler.admit(KINDS[type(event)], event, now)
 
 
 def test_the_first_few_pass_and_the_last_one_stands_for_the_rest() -> None:
-    sampler = Sampler(10.0, 3, 8)
+    sampler = RepeatSampler(10.0, 3, 8)
     assert [offer(sampler, refused("a", number=n), 100.0 + n) for n in range(6)] == [True] * 3 + [False] * 3
-    assert (sampler.next_end(), sampler.due(109.9)) == (110.0, [])
-    ((kind, event, times),) = sampler.due(110.0)
+    assert (sampler.next_window_end(), sampler.close_due_windows(109.9)) == (110.0, [])
+    ((kind, event, times),) = sampler.close_due_windows(110.0)
     assert (kind.name, event, times) == ("tls_refused", refused("a", number=5), 3)
     assert offer(sampler, refused("a"), 110.0), "a new window"
-    assert sampler.next_end() is None, "nothing is held back"
+    assert sampler.next_window_end() is None, "nothing is held back"
 
 
 def test_no_report_of_a_loss_is_held_back_for_its_count_would_be_lost() -> None:
@@ -42,29 +42,31 @@ def test_no_report_of_a_loss_is_held_back_for_its_count_would_be_lost() -> None:
 
 
 def test_other_callers_and_other_reasons_are_other_faults() -> None:
-    sampler = Sampler(10.0, 1, 8)
+    sampler = RepeatSampler(10.0, 1, 8)
     events = [refused("a"), refused("b"), refused("a", TlsReason.WRONG_CA)]
     assert [offer(sampler, event, 0.0) for event in events] == [True] * 3
     assert not any(offer(sampler, event, 1.0) for event in events)
-    assert [(event, times) for _, event, times in sampler.due(10.0)] == [(event, 1) for event in events]
+    assert [(event, times) for _, event, times in sampler.close_due_windows(10.0)] == [
+        (event, 1) for event in events
+    ]
 
 
 def test_the_story_of_the_node_is_never_held_back() -> None:
-    sampler = Sampler(10.0, 1, 8)
+    sampler = RepeatSampler(10.0, 1, 8)
     assert all(offer(sampler, MemberAdded(Address("10.0.0.2", 1), 1, 2, "pull"), 0.0) for _ in range(99))
 
 
 def test_a_window_of_no_length_lets_all_pass() -> None:
-    sampler = Sampler(0.0, 1, 8)
+    sampler = RepeatSampler(0.0, 1, 8)
     assert all(offer(sampler, refused("a"), 0.0) for _ in range(99))
 
 
 def test_a_flood_from_many_callers_takes_a_bounded_number_of_lines_and_windows() -> None:
-    sampler = Sampler(10.0, 5, 8)
+    sampler = RepeatSampler(10.0, 5, 8)
     passed = sum(offer(sampler, refused(n % 5000), n / 1000) for n in range(9_999))
     assert passed == 8 * 2 + 5, "two of each of the first eight callers, and five of all others"
     assert len(sampler._windows) == 8 + 1
-    assert sum(times for _, _, times in sampler.due(20.0)) == 9_999 - passed
+    assert sum(times for _, _, times in sampler.close_due_windows(20.0)) == 9_999 - passed
     assert not sampler._windows and not +sampler._keys
 
 
@@ -76,14 +78,14 @@ def test_a_flood_from_many_callers_takes_a_bounded_number_of_lines_and_windows()
 def test_every_event_passes_or_is_counted(
     steps: list[tuple[float, int, bool]], burst: int, max_keys: int
 ) -> None:
-    sampler, now, told, passed = Sampler(7.0, burst, max_keys), 0.0, 0, Counter[bool]()
+    sampler, now, told, passed = RepeatSampler(7.0, burst, max_keys), 0.0, 0, Counter[bool]()
     for step, caller, is_other in steps:
         now += step
-        told += sum(times for _, _, times in sampler.due(now))
+        told += sum(times for _, _, times in sampler.close_due_windows(now))
         reason = TlsReason.WRONG_CA if is_other else TlsReason.EXPIRED
         passed[offer(sampler, refused(caller, reason), now)] += 1
         assert len(sampler._windows) <= max_keys + 1
-        end = sampler.next_end()
+        end = sampler.next_window_end()
         assert end is None or now < end <= now + 7.0
         assert (end is None) == (passed[False] == told)
-    assert passed[False] == told + sum(times for _, _, times in sampler.due(now + 7.0))
+    assert passed[False] == told + sum(times for _, _, times in sampler.close_due_windows(now + 7.0))

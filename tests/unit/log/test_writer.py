@@ -18,13 +18,13 @@ import gevent
 import pytest
 
 from gossip.log.daemon_events import SnapshotDamaged
-from gossip.log.destinations import Descriptor, Destination, LogFile
+from gossip.log.destinations import DescriptorDestination, Destination, LogFile
 from gossip.log.logger import EventLog
-from gossip.log.worker_thread import OwnThread
-from gossip.log.writer import Writer, open_destination
-from tests.support.peers import PATIENCE_S, until
+from gossip.log.worker_thread import WorkerThread
+from gossip.log.writer import LogWriter, open_log_writer
+from tests.support.peers import WAIT_TIMEOUT_S, until
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture
@@ -52,7 +52,7 @@ class Reader(threading.Thread):
 
     def lines(self) -> list[dict[str, object]]:
         """Wait for the end and return the lines; fail when one is torn."""
-        self.join(PATIENCE_S)
+        self.join(WAIT_TIMEOUT_S)
         assert not self.is_alive() and (not self.data or self.data.endswith(b"\n"))
         return [json.loads(line) for line in self.data.splitlines()]
 
@@ -67,18 +67,18 @@ def never() -> bool:
 
 
 def test_ten_thousand_events_reach_a_slow_reader_in_order(pipe: tuple[int, int]) -> None:
-    writer = Writer(pipe[1], 10_000)
+    writer = LogWriter(pipe[1], 10_000)
     log = EventLog(writer, "debug").bind("n")
     for number in range(10_000):
         log.emit(counted(number, number % 300))
     reader = Reader(pipe[0])
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert [int(str(line["path"])) for line in reader.lines()] == list(range(10_000))
     assert writer.dropped == 0
 
 
 def test_a_reader_that_never_reads_costs_events_but_no_time(pipe: tuple[int, int]) -> None:
-    writer = Writer(pipe[1], 100)
+    writer = LogWriter(pipe[1], 100)
     log = EventLog(writer, "debug").bind("n")
     for number in range(1000):
         log.emit(counted(number, 100))
@@ -90,7 +90,7 @@ def test_a_reader_that_never_reads_costs_events_but_no_time(pipe: tuple[int, int
     log.emit(counted(1000))  # too late: dropped, without an error
 
     reader = Reader(pipe[0])  # the process lives on, and somebody reads after all
-    writer.greenlet.join(PATIENCE_S)
+    writer.greenlet.join(WAIT_TIMEOUT_S)
     *events, report = reader.lines()
     numbers = [int(str(event["path"])) for event in events]
     assert numbers == sorted(numbers)
@@ -99,7 +99,7 @@ def test_a_reader_that_never_reads_costs_events_but_no_time(pipe: tuple[int, int
 
 
 def test_drops_are_reported_once_there_is_room(pipe: tuple[int, int]) -> None:
-    writer = Writer(pipe[1], 50)
+    writer = LogWriter(pipe[1], 50)
     log = EventLog(writer, "debug").bind("n")
     for number in range(80):
         log.emit(counted(number))
@@ -109,19 +109,19 @@ def test_drops_are_reported_once_there_is_room(pipe: tuple[int, int]) -> None:
         while not received or received[-1]["event"] != "events_dropped":
             received.append(json.loads(threadpool.apply(stream.readline)))
         log.emit(counted(80))
-        writer.close(PATIENCE_S)
+        writer.close(WAIT_TIMEOUT_S)
         received += map(json.loads, stream)
     assert [line.get("path") for line in received] == [*map(str, range(50)), None, "80"]
     assert received[50]["count"] == writer.dropped == 30
 
 
 def test_a_report_of_several_nodes_names_none(pipe: tuple[int, int]) -> None:
-    writer = Writer(pipe[1], 1)
+    writer = LogWriter(pipe[1], 1)
     logs = EventLog(writer, "debug")
     for node in ("a", "b"):
         logs.bind(node).emit(counted(0))
     reader = Reader(pipe[0])
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     started, report = reader.lines()
     assert (started["node"], report["event"], "node" in report) == ("a", "events_dropped", False)
     assert str(report["id"]).startswith("*/")
@@ -130,29 +130,29 @@ def test_a_report_of_several_nodes_names_none(pipe: tuple[int, int]) -> None:
 def test_a_closed_pipe_stops_the_writer_for_good() -> None:
     read_fd, write_fd = os.pipe()
     os.close(read_fd)
-    writer = Writer(write_fd, 100)
+    writer = LogWriter(write_fd, 100)
     writer.write(b"1\n")
-    writer.greenlet.join(PATIENCE_S)
+    writer.greenlet.join(WAIT_TIMEOUT_S)
     assert writer.greenlet.dead and writer.greenlet.successful()
     writer.write(b"2\n")
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert writer.dropped == 2
     with pytest.raises(OSError):
         os.fstat(write_fd)
 
 
 def test_a_full_disk_costs_events_only() -> None:
-    writer = Writer(os.open("/dev/full", os.O_WRONLY), 100)
+    writer = LogWriter(os.open("/dev/full", os.O_WRONLY), 100)
     log = EventLog(writer, "debug").bind("n")
     for _ in range(3):
         log.emit(counted(0))
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert writer.dropped == 3 and writer.greenlet.successful()
 
 
 def test_a_line_that_a_full_disk_cut_is_finished_later(tmp_path: Path) -> None:
     path = tmp_path / "log"
-    to = Descriptor(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND))
+    to = DescriptorDestination(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND))
     lines = [b"%062d\n" % number for number in range(100)]
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
@@ -196,12 +196,12 @@ def test_the_half_line_of_an_earlier_process_swallows_no_event(tmp_path: Path, i
 
 def test_a_half_line_in_a_file_that_took_the_place_of_another_swallows_no_event(tmp_path: Path) -> None:
     path = tmp_path / "log"
-    writer = Writer(LogFile(path), 100)
+    writer = LogWriter(LogFile(path), 100)
     path.unlink()
     path.write_text("half")
     writer.reopen()
     writer.write(b"whole\n")
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert path.read_text() == "half\nwhole\n"
 
 
@@ -214,11 +214,11 @@ def test_a_file_with_whole_lines_is_appended_to_as_it_is(tmp_path: Path) -> None
 
 def test_a_non_blocking_descriptor_is_waited_for(pipe: tuple[int, int]) -> None:
     os.set_blocking(pipe[1], False)
-    writer = Writer(pipe[1], 1000)
+    writer = LogWriter(pipe[1], 1000)
     for number in range(1000):
         writer.write(b'{"number":%d}\n' % number)
     reader = Reader(pipe[0])
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert [line["number"] for line in reader.lines()] == list(range(1000))
 
 
@@ -249,16 +249,16 @@ def test_a_stalled_reader_does_not_hold_up_the_end_of_the_process() -> None:
 
 
 def test_destinations(tmp_path: Path) -> None:
-    assert open_destination("", no_shell=False, at_terminal=True, max_events=16) is None
+    assert open_log_writer("", no_shell=False, at_terminal=True, max_events=16) is None
     for file, no_shell, at_terminal in (("", True, False), ("", False, False), ("-", False, True)):
-        writer = open_destination(file, no_shell=no_shell, at_terminal=at_terminal, max_events=16)
+        writer = open_log_writer(file, no_shell=no_shell, at_terminal=at_terminal, max_events=16)
         assert writer is not None
-        writer.close(PATIENCE_S)
+        writer.close(WAIT_TIMEOUT_S)
     with pytest.raises(FileNotFoundError):
-        open_destination(str(tmp_path / "no" / "log"), no_shell=False, at_terminal=True, max_events=16)
+        open_log_writer(str(tmp_path / "no" / "log"), no_shell=False, at_terminal=True, max_events=16)
     os.mkfifo(tmp_path / "fifo")
     with pytest.raises(OSError):
-        open_destination(str(tmp_path / "fifo"), no_shell=False, at_terminal=True, max_events=16)
+        open_log_writer(str(tmp_path / "fifo"), no_shell=False, at_terminal=True, max_events=16)
 
 
 @pytest.mark.parametrize(
@@ -282,10 +282,10 @@ def test_the_standard_streams(arguments: str, stream: str) -> None:
 
 
 def test_greenlets_run_while_a_call_blocks_and_the_next_ones_wait_for_it() -> None:
-    thread, go_on, done = OwnThread(), threading.Event(), list[str]()
+    thread, go_on, done = WorkerThread(), threading.Event(), list[str]()
 
     def block() -> str:
-        assert go_on.wait(PATIENCE_S)
+        assert go_on.wait(WAIT_TIMEOUT_S)
         done.append("blocked")
         return "first"
 
@@ -295,36 +295,36 @@ def test_greenlets_run_while_a_call_blocks_and_the_next_ones_wait_for_it() -> No
     gevent.sleep(0.01)
     assert not first.ready() and done == []
     go_on.set()
-    assert first.get(timeout=PATIENCE_S) == "first"
-    second.get(timeout=PATIENCE_S)
+    assert first.get(timeout=WAIT_TIMEOUT_S) == "first"
+    second.get(timeout=WAIT_TIMEOUT_S)
     assert done == ["blocked", "second"]
-    thread.end()
+    thread.stop()
 
 
 def test_an_error_comes_back_to_the_caller_and_the_thread_goes_on() -> None:
-    thread = OwnThread()
+    thread = WorkerThread()
     with pytest.raises(ZeroDivisionError):
         thread.call(lambda: 1 // 0)
     assert thread.call(lambda: 1) == 1
-    thread.end()
+    thread.stop()
 
 
 def test_nobody_minds_a_caller_that_was_killed() -> None:
-    thread, go_on = OwnThread(), threading.Event()
-    caller = gevent.spawn(thread.call, lambda: go_on.wait(PATIENCE_S))
+    thread, go_on = WorkerThread(), threading.Event()
+    caller = gevent.spawn(thread.call, lambda: go_on.wait(WAIT_TIMEOUT_S))
     gevent.sleep(0)
     caller.kill()
     go_on.set()
     assert thread.call(lambda: 2) == 2
-    thread.end()
+    thread.stop()
 
 
 def test_the_thread_ends_after_the_last_call() -> None:
-    thread, ran = OwnThread(), list[int]()
+    thread, ran = WorkerThread(), list[int]()
     caller = gevent.spawn(thread.call, lambda: ran.append(threading.get_ident()))
     gevent.sleep(0)
-    thread.end()
-    caller.get(timeout=PATIENCE_S)
+    thread.stop()
+    caller.get(timeout=WAIT_TIMEOUT_S)
     assert ran != [threading.get_ident()]
     until(lambda: ran[0] not in sys._current_frames())
 
@@ -337,7 +337,7 @@ def test_it_tells_once_that_the_disk_is_full_and_once_that_it_has_room_again() -
             return (0 if self.failure else len(lines)), self.failure
 
     disk, told = Disk(), list[object]()
-    writer = Writer(disk, 100)
+    writer = LogWriter(disk, 100)
 
     def write_two() -> None:
         for _ in range(2):
@@ -346,11 +346,11 @@ def test_it_tells_once_that_the_disk_is_full_and_once_that_it_has_room_again() -
 
     writer.write(b"0\n")
     until(lambda: writer.dropped == 1, "the first loss")
-    writer.follow(told.append)  # somebody listens only now
+    writer.watch_failures(told.append)  # somebody listens only now
     write_two()
     until(lambda: writer.dropped == 3, "more losses")
     full, disk.failure = disk.failure, None
     write_two()
     until(lambda: len(told) > 1, "the end")
-    writer.close(PATIENCE_S)
+    writer.close(WAIT_TIMEOUT_S)
     assert told == [full, None]

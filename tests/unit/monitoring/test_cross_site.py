@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.monitoring.cross_site import refusal
+from gossip.monitoring.cross_site import reject_cross_site
 
 BROWSER = {"accept_language": "en-US,en;q=0.5"}
 
 
 def asked(path: str, host: str = "127.0.0.1:81", **headers: str) -> int:
     environ = {f"HTTP_{name.upper()}": value for name, value in headers.items()}
-    page = refusal({"PATH_INFO": path, "HTTP_HOST": host, **environ}, ["members.example", "X.example"])
+    page = reject_cross_site(
+        {"PATH_INFO": path, "HTTP_HOST": host, **environ}, ["members.example", "X.example"]
+    )
     return 200 if page is None else int(page.status[:3])
 
 

@@ -6,29 +6,29 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.effects import Purpose
-from gossip.core.events import HintHeard, JoinAnswered, JoinFailed, PullFailed, PullFinished
-from gossip.monitoring.health import BEAT_S, Health
-from tests.support.fake_node import OWN, PEER, FakeConsole
-from tests.support.metrics import joins
+from gossip.core.effects import RequestPurpose
+from gossip.core.events import HintReceived, JoinFailed, JoinRecovered, PullFailed, PullFinished
+from gossip.monitoring.health import TICK_S, NodeHealth
+from tests.support.fake_node import OWN, PEER, FakeNodeApi
+from tests.support.metrics import settings_with_seeds
 
-ANSWER = PullFinished(PEER, Purpose.JOIN, 1.0, 60, 2, 1, {}, "closed")
-
-
-def beats(health: Health, seconds: float) -> None:
-    for _ in range(int(seconds / BEAT_S)):
-        health.beat()
+ANSWER = PullFinished(PEER, RequestPurpose.JOIN, 1.0, 60, 2, 1, {}, "closed")
 
 
-def alone() -> FakeConsole:
-    node = FakeConsole()
+def beats(health: NodeHealth, seconds: float) -> None:
+    for _ in range(int(seconds / TICK_S)):
+        health.tick()
+
+
+def alone() -> FakeNodeApi:
+    node = FakeNodeApi()
     node.others = []
     return node
 
 
 def test_a_node_is_well_while_rounds_begin() -> None:
-    node = FakeConsole()
-    health = Health(node, joins())
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds())
     for _ in range(50):
         beats(health, 3)
         node.round += 1
@@ -37,66 +37,70 @@ def test_a_node_is_well_while_rounds_begin() -> None:
 
 @pytest.mark.parametrize(("interval_s", "patience_s"), [(0.1, 10), (3, 10), (60, 180)])
 def test_it_is_not_when_none_has_begun_for_three_intervals(interval_s: float, patience_s: float) -> None:
-    node = FakeConsole()
-    health = Health(node, joins(interval_s=interval_s))
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds(interval_s=interval_s))
     beats(health, 1 + patience_s)
     assert health.why_unhealthy() is None
-    health.beat()
+    health.tick()
     assert health.why_unhealthy() == (
         f"no round began for {patience_s + 1:g} s; there is one every {interval_s:g} s"
     )
     node.round += 1
-    health.beat()
+    health.tick()
     assert health.why_unhealthy() is None
 
 
 def test_a_node_that_lacks_the_new_secret_says_so() -> None:
-    node = FakeConsole()
-    health = Health(node, joins(str(PEER)))
-    health.take(PullFailed(PEER, Purpose.JOIN, 1.0, 0, "tls_other_secret", 1, "another secret: …"))
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health.handle_event(
+        PullFailed(PEER, RequestPurpose.JOIN, 1.0, 0, "tls_other_secret", 1, "another secret: …")
+    )
     told = "none of the members in its snapshot has answered yet: another secret: …"
     assert health.why_not_ready() == told
-    health.take(ANSWER)
+    health.handle_event(ANSWER)
     node.is_called = False
     assert health.why_not_ready() == "no member calls it; `doctor` says what to look at"
-    health.take(PullFailed(PEER, Purpose.ROUND, 1.0, 0, "tls_other_secret", 1, "another secret: …"))
+    health.handle_event(
+        PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, "tls_other_secret", 1, "another secret: …")
+    )
     assert health.why_not_ready() == "no member calls it: another secret: …"
 
 
 def test_a_node_that_stops_begins_no_rounds_and_is_well() -> None:
-    node = FakeConsole()
-    health = Health(node, joins())
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds())
     node.stopping.set()
     beats(health, 60)
     assert health.why_unhealthy() is None
 
 
 def test_a_crash_is_a_problem_for_good() -> None:
-    node = FakeConsole()
-    health = Health(node, joins())
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds())
     node.exit_status = 1
     assert "crashed" in str(health.why_unhealthy())
 
 
 def test_who_is_told_to_join_nobody_is_ready_at_once() -> None:
-    assert Health(alone(), joins()).why_not_ready() is None
-    assert Health(alone(), joins(str(OWN))).why_not_ready() is None
+    assert NodeHealth(alone(), settings_with_seeds()).why_not_ready() is None
+    assert NodeHealth(alone(), settings_with_seeds(str(OWN))).why_not_ready() is None
     node = alone()
     node.is_first = True  # all names lead to itself
-    assert Health(node, joins("me.example.org:5001")).why_not_ready() is None
+    assert NodeHealth(node, settings_with_seeds("me.example.org:5001")).why_not_ready() is None
 
 
 def test_who_is_told_to_join_others_is_ready_once_a_member_has_answered() -> None:
     node = alone()
-    health = Health(node, joins(str(PEER), "seed.example.org:5001", str(OWN)))
+    health = NodeHealth(node, settings_with_seeds(str(PEER), "seed.example.org:5001", str(OWN)))
     assert health.why_not_ready() == "it knows no other member yet; node.join has 2 names"
-    known, node.others = FakeConsole().others, FakeConsole().others
+    known, node.others = FakeNodeApi().others, FakeNodeApi().others
     assert health.why_not_ready() == "none of the members in its snapshot has answered yet"
-    health.take(PullFailed(PEER, Purpose.JOIN, 1.0, 0, "refused", 1))
-    health.take(HintHeard(PEER, str(OWN), 1, 1))
-    health.take(msgspec.structs.replace(ANSWER, against="cluster_mismatch"))
+    health.handle_event(PullFailed(PEER, RequestPurpose.JOIN, 1.0, 0, "refused", 1))
+    health.handle_event(HintReceived(PEER, str(OWN), 1, 1))
+    health.handle_event(msgspec.structs.replace(ANSWER, against="cluster_mismatch"))
     assert health.why_not_ready() is not None
-    health.take(ANSWER)
+    health.handle_event(ANSWER)
     assert health.why_not_ready() is None
 
     node.others = []
@@ -108,44 +112,44 @@ def test_who_is_told_to_join_others_is_ready_once_a_member_has_answered() -> Non
 
 
 def test_a_node_that_nobody_calls_is_not_ready_but_knows_the_members() -> None:
-    node = FakeConsole()
+    node = FakeNodeApi()
     node.is_called = False
-    health = Health(node, joins())
+    health = NodeHealth(node, settings_with_seeds())
     assert health.why_not_ready() == "no member calls it; `doctor` says what to look at"
     assert health.why_incomplete() is None
 
 
 def test_a_node_may_lack_members_until_it_has_checked_all_that_it_heard_of() -> None:
-    node = FakeConsole()
-    health = Health(node, joins(str(PEER)))
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds(str(PEER)))
     assert health.why_incomplete() == health.why_not_ready() is not None
-    health.take(ANSWER)
+    health.handle_event(ANSWER)
     checks = "it still checks the members that it has heard of"
     assert (health.why_not_ready(), health.why_incomplete()) == (None, checks)
-    busy = node.counted
-    node.counted = replace(busy, open_pulls=1, checks_waiting=0)
+    busy = node.fake_stats
+    node.fake_stats = replace(busy, open_pulls=1, pending_probes=0)
     assert health.why_incomplete() == checks
-    node.counted = replace(busy, open_pulls=0, checks_waiting=0)
+    node.fake_stats = replace(busy, open_pulls=0, pending_probes=0)
     assert health.why_incomplete() is None
-    node.counted = busy
+    node.fake_stats = busy
     assert health.why_incomplete() is None
 
 
 def test_liars_that_make_up_members_do_not_keep_a_node_from_telling_those_that_it_knows() -> None:
-    node = FakeConsole()
-    health = Health(node, joins(str(PEER)))
-    health.take(ANSWER)
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health.handle_event(ANSWER)
     node.round += 2
-    health.take(ANSWER)
+    health.handle_event(ANSWER)
     assert health.why_incomplete() is not None
     node.round += 1
     assert health.why_incomplete() is None
 
 
 def test_a_node_that_has_lost_all_others_still_knows_itself() -> None:
-    node = FakeConsole()
-    health = Health(node, joins(str(PEER)))
-    health.take(ANSWER)
+    node = FakeNodeApi()
+    health = NodeHealth(node, settings_with_seeds(str(PEER)))
+    health.handle_event(ANSWER)
     node.round += 3
     node.others = []
     assert health.why_not_ready() is not None
@@ -155,44 +159,46 @@ def test_a_node_that_has_lost_all_others_still_knows_itself() -> None:
 
 
 def test_a_first_node_that_started_again_tells_nobody_that_it_is_alone() -> None:
-    node, others = alone(), FakeConsole().others
-    health = Health(node, joins(interval_s=3.0))
+    node, others = alone(), FakeNodeApi().others
+    health = NodeHealth(node, settings_with_seeds(interval_s=3.0))
     node.round = 9
-    assert health.why_untold() == "it knows no other member yet, and waits 30 s for one to call"
+    assert health.why_not_discoverable() == "it knows no other member yet, and waits 30 s for one to call"
     assert (health.why_not_ready(), health.why_incomplete()) == (None, None)
     node.others = others
-    health.take(ANSWER)
-    assert health.why_untold() == "it still checks the members that it has heard of"
-    node.counted = replace(node.counted, open_pulls=0, checks_waiting=0)
-    assert health.why_untold() is None
+    health.handle_event(ANSWER)
+    assert health.why_not_discoverable() == "it still checks the members that it has heard of"
+    node.fake_stats = replace(node.fake_stats, open_pulls=0, pending_probes=0)
+    assert health.why_not_discoverable() is None
     node.others = []
-    assert health.why_untold() is None, "it knows that all others have died"
+    assert health.why_not_discoverable() is None, "it knows that all others have died"
 
     first = alone()
     first.round = 10
-    assert Health(first, joins(interval_s=3.0)).why_untold() is None, "it is the only one"
+    assert NodeHealth(first, settings_with_seeds(interval_s=3.0)).why_not_discoverable() is None, (
+        "it is the only one"
+    )
 
 
 def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
-    health = Health(alone(), joins(str(PEER)))
+    health = NodeHealth(alone(), settings_with_seeds(str(PEER)))
     none = "it knows no other member yet; node.join has 1 name"
-    health.take(JoinFailed(str(PEER), "refused"))
+    health.handle_event(JoinFailed(str(PEER), "refused"))
     assert health.why_not_ready() == f"{none}: {PEER}: refused"
-    health.take(JoinFailed(str(PEER), "cluster_mismatch", "it is of cluster prod"))
+    health.handle_event(JoinFailed(str(PEER), "cluster_mismatch", "it is of cluster prod"))
     assert health.why_not_ready() == f"{none}: {PEER}: it is of cluster prod"
-    health.take(JoinAnswered(str(PEER)))
+    health.handle_event(JoinRecovered(str(PEER)))
     assert health.why_not_ready() == none
 
 
 def test_another_interval_and_another_join_count_from_now_on() -> None:
     node = alone()
-    settings = joins()
-    health = Health(node, settings)
-    settings.now = joins(str(PEER), interval_s=20.0).now
+    settings = settings_with_seeds()
+    health = NodeHealth(node, settings)
+    settings.current = settings_with_seeds(str(PEER), interval_s=20.0).current
     assert health.why_not_ready() is not None
     for _ in range(60):
-        health.beat()
+        health.tick()
     assert health.why_unhealthy() is None
-    health.beat()
-    health.beat()
+    health.tick()
+    health.tick()
     assert "every 20 s" in (health.why_unhealthy() or "")

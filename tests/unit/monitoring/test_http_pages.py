@@ -9,15 +9,15 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-from gossip.commands.registry import run
+from gossip.commands.registry import run_command
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberView
-from gossip.monitoring.health import Health
-from gossip.monitoring.http_pages import Page, Pages
-from gossip.monitoring.metrics import Counters, registry_of
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole, gone
-from tests.support.metrics import joins, samples_of, sources_of
-from tests.support.peers import effort
+from gossip.monitoring.health import NodeHealth
+from gossip.monitoring.http_pages import HttpEndpoints, HttpResponse
+from gossip.monitoring.metrics import EventMetrics, build_registry
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
+from tests.support.metrics import make_state_metrics, parse_samples, settings_with_seeds
+from tests.support.peers import relative_cpu_cost
 from tests.support.processes import ROOT
 
 PATHS = ("/", "/metrics", "/healthz", "/readyz", "/members", "/sd")
@@ -27,14 +27,14 @@ class Site:
     """Pages of a node that is made up."""
 
     def __init__(self, settings: LiveSettings | None = None) -> None:
-        self.node, self.counters = FakeConsole(), Counters()
-        self.health = Health(self.node, settings or joins())
-        registry = registry_of(self.counters, sources_of(self.node))
+        self.node, self.counters = FakeNodeApi(), EventMetrics()
+        self.health = NodeHealth(self.node, settings or settings_with_seeds())
+        registry = build_registry(self.counters, make_state_metrics(self.node))
         self.codes: list[str] = []
-        self._pages = Pages(self.node, self.health, registry, self.codes.append)
+        self._pages = HttpEndpoints(self.node, self.health, registry, self.codes.append)
 
-    def get(self, path: str, query: str = "", *, method: str = "GET", accept: str = "") -> Page:
-        return self._pages.answer(method, path, query, accept)
+    def get(self, path: str, query: str = "", *, method: str = "GET", accept: str = "") -> HttpResponse:
+        return self._pages.respond(method, path, query, accept)
 
 
 def test_the_index_names_the_node_and_every_page() -> None:
@@ -72,12 +72,12 @@ def test_an_unknown_path_is_told_which_there_are(path: str) -> None:
 def test_metrics_come_in_the_format_that_is_accepted() -> None:
     site = Site()
     plain = site.get("/metrics", accept="text/html, */*")
-    assert plain.kind == "text/plain; version=0.0.4; charset=utf-8"
-    assert samples_of(plain.body.decode())["gossipd_rounds_total"] == 12
+    assert plain.content_type == "text/plain; version=0.0.4; charset=utf-8"
+    assert parse_samples(plain.body.decode())["gossipd_rounds_total"] == 12
 
     asked = "application/openmetrics-text;version=1.0.0;q=0.75,text/plain;version=0.0.4;q=0.5"
     openmetrics = site.get("/metrics", accept=asked)
-    assert openmetrics.kind == "application/openmetrics-text; version=1.0.0; charset=utf-8"
+    assert openmetrics.content_type == "application/openmetrics-text; version=1.0.0; charset=utf-8"
     families = {family.name for family in text_string_to_metric_families(openmetrics.body.decode())}
     assert "gossipd_rounds" in families
 
@@ -87,13 +87,13 @@ def test_metrics_come_in_the_format_that_is_accepted() -> None:
 def test_members_are_those_of_the_shell() -> None:
     site = Site()
     page = site.get("/members")
-    assert page.kind == "application/json"
-    assert json.loads(page.body) == json.loads(run(site.node, "members --json").lines[0])
+    assert page.content_type == "application/json"
+    assert json.loads(page.body) == json.loads(run_command(site.node, "members --json").lines[0])
     assert [row["address"] for row in json.loads(page.body)] == [str(OWN), str(PEER)]
     assert [row["address"] for row in json.loads(site.get("/members", "state=1").body)] == [str(PEER)]
     assert site.get("/members", "state=9").body == b"[]\n"
     last = MemberView(str(BAD), 9, 1, 9.0, name="web-1")
-    site.node.blocked = [gone(BAD, "refused", 65.0, 7.5, 2, last)]
+    site.node.blocked = [tombstone_view(BAD, "refused", 65.0, 7.5, 2, last)]
     (dead,) = json.loads(site.get("/members", "state=9").body)
     assert (dead["name"], dead["status"]) == ("web-1", "dead")
 
@@ -121,7 +121,7 @@ def test_prometheus_gets_a_group_for_each_member() -> None:
     site = Site()
     sites_members(site, web={"role": "api", "a-b": "old", "a_b": "new", "größe": "\U0001f600"})
     page = site.get("/sd")
-    assert page.kind == "application/json"
+    assert page.content_type == "application/json"
     own, peer = json.loads(page.body)
     assert own["targets"] == [str(OWN)]
     assert peer == {
@@ -178,7 +178,7 @@ def test_a_wrong_choice_of_targets_is_refused_with_what_would_be_right(query: st
 
 
 def test_no_targets_are_listed_before_all_members_are_known() -> None:
-    site = Site(joins(str(PEER)))
+    site = Site(settings_with_seeds(str(PEER)))
     page = site.get("/sd")
     assert page.status == "503 Service Unavailable"
     assert page.body == str(site.health.why_not_ready()).encode() + b"\n"
@@ -189,11 +189,11 @@ def test_a_list_of_a_thousand_targets_holds_up_nobody() -> None:
     tags = {"role": "api", "metrics": "9100", "zone": "eu"}
     sites_members(site, **{f"n{at}": tags for at in range(1000)})
     assert len(site.get("/sd", "port_tag=metrics").body) > 200_000
-    assert effort(lambda: site.get, "/sd", "port_tag=metrics") < 4
+    assert relative_cpu_cost(lambda: site.get, "/sd", "port_tag=metrics") < 4
 
 
 def test_health_and_readiness_say_why_not() -> None:
-    site = Site(joins(str(PEER)))
+    site = Site(settings_with_seeds(str(PEER)))
     assert site.get("/healthz").body == b"ok\n"
     site.node.exit_status = 1
     assert site.get("/healthz").status == "503 Service Unavailable"
@@ -206,10 +206,10 @@ def test_health_and_readiness_say_why_not() -> None:
 
 
 def test_every_code_that_is_answered_is_counted() -> None:
-    counters = Counters()
+    counters = EventMetrics()
     sources = [*(ROOT / "gossip" / "page").glob("*.py"), *(ROOT / "gossip" / "monitoring").glob("*.py")]
     codes = {code for source in sources for code in re.findall(r'"([2-5]\d\d) [A-Z]', source.read_text())}
     for code in codes:
-        counters.answers.add(code)
-    counted = {sample.labels["code"]: sample.value for sample in counters.answers.family().samples}
+        counters.http_responses.add(code)
+    counted = {sample.labels["code"]: sample.value for sample in counters.http_responses.family().samples}
     assert counted == {**dict.fromkeys(codes, 1), "other": 0}

@@ -19,22 +19,22 @@ from msgspec.structs import replace
 from gossip.agent.services import open_http
 from gossip.config.loader import load_settings
 from gossip.core.settings import HttpSettings
-from gossip.monitoring.http_pages import Page
+from gossip.monitoring.http_pages import HttpResponse
 from gossip.monitoring.http_server import HttpServer
 from tests.support.config_helpers import error_of
-from tests.support.daemons import Start
-from tests.support.metrics import samples_of
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, free_addresses, until
-from tests.support.processes import HOST, LoudNode, free_ports, starting
+from tests.support.daemons import StartDaemon
+from tests.support.metrics import parse_samples
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, free_addresses, until
+from tests.support.processes import HOST, HeadlessNode, free_ports, starting
 
 pytestmark = ON_LOOPBACK
 LONG = b"GET /long HTTP/1.1\r\n\r\n"
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: x\r\nAccept: some/thing\r\n\r\n"
-Answer = Callable[[str, str, str, str], Page]
+Answer = Callable[[str, str, str, str], HttpResponse]
 
 
-def echo(method: str, path: str, query: str, accept: str) -> Page:
-    return Page("200 OK", f"{method} {path} {query} {accept}".encode())
+def echo(method: str, path: str, query: str, accept: str) -> HttpResponse:
+    return HttpResponse("200 OK", f"{method} {path} {query} {accept}".encode())
 
 
 @contextmanager
@@ -53,7 +53,7 @@ def serving(answer: Answer = echo, *, crashes: list[Greenlet] | None = None, **g
 
 
 def dial(port: int) -> socket.socket:
-    return socket.create_connection((HOST, port), timeout=PATIENCE_S)
+    return socket.create_connection((HOST, port), timeout=WAIT_TIMEOUT_S)
 
 
 def ask(port: int, request: bytes = GET) -> bytes:
@@ -106,8 +106,8 @@ def test_strange_requests_are_answered_and_cost_nothing_else(
     assert capsys.readouterr() == ("", "")
 
 
-def long_or_short(*request: str) -> Page:
-    return Page("200 OK", bytes(30_000_000 if request[1] == "/long" else 3))
+def long_or_short(*request: str) -> HttpResponse:
+    return HttpResponse("200 OK", bytes(30_000_000 if request[1] == "/long" else 3))
 
 
 @pytest.mark.parametrize("request_", [b"", LONG], ids=["sends for ever", "never reads"])
@@ -115,7 +115,7 @@ def test_slow_callers_are_ended_at_the_deadline(request_: bytes) -> None:
     with serving(long_or_short, timeout_s=0.4) as port, dial(port) as sock:
         began = monotonic()
         sock.sendall(request_)
-        with pytest.raises(OSError), Timeout(PATIENCE_S):
+        with pytest.raises(OSError), Timeout(WAIT_TIMEOUT_S):
             while True:
                 sock.send(b"x")
                 gevent.sleep(0.02)
@@ -142,8 +142,8 @@ def test_a_long_answer_is_read_to_its_end_while_others_hold_connections() -> Non
 
 
 def test_callers_that_go_away_are_nobodys_fault() -> None:
-    def answer(*request: str) -> Page:
-        return Page("200 OK", bytes(3_000_000))
+    def answer(*request: str) -> HttpResponse:
+        return HttpResponse("200 OK", bytes(3_000_000))
 
     with serving(answer, max_callers=2) as port:
         for request in (b"", b"GET / HT", b"GET / HTTP/1.1\r\nHo", GET):
@@ -174,7 +174,7 @@ def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
 def test_a_bug_in_a_page_is_500_and_told_and_the_next_caller_is_served() -> None:
     crashes: list[Greenlet] = []
 
-    def answer(method: str, path: str, query: str, accept: str) -> Page:
+    def answer(method: str, path: str, query: str, accept: str) -> HttpResponse:
         if path == "/bug":
             raise OSError("a bug of ours")
         return echo(method, path, query, accept)
@@ -198,8 +198,8 @@ def test_a_stream_goes_on_beyond_the_deadline_and_ends_with_its_reader() -> None
         finally:
             ended.append(path)
 
-    def answer(method: str, path: str, query: str, accept: str) -> Page:
-        return Page("200 OK", b"", stream=pieces(path))
+    def answer(method: str, path: str, query: str, accept: str) -> HttpResponse:
+        return HttpResponse("200 OK", b"", stream=pieces(path))
 
     with serving(answer, timeout_s=0.2) as port, dial(port) as sock:
         sock.sendall(b"GET /slow HTTP/1.1\r\n\r\n")
@@ -221,7 +221,7 @@ def test_a_bug_in_a_stream_is_told() -> None:
         yield b"fine"
         raise ValueError("a bug of ours")
 
-    with serving(lambda *request: Page("200 OK", b"", stream=pieces()), crashes=crashes) as port:
+    with serving(lambda *request: HttpResponse("200 OK", b"", stream=pieces()), crashes=crashes) as port:
         assert b"fine" in ask(port)
         until(lambda: crashes)
     assert "a bug of ours" in repr(crashes[0].exception.__cause__)
@@ -245,10 +245,10 @@ def test_running_out_of_descriptors_passes_and_is_no_bug(
     assert capsys.readouterr().err == ""  # where gevent would tell the hub of it
 
 
-def test_a_node_is_watched_over_http(start: Start) -> None:
+def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
     one, other = free_addresses(2)
     node = start(one, other, state=1)
-    settings = node.daemon._settings.now
+    settings = node.daemon._settings.current
     port = free_ports(1)[0]
     settings = replace(settings, http=HttpSettings(listen=f"127.0.0.1:{port}"))
     server = open_http(node.daemon, settings, node.log)  # type: ignore[arg-type]
@@ -259,7 +259,7 @@ def test_a_node_is_watched_over_http(start: Start) -> None:
         assert (status, why[:17]) == (503, b"it knows no other")
         assert get(port, "/page/icon.svg")[0] == 421  # no browser says so little of where it is
         assert get(port, "/healthz") == (200, b"ok\n")
-        assert samples_of(get(port, "/metrics")[1].decode())["gossipd_ready"] == 0
+        assert parse_samples(get(port, "/metrics")[1].decode())["gossipd_ready"] == 0
 
         peer = start(other, state=2)
         until(lambda: get(port, "/readyz") == (200, b"ready\n"), "the peer as a member")
@@ -268,7 +268,7 @@ def test_a_node_is_watched_over_http(start: Start) -> None:
         rows = json.loads(get(port, "/members?state=7")[1])
         assert [row["address"] for row in rows] == [str(other)]
 
-        found = samples_of(get(port, "/metrics")[1].decode())
+        found = parse_samples(get(port, "/metrics")[1].decode())
         assert found['gossipd_members{status="ok"}'] == 2
         assert found["gossipd_state_changes_total"] == found["gossipd_convergence_lag_seconds_count"] == 1
         assert found["gossipd_convergence_lag_seconds_sum"] < 60
@@ -276,7 +276,7 @@ def test_a_node_is_watched_over_http(start: Start) -> None:
         assert found["gossipd_callers_accepted_total"] >= 1
         until(  # the table may still grow by the peer's word
             lambda: (
-                samples_of(get(port, "/metrics")[1].decode())["gossipd_table_bytes"]
+                parse_samples(get(port, "/metrics")[1].decode())["gossipd_table_bytes"]
                 == len(node.daemon._node.table.render())
             ),
             "the size of the table",
@@ -292,7 +292,7 @@ def test_a_node_is_watched_over_http(start: Start) -> None:
         dial(port)
 
 
-def test_a_node_that_joins_lists_all_members_or_none(start: Start) -> None:
+def test_a_node_that_joins_lists_all_members_or_none(start: StartDaemon) -> None:
     """Prometheus drops every target that is missing from a list."""
     seed, *others, late = free_addresses(9)
     cluster = [start(seed), *(start(each, seed) for each in others)]
@@ -330,7 +330,7 @@ def test_it_listens_there_and_nowhere_else(listen: str, host: str) -> None:
     server.start(lambda late_s: None)
     try:
         for other in (HOST, "::1", "127.0.0.2"):
-            with suppress(ConnectionRefusedError), socket.create_connection((other, port), PATIENCE_S):
+            with suppress(ConnectionRefusedError), socket.create_connection((other, port), WAIT_TIMEOUT_S):
                 assert other == host
                 host = ""
         assert host == ""
@@ -341,9 +341,9 @@ def test_it_listens_there_and_nowhere_else(listen: str, host: str) -> None:
 def test_a_process_says_where_it_cannot_listen_and_serves_until_it_ends(tmp_path: Path) -> None:
     first, second, port = free_ports(3)
     with starting(tmp_path) as begin:
-        node = begin(LoudNode, first, "--set", f"http.listen=:{port}")
+        node = begin(HeadlessNode, first, "--set", f"http.listen=:{port}")
         assert node.wait_event("http_opened")[0]["listen"] == f"{HOST}:{port}"
-        refused = begin(LoudNode, second, "--set", f"http.listen=127.0.0.1:{port}")
+        refused = begin(HeadlessNode, second, "--set", f"http.listen=127.0.0.1:{port}")
         assert refused.wait_exit() == 1
         assert refused.stderr == (
             f"gossipd: http.listen = 127.0.0.1:{port}: the port is in use; stop what listens there, "

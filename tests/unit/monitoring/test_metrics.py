@@ -11,17 +11,17 @@ from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.core import events as ev
-from gossip.core.effects import Purpose
-from gossip.core.views.models import Figures, MemberView
+from gossip.core.effects import RequestPurpose
+from gossip.core.views.models import MemberView, NodeStats
 from gossip.core.wire.address import Address
-from gossip.core.wire.legacy_table import Reason
-from gossip.core.wire.reply import End
+from gossip.core.wire.legacy_table import RejectReason
+from gossip.core.wire.reply import ReplyEnd
 from gossip.monitoring import metrics as counted
-from gossip.monitoring.metrics import Counters, CounterSeries, HistogramSeries, registry_of
+from gossip.monitoring.metrics import CounterSeries, EventMetrics, HistogramSeries, build_registry
 from gossip.net import client
 from gossip.net.tls.errors import TlsReason
-from tests.support.fake_node import FakeConsole, gone
-from tests.support.metrics import FakeShipping, changed, scraped, sources_of
+from tests.support.fake_node import FakeNodeApi, tombstone_view
+from tests.support.metrics import FakeShipping, make_state_metrics, metric_deltas, scrape
 from tests.support.processes import ROOT
 
 NOW = 1_700_000_000
@@ -31,7 +31,9 @@ OTHER = Address("203.0.113.8", 5003)
 # Each event, and what it adds, apart from histograms' buckets.
 ADDS: list[tuple[ev.Event, dict[str, float]]] = [
     (
-        ev.PullFinished(PEER, Purpose.ROUND, 30.0, 290, 12, 2, {Reason.FUTURE: 3}, End.CLOSED),
+        ev.PullFinished(
+            PEER, RequestPurpose.ROUND, 30.0, 290, 12, 2, {RejectReason.FUTURE: 3}, ReplyEnd.CLOSED
+        ),
         {
             'pulls_total{purpose="round",result="answered"}': 1,
             'pull_duration_seconds_count{result="answered"}': 1,
@@ -43,7 +45,7 @@ ADDS: list[tuple[ev.Event, dict[str, float]]] = [
         },
     ),
     (
-        ev.PullFailed(PEER, Purpose.CHECK, 5000.0, 7, "timeout", 1),
+        ev.PullFailed(PEER, RequestPurpose.PROBE, 5000.0, 7, "timeout", 1),
         {
             'pulls_total{purpose="check",result="timeout"}': 1,
             'pull_duration_seconds_count{result="failed"}': 1,
@@ -56,69 +58,69 @@ ADDS: list[tuple[ev.Event, dict[str, float]]] = [
         ev.StateChanged(PEER, 1, 2, NOW - 4, "first-hand"),
         {"state_changes_total": 1, "convergence_lag_seconds_count": 1, "convergence_lag_seconds_sum": 4.5},
     ),
-    (ev.EntryRestamped(PEER, 1, NOW, "first-hand"), {"entries_restamped_total": 1}),
-    (ev.UserEventHeard(PEER, "deploy", "v42"), {"user_events_total": 1}),
-    (ev.QuestionHeard(PEER, "uptime", ""), {"questions_total": 1}),
+    (ev.EntryRefreshed(PEER, 1, NOW, "first-hand"), {"entries_restamped_total": 1}),
+    (ev.UserEventReceived(PEER, "deploy", "v42"), {"user_events_total": 1}),
+    (ev.QueryReceived(PEER, "uptime", ""), {"questions_total": 1}),
     (ev.OwnStateSet(1, 2, NOW), {"own_states_set_total": 1}),
     (ev.OwnEntryRefuted(PEER, NOW, 1, NOW + 1), {"refutations_total": 1}),
     (ev.ClockJumped(3600.0, NOW), {"clock_jumps_total": 1}),
-    (ev.NotCalled(PEER), {"not_called_total": 1}),
-    (ev.CandidateHeard(PEER, "caller"), {"candidates_heard_total": 1}),
+    (ev.NoInboundConnections(PEER), {"not_called_total": 1}),
+    (ev.CandidateDiscovered(PEER, "caller"), {"candidates_heard_total": 1}),
     (ev.CandidateRefused(PEER, "table_full"), {'candidates_refused_total{reason="table_full"}': 1}),
-    (ev.HintHeard(PEER, str(OTHER), NOW, 1), {"hints_heard_total": 1}),
+    (ev.HintReceived(PEER, str(OTHER), NOW, 1), {"hints_heard_total": 1}),
     (ev.HintIgnored(PEER, OTHER, "not_trusted"), {'hints_ignored_total{reason="not_trusted"}': 1}),
-    (ev.SuspicionHeard(PEER, OTHER), {"suspicions_heard_total": 1}),
+    (ev.SuspicionReceived(PEER, OTHER), {"suspicions_heard_total": 1}),
     (ev.StreamOpened(PEER, dialled=True), {"streams_opened_total": 1}),
     (ev.StreamEnded(PEER, dialled=False), {"streams_ended_total": 1}),
-    (ev.CallerRefused(PEER.host, "bad_hello"), {'callers_refused_total{reason="bad_hello"}': 1}),
+    (ev.ClientRefused(PEER.host, "bad_hello"), {'callers_refused_total{reason="bad_hello"}': 1}),
     (ev.MemberDescribed(PEER, "web-1", {"role": "db"}, "first-hand"), {"descriptions_total": 1}),
-    (ev.NameShared(PEER, "web-1", OTHER), {"names_shared_total": 1}),
+    (ev.NameConflict(PEER, "web-1", OTHER), {"names_shared_total": 1}),
     (ev.KeyChanged(PEER), {"keys_changed_total": 1}),
     (ev.MemberUnreachable(PEER, OTHER), {"unreachable_total": 1}),
     (ev.JoinFailed("one.example:5001", "refused"), {"joins_failed_total": 1}),
-    (ev.JoinAnswered("one.example:5001"), {"joins_answered_total": 1}),
+    (ev.JoinRecovered("one.example:5001"), {"joins_answered_total": 1}),
     (ev.ClusterMismatch(PEER, "theirs", "ours"), {"cluster_mismatches_total": 1}),
     (ev.HintDisproved(PEER, OTHER, NOW, 1), {"hints_disproved_total": 1}),
     (ev.StrikeGiven(PEER, "false_hints", 1), {'strikes_total{reason="false_hints"}': 1}),
     (ev.PeerDistrusted(PEER, 600.0), {"peers_distrusted_total": 1}),
     (ev.MemberSuspected(PEER, 1), {"suspects_total": 1}),
-    (ev.MemberAnswered(PEER), {"suspects_cleared_total": 1}),
+    (ev.SuspicionCleared(PEER), {"suspects_cleared_total": 1}),
     (ev.MemberBlacklisted(PEER, "left", 10.0), {'blacklistings_total{reason="left"}': 1}),
     (ev.RetryFailed(PEER, "refused", 20.0), {"retries_failed_total": 1}),
-    (ev.MemberForgiven(PEER, 1, 60.0), {"forgiven_total": 1}),
+    (ev.MemberRejoined(PEER, 1, 60.0), {"forgiven_total": 1}),
     (ev.MemberForgotten(PEER), {"forgotten_total": 1}),
-    (ev.MemberUnsteady(PEER, 3, None), {"became_unsteady_total": 1}),
-    (ev.MemberSteady(PEER, 60.0, None), {"became_steady_total": 1}),
-    (ev.MemberIll(PEER, "web fails: HTTP 503", 1), {"became_ill_total": 1}),
-    (ev.MemberWell(PEER, 60.0), {"became_well_total": 1}),
-    (ev.CutOff(3), {"cut_offs_total": 1}),
-    (ev.BackInTouch(60.0), {"reunions_total": 1}),
-    (ev.ClockWrong(3600.0), {"clock_refusals_total": 1}),
+    (ev.MemberFlapping(PEER, 3, None), {"became_unsteady_total": 1}),
+    (ev.MemberStable(PEER, 60.0, None), {"became_steady_total": 1}),
+    (ev.MemberUnhealthy(PEER, "web fails: HTTP 503", 1), {"became_ill_total": 1}),
+    (ev.MemberHealthy(PEER, 60.0), {"became_well_total": 1}),
+    (ev.PartitionDetected(3), {"cut_offs_total": 1}),
+    (ev.PartitionHealed(60.0), {"reunions_total": 1}),
+    (ev.ClockSkewed(3600.0), {"clock_refusals_total": 1}),
     (ev.MemberExcluded(PEER), {"exclusions_total": 1}),
     (ev.MemberBlocked(PEER), {"blocks_total": 1}),
     (ev.MemberUnblocked(PEER), {"unblocks_total": 1}),
-    (ev.NotifierHeard(PEER, "gossipd:lost", ""), {"notifier_events_total": 1}),
+    (ev.AlertNoticeReceived(PEER, "gossipd:lost", ""), {"notifier_events_total": 1}),
     (ev.HookFinished("x", "query:up", PEER, 1.0, None), {"hooks_finished_total": 1}),
     (ev.HookFailed("x", "query:up", PEER, 1.0, None, "exit status 1"), {"hooks_failed_total": 1}),
     (ev.HookSkipped("x", "query:up", PEER, "queue_full"), {"hooks_skipped_total": 1}),
-    (ev.PeopleTold("https://h/…", "web-1 is dead"), {"messages_sent_total": 1}),
-    (ev.PeopleNotTold("https://h/…", "HTTP 503"), {"messages_failed_total": 1}),
+    (ev.AlertSent("https://h/…", "web-1 is dead"), {"messages_sent_total": 1}),
+    (ev.AlertFailed("https://h/…", "HTTP 503"), {"messages_failed_total": 1}),
     (ev.SettingChanged("gossip.interval_s", 1, 2), {"settings_changed_total": 1}),
     (ev.AdversarySet("forge"), {"adversary_switches_total": 1}),
 ]
 
 
-def new() -> Counters:
-    return Counters(lambda: NOW + 0.5)
+def new() -> EventMetrics:
+    return EventMetrics(lambda: NOW + 0.5)
 
 
 def added(*events: ev.Event) -> dict[str, float]:
     """Return what events add, without the histograms' buckets."""
-    counters, sources = new(), sources_of(FakeConsole())
-    before = scraped(counters, sources)
+    counters, sources = new(), make_state_metrics(FakeNodeApi())
+    before = scrape(counters, sources)
     for event in events:
-        counters.take(event)
-    grown = changed(scraped(counters, sources), before)
+        counters.handle_event(event)
+    grown = metric_deltas(scrape(counters, sources), before)
     return {series.removeprefix("gossipd_"): n for series, n in grown.items() if "_bucket{" not in series}
 
 
@@ -135,7 +137,7 @@ def test_every_event_that_there_is_adds_to_something() -> None:
 @pytest.mark.parametrize("reason", TlsReason)
 def test_what_tls_fails_of_is_one_result(reason: TlsReason) -> None:
     found = added(
-        ev.PullFailed(PEER, Purpose.ROUND, 1.0, 0, str(reason), 1),
+        ev.PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, str(reason), 1),
         ev.CandidateRefused(PEER, str(reason)),
         ev.MemberBlacklisted(PEER, str(reason), 10.0),
     )
@@ -154,20 +156,20 @@ def test_an_event_of_a_later_version_is_no_crash() -> None:
 
 def test_what_strangers_choose_makes_no_series() -> None:
     made_up = [
-        ev.PullFailed(PEER, Purpose.CHECK, 1.0, 0, "eproto", 1),
+        ev.PullFailed(PEER, RequestPurpose.PROBE, 1.0, 0, "eproto", 1),
         ev.CandidateRefused(PEER, '"}x'),
         ev.MemberBlacklisted(PEER, "anything", 1.0),
     ]
     found = added(*made_up)
     assert sum('"other"' in series for series in found) == len(made_up)
-    text = openmetrics.generate_latest(registry_of(new(), sources_of(FakeConsole()))).decode()
+    text = openmetrics.generate_latest(build_registry(new(), make_state_metrics(FakeNodeApi()))).decode()
     assert "203.0.113" not in text
 
 
 def test_the_reasons_that_the_code_gives_are_all_known() -> None:
-    ours = {*client._THEIRS.values(), *client._OURS.values(), End.TIMEOUT, End.RESET}
+    ours = {*client._PEER_ERRORS.values(), *client._LOCAL_ERRORS.values(), ReplyEnd.TIMEOUT, ReplyEnd.RESET}
     assert set(counted.FAILURES) == {*ours, "tls"}
-    assert client.failure_of(OSError(errno.ETIMEDOUT, "")).reason in counted.FAILURES
+    assert client.failure_from_error(OSError(errno.ETIMEDOUT, "")).reason in counted.FAILURES
     core = "".join(path.read_text() for path in sorted((ROOT / "gossip" / "core").rglob("*.py")))
     given = {
         "REFUSALS": re.findall(r'return "(table_full)"|"(too_many_on_ip)" if|"(no_own_entry)" if', core),
@@ -183,8 +185,8 @@ def test_the_reasons_that_the_code_gives_are_all_known() -> None:
 def test_a_bucket_holds_its_upper_bound_and_news_from_the_future_is_new() -> None:
     counters = new()
     for timestamp in (NOW + 60, NOW - 1, NOW - 2, NOW - 9_999):
-        counters.take(ev.StateChanged(PEER, 1, 2, timestamp, "first-hand"))
-    found = scraped(counters, sources_of(FakeConsole()))
+        counters.handle_event(ev.StateChanged(PEER, 1, 2, timestamp, "first-hand"))
+    found = scrape(counters, make_state_metrics(FakeNodeApi()))
     name = "gossipd_convergence_lag_seconds"
     bounds = ("1.0", "2.0", "3.0", "3600.0", "+Inf")
     assert [found[f'{name}_bucket{{le="{bound}"}}'] for bound in bounds] == [1, 2, 3, 3, 4]
@@ -202,10 +204,12 @@ def test_a_value_that_was_not_declared_is_other_only_where_that_is_declared() ->
 
 
 def test_a_scrape_looks_up_how_things_stand() -> None:
-    node = FakeConsole()
-    node.blocked.append(gone(OTHER, "refused", 60.0, 7.5, 2, MemberView(str(OTHER), 1, name="web-1")))
+    node = FakeNodeApi()
+    node.blocked.append(
+        tombstone_view(OTHER, "refused", 60.0, 7.5, 2, MemberView(str(OTHER), 1, name="web-1"))
+    )
     began = time.time()
-    found = scraped(new(), sources_of(node, FakeShipping(), is_ready=False, dropped=8))
+    found = scrape(new(), make_state_metrics(node, FakeShipping(), is_ready=False, dropped=8))
     expected = {
         'members{status="ok"}': 1,
         'members{status="suspect"}': 1,
@@ -241,9 +245,9 @@ def test_a_scrape_looks_up_how_things_stand() -> None:
     assert found["gossipd_event_loop_watchers"] >= 0
     assert found["process_resident_memory_bytes"] > 1e6
 
-    node.blocked = [gone(OTHER, "blocked", 1.0, None, 0, status="blocked")]
-    node.strategy, node.exit_status, node.counted = "forge", 1, Figures(2, 0, 0, 0, 0, 0, 0)
-    found = scraped(new(), sources_of(node))
+    node.blocked = [tombstone_view(OTHER, "blocked", 1.0, None, 0, status="blocked")]
+    node.strategy, node.exit_status, node.fake_stats = "forge", 1, NodeStats(2, 0, 0, 0, 0, 0, 0)
+    found = scrape(new(), make_state_metrics(node))
     assert found["gossipd_adversarial"] == found["gossipd_crashed"] == 1
     assert found["gossipd_ready"] == 1
     statuses = ("ok", "suspect", "dead", "blocked")
@@ -253,9 +257,9 @@ def test_a_scrape_looks_up_how_things_stand() -> None:
 def test_each_name_is_there_once_and_a_strict_reader_takes_it_all() -> None:
     counters = new()
     for event, _ in ADDS:
-        counters.take(event)
+        counters.handle_event(event)
     text = openmetrics.generate_latest(
-        registry_of(counters, sources_of(FakeConsole(), FakeShipping()))
+        build_registry(counters, make_state_metrics(FakeNodeApi(), FakeShipping()))
     ).decode()
     families = list(text_string_to_metric_families(text))
     assert len({family.name for family in families}) == len(families)

@@ -17,11 +17,11 @@ from gevent import socket
 
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.core.wire.address import Address
-from gossip.log.daemon_events import ManagerUnreachable
-from gossip.monitoring.health import Health
-from gossip.monitoring.systemd import Manager, Service, manager_of
-from tests.support.daemons import Start
-from tests.support.processes import DEADLINE_S, HOST, LoudNode, free_ports, settings, starting, wait_until
+from gossip.log.daemon_events import ServiceManagerUnreachable
+from gossip.monitoring.health import NodeHealth
+from gossip.monitoring.systemd import ServiceManager, SystemdNotifier, pop_service_manager
+from tests.support.daemons import StartDaemon
+from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting, wait_until
 
 JOIN_NOBODY = "1 member; ready"
 
@@ -39,17 +39,19 @@ def at(port: int) -> Address:
         ({}, None),
         ({"WATCHDOG_USEC": "1000000"}, None),
         ({"NOTIFY_SOCKET": "vsock:2:1"}, None),
-        ({"NOTIFY_SOCKET": "/run/n"}, Manager("/run/n")),
-        ({"NOTIFY_SOCKET": "@n", "WATCHDOG_USEC": "1500000"}, Manager("@n", 1.5)),
-        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "9", "WATCHDOG_PID": "7"}, Manager("/n", 9e-6)),
-        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "9", "WATCHDOG_PID": "8"}, Manager("/n")),
-        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "0"}, Manager("/n")),
-        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "soon"}, Manager("/n")),
+        ({"NOTIFY_SOCKET": "/run/n"}, ServiceManager("/run/n")),
+        ({"NOTIFY_SOCKET": "@n", "WATCHDOG_USEC": "1500000"}, ServiceManager("@n", 1.5)),
+        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "9", "WATCHDOG_PID": "7"}, ServiceManager("/n", 9e-6)),
+        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "9", "WATCHDOG_PID": "8"}, ServiceManager("/n")),
+        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "0"}, ServiceManager("/n")),
+        ({"NOTIFY_SOCKET": "/n", "WATCHDOG_USEC": "soon"}, ServiceManager("/n")),
     ],
 )
-def test_the_manager_is_taken_out_of_the_environment(given: dict[str, str], manager: Manager | None) -> None:
+def test_the_manager_is_taken_out_of_the_environment(
+    given: dict[str, str], manager: ServiceManager | None
+) -> None:
     environment = {"HOME": "/", **given}
-    assert manager_of(environment, 7) == manager
+    assert pop_service_manager(environment, 7) == manager
     assert environment == {"HOME": "/"}
 
 
@@ -96,11 +98,11 @@ def listening(path: str) -> Iterator[Told]:
 
 
 @contextmanager
-def informing(one: Any, manager: Manager, *join: str) -> Iterator[Service]:
-    health = Health(one.daemon, LiveSettings(Settings(node=NodeSettings(join=join))))
-    one.daemon.watch(health.take)
-    service = Service(one.daemon, health, manager, one.log)
-    service.start().link_exception(one.daemon.crashed)
+def informing(one: Any, manager: ServiceManager, *join: str) -> Iterator[SystemdNotifier]:
+    health = NodeHealth(one.daemon, LiveSettings(Settings(node=NodeSettings(join=join))))
+    one.daemon.watch(health.handle_event)
+    service = SystemdNotifier(one.daemon, health, manager, one.log)
+    service.start().link_exception(one.daemon.report_crash)
     try:
         yield service
     finally:
@@ -109,12 +111,12 @@ def informing(one: Any, manager: Manager, *join: str) -> Iterator[Service]:
 
 @pytest.mark.parametrize("kind", ["path", "abstract"])
 def test_it_is_ready_once_it_listens_and_its_status_tells_of_the_cluster(
-    start: Start, tmp_path: Path, kind: str
+    start: StartDaemon, tmp_path: Path, kind: str
 ) -> None:
     path = str(tmp_path / "n") if kind == "path" else f"@gossipd-test-{os.getpid()}-{free_ports(1)[0]}"
     port, other = free_ports(2)
     one = start(at(port))
-    with listening(path) as told, informing(one, Manager(path, 0.1), f"{HOST}:{other}"):
+    with listening(path) as told, informing(one, ServiceManager(path, 0.1), f"{HOST}:{other}"):
         ready = told.wait_for("READY", "1")
         assert "not ready: it knows no other member" in ready["STATUS"]
         start(at(other), at(port))
@@ -127,21 +129,21 @@ def test_it_is_ready_once_it_listens_and_its_status_tells_of_the_cluster(
         assert [message for message in told.messages if message != {"WATCHDOG": "1"}] == []
 
 
-def test_without_a_watchdog_only_what_is_new_is_told(start: Start, tmp_path: Path) -> None:
+def test_without_a_watchdog_only_what_is_new_is_told(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, Manager(path)) as service:
+    with listening(path) as told, informing(one, ServiceManager(path)) as service:
         told.wait_for("READY", "1")
-        service._health.beat()
-        service._health.beat(1000)  # as if no round had begun for so long
+        service._health.tick()
+        service._health.tick(1000)  # as if no round had begun for so long
         service._send(*service._new_status())
         told.wait_for("STATUS", "not ready: no round began for 1000 s")
         assert len(told.messages) == 2
         assert not [message for message in told.messages if "WATCHDOG" in message]
 
 
-def test_one_that_is_not_well_is_not_said_to_be(start: Start, tmp_path: Path) -> None:
+def test_one_that_is_not_well_is_not_said_to_be(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, Manager(path, 0.02)):
+    with listening(path) as told, informing(one, ServiceManager(path, 0.02)):
         told.wait_for("WATCHDOG", "1")
         one.daemon.exit_status = 1
         told.wait_for("STATUS", "not ready: a part of this process crashed")
@@ -153,52 +155,60 @@ def test_one_that_is_not_well_is_not_said_to_be(start: Start, tmp_path: Path) ->
 
 
 def test_the_watchdog_is_fed_without_a_free_descriptor(
-    start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    start: StartDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, Manager(path, 0.02)), monkeypatch.context() as patched:
+    with (
+        listening(path) as told,
+        informing(one, ServiceManager(path, 0.02)),
+        monkeypatch.context() as patched,
+    ):
         patched.setattr(socket, "socket", lambda *_: os.open("/dev/null/none", 0))
         told.messages.clear()
         told.wait_for("WATCHDOG", "1")
 
 
-def test_a_reload_is_announced_and_its_end_too_whatever_came_of_it(start: Start, tmp_path: Path) -> None:
+def test_a_reload_is_announced_and_its_end_too_whatever_came_of_it(
+    start: StartDaemon, tmp_path: Path
+) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, Manager(path)) as service:
+    with listening(path) as told, informing(one, ServiceManager(path)) as service:
         told.wait_for("READY", "1")
         told.messages.clear()
-        one.daemon.tuning.reloading = service.reloading
+        one.daemon.config.reloading = service.reloading
         before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
-        assert one.daemon.tuning.reload().problem == ""
+        assert one.daemon.config.reload().problem == ""
         told.wait_for("READY", "1")
         begun, ended = told.messages
         assert begun["RELOADING"] == "1"
         assert before <= int(begun["MONOTONIC_USEC"]) <= time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert ended == {"READY": "1"}
         told.messages.clear()
-        one.daemon.tuning.read_along = lambda _: "the file is wrong"
-        assert one.daemon.tuning.reload().problem == "the file is wrong"
+        one.daemon.config.read_along = lambda _: "the file is wrong"
+        assert one.daemon.config.reload().problem == "the file is wrong"
         told.wait_for("READY", "1")
         assert [sorted(message) for message in told.messages] == [["MONOTONIC_USEC", "RELOADING"], ["READY"]]
 
 
-def test_a_manager_that_is_away_is_told_of_once_and_found_again(start: Start, tmp_path: Path) -> None:
+def test_a_manager_that_is_away_is_told_of_once_and_found_again(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), tmp_path / "n"
-    with informing(one, Manager(str(path), 0.02)):
+    with informing(one, ServiceManager(str(path), 0.02)):
         with gevent.Timeout(DEADLINE_S):
-            while not one.log.of(ManagerUnreachable):
+            while not one.log.of_type(ServiceManagerUnreachable):
                 gevent.sleep(0.005)
         with listening(str(path)) as told:
             told.wait_for("READY", "1")
             told.wait_for("STATUS", "1 member; ready")
             assert sum("READY" in message for message in told.messages) == 1
         path.unlink()
-    assert one.log.of(ManagerUnreachable)[0] == ManagerUnreachable(str(path), "No such file or directory")
-    assert len(one.log.of(ManagerUnreachable)) <= 2  # before, and perhaps after
+    assert one.log.of_type(ServiceManagerUnreachable)[0] == ServiceManagerUnreachable(
+        str(path), "No such file or directory"
+    )
+    assert len(one.log.of_type(ServiceManagerUnreachable)) <= 2  # before, and perhaps after
     assert one.daemon.exit_status == 0
 
 
-def test_a_manager_that_does_not_read_holds_nobody_up(start: Start, tmp_path: Path) -> None:
+def test_a_manager_that_does_not_read_holds_nobody_up(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
     with (
         socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as full,
@@ -213,7 +223,7 @@ def test_a_manager_that_does_not_read_holds_nobody_up(start: Start, tmp_path: Pa
                 filler.send(b"x")
         rounds = one.daemon.status().round
         with pytest.raises(TimeoutError):
-            Manager(path).send("READY=1", sender)
+            ServiceManager(path).send("READY=1", sender)
         assert one.daemon.status().round > rounds
 
 
@@ -257,7 +267,9 @@ def test_a_real_process_tells_its_manager_from_start_to_stop(
     file.write_text("")
     with starting(tmp_path) as start:
         port = free_ports(1)[0]
-        node = start(LoudNode, port, "--config", "my.toml", *settings(http__listen=f":{free_ports(1)[0]}"))
+        node = start(
+            HeadlessNode, port, "--config", "my.toml", *settings(http__listen=f":{free_ports(1)[0]}")
+        )
         wait_until(lambda: manager.has("READY=1"), "ready")
         native.create_connection((HOST, port)).close()  # a service that waited for it can call
         wait_until(lambda: manager.has(f"STATUS={JOIN_NOBODY}"), "status")
@@ -278,6 +290,6 @@ def test_a_start_that_fails_is_never_ready(
         port = free_ports(1)[0]
         taken.bind((HOST, port))
         taken.listen()
-        assert start(LoudNode, port).wait_exit() == 1
-        assert start(LoudNode, port, *settings(streams__dialled=99)).wait_exit() == 2
+        assert start(HeadlessNode, port).wait_exit() == 1
+        assert start(HeadlessNode, port, *settings(streams__dialled=99)).wait_exit() == 2
         assert not manager.has("READY=1") and manager.lines == []

@@ -5,11 +5,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gossip.alerts.delivery import MaybeDelivered, send
-from gossip.alerts.formatting import Message
-from gossip.config.receivers import read_recipient
+from gossip.alerts.delivery import MaybeDelivered, send_alert
+from gossip.alerts.formatting import AlertMessage
+from gossip.config.receivers import parse_receiver
 from gossip.net import http_client
-from tests.support.peers import ON_LOOPBACK, Peer
+from tests.support.peers import ON_LOOPBACK, FakePeer
 
 pytestmark = ON_LOOPBACK
 
@@ -41,13 +41,13 @@ class Flood:
 )
 def test_an_endless_response_to_an_alert_is_cut_off(head, filler):
     flood = Flood(head, filler)
-    with Peer(flood) as server, pytest.raises(MaybeDelivered):
-        send(read_recipient(f"http://{server.address}/"), lambda: Message("web-1 is down", {}))
+    with FakePeer(flood) as server, pytest.raises(MaybeDelivered):
+        send_alert(parse_receiver(f"http://{server.address}/"), lambda: AlertMessage("web-1 is down", {}))
     assert flood.sent_bytes < FLOOD_BYTES
 
 
 def test_an_endless_response_of_a_proxy_is_cut_off():
     flood = Flood(b"", CONTINUE)
-    with Peer(flood) as proxy, pytest.raises(HTTPException):
-        http_client._through(urlsplit(f"http://{proxy.address}"), "chat.invalid:443")
+    with FakePeer(flood) as proxy, pytest.raises(HTTPException):
+        http_client._open_tunnel(urlsplit(f"http://{proxy.address}"), "chat.invalid:443")
     assert flood.sent_bytes < FLOOD_BYTES

@@ -15,14 +15,22 @@ from msgspec.structs import replace
 
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import End, Failure, Pulled
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.net import client, source_ip
 from tests.support.daemons import pull_once
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, Peer, read_to_end, reset, sends, sends_for_ever
+from tests.support.peers import (
+    ON_LOOPBACK,
+    WAIT_TIMEOUT_S,
+    FakePeer,
+    read_to_end,
+    reset,
+    sends,
+    sends_forever,
+)
 
 pytestmark = ON_LOOPBACK
 
-LIMITS = PullSettings(pull_timeout_s=PATIENCE_S, quiet_s=0.15, max_bytes=65_536, max_lines=1_000)
+LIMITS = PullSettings(pull_timeout_s=WAIT_TIMEOUT_S, quiet_s=0.15, max_bytes=65_536, max_lines=1_000)
 HASTY = replace(LIMITS, pull_timeout_s=0.5)
 PATIENT = PullSettings(pull_timeout_s=20.0, quiet_s=10.0, max_bytes=2 * 1024 * 1024, max_lines=100_000)
 LINE = b"127.0.0.1:5001,1630281124,1\n"
@@ -33,55 +41,57 @@ TABLE = b"".join(b"10.0.0.%d:7000,1630281124,%d\n" % (i, i % 10) for i in range(
 
 
 def test_a_table_that_the_peer_ends_is_read_whole() -> None:
-    with Peer(sends(TABLE)) as peer:
-        assert pull_once(peer.address, PATIENT, None) == Pulled(TABLE, End.CLOSED)
+    with FakePeer(sends(TABLE)) as peer:
+        assert pull_once(peer.address, PATIENT, None) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
 def test_a_peer_that_keeps_the_connection_open_is_quiet_in_the_end() -> None:
-    with Peer(sends(TABLE, keep_open=True)) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(TABLE, End.QUIET)
+    with FakePeer(sends(TABLE, keep_open=True)) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(TABLE, ReplyEnd.QUIET)
 
 
-@pytest.mark.parametrize(("keep_open", "end"), [(True, End.QUIET), (False, End.CLOSED)])
-def test_a_last_line_without_its_newline_is_kept(keep_open: bool, end: End) -> None:
-    with Peer(sends(TABLE[:-1], keep_open=keep_open)) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(TABLE[:-1], end)
+@pytest.mark.parametrize(("keep_open", "end"), [(True, ReplyEnd.QUIET), (False, ReplyEnd.CLOSED)])
+def test_a_last_line_without_its_newline_is_kept(keep_open: bool, end: ReplyEnd) -> None:
+    with FakePeer(sends(TABLE[:-1], keep_open=keep_open)) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(TABLE[:-1], end)
 
 
 def test_a_call_ends_early_once_it_has_the_line_that_it_wants() -> None:
     word = b"#word 127.0.0.1:5001 1 2 here\n"
-    with Peer(sends(b"#cluster red\n" + word[:9], 0.05, word[9:] + TABLE, keep_open=True)) as peer:
+    with FakePeer(sends(b"#cluster red\n" + word[:9], 0.05, word[9:] + TABLE, keep_open=True)) as peer:
         result = pull_once(peer.address, PATIENT, None, enough=b"#word 127.0.0.1:5001 ")
-    assert result == Pulled(b"#cluster red\n" + word, End.ENOUGH)
+    assert result == RawReply(b"#cluster red\n" + word, ReplyEnd.ENOUGH)
 
 
 def test_a_request_is_said_first_and_its_answer_read_to_the_end() -> None:
     heard: list[bytes] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         heard.append(conn.recv(100, socket.MSG_DONTWAIT))  # it came with the handshake
         conn.sendall(b"#same\n")
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         for _ in range(20):
-            assert pull_once(peer.address, PATIENT, None, b"#pull AA==") == Pulled(b"#same\n", End.CLOSED)
-    assert (heard, peer.faults) == ([b"#pull AA==\n"] * 20, [])
+            assert pull_once(peer.address, PATIENT, None, b"#pull AA==") == RawReply(
+                b"#same\n", ReplyEnd.CLOSED
+            )
+    assert (heard, peer.errors) == ([b"#pull AA==\n"] * 20, [])
 
 
 def test_a_table_one_byte_at_a_time_is_read_whole() -> None:
-    with Peer(sends(*(bytes([byte]) for byte in TABLE))) as peer:
-        assert pull_once(peer.address, PATIENT, None) == Pulled(TABLE, End.CLOSED)
+    with FakePeer(sends(*(bytes([byte]) for byte in TABLE))) as peer:
+        assert pull_once(peer.address, PATIENT, None) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
 def test_a_pause_shorter_than_quiet_s_does_not_end_a_table() -> None:
     limits = PullSettings(pull_timeout_s=20.0, quiet_s=5.0)
-    with Peer(sends(TABLE[:100], 0.2, TABLE[100:])) as peer:
-        assert pull_once(peer.address, limits, None) == Pulled(TABLE, End.CLOSED)
+    with FakePeer(sends(TABLE[:100], 0.2, TABLE[100:])) as peer:
+        assert pull_once(peer.address, limits, None) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
 def test_a_peer_that_closes_at_once_has_an_empty_table() -> None:
-    with Peer(sends()) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(b"", End.CLOSED)
+    with FakePeer(sends()) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(b"", ReplyEnd.CLOSED)
 
 
 @pytest.mark.parametrize(
@@ -96,55 +106,55 @@ def test_a_peer_that_closes_at_once_has_an_empty_table() -> None:
     ],
 )
 def test_what_the_bytes_are_is_not_the_callers_business(table: bytes) -> None:
-    with Peer(sends(table)) as peer:
-        assert pull_once(peer.address, PATIENT, None) == Pulled(table, End.CLOSED)
+    with FakePeer(sends(table)) as peer:
+        assert pull_once(peer.address, PATIENT, None) == RawReply(table, ReplyEnd.CLOSED)
 
 
 def test_a_pull_sends_nothing_and_reads_a_large_table_to_the_end_before_it_closes() -> None:
     heard: list[bytes] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(LINE * (1024 * 1024 // len(LINE)))
         conn.shutdown(socket.SHUT_WR)
         heard.append(read_to_end(conn))
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         result = pull_once(peer.address, PATIENT, None)
-    assert isinstance(result, Pulled)
-    assert (len(result.data), result.end) == (1024 * 1024 // len(LINE) * len(LINE), End.CLOSED)
-    assert (heard, peer.faults) == ([b""], [])
+    assert isinstance(result, RawReply)
+    assert (len(result.data), result.end) == (1024 * 1024 // len(LINE) * len(LINE), ReplyEnd.CLOSED)
+    assert (heard, peer.errors) == ([b""], [])
 
 
 # Limits.
 
 
 def test_endless_lines_end_at_max_lines() -> None:
-    with Peer(sends_for_ever(LINE)) as peer:
+    with FakePeer(sends_forever(LINE)) as peer:
         result = pull_once(peer.address, LIMITS, None)
-    assert isinstance(result, Pulled)
-    assert result.end == End.MAX_LINES
+    assert isinstance(result, RawReply)
+    assert result.end == ReplyEnd.MAX_LINES
     assert len(result.data) <= 65_536 + LIMITS.max_lines * len(LINE)
 
 
 def test_one_endless_line_ends_at_max_bytes() -> None:
-    with Peer(sends_for_ever(b"x" * 4096)) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(b"x" * LIMITS.max_bytes, End.MAX_BYTES)
+    with FakePeer(sends_forever(b"x" * 4096)) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(b"x" * LIMITS.max_bytes, ReplyEnd.MAX_BYTES)
 
 
 @pytest.mark.parametrize("part", [b"x", b"x\n"])
 def test_a_peer_that_drips_for_ever_is_cut_off_at_pull_timeout_s(part: bytes) -> None:
     limits = PullSettings(pull_timeout_s=0.5, quiet_s=0.4)
     began = time.monotonic()
-    with Peer(sends_for_ever(part, every_s=0.01)) as peer:
+    with FakePeer(sends_forever(part, every_s=0.01)) as peer:
         result = pull_once(peer.address, limits, None)
         assert time.monotonic() - began > 0.45
     if part == b"x":
-        assert isinstance(result, Failure)
+        assert isinstance(result, RequestFailure)
         assert result.reason == "timeout"
         assert result.received > 0
     else:
-        assert isinstance(result, Pulled)
-        assert result.end == End.TIMEOUT
+        assert isinstance(result, RawReply)
+        assert result.end == ReplyEnd.TIMEOUT
 
 
 def test_other_greenlets_run_while_a_peer_is_slow() -> None:
@@ -155,30 +165,30 @@ def test_other_greenlets_run_while_a_peer_is_slow() -> None:
             gevent.sleep(0.01)
         has_ticked.set()
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
-        if has_ticked.wait(PATIENCE_S):
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
+        if has_ticked.wait(WAIT_TIMEOUT_S):
             conn.sendall(LINE)
 
     gevent.spawn(tick)
-    with Peer(behave) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(LINE, End.CLOSED)
+    with FakePeer(behave) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(LINE, ReplyEnd.CLOSED)
 
 
 def test_what_came_while_this_process_stood_still_counts() -> None:
     said = threading.Event()
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(LINE)
         said.set()
         peer.hold()
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         began = time.monotonic()
         pulling = gevent.spawn(pull_once, peer.address, HASTY, None)
         gevent.sleep(0)
-        assert said.wait(PATIENCE_S)
+        assert said.wait(WAIT_TIMEOUT_S)
         time.sleep(max(0.0, began + HASTY.pull_timeout_s + 0.1 - time.monotonic()))
-        assert pulling.get() == Pulled(LINE, End.TIMEOUT)
+        assert pulling.get() == RawReply(LINE, ReplyEnd.TIMEOUT)
 
 
 # Failures: before a line was read.
@@ -186,8 +196,8 @@ def test_what_came_while_this_process_stood_still_counts() -> None:
 
 def test_a_peer_that_never_sends_times_out() -> None:
     began = time.monotonic()
-    with Peer(sends(keep_open=True)) as peer:
-        assert pull_once(peer.address, HASTY, None) == Failure("timeout", 0)
+    with FakePeer(sends(keep_open=True)) as peer:
+        assert pull_once(peer.address, HASTY, None) == RequestFailure("timeout", 0)
         assert time.monotonic() - began > 0.45
 
 
@@ -199,56 +209,56 @@ def test_a_peer_that_never_accepts_times_out() -> None:
         for sock in crowd:
             sock.setblocking(False)
             sock.connect_ex(server.getsockname())
-        assert pull_once(Address(*server.getsockname()), HASTY, None) == Failure("timeout", 0)
+        assert pull_once(Address(*server.getsockname()), HASTY, None) == RequestFailure("timeout", 0)
         for sock in crowd:
             sock.close()
 
 
 def test_a_peer_that_sends_half_a_line_and_stalls_is_quiet_and_its_half_line_is_handed_on() -> None:
-    with Peer(sends(LINE[:9], keep_open=True)) as peer:
-        assert pull_once(peer.address, LIMITS, None) == Pulled(LINE[:9], End.QUIET)
+    with FakePeer(sends(LINE[:9], keep_open=True)) as peer:
+        assert pull_once(peer.address, LIMITS, None) == RawReply(LINE[:9], ReplyEnd.QUIET)
 
 
 @pytest.mark.parametrize(
     ("sent", "expected"),
     [
-        (b"", Failure("reset", 0)),
-        (LINE[:9], Failure("reset", 9)),
-        (LINE, Pulled(LINE, End.RESET)),
-        (LINE + LINE[:9], Pulled(LINE + LINE[:9], End.RESET)),
+        (b"", RequestFailure("reset", 0)),
+        (LINE[:9], RequestFailure("reset", 9)),
+        (LINE, RawReply(LINE, ReplyEnd.RESET)),
+        (LINE + LINE[:9], RawReply(LINE + LINE[:9], ReplyEnd.RESET)),
     ],
 )
-def test_a_reset_is_a_failure_only_before_a_line(sent: bytes, expected: Pulled | Failure) -> None:
-    def behave(conn: socket.socket, peer: Peer) -> None:
+def test_a_reset_is_a_failure_only_before_a_line(sent: bytes, expected: RawReply | RequestFailure) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(sent)
-        peer.over.wait(0.1)
+        peer.finished.wait(0.1)
         reset(conn)
 
-    with Peer(behave) as peer:
+    with FakePeer(behave) as peer:
         assert pull_once(peer.address, PATIENT, None) == expected
 
 
 def test_nobody_there_is_refused() -> None:
     with socket.socket() as bound:  # bound and not listening: nobody else can answer there
         bound.bind(("127.0.0.1", 0))
-        assert pull_once(Address(*bound.getsockname()), LIMITS, None) == Failure("refused", 0)
+        assert pull_once(Address(*bound.getsockname()), LIMITS, None) == RequestFailure("refused", 0)
 
 
 # Addresses.
 
 
 def test_an_ipv6_peer_is_pulled() -> None:
-    with Peer(sends(LINE), host="::1") as peer:
-        assert pull_once(peer.address, PATIENT, None) == Pulled(LINE, End.CLOSED)
-        assert pull_once(peer.address, PATIENT, "::1") == Pulled(LINE, End.CLOSED)
-    assert peer.callers == ["::1", "::1"]
+    with FakePeer(sends(LINE), host="::1") as peer:
+        assert pull_once(peer.address, PATIENT, None) == RawReply(LINE, ReplyEnd.CLOSED)
+        assert pull_once(peer.address, PATIENT, "::1") == RawReply(LINE, ReplyEnd.CLOSED)
+    assert peer.client_ips == ["::1", "::1"]
 
 
 def test_the_call_comes_from_the_source_address() -> None:
-    with Peer(sends(LINE)) as peer:
-        assert pull_once(peer.address, PATIENT, "127.0.0.2") == Pulled(LINE, End.CLOSED)
-        assert pull_once(peer.address, PATIENT, None) == Pulled(LINE, End.CLOSED)
-    assert peer.callers == ["127.0.0.2", "127.0.0.1"]
+    with FakePeer(sends(LINE)) as peer:
+        assert pull_once(peer.address, PATIENT, "127.0.0.2") == RawReply(LINE, ReplyEnd.CLOSED)
+        assert pull_once(peer.address, PATIENT, None) == RawReply(LINE, ReplyEnd.CLOSED)
+    assert peer.client_ips == ["127.0.0.2", "127.0.0.1"]
 
 
 # Our own fault.
@@ -256,7 +266,7 @@ def test_the_call_comes_from_the_source_address() -> None:
 
 def test_running_out_of_descriptors_is_our_fault_and_not_the_peers() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with Peer(sends(LINE)) as peer:
+    with FakePeer(sends(LINE)) as peer:
         next_descriptor = os.dup(0)
         os.close(next_descriptor)
         resource.setrlimit(resource.RLIMIT_NOFILE, (next_descriptor, hard))
@@ -264,13 +274,13 @@ def test_running_out_of_descriptors_is_our_fault_and_not_the_peers() -> None:
             result = pull_once(peer.address, LIMITS, None)
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-    assert result == Failure("no_descriptors", 0, ours=True)
+    assert result == RequestFailure("no_descriptors", 0, is_local=True)
 
 
 def test_without_its_ip_a_node_reaches_nobody() -> None:
-    with Peer(sends(LINE)) as peer:
+    with FakePeer(sends(LINE)) as peer:
         lost = "this machine doesn't have the IP 192.0.2.1 any more"
-        assert pull_once(peer.address, LIMITS, "192.0.2.1") == Failure("unreachable", 0, detail=lost)
+        assert pull_once(peer.address, LIMITS, "192.0.2.1") == RequestFailure("unreachable", 0, detail=lost)
 
 
 @pytest.mark.parametrize(
@@ -283,21 +293,21 @@ def test_without_its_ip_a_node_reaches_nobody() -> None:
     ],
 )
 def test_a_node_calls_from_the_ip_that_others_know(listen: str, known_as: str, expected: str) -> None:
-    assert source_ip.calling_ip(listen, Address(known_as, 5001)) == expected
+    assert source_ip.choose_source_ip(listen, Address(known_as, 5001)) == expected
 
 
 @pytest.mark.parametrize(
     ("number", "expected"),
     [
-        (errno.ENFILE, Failure("no_descriptors", ours=True)),
-        (errno.ENOBUFS, Failure("no_memory", ours=True)),
-        (errno.EHOSTUNREACH, Failure("unreachable")),
-        (errno.EACCES, Failure("eacces")),
-        (None, Failure("os_error")),
+        (errno.ENFILE, RequestFailure("no_descriptors", is_local=True)),
+        (errno.ENOBUFS, RequestFailure("no_memory", is_local=True)),
+        (errno.EHOSTUNREACH, RequestFailure("unreachable")),
+        (errno.EACCES, RequestFailure("eacces")),
+        (None, RequestFailure("os_error")),
     ],
 )
 def test_every_error_of_the_system_becomes_a_reason(
-    monkeypatch: pytest.MonkeyPatch, number: int | None, expected: Failure
+    monkeypatch: pytest.MonkeyPatch, number: int | None, expected: RequestFailure
 ) -> None:
     def broken(*_: object) -> socket.socket:
         raise OSError(number, "as told") if number else OSError("as told")

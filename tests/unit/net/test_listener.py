@@ -13,25 +13,25 @@ import pytest
 from gevent import Greenlet
 from msgspec.structs import replace
 
-from gossip.core.adversary.attacks import Step
+from gossip.core.adversary.attacks import ReplyStep
 from gossip.core.settings import ListenerSettings, PullSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import End, Pulled
+from gossip.core.wire.reply import RawReply, ReplyEnd
 from gossip.net import listener as listener_module
-from gossip.net.listener import Answer, Listener
-from gossip.net.server import listening_socket
-from tests.support.daemons import QUICK, pull_once, served
+from gossip.net.listener import Listener, ListenerReply
+from gossip.net.server import open_listening_socket
+from tests.support.daemons import QUICK_LISTENER, pull_once, running_listener
 from tests.support.fork_server import PORTABLE
 from tests.support.peers import (
     ON_LOOPBACK,
-    PATIENCE_S,
-    Crowd,
-    call,
+    WAIT_TIMEOUT_S,
+    ClientCrowd,
+    connect_client,
+    discard_until_closed,
     free_addresses,
     has_ended,
     in_thread,
     is_connected,
-    read_away,
     read_to_end,
     reset,
     until,
@@ -47,10 +47,10 @@ SLOW = ListenerSettings(answer_timeout_s=30)  # who ends within a test was made 
 
 
 def is_answered(address: Address, table: bytes) -> bool:
-    return pull_once(address, PATIENT, None) == Pulled(table, End.CLOSED)
+    return pull_once(address, PATIENT, None) == RawReply(table, ReplyEnd.CLOSED)
 
 
-def waits(*_: object) -> Iterator[Step]:
+def waits(*_: object) -> Iterator[ReplyStep]:
     yield 60.0
 
 
@@ -59,36 +59,36 @@ def waits(*_: object) -> Iterator[Step]:
 
 @pytest.mark.parametrize("table", [TABLE, LARGE, HUGE, b""])
 def test_a_caller_gets_exactly_the_table_and_then_the_end(table: bytes) -> None:
-    with served(lambda *_: table, SLOW) as address, call(address) as sock:
+    with running_listener(lambda *_: table, SLOW) as address, connect_client(address) as sock:
         assert in_thread(read_to_end, sock) == table
 
 
 @pytest.mark.parametrize("first", [b"GET / HTTP/1.1\r\n\r\n", b"x" * 60_000])
 def test_a_caller_that_sent_something_first_is_not_reset(first: bytes) -> None:
     def dialogue(address: Address) -> bytes:
-        with call(address, first) as sock:
+        with connect_client(address, first) as sock:
             sock.sendall(b"and more")
             received = read_to_end(sock)
             sock.shutdown(socket.SHUT_WR)
             return received + read_to_end(sock)
 
-    with served(lambda *_: LARGE, SLOW) as address:
+    with running_listener(lambda *_: LARGE, SLOW) as address:
         assert in_thread(dialogue, address) == LARGE
 
 
 def test_a_caller_that_ends_its_side_first_gets_the_whole_table() -> None:
     def half_close(address: Address) -> bytes:
-        with call(address, b"#from nobody\n") as sock:
+        with connect_client(address, b"#from nobody\n") as sock:
             sock.shutdown(socket.SHUT_WR)
             return read_to_end(sock)
 
-    with served(lambda *_: LARGE, SLOW) as address:
+    with running_listener(lambda *_: LARGE, SLOW) as address:
         assert in_thread(half_close, address) == LARGE
 
 
 @pytest.mark.parametrize("table", [TABLE, LARGE])
 def test_a_caller_that_holds_its_connection_open_is_let_go(table: bytes) -> None:
-    with served(lambda *_: table, SLOW) as address, call(address) as sock:
+    with running_listener(lambda *_: table, SLOW) as address, connect_client(address) as sock:
         assert in_thread(read_to_end, sock) == table
         until(lambda: not is_connected(sock), "the listener's close")
 
@@ -101,9 +101,9 @@ def test_the_answer_is_told_the_callers_ip() -> None:
         callers.append(caller)
         return TABLE
 
-    with served(answer, SLOW) as address:
-        assert pull_once(address, PATIENT, "127.0.0.3") == Pulled(TABLE, End.CLOSED)
-    with served(answer, SLOW, "::") as address:
+    with running_listener(answer, SLOW) as address:
+        assert pull_once(address, PATIENT, "127.0.0.3") == RawReply(TABLE, ReplyEnd.CLOSED)
+    with running_listener(answer, SLOW, "::") as address:
         assert is_answered(Address("::1", address.port), TABLE)
         assert is_answered(Address("127.0.0.1", address.port), TABLE)
     assert callers == ["127.0.0.3", "::1", "127.0.0.1"]
@@ -117,19 +117,19 @@ def test_a_crowd_from_one_ip_that_says_nothing_gets_one_table() -> None:
         asked.append(caller)
         return b"%d\n" % len(asked)
 
-    with served(answer, SLOW) as address, ExitStack() as stack:
-        crowd = [stack.enter_context(call(address)) for _ in range(40)]  # accepted once gevent runs
+    with running_listener(answer, SLOW) as address, ExitStack() as stack:
+        crowd = [stack.enter_context(connect_client(address)) for _ in range(40)]  # accepted once gevent runs
         answers = [in_thread(read_to_end, sock) for sock in crowd]
     assert all(answers)
     assert len(asked) == len(set(answers)) < 10
 
 
 def test_a_crowd_gets_a_lie_each() -> None:
-    def lie(*_: object) -> Iterator[Step]:
+    def lie(*_: object) -> Iterator[ReplyStep]:
         yield TABLE
 
-    with served(lie, SLOW) as address, ExitStack() as stack:
-        crowd = [stack.enter_context(call(address)) for _ in range(10)]
+    with running_listener(lie, SLOW) as address, ExitStack() as stack:
+        crowd = [stack.enter_context(connect_client(address)) for _ in range(10)]
         assert {in_thread(read_to_end, sock) for sock in crowd} == {TABLE}
 
 
@@ -155,14 +155,17 @@ def echo(_: str, line: bytes) -> bytes:
 def test_a_line_that_is_there_at_accept_is_a_request_if_it_begins_with_a_hash(
     said: bytes, line: bytes
 ) -> None:
-    with served(echo, SLOW) as address, call(address, said) as sock:  # accepted once gevent runs
+    with (
+        running_listener(echo, SLOW) as address,
+        connect_client(address, said) as sock,
+    ):  # accepted once gevent runs
         assert in_thread(read_to_end, sock) == b"<%s>\n" % line
 
 
 def test_a_line_of_a_caller_of_ours_is_always_there_in_time() -> None:
-    with served(echo, SLOW) as address:
+    with running_listener(echo, SLOW) as address:
         answers = {pull_once(address, PATIENT, None, b"#ask") for _ in range(200)}
-    assert answers == {Pulled(b"<#ask>\n", End.CLOSED)}
+    assert answers == {RawReply(b"<#ask>\n", ReplyEnd.CLOSED)}
 
 
 def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> None:
@@ -171,16 +174,16 @@ def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> N
     def ask_late(address: Address) -> tuple[bytes, bool]:
         """Return the answer, and whether the line came in time: on a busy machine some don't."""
         began, answer = time.monotonic(), b""
-        with socket.create_connection(address, PATIENCE_S) as sock:
+        with socket.create_connection(address, WAIT_TIMEOUT_S) as sock:
             time.sleep(0.0005)  # the listener has long accepted
             with suppress(ConnectionError):  # it was so late that the connection had ended
                 sock.sendall(b"#ask\n")
-                is_in_time = time.monotonic() < began + listener_module._SPEAK_S
+                is_in_time = time.monotonic() < began + listener_module._REQUEST_WAIT_S
                 answer = read_to_end(sock)
                 return answer, is_in_time
         return answer, False
 
-    sock = listening_socket("127.0.0.1", 0, 50)
+    sock = open_listening_socket("127.0.0.1", 0, 50)
     with Listener(sock, SLOW, echo, *[pytest.fail] * 3) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
@@ -190,7 +193,7 @@ def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> N
         while len(heard) < 25:
             answer, is_in_time = in_thread(ask_late, address)
             heard += [answer] * is_in_time
-        listener.close_callers()
+        listener.close_clients()
     assert set(heard) == {b"<#ask>\n"}
 
 
@@ -206,7 +209,7 @@ def test_a_caller_that_speaks_late_gets_the_whole_table(table: bytes) -> None:
         sock.sendall(b"#ask\n")
         return read_to_end(sock)
 
-    with served(answer, SLOW) as address, call(address, receive_buffer=4096) as sock:
+    with running_listener(answer, SLOW) as address, connect_client(address, receive_buffer=4096) as sock:
         until(lambda: callers, "the accept")
         assert in_thread(speak_late, sock) == table
 
@@ -216,13 +219,13 @@ def test_a_caller_that_asks_for_a_stream_is_handed_over_with_what_it_said_after_
     hello = b"#stream a b"
     few = replace(SLOW, max_callers=1)
     with (
-        served(
+        running_listener(
             lambda _, line: None if line == hello else TABLE, few, on_stream=lambda *a: streams.append(a)
         ) as address,
-        call(address, hello + b"\n#word\n") as sock,
+        connect_client(address, hello + b"\n#word\n") as sock,
     ):
         until(lambda: streams, "the stream")
-        crowd = [call(address, b"and more") for _ in range(20)]  # these have no place but one
+        crowd = [connect_client(address, b"and more") for _ in range(20)]  # these have no place but one
         until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
         ours, *said = streams[0]
         assert said == ["127.0.0.1", hello, None]
@@ -255,8 +258,8 @@ def send_rubbish(sock: socket.socket) -> None:
 @pytest.mark.parametrize("send_buffer", [0, 8192])
 def test_fifty_stuck_callers_delay_nobody(act: Callable[[socket.socket], object], send_buffer: int) -> None:
     # With the small buffer the table can't be sent; without it the listener waits for the caller's end.
-    with served(lambda *_: LARGE, replace(SLOW, send_buffer_bytes=send_buffer)) as address:
-        with Crowd([call(address, receive_buffer=4096) for _ in range(50)], act):
+    with running_listener(lambda *_: LARGE, replace(SLOW, send_buffer_bytes=send_buffer)) as address:
+        with ClientCrowd([connect_client(address, receive_buffer=4096) for _ in range(50)], act):
             assert is_answered(address, LARGE)
             assert is_answered(address, LARGE)
         assert is_answered(address, LARGE)
@@ -264,11 +267,11 @@ def test_fifty_stuck_callers_delay_nobody(act: Callable[[socket.socket], object]
 
 @pytest.mark.parametrize("leave", [socket.socket.close, reset])
 def test_fifty_callers_that_leave_at_once_harm_nobody(leave: Callable[[socket.socket], object]) -> None:
-    with served(lambda *_: LARGE, SLOW) as address:
+    with running_listener(lambda *_: LARGE, SLOW) as address:
         for _ in range(50):
-            leave(call(address))
+            leave(connect_client(address))
         assert is_answered(address, LARGE)
-        later = [call(address, receive_buffer=4096) for _ in range(50)]
+        later = [connect_client(address, receive_buffer=4096) for _ in range(50)]
         assert is_answered(address, LARGE)  # by now the listener is in the midst of their answers
         for sock in later:
             leave(sock)
@@ -279,27 +282,32 @@ def test_fifty_callers_that_leave_at_once_harm_nobody(leave: Callable[[socket.so
 
 
 def test_the_deadline_ends_a_caller_that_never_reads() -> None:
-    with served(lambda *_: HUGE, QUICK) as address, call(address, receive_buffer=4096) as sock:
-        gevent.sleep(QUICK.answer_timeout_s + 0.2)  # the rule is about time
+    with (
+        running_listener(lambda *_: HUGE, QUICK_LISTENER) as address,
+        connect_client(address, receive_buffer=4096) as sock,
+    ):
+        gevent.sleep(QUICK_LISTENER.answer_timeout_s + 0.2)  # the rule is about time
         assert len(in_thread(read_to_end, sock)) < len(HUGE)
 
 
 def test_the_deadline_is_one_for_the_whole_answer_and_not_one_a_line() -> None:
-    def drip(*_: object) -> Iterator[Step]:
+    def drip(*_: object) -> Iterator[ReplyStep]:
         while True:
             yield b"10.0.0.2:7000,1630281124,2\n"
             yield 0.05
 
     began = time.monotonic()
-    with served(drip, QUICK) as address, call(address) as sock:
+    with running_listener(drip, QUICK_LISTENER) as address, connect_client(address) as sock:
         received = in_thread(read_to_end, sock)
-        assert 0.4 < time.monotonic() - began < PATIENCE_S
+        assert 0.4 < time.monotonic() - began < WAIT_TIMEOUT_S
     assert 2 <= received.count(b"\n") <= 11
 
 
 def test_a_burst_beyond_max_callers_makes_those_held_longest_leave() -> None:
-    with served(waits, ListenerSettings(max_callers=5, answer_timeout_s=60)) as address:
-        sockets = [call(address, b"#hello\n") for _ in range(50)]  # the first silent ones are served later
+    with running_listener(waits, ListenerSettings(max_callers=5, answer_timeout_s=60)) as address:
+        sockets = [
+            connect_client(address, b"#hello\n") for _ in range(50)
+        ]  # the first silent ones are served later
         until(lambda: sum(map(has_ended, sockets)) == 45, "the end of 45 callers")
         assert [has_ended(sock) for sock in sockets] == [True] * 45 + [False] * 5
         for sock in sockets:
@@ -307,9 +315,11 @@ def test_a_burst_beyond_max_callers_makes_those_held_longest_leave() -> None:
 
 
 def test_beyond_max_callers_a_new_caller_is_answered_at_the_cost_of_the_one_held_longest() -> None:
-    answers: list[Answer] = [waits(), waits(), TABLE, LARGE]
-    with served(lambda *_: answers.pop(0), ListenerSettings(max_callers=2, answer_timeout_s=60)) as address:
-        held = [call(address, b"#hello\n"), call(address, b"#hello\n")]
+    answers: list[ListenerReply] = [waits(), waits(), TABLE, LARGE]
+    with running_listener(
+        lambda *_: answers.pop(0), ListenerSettings(max_callers=2, answer_timeout_s=60)
+    ) as address:
+        held = [connect_client(address, b"#hello\n"), connect_client(address, b"#hello\n")]
         until(lambda: len(answers) == 2, "two held callers")
         assert is_answered(address, TABLE)  # such a short answer needs no place
         assert not has_ended(held[0])
@@ -324,7 +334,7 @@ def test_beyond_max_callers_a_new_caller_is_answered_at_the_cost_of_the_one_held
 
 
 def test_an_answer_over_time_is_sent_step_by_step() -> None:
-    def answer(*_: object) -> Iterator[Step]:
+    def answer(*_: object) -> Iterator[ReplyStep]:
         yield b"a"
         yield 0.05
         yield b""
@@ -332,44 +342,47 @@ def test_an_answer_over_time_is_sent_step_by_step() -> None:
         yield -1.0
         yield b"b\n"
 
-    with served(answer, SLOW) as address:
+    with running_listener(answer, SLOW) as address:
         assert is_answered(address, b"ab\n")
 
 
-ENDLESS: list[Step] = [b"x", b"x" * 100_000, b"", 0.0, 0.01]
+ENDLESS: list[ReplyStep] = [b"x", b"x" * 100_000, b"", 0.0, 0.01]
 
 
 @pytest.mark.parametrize("step", ENDLESS)
-def test_a_strategy_that_yields_for_ever_ends_with_the_deadline(step: Step) -> None:
-    with served(lambda *_: iter(lambda: step, None), QUICK) as address, call(address) as sock:
-        in_thread(read_away, sock)
+def test_a_strategy_that_yields_for_ever_ends_with_the_deadline(step: ReplyStep) -> None:
+    with (
+        running_listener(lambda *_: iter(lambda: step, None), QUICK_LISTENER) as address,
+        connect_client(address) as sock,
+    ):
+        in_thread(discard_until_closed, sock)
 
 
 @pytest.mark.parametrize("step", ENDLESS)
-def test_a_strategy_that_yields_for_ever_to_a_fast_reader_delays_nobody(step: Step) -> None:
-    answers: list[Answer] = [TABLE, TABLE, iter(lambda: step, None)]
-    with served(lambda *_: answers.pop(), SLOW) as address, call(address) as sock:
-        reading = gevent.spawn(in_thread, read_away, sock)
+def test_a_strategy_that_yields_for_ever_to_a_fast_reader_delays_nobody(step: ReplyStep) -> None:
+    answers: list[ListenerReply] = [TABLE, TABLE, iter(lambda: step, None)]
+    with running_listener(lambda *_: answers.pop(), SLOW) as address, connect_client(address) as sock:
+        reading = gevent.spawn(in_thread, discard_until_closed, sock)
         until(lambda: len(answers) == 2, "the endless answer's start")
         assert is_answered(address, TABLE)
         assert is_answered(address, TABLE)
         assert not reading.ready()
         sock.shutdown(socket.SHUT_RDWR)
-        reading.get(timeout=PATIENCE_S)
+        reading.get(timeout=WAIT_TIMEOUT_S)
 
 
 def test_a_bug_in_the_answer_is_reported_and_the_next_caller_is_served(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def breaks(*_: object) -> Iterator[Step]:
+    def breaks(*_: object) -> Iterator[ReplyStep]:
         yield b"a"
         yield b"b" * (1 // 0)
 
     reported: list[type[BaseException]] = []
     monkeypatch.setattr(gevent.get_hub(), "print_exception", lambda *what: reported.append(what[1]))
-    answers: list[Callable[[], Answer]] = [lambda: TABLE, lambda: breaks(), lambda: {}["bug"]]
+    answers: list[Callable[[], ListenerReply]] = [lambda: TABLE, lambda: breaks(), lambda: {}["bug"]]
     crashes: list[Greenlet] = []
-    with served(lambda *_: answers.pop()(), SLOW, crashes=crashes) as address:
+    with running_listener(lambda *_: answers.pop()(), SLOW, crashes=crashes) as address:
         assert is_answered(address, b"")
         assert is_answered(address, b"a")
         assert is_answered(address, TABLE)
@@ -380,8 +393,8 @@ def test_a_bug_in_the_answer_is_reported_and_the_next_caller_is_served(
 
 def test_close_callers_ends_one_in_the_midst_of_a_large_answer() -> None:
     callers: list[str] = []
-    with served(lambda caller, _: callers.append(caller) or HUGE, SLOW) as address:
-        sock = call(address, receive_buffer=4096)
+    with running_listener(lambda caller, _: callers.append(caller) or HUGE, SLOW) as address:
+        sock = connect_client(address, receive_buffer=4096)
         until(lambda: callers, "the caller's greenlet")
     assert len(in_thread(read_to_end, sock)) < len(HUGE)
     sock.close()
@@ -394,13 +407,13 @@ def test_close_callers_ends_one_in_the_midst_of_a_large_answer() -> None:
 def test_a_restart_finds_its_port_at_once(host: str) -> None:
     address = free_addresses(1, host)[0]
     for _ in range(3):
-        sock = listening_socket(address.host, address.port, 16)
+        sock = open_listening_socket(address.host, address.port, 16)
         with Listener(sock, SLOW, lambda *_: TABLE, *[pytest.fail] * 3) as listener:
             listener.start()
             assert is_answered(address, TABLE)
-            listener.close_callers()
+            listener.close_clients()
 
 
 def test_a_port_in_use_is_an_error() -> None:
-    with served(lambda *_: TABLE) as address, pytest.raises(OSError, match="in use"):
-        listening_socket(address.host, address.port, 16)
+    with running_listener(lambda *_: TABLE) as address, pytest.raises(OSError, match="in use"):
+        open_listening_socket(address.host, address.port, 16)

@@ -13,10 +13,10 @@ import pytest
 from gossip.core.settings import ListenerSettings
 from gossip.core.wire.address import Address
 from gossip.net.listener import Listener
-from gossip.net.server import listening_socket
-from tests.support.daemons import served
-from tests.support.peers import ON_LOOPBACK, call, has_ended, in_thread, read_to_end, until
-from tests.support.processes import LoudNode, answers, free_ports, starting, wait_until
+from gossip.net.server import open_listening_socket
+from tests.support.daemons import running_listener
+from tests.support.peers import ON_LOOPBACK, connect_client, has_ended, in_thread, read_to_end, until
+from tests.support.processes import HeadlessNode, answers, free_ports, starting, wait_until
 from tests.unit.net.test_listener import HUGE, LARGE, SLOW, TABLE, is_answered
 
 pytestmark = ON_LOOPBACK
@@ -41,23 +41,23 @@ class Exhausted:
 
 def test_running_out_of_descriptors_is_told_once_and_the_caller_is_answered_later() -> None:
     told: list[OSError] = []
-    sock = listening_socket("127.0.0.1", 0, 16)
+    sock = open_listening_socket("127.0.0.1", 0, 16)
     with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, told.append) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
-        with call(address):
-            until(lambda: listener.counts[0] == 1, "the caller held longest")
+        with connect_client(address):
+            until(lambda: listener.client_counts[0] == 1, "the caller held longest")
             scarce = listener.socket = Exhausted(listener.socket, times=3)
             assert is_answered(address, LARGE)
             assert scarce.times == 0
         assert [error.errno for error in told] == [errno.EMFILE]
-        listener.close_callers()
+        listener.close_clients()
 
 
 def test_in_a_crowd_a_long_table_is_still_answered_whole() -> None:
     settings = ListenerSettings(answer_timeout_s=30, send_buffer_bytes=8192)
-    with served(lambda *_: LARGE, settings) as address:
-        crowd = [call(address, receive_buffer=4096) for _ in range(400)]
+    with running_listener(lambda *_: LARGE, settings) as address:
+        crowd = [connect_client(address, receive_buffer=4096) for _ in range(400)]
         assert is_answered(address, LARGE)
         late = crowd[-1]
         assert in_thread(read_to_end, late) == LARGE
@@ -69,24 +69,26 @@ def test_in_a_crowd_a_long_table_is_still_answered_whole() -> None:
 def test_callers_that_have_their_answer_make_room_before_one_that_still_reads() -> None:
     answers = [LARGE] * 40 + [HUGE]
     few = ListenerSettings(max_callers=10, answer_timeout_s=30)
-    with served(lambda *_: answers.pop(), few) as address, ExitStack() as stack:
-        reading = stack.enter_context(call(address, b"#hello\n", receive_buffer=4096))  # served first
-        through = [stack.enter_context(call(address)) for _ in range(40)]
+    with running_listener(lambda *_: answers.pop(), few) as address, ExitStack() as stack:
+        reading = stack.enter_context(
+            connect_client(address, b"#hello\n", receive_buffer=4096)
+        )  # served first
+        through = [stack.enter_context(connect_client(address)) for _ in range(40)]
         until(lambda: not answers, "all callers")
         assert [in_thread(read_to_end, sock) for sock in (reading, *through)] == [HUGE] + [LARGE] * 40
 
 
 def test_a_caller_that_makes_room_is_not_reset() -> None:
-    with served(lambda *_: TABLE, ListenerSettings(max_callers=2)) as address, ExitStack() as stack:
-        callers = [stack.enter_context(call(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
+    with running_listener(lambda *_: TABLE, ListenerSettings(max_callers=2)) as address, ExitStack() as stack:
+        callers = [stack.enter_context(connect_client(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
         assert is_answered(address, TABLE)
         assert [in_thread(read_to_end, sock) for sock in callers[:38]] == [TABLE] * 38
 
 
 def test_who_is_through_takes_no_place_but_its_own() -> None:
     few = ListenerSettings(max_callers=2, answer_timeout_s=30)
-    with served(lambda *_: HUGE, few) as address, ExitStack() as stack:
-        one, other = (stack.enter_context(call(address, receive_buffer=4096)) for _ in range(2))
+    with running_listener(lambda *_: HUGE, few) as address, ExitStack() as stack:
+        one, other = (stack.enter_context(connect_client(address, receive_buffer=4096)) for _ in range(2))
         assert in_thread(read_to_end, other) == HUGE
         assert in_thread(read_to_end, one) == HUGE
 
@@ -95,9 +97,9 @@ def test_a_node_with_few_descriptors_lets_those_held_longest_go(tmp_path: Path) 
     (port,) = free_ports(1)
     few = ("sh", "-c", 'ulimit -n 200; exec "$@"', "sh")
     with starting(tmp_path) as start, ExitStack() as stack:
-        node = start(LoudNode, port, prefix=few)
+        node = start(HeadlessNode, port, prefix=few)
         wait_until(lambda: answers(port), node.log)
-        held = [stack.enter_context(closing(call(Address("127.0.0.1", port)))) for _ in range(300)]
+        held = [stack.enter_context(closing(connect_client(Address("127.0.0.1", port)))) for _ in range(300)]
         wait_until(lambda: answers(port), node.log)
         wait_until(lambda: sum(map(has_ended, held)) >= 200, "the end of the first callers")
         assert node.stop() == 0

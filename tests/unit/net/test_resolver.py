@@ -13,7 +13,7 @@ from gevent.threadpool import ThreadPool
 
 from gossip.core.wire.address import Address
 from gossip.net import resolver
-from gossip.util.exhaustion import NoThread, in_thread, lacking
+from gossip.util.exhaustion import ThreadUnavailableError, exhausted_resource, run_in_thread
 from tests.support.peers import until
 
 ONE, OTHER = Address("10.0.0.7", 1), Address("10.0.0.8", 1)
@@ -29,10 +29,10 @@ def test_a_name_that_is_not_answered_holds_up_no_other(monkeypatch: pytest.Monke
         return [ONE]
 
     monkeypatch.setattr(resolver, "resolve", resolve)
-    places = resolver.Places()
-    assert places.of(["hangs:1", "there:1"]) == {"there:1": [ONE]}
+    places = resolver.ResolverCache()
+    assert places.resolve(["hangs:1", "there:1"]) == {"there:1": [ONE]}
     answers.set()
-    until(lambda: places.of(["hangs:1", "there:1"]) == {"hangs:1": [OTHER], "there:1": [ONE]})
+    until(lambda: places.resolve(["hangs:1", "there:1"]) == {"hangs:1": [OTHER], "there:1": [ONE]})
 
 
 def test_the_last_answer_counts_until_there_is_another(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,16 +44,16 @@ def test_the_last_answer_counts_until_there_is_another(monkeypatch: pytest.Monke
         return said
 
     monkeypatch.setattr(resolver, "resolve", resolve)
-    places = resolver.Places()
-    assert places.of(["a:1"]) == {"a:1": [ONE]}
+    places = resolver.ResolverCache()
+    assert places.resolve(["a:1"]) == {"a:1": [ONE]}
     said = socket.EAI_AGAIN
-    assert places.of(["a:1", "b:1"]) == {"a:1": [ONE], "b:1": "for fun"}
+    assert places.resolve(["a:1", "b:1"]) == {"a:1": [ONE], "b:1": "for fun"}
     said = socket.EAI_NONAME
-    assert places.of(["a:1"]) == {"a:1": "for fun"}
+    assert places.resolve(["a:1"]) == {"a:1": "for fun"}
 
 
 def test_ips_need_no_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resolver, "in_thread", lambda *_: pytest.fail("a look-up"))
+    monkeypatch.setattr(resolver, "run_in_thread", lambda *_: pytest.fail("a look-up"))
     assert resolver.resolve_all(["10.0.0.7:1", "[fd00::7]:1"]) == {
         "10.0.0.7:1": [ONE],
         "[fd00::7]:1": [Address("fd00::7", 1)],
@@ -67,9 +67,9 @@ def test_a_thread_that_cannot_start_is_a_shortage(monkeypatch: pytest.MonkeyPatc
     pool = ThreadPool(1)
     with monkeypatch.context() as patched:
         patched.setattr(ThreadPool, "_add_thread", refuse)
-        with pytest.raises(NoThread) as caught:
-            in_thread(pool, time.time)
-    assert lacking(caught.value) == "threads" and caught.value.errno == errno.EAGAIN
+        with pytest.raises(ThreadUnavailableError) as caught:
+            run_in_thread(pool, time.time)
+    assert exhausted_resource(caught.value) == "threads" and caught.value.errno == errno.EAGAIN
     with gevent.Timeout(60):
-        assert in_thread(pool, abs, -7) == 7
+        assert run_in_thread(pool, abs, -7) == 7
     pool.kill()

@@ -18,21 +18,21 @@ from msgspec.structs import replace
 from gossip.core.settings import ListenerSettings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.net.client import connect
-from gossip.net.stream import Channel, Connection, open_stream
-from gossip.net.tls.policy import Tls
-from tests.support.daemons import served
+from gossip.net.stream import Connection, PeerStream, open_stream
+from gossip.net.tls.policy import TlsPolicy
+from tests.support.daemons import running_listener
 from tests.support.peers import (
     ON_LOOPBACK,
-    PATIENCE_S,
-    Peer,
-    call,
+    WAIT_TIMEOUT_S,
+    FakePeer,
+    connect_client,
     in_thread,
     reset,
     sends,
-    sends_for_ever,
+    sends_forever,
     until,
 )
-from tests.support.tls import Party, written
+from tests.support.tls import TlsParty, write_tls_files
 
 pytestmark = ON_LOOPBACK
 
@@ -47,8 +47,8 @@ SLOW = ListenerSettings(answer_timeout_s=30)
 class End:
     """One end of a stream, and what it heard."""
 
-    def __init__(self, connection: Connection | Channel, settings: StreamSettings = USUAL) -> None:
-        self.channel = connection if isinstance(connection, Channel) else Channel(connection, settings)
+    def __init__(self, connection: Connection | PeerStream, settings: StreamSettings = USUAL) -> None:
+        self.channel = connection if isinstance(connection, PeerStream) else PeerStream(connection, settings)
         self.heard: list[bytes] = []
         self.chunks: list[int] = []
         self.running: Greenlet = gevent.spawn(self.channel.run, self._hear)
@@ -60,7 +60,7 @@ class End:
 
 @contextmanager
 def streamed(
-    settings: StreamSettings = USUAL, host: str = "127.0.0.1", tls: Tls | None = None
+    settings: StreamSettings = USUAL, host: str = "127.0.0.1", tls: TlsPolicy | None = None
 ) -> Iterator[tuple[End, End, list[object]]]:
     """Dial a stream; yield the caller's end, the listener's, and what the listener was told of the caller."""
     ends: list[End] = []
@@ -71,22 +71,22 @@ def streamed(
         ends.append(End(connection, settings))
         ends[0].channel.send(WORD + b"\n")
 
-    with served(lambda *_: None, SLOW, host, on_stream=on_stream, tls=tls) as address:
-        ours = End(open_stream(address, HELLO, settings, PATIENCE_S, None, tls))
+    with running_listener(lambda *_: None, SLOW, host, on_stream=on_stream, tls=tls) as address:
+        ours = End(open_stream(address, HELLO, settings, WAIT_TIMEOUT_S, None, tls))
         (theirs,) = ends
         yield ours, theirs, told
         for end in (ours, theirs):
             end.channel.close()
-        gevent.joinall([ours.running, theirs.running], timeout=PATIENCE_S, raise_error=True)
+        gevent.joinall([ours.running, theirs.running], timeout=WAIT_TIMEOUT_S, raise_error=True)
 
 
 @contextmanager
-def dialled(peer: Peer, settings: StreamSettings = USUAL) -> Iterator[End]:
+def dialled(peer: FakePeer, settings: StreamSettings = USUAL) -> Iterator[End]:
     """Dial a stream to a peer that answers as it likes."""
-    end = End(open_stream(peer.address, HELLO, settings, PATIENCE_S, None))
+    end = End(open_stream(peer.address, HELLO, settings, WAIT_TIMEOUT_S, None))
     yield end
     end.channel.close()
-    end.running.join(PATIENCE_S)
+    end.running.join(WAIT_TIMEOUT_S)
 
 
 # Both ways.
@@ -96,7 +96,7 @@ def dialled(peer: Peer, settings: StreamSettings = USUAL) -> Iterator[End]:
 def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_end(
     way: str, tmp_path: Path
 ) -> None:
-    tls = Party(written(tmp_path / "n1")).tls if way == "tls" else None
+    tls = TlsParty(write_tls_files(tmp_path / "n1")).tls if way == "tls" else None
     host = "127.0.0.1" if way == "tls" else way
     news = [b"#word %d" % n + b"x" * 300 for n in range(1000)]
     with streamed(host=host, tls=tls) as (ours, theirs, told):
@@ -116,26 +116,26 @@ def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_e
 
 def test_a_line_that_comes_in_pieces_is_passed_on_whole_and_what_came_with_the_answer_first() -> None:
     pieces = sends(b"#cluster red\n#wo", 0.05, b"rd 1\n#sus", 0.05, b"pect 2", 0.05, b"\n")
-    with Peer(pieces) as peer, dialled(peer) as end:
-        end.running.join(PATIENCE_S)
+    with FakePeer(pieces) as peer, dialled(peer) as end:
+        end.running.join(WAIT_TIMEOUT_S)
         assert end.heard == [b"#cluster red", b"#word 1", b"#suspect 2"]
 
 
 def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces(tmp_path):
-    tls, ends = Party(written(tmp_path / "n1")).tls, []
-    with served(
+    tls, ends = TlsParty(write_tls_files(tmp_path / "n1")).tls, []
+    with running_listener(
         lambda *_: None, SLOW, on_stream=lambda accepted, *_: ends.append(End(accepted)), tls=tls
     ) as address:
-        sender = connect(address, HELLO, time.monotonic() + PATIENCE_S, None, tls)
+        sender = connect(address, HELLO, time.monotonic() + WAIT_TIMEOUT_S, None, tls)
         until(lambda: ends, "the stream")
     (end,) = ends
     sender.sendall(b"#the first line is complete\n#beginning")
     until(lambda: end.heard, "the first line")
-    record = sender.seal(b" and end\n")
+    record = sender.encrypt(b" and end\n")
     sender.sock.sendall(record[:10])
     until(lambda: not select.select([end.channel._sock], [], [], 0)[0], "the read of the first piece")
-    sender.sock.sendall(record[10:] + sender.seal_end())
-    end.running.join(PATIENCE_S)
+    sender.sock.sendall(record[10:] + sender.close_notify())
+    end.running.join(WAIT_TIMEOUT_S)
     sender.close()
     assert end.heard == [b"#the first line is complete", b"#beginning and end"]
 
@@ -156,14 +156,17 @@ def test_the_callback_may_close_its_stream() -> None:
 def test_a_table_in_answer_to_a_hello_is_no_stream_and_is_read_to_its_end(table: bytes) -> None:
     """A node of Pygossip's stops for good if a caller leaves before that."""
     too_late = pytest.raises(OSError, match="the hello came too late")
-    with Peer(sends(table[:20], 0.05, table[20:], 0.05, b"\n")) as peer, too_late:
-        open_stream(peer.address, HELLO, USUAL, PATIENCE_S, None)
-    assert peer.faults == []
+    with FakePeer(sends(table[:20], 0.05, table[20:], 0.05, b"\n")) as peer, too_late:
+        open_stream(peer.address, HELLO, USUAL, WAIT_TIMEOUT_S, None)
+    assert peer.errors == []
 
 
 def test_a_hello_that_comes_late_gets_the_table() -> None:
     callers: list[bytes] = []
-    with served(lambda _, line: callers.append(line) or TABLE, SLOW) as address, call(address) as sock:
+    with (
+        running_listener(lambda _, line: callers.append(line) or TABLE, SLOW) as address,
+        connect_client(address) as sock,
+    ):
         until(lambda: callers, "the accept")
         sock.sendall(HELLO + b"\n")
         assert in_thread(sock.recv, 1000) == TABLE
@@ -173,14 +176,14 @@ def test_a_hello_that_comes_late_gets_the_table() -> None:
 @pytest.mark.parametrize(
     ("answer", "within_s", "error"),
     [
-        (sends(), PATIENCE_S, ConnectionResetError),
-        (sends(b"#word"), PATIENCE_S, ConnectionResetError),
+        (sends(), WAIT_TIMEOUT_S, ConnectionResetError),
+        (sends(b"#word"), WAIT_TIMEOUT_S, ConnectionResetError),
         (sends(keep_open=True), 0.3, TimeoutError),
-        (sends_for_ever(b"#" * 100), PATIENCE_S, OSError),
+        (sends_forever(b"#" * 100), WAIT_TIMEOUT_S, OSError),
     ],
 )
 def test_a_peer_that_says_no_line_is_no_stream(answer: object, within_s: float, error: type[OSError]) -> None:
-    with Peer(answer) as peer, pytest.raises(error):  # type: ignore[arg-type]
+    with FakePeer(answer) as peer, pytest.raises(error):  # type: ignore[arg-type]
         open_stream(peer.address, HELLO, USUAL, within_s, None)
 
 
@@ -188,7 +191,7 @@ def test_nobody_there_is_an_error() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         with pytest.raises(ConnectionRefusedError):
-            open_stream(Address(*bound.getsockname()), HELLO, USUAL, PATIENCE_S, None)
+            open_stream(Address(*bound.getsockname()), HELLO, USUAL, WAIT_TIMEOUT_S, None)
 
 
 # Signs of life.
@@ -202,15 +205,18 @@ def test_an_idle_stream_stays_open_and_its_signs_of_life_are_not_passed_on() -> 
 
 
 def test_a_silent_peer_ends_the_stream_in_time() -> None:
-    with Peer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, QUICK) as end:
+    with FakePeer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, QUICK) as end:
         began = time.monotonic()
-        end.running.join(PATIENCE_S)
-        assert QUICK.silent_s <= time.monotonic() - began < PATIENCE_S
+        end.running.join(WAIT_TIMEOUT_S)
+        assert QUICK.silent_s <= time.monotonic() - began < WAIT_TIMEOUT_S
 
 
 def test_the_time_in_which_this_process_stood_still_is_no_silence_of_its_peers() -> None:
     pause_s = 3 * QUICK.silent_s
-    with Peer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer, dialled(peer, QUICK) as end:
+    with (
+        FakePeer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer,
+        dialled(peer, QUICK) as end,
+    ):
         until(lambda: end.heard, "the first word")
         time.sleep(pause_s)  # gevent stands still, too, as if the machine had slept
         until(lambda: len(end.heard) == 2, "the second")
@@ -219,17 +225,17 @@ def test_the_time_in_which_this_process_stood_still_is_no_silence_of_its_peers()
 def test_a_node_says_something_every_second_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     heard: list[float] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         assert conn.recv(1000) == HELLO + b"\n"
         conn.sendall(b"#word\n")
         while conn.recv(1000) == b"\n":
             heard.append(time.monotonic())
 
     began = time.monotonic()
-    with Peer(behave) as peer, dialled(peer) as end:
+    with FakePeer(behave) as peer, dialled(peer) as end:
         until(lambda: len(heard) == 3, "three signs of life")
         assert end.channel.send(b"#end\n")
-    assert 1.9 < heard[2] - began < 3 * PATIENCE_S  # a busy machine may hear them late, but never early
+    assert 1.9 < heard[2] - began < 3 * WAIT_TIMEOUT_S  # a busy machine may hear them late, but never early
 
 
 # Peers that misbehave.
@@ -237,13 +243,13 @@ def test_a_node_says_something_every_second_and_no_more(monkeypatch: pytest.Monk
 
 def test_a_peer_that_does_not_read_is_told_of_and_nobody_waits() -> None:
     small = replace(USUAL, queue_max_bytes=65_536)
-    with Peer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, small) as end:
+    with FakePeer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, small) as end:
         fitted = 0
         while end.channel.send(b"x" * 999 + b"\n"):
             fitted += 1
             assert fitted < 100_000
         end.channel.close()
-        end.running.join(PATIENCE_S)
+        end.running.join(WAIT_TIMEOUT_S)
         assert end.running.ready()
 
 
@@ -251,13 +257,13 @@ def test_a_slow_reader_gets_everything_in_order() -> None:
     lines = [b"#%0999d\n" % n for n in range(3000)]
     received: list[bytes] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(b"#word\n")
         while data := conn.recv(50_000):
             received.append(data)
-            peer.over.wait(0.001)
+            peer.finished.wait(0.001)
 
-    with Peer(behave) as peer, dialled(peer, replace(USUAL, queue_max_bytes=4 * 1024 * 1024)) as end:
+    with FakePeer(behave) as peer, dialled(peer, replace(USUAL, queue_max_bytes=4 * 1024 * 1024)) as end:
         assert all(end.channel.send(line) for line in lines)
         until(lambda: sum(map(len, received)) >= len(HELLO) + 1 + sum(map(len, lines)), "all lines")
     assert b"".join(received).replace(b"\n\n", b"\n") == HELLO + b"\n" + b"".join(lines)
@@ -272,7 +278,7 @@ def test_a_flood_is_passed_on_in_chunks_and_others_run_between_them() -> None:
             gevent.sleep(0)
 
     other = gevent.spawn(others)
-    with Peer(sends(b"#word\n", b"#news\n" * 500_000, keep_open=True)) as peer, dialled(peer) as end:
+    with FakePeer(sends(b"#word\n", b"#news\n" * 500_000, keep_open=True)) as peer, dialled(peer) as end:
         until(lambda: len(end.heard) == 500_001, "the flood")
         assert max(end.chunks) * len(b"#news\n") <= 65_536
         assert len(turns) >= len(end.chunks) / 2
@@ -281,7 +287,7 @@ def test_a_flood_is_passed_on_in_chunks_and_others_run_between_them() -> None:
 
 def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
     line = b"#" + b"x" * 1000
-    with Peer(sends(WORD + b"\n", (line + b"\n") * 300, keep_open=True)) as peer:
+    with FakePeer(sends(WORD + b"\n", (line + b"\n") * 300, keep_open=True)) as peer:
         began = time.monotonic()
         with dialled(peer, replace(USUAL, read_bytes_a_second=100_000)) as end:
             until(lambda: end.heard.count(line) == 300, "all of it")
@@ -290,9 +296,9 @@ def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
 
 def test_little_is_read_of_a_caller_until_it_is_proven_who_it_is() -> None:
     proven: list[bool] = []
-    with Peer(sends(WORD + b"\n", b"#news\n" * 50_000, keep_open=True)) as peer:
-        channel = Channel(
-            gevent.socket.create_connection(peer.address), QUICK, is_proven=lambda: bool(proven)
+    with FakePeer(sends(WORD + b"\n", b"#news\n" * 50_000, keep_open=True)) as peer:
+        channel = PeerStream(
+            gevent.socket.create_connection(peer.address), QUICK, is_verified=lambda: bool(proven)
         )
         end = End(channel)
         until(lambda: len(end.chunks) >= 3, "a few chunks")
@@ -300,14 +306,14 @@ def test_little_is_read_of_a_caller_until_it_is_proven_who_it_is() -> None:
         proven.append(True)
         until(lambda: len(end.heard) > 10_000, "much more")
         channel.close()
-        end.running.join(PATIENCE_S)
+        end.running.join(WAIT_TIMEOUT_S)
 
 
 def test_lines_that_come_all_the_time_are_taken_together_and_later_ones_one_by_one_again() -> None:
     quick = replace(QUICK, read_bytes_a_second=USUAL.read_bytes_a_second)
     often = (b"#news\n" * 20, 0.002) * 1000
     with (
-        Peer(sends(b"#word\n", *often, 0.5, b"#last\n", keep_open=True)) as peer,
+        FakePeer(sends(b"#word\n", *often, 0.5, b"#last\n", keep_open=True)) as peer,
         dialled(peer, quick) as end,
     ):
         until(lambda: len(end.heard) > 5000, "a quarter of them")  # half a second, so it has noticed
@@ -320,34 +326,34 @@ def test_lines_that_come_all_the_time_are_taken_together_and_later_ones_one_by_o
 @pytest.mark.parametrize("flood", [b"x" * 1025 + b"\n#more\n", b"x" * 5000])
 def test_a_line_that_is_too_long_ends_the_stream(flood: bytes) -> None:
     said = sends(b"#word\n" + b"y" * 1024 + b"\n", 0.05, flood, keep_open=True)
-    with Peer(said) as peer, dialled(peer) as end:
-        end.running.join(PATIENCE_S)
+    with FakePeer(said) as peer, dialled(peer) as end:
+        end.running.join(WAIT_TIMEOUT_S)
         assert end.heard == [b"#word", b"y" * 1024]
 
 
 def test_a_reset_ends_the_stream() -> None:
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(b"#word\n")
-        peer.over.wait(0.1)
+        peer.finished.wait(0.1)
         reset(conn)
 
-    with Peer(behave) as peer, dialled(peer) as end:
-        end.running.join(PATIENCE_S)
+    with FakePeer(behave) as peer, dialled(peer) as end:
+        end.running.join(WAIT_TIMEOUT_S)
         assert end.running.successful()
         assert end.channel.send(b"#anybody?\n")
 
 
 def test_a_peer_that_goes_on_after_the_end_does_not_keep_the_stream() -> None:
-    with Peer(sends_for_ever(b"#word\n" * 100)) as peer, dialled(peer) as end:
+    with FakePeer(sends_forever(b"#word\n" * 100)) as peer, dialled(peer) as end:
         until(lambda: end.heard, "the first word")
         end.channel.close()
         heard = len(end.heard)
-        end.running.join(PATIENCE_S)
+        end.running.join(WAIT_TIMEOUT_S)
         assert len(end.heard) == heard
 
 
 def test_a_stream_that_is_closed_before_it_runs_ends_soon() -> None:
-    with Peer(sends(b"#word\n", keep_open=True)) as peer:
-        channel = open_stream(peer.address, HELLO, QUICK, PATIENCE_S, None)
+    with FakePeer(sends(b"#word\n", keep_open=True)) as peer:
+        channel = open_stream(peer.address, HELLO, QUICK, WAIT_TIMEOUT_S, None)
         channel.close()
         channel.run(pytest.fail)

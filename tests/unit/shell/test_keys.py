@@ -9,9 +9,9 @@ from prompt_toolkit import PromptSession
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
-from gossip.shell.history import Search
-from gossip.shell.keys import bindings, is_vi
-from tests.support.library import run_apart
+from gossip.shell.history import HistorySearch
+from gossip.shell.keys import prompt_key_bindings, uses_vi_keys
+from tests.support.library import run_async_in_thread
 
 
 @pytest.mark.parametrize(
@@ -26,9 +26,9 @@ from tests.support.library import run_apart
 def test_the_file_decides_unless_the_setting_does(tmp_path: Path, text: str, wanted: bool) -> None:
     (tmp_path / "inputrc").write_text(text)
     environment = {"INPUTRC": str(tmp_path / "inputrc")}
-    assert is_vi("inputrc", environment) is wanted
-    assert is_vi("vi", environment)
-    assert not is_vi("emacs", environment)
+    assert uses_vi_keys("inputrc", environment) is wanted
+    assert uses_vi_keys("vi", environment)
+    assert not uses_vi_keys("emacs", environment)
 
 
 @pytest.mark.parametrize("keys", ["0cwmembers", "0cWmembers", "0cemembers", "02cwmembers role"])
@@ -38,10 +38,10 @@ def test_changing_a_word_in_vi_mode_leaves_the_space_after_it(keys: str) -> None
             session: PromptSession[str] = PromptSession(
                 input=terminal,
                 output=DummyOutput(),
-                key_bindings=bindings(Search(), lambda: None),
+                key_bindings=prompt_key_bindings(HistorySearch(), lambda: None),
                 vi_mode=True,
             )
             terminal.send_text(f"membres role=web\x1b{keys}\r")
             assert await session.prompt_async() == "members role=web"
 
-    run_apart(typed())
+    run_async_in_thread(typed())

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.commands import as_json, as_text
-from gossip.shell.output import folded, narrowed, shortened
+from gossip.shell.output import narrow_table, shorten_toolbar, wrap_line
 
 
 @pytest.mark.parametrize(
@@ -29,19 +29,19 @@ from gossip.shell.output import folded, narrowed, shortened
         ("aaaaaaaaaaaaaaaa b", 8, ["aaaaaaaaaaaaaaaa", "  b"]),
         ("aaaaaaaaaaaaaaaa", 8, ["aaaaaaaaaaaaaaaa"]),
         ("or: gossipd.py call trace", 8, ["or: gossipd.py call trace"]),
-        (as_json.line({"reason": "it is said to be so"}), 8, ['{"reason":"it is said to be so"}']),
-        (as_json.line([{"reason": "it is said to be so"}]), 8, ['[{"reason":"it is said to be so"}]']),
+        (as_json.encode_line({"reason": "it is said to be so"}), 8, ['{"reason":"it is said to be so"}']),
+        (as_json.encode_line([{"reason": "it is said to be so"}]), 8, ['[{"reason":"it is said to be so"}]']),
         ("[::1]:5001 is no member", 14, ["[::1]:5001 is", "  no member"]),
     ],
 )
 def test_a_line_is_broken_between_words(line: str, columns: int, expected: list[str]) -> None:
-    assert folded(line, columns).split("\n") == expected
+    assert wrap_line(line, columns).split("\n") == expected
 
 
 @given(st.lists(st.text("ab:", max_size=30), max_size=12), st.integers(1, 60))
 def test_no_word_is_lost_or_torn_and_lines_fit_where_words_do(words: list[str], columns: int) -> None:
     line = "  ".join(words[:3]) + " " + " ".join(words[3:])
-    shown = folded(line, columns).split("\n")
+    shown = wrap_line(line, columns).split("\n")
     assert "\n".join(shown).split() == line.split()
     if all(len(word) <= 24 for word in words) and columns >= 48:  # 24 are left below the last column
         assert all(len(row.rstrip()) <= columns for row in shown)
@@ -51,7 +51,7 @@ def test_no_word_is_lost_or_torn_and_lines_fit_where_words_do(words: list[str], 
     ("columns", "expected"), [(9, "a | b | c"), (8, "a | b"), (5, "a | b"), (4, "a"), (0, "a")]
 )
 def test_the_last_parts_go_first(columns: int, expected: str) -> None:
-    assert shortened("a | b | c", columns) == expected
+    assert shorten_toolbar("a | b | c", columns) == expected
 
 
 def test_a_narrow_table_shows_who_is_dead_and_leaves_out_where_it_is() -> None:
@@ -60,12 +60,16 @@ def test_a_narrow_table_shows_who_is_dead_and_leaves_out_where_it_is() -> None:
         ("東京-1", "10.0.0.1:5001", "0", "ok", "role=web"),
     ]
     lines = [
-        *as_text.table(rows[0], rows[1:], [""]),
+        *as_text.format_table(rows[0], rows[1:], [""]),
         "2 members are called web: 10.0.0.1:5001, 10.0.0.2:5001",
     ]
-    assert narrowed(lines, 55) == lines
-    assert narrowed(lines, 45) == ["name    state  health  tags", "東京-1  0      ok      role=web", lines[2]]
-    assert narrowed(lines, 30) == ["name    health  tags", "東京-1  ok      role=web", lines[2]]
-    assert list(map(as_text.kind_of, narrowed(lines, 30))) == list(map(as_text.kind_of, lines))
+    assert narrow_table(lines, 55) == lines
+    assert narrow_table(lines, 45) == [
+        "name    state  health  tags",
+        "東京-1  0      ok      role=web",
+        lines[2],
+    ]
+    assert narrow_table(lines, 30) == ["name    health  tags", "東京-1  ok      role=web", lines[2]]
+    assert list(map(as_text.line_kind, narrow_table(lines, 30))) == list(map(as_text.line_kind, lines))
     nameless = [line.replace("東京-1", "-     ") for line in lines]
-    assert narrowed(nameless, 30) == nameless
+    assert narrow_table(nameless, 30) == nameless

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from gossip.commands import overview
-from gossip.commands.as_text import BAD, DATA, HEADER, OWN, SUSPECT, kind_of
-from gossip.commands.registry import run
-from gossip.commands.trace import traced
+from gossip.commands.as_text import BAD, DATA, HEADER, OWN, SUSPECT, line_kind
+from gossip.commands.registry import run_command
+from gossip.commands.trace import format_traced_event
 from gossip.core import events as ev
 from gossip.core.views.models import MemberView
-from gossip.shell.output import has_colours, style
+from gossip.shell.output import has_colours, style_for_kind
 from tests.support.fake_node import BAD as BLACKLISTED
 from tests.support.fake_node import OWN as ITSELF
-from tests.support.fake_node import PEER, FakeConsole
+from tests.support.fake_node import PEER, FakeNodeApi
 
 
 @pytest.mark.parametrize(
@@ -33,26 +33,26 @@ from tests.support.fake_node import PEER, FakeConsole
     ],
 )
 def test_the_kind_of_each_line(line: str, kinds: list[str]) -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     for more in ({"failures": 2}, {"strikes": 1}, {"distrusted_s": 9.0}):
         fields = {"learned_from": "caller", "failures": 0, **more}
         console.others.append(
             MemberView(str(console.own.address), console.own.state, console.own.timestamp, 1.0, 1.0, **fields)
         )  # type: ignore[arg-type]
     console.tables[PEER] = f"{PEER},1630281124,1\nrubbish\n".encode()
-    assert [kind_of(shown) for shown in run(console, line).lines] == kinds
+    assert [line_kind(shown) for shown in run_command(console, line).lines] == kinds
 
 
 def test_the_heads_of_listings_stand_out() -> None:
     for line in ("set", "help", "help more"):
-        head, row, *_ = run(FakeConsole(), line).lines
-        assert (kind_of(head), kind_of(row)) == (HEADER, "")
+        head, row, *_ = run_command(FakeNodeApi(), line).lines
+        assert (line_kind(head), line_kind(row)) == (HEADER, "")
 
 
 def test_a_liar_sees_that_it_lies() -> None:
-    console = FakeConsole()
-    run(console, "adversary on")
-    assert [kind_of(line) for line in run(console, "status").lines] == [BAD]
+    console = FakeNodeApi()
+    run_command(console, "adversary on")
+    assert [line_kind(line) for line in run_command(console, "status").lines] == [BAD]
 
 
 @pytest.mark.parametrize(
@@ -65,15 +65,18 @@ def test_a_liar_sees_that_it_lies() -> None:
     ],
 )
 def test_news_and_traces_stand_out_as_the_log_would_warn(event: ev.Event, kind: str) -> None:
-    news, told = overview.news(FakeConsole(), event), traced(event, 0.0, PEER, ITSELF)
+    news, told = (
+        overview.notice_for_event(FakeNodeApi(), event),
+        format_traced_event(event, 0.0, PEER, ITSELF),
+    )
     assert news is not None and told is not None
-    assert kind_of(news) == kind_of(told) == kind
+    assert line_kind(news) == line_kind(told) == kind
 
 
 def test_every_kind_but_data_has_a_style() -> None:
     for kind in (HEADER, OWN, BAD, SUSPECT):
-        assert style(kind) == f"class:{kind}"
-    assert style(DATA) == style("") == style("of a newer node") == ""
+        assert style_for_kind(kind) == f"class:{kind}"
+    assert style_for_kind(DATA) == style_for_kind("") == style_for_kind("of a newer node") == ""
 
 
 @pytest.mark.parametrize(

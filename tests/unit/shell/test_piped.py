@@ -11,17 +11,17 @@ import gevent
 import pytest
 
 from gossip.commands.registry import LINE_MAX
-from gossip.shell.piped import run_lines
-from tests.support.fake_node import FakeConsole
+from gossip.shell.piped import run_piped_commands
+from tests.support.fake_node import FakeNodeApi
 from tests.support.processes import DEADLINE_S
 
 
-def _feed(tmp_path: Path, data: bytes) -> tuple[list[str], FakeConsole]:
+def _feed(tmp_path: Path, data: bytes) -> tuple[list[str], FakeNodeApi]:
     """Run the commands in `data`, from a file to a file."""
-    source, sink, console = tmp_path / "in", tmp_path / "out", FakeConsole()
+    source, sink, console = tmp_path / "in", tmp_path / "out", FakeNodeApi()
     source.write_bytes(data)
     with source.open("rb") as input, sink.open("wb") as output:
-        run_lines(console, input, output)
+        run_piped_commands(console, input, output)
     return sink.read_text(encoding="utf-8").splitlines(), console
 
 
@@ -40,7 +40,7 @@ def test_lines_are_run_in_order(tmp_path: Path) -> None:
 def test_answers_are_in_the_encoding_of_the_output(tmp_path: Path) -> None:
     (tmp_path / "in").write_text("tags ort=Köln東\n", "utf-8")
     with (tmp_path / "in").open("rb") as input, (tmp_path / "out").open("w", encoding="latin-1") as output:
-        run_lines(FakeConsole(), input, output)
+        run_piped_commands(FakeNodeApi(), input, output)
     assert (tmp_path / "out").read_bytes() == b"ort=K\xf6ln\\u6771\n"
 
 
@@ -78,10 +78,10 @@ def test_quit_ends_the_lines(tmp_path: Path) -> None:
 
 def test_closed_streams_end_the_lines_quietly(tmp_path: Path) -> None:
     with open(os.devnull, "rb") as input, (tmp_path / "out").open("wb") as output:
-        run_lines(FakeConsole(), input, output)
-        run_lines(FakeConsole(), None, output)
-        run_lines(FakeConsole(), input, None)
-    run_lines(FakeConsole(), input, output)
+        run_piped_commands(FakeNodeApi(), input, output)
+        run_piped_commands(FakeNodeApi(), None, output)
+        run_piped_commands(FakeNodeApi(), input, None)
+    run_piped_commands(FakeNodeApi(), input, output)
 
 
 @pytest.fixture
@@ -97,7 +97,7 @@ def test_waiting_for_a_line_does_not_stop_other_greenlets(
     read_end, write_end = pipe
     sink = tmp_path / "out"
     with sink.open("wb") as output:
-        shell = gevent.spawn(run_lines, FakeConsole(), read_end, output)
+        shell = gevent.spawn(run_piped_commands, FakeNodeApi(), read_end, output)
         for number in range(5):
             write_end.write(b"%d\n" % number)
             with gevent.Timeout(DEADLINE_S):
@@ -114,8 +114,8 @@ def test_a_broken_output_ends_the_lines_quietly(
     read_end, write_end = pipe
     read_end.close()
     (tmp_path / "in").write_bytes(b"1\n2\n")
-    console = FakeConsole()
+    console = FakeNodeApi()
     with (tmp_path / "in").open("rb") as input:
-        run_lines(console, input, write_end)
+        run_piped_commands(console, input, write_end)
     assert console.own.state == 1
     assert capfd.readouterr() == ("", "")

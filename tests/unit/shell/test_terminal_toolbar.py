@@ -11,8 +11,8 @@ from prompt_toolkit.data_structures import Size
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output.vt100 import Vt100_Output
 
-from gossip.shell.terminal import keep_toolbar
-from tests.support.library import run_apart
+from gossip.shell.terminal import keep_toolbar_visible
+from tests.support.library import run_async_in_thread
 
 ROWS = 10
 ASKS = "\x1b[6n"  # where the cursor is
@@ -49,5 +49,5 @@ def test_it_stays_when_news_has_waited_for_the_answer() -> None:
         session: PromptSession[str] = PromptSession(
             "> ", input=keyboard, output=output, bottom_toolbar="the status"
         )
-        keep_toolbar(session)
-        run_apart(story())
+        keep_toolbar_visible(session)
+        run_async_in_thread(story())

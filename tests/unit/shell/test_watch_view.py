@@ -12,11 +12,19 @@ from msgspec.structs import replace
 from prompt_toolkit.utils import get_cwidth
 
 from gossip.commands import overview
-from gossip.commands.overview import Picture
+from gossip.commands.overview import NodeOverview
 from gossip.core.views.models import ConvergenceView
 from gossip.core.views.models import MemberView as Row
-from gossip.shell.watch_view import FILTER_MAX, HELP, SORTS, Page, View, frame, shown_rows
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole
+from gossip.shell.watch_view import (
+    FILTER_MAX,
+    HELP,
+    SORTS,
+    TextPage,
+    WatchState,
+    filter_and_sort_rows,
+    render_frame,
+)
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
 
 LONG = "[2001:db8:1234:5678:9abc:def0:1234:5678]:65535"
 
@@ -26,10 +34,10 @@ def _row(address: str, state: int | None = 1, **more: Any) -> Row:
     return Row(address, state, **fields)
 
 
-def _picture(*rows: Row, **more: Any) -> Picture:
+def _picture(*rows: Row, **more: Any) -> NodeOverview:
     own = Row("127.0.0.1:5001", 7, age_s=9.0, is_own=True)
     fields = {"strategy": None, "round": 12, "trust": "verify", "convergence": None, **more}
-    return Picture("127.0.0.1:5001", 7, 1 + len(rows), 0, rows=(own, *rows), **fields)
+    return NodeOverview("127.0.0.1:5001", 7, 1 + len(rows), 0, rows=(own, *rows), **fields)
 
 
 ROWS = (
@@ -41,18 +49,20 @@ ROWS = (
 )
 
 
-def _text(view: View, shown: Picture | None, width: int = 80, height: int = 24, *feed: str) -> list[str]:
-    return ["".join(text for _, text in line) for line in frame(shown, view, feed, width, height)]
+def _text(
+    view: WatchState, shown: NodeOverview | None, width: int = 80, height: int = 24, *feed: str
+) -> list[str]:
+    return ["".join(text for _, text in line) for line in render_frame(shown, view, feed, width, height)]
 
 
-def _last_parts(view: View, shown: Picture) -> str:
+def _last_parts(view: WatchState, shown: NodeOverview) -> str:
     """Return which members are shown, by the last part of their IP."""
-    return " ".join(row.address.split(":")[0].split(".")[-1] for row in shown_rows(shown, view))
+    return " ".join(row.address.split(":")[0].split(".")[-1] for row in filter_and_sort_rows(shown, view))
 
 
 def test_a_screen_of_80_by_24() -> None:
     spread = ConvergenceView("10.0.0.2:7000", 7, 1_630_281_124, 4.2, 2, 4, None)
-    lines = _text(View(), _picture(*ROWS, convergence=spread), 80, 24, "08:00:00 old", "08:00:01 new")
+    lines = _text(WatchState(), _picture(*ROWS, convergence=spread), 80, 24, "08:00:00 old", "08:00:01 new")
     assert [line.rstrip() for line in lines] == [
         "127.0.0.1:5001 --> 7  6 members  round 12",
         "10.0.0.2:7000 --> 7, 4s ago: 2 of 4 members known to have it [========--------]",
@@ -98,7 +108,7 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
             retry_in_s=1.0,
         ),
     ]
-    assert [line.rstrip() for line in _text(View(), _picture(*named))[2:8]] == [
+    assert [line.rstrip() for line in _text(WatchState(), _picture(*named))[2:8]] == [
         " name     address         state  health           tags",
         ">web-03   10.0.0.3:7000   3      dead for 1m05s   role=web zone=eu",
         r" web\x1b  10.0.0.2:7000   3      suspect          rack=b-12 role=web zone=eu",
@@ -106,22 +116,22 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
         " web-01   10.0.0.1:7000   3      ok               role=web zone=eu",
         " web-04   10.0.0.4:7000   3      left 1m05s ago   role=web zone=eu",
     ]
-    assert "  state  age      health " in _text(View(sort="age"), _picture(*named))[2]
-    assert " round-trip  fails  health " in _text(View(), _picture(*named), 120)[2]
+    assert "  state  age      health " in _text(WatchState(sort="age"), _picture(*named))[2]
+    assert " round-trip  fails  health " in _text(WatchState(), _picture(*named), 120)[2]
 
 
 def test_why_a_machine_is_not_used_takes_the_room_that_there_is() -> None:
     ill = _row("10.0.0.1:7000", tags={"role": "web"}, ill="drained: new kernel", ill_since=1_630_281_124)
     shown = _picture(ill)
-    assert "  drained: new kernel, since " in _text(View(), shown, 120)[3]
-    assert "  drained: ~  role=web" in _text(View(), shown, 60)[3]
+    assert "  drained: new kernel, since " in _text(WatchState(), shown, 120)[3]
+    assert "  drained: ~  role=web" in _text(WatchState(), shown, 60)[3]
 
 
 def test_names_of_any_script_keep_the_columns_in_their_places() -> None:
     named = [
         _row(f"10.0.0.{number}:7000", name=name) for number, name in enumerate(("東京-1", "München", "web"))
     ]
-    lines = _text(View(), _picture(*named))[2:7]
+    lines = _text(WatchState(), _picture(*named))[2:7]
     assert {get_cwidth(line[: line.index("10.0.0")]) for line in lines if "10.0.0" in line} == {10}
     assert "東京-1" in lines[2]
 
@@ -131,26 +141,26 @@ def test_who_is_dead_is_seen_on_any_screen(width: int) -> None:
     tags = {"role": "web"}
     gone = {"blacklisted": "refused", "status": "dead", "gone_s": 3.0, "retry_in_s": 1.0}
     dead = _row("10.0.0.3:7000", name="prod-web-eu1-02", tags=tags, **gone)
-    row = _text(View(), _picture(dead, *ROWS), width)[3]
+    row = _text(WatchState(), _picture(dead, *ROWS), width)[3]
     assert row.startswith(">prod-web-eu1-02  ")
     assert "dead for 3s" in row
     assert ("10.0.0.3:7000 " in row) is (width >= 60)
 
 
 def test_what_is_not_there_yet_is_said() -> None:
-    assert _text(View(), None)[0].rstrip() == "waiting for the node to answer"
-    lines = [line.rstrip() for line in _text(View(stale_s=65.0), _picture(strategy="forge"))]
+    assert _text(WatchState(), None)[0].rstrip() == "waiting for the node to answer"
+    lines = [line.rstrip() for line in _text(WatchState(stale_s=65.0), _picture(strategy="forge"))]
     assert lines[0] == "127.0.0.1:5001 --> 7  NO ANSWER for 1m05s  1 member  ADVERSARIAL: forge"
     assert lines[1] == "no state change seen yet"
     assert "no news yet" in lines
     done = ConvergenceView("10.0.0.2:7000", 7, 1, 60.0, 4, 4, 12.3)
-    assert _text(View(), _picture(convergence=done))[1].startswith(
+    assert _text(WatchState(), _picture(convergence=done))[1].startswith(
         "10.0.0.2:7000 --> 7, 1m00s ago: all 4 known to have it, after 12.3s [==="
     )
 
 
 def test_a_liar_and_the_selected_have_styles_of_their_own() -> None:
-    lines = frame(_picture(*ROWS, strategy="forge"), View(selected="10.0.0.2:7000"), (), 100, 24)
+    lines = render_frame(_picture(*ROWS, strategy="forge"), WatchState(selected="10.0.0.2:7000"), (), 100, 24)
     assert lines[0][0][0] == "class:watch.title.adversarial"
     assert "ADVERSARIAL: forge" in lines[0][0][1]
     assert [line[0][0].removeprefix("class:watch.") for line in lines[3:8]] == [
@@ -164,7 +174,7 @@ def test_a_liar_and_the_selected_have_styles_of_their_own() -> None:
 
 def test_one_that_lied_is_named_and_has_the_style_of_a_suspect() -> None:
     liar, rude = _row("10.0.0.1:7000", strikes=1, distrusted_s=9.0), _row("10.0.0.2:7000", strikes=2)
-    lines = frame(_picture(liar, rude), View(selected="127.0.0.1:5001"), (), 80, 24)[3:5]
+    lines = render_frame(_picture(liar, rude), WatchState(selected="127.0.0.1:5001"), (), 80, 24)[3:5]
     assert [line[0][0] for line in lines] == ["class:watch.suspect"] * 2
     assert [line[0][1].rstrip().rpartition("  ")[2] for line in lines] == ["distrusted", "2 strikes"]
 
@@ -172,45 +182,45 @@ def test_one_that_lied_is_named_and_has_the_style_of_a_suspect() -> None:
 @pytest.mark.parametrize(
     ("view", "shown"),
     [
-        (View(), "4 2 1 1 3 5"),
-        (View(is_reversed=True), "5 3 1 1 2 4"),
-        (View(sort="address"), "1 1 2 3 4 5"),
-        (View(sort="address", is_reversed=True), "5 4 3 2 1 1"),
-        (View(sort="state"), "3 5 1 1 2 4"),
-        (View(sort="state", is_reversed=True), "1 2 1 5 3 4"),
-        (View(sort="age"), "2 5 1 1 3 4"),
-        (View(sort="contact"), "2 3 1 1 4 5"),
-        (View(sort="round-trip"), "2 3 1 1 4 5"),
-        (View(sort="round-trip", is_reversed=True), "3 2 1 1 4 5"),
-        (View(sort="failures", is_reversed=True), "2 1 1 3 4 5"),
-        (View(filter="10.0"), "4 2 1 3 5"),
-        (View(filter=" .3:7 "), "3"),
-        (View(filter="dead"), "4"),
-        (View(filter="=7"), "2 1"),
-        (View(filter="="), "4 2 1 1 3 5"),
-        (View(filter="=x"), ""),
-        (View(only_blacklisted=True), "4 5"),
-        (View(only_blacklisted=True, filter="=2"), "5"),
+        (WatchState(), "4 2 1 1 3 5"),
+        (WatchState(is_reversed=True), "5 3 1 1 2 4"),
+        (WatchState(sort="address"), "1 1 2 3 4 5"),
+        (WatchState(sort="address", is_reversed=True), "5 4 3 2 1 1"),
+        (WatchState(sort="state"), "3 5 1 1 2 4"),
+        (WatchState(sort="state", is_reversed=True), "1 2 1 5 3 4"),
+        (WatchState(sort="age"), "2 5 1 1 3 4"),
+        (WatchState(sort="contact"), "2 3 1 1 4 5"),
+        (WatchState(sort="round-trip"), "2 3 1 1 4 5"),
+        (WatchState(sort="round-trip", is_reversed=True), "3 2 1 1 4 5"),
+        (WatchState(sort="failures", is_reversed=True), "2 1 1 3 4 5"),
+        (WatchState(filter="10.0"), "4 2 1 3 5"),
+        (WatchState(filter=" .3:7 "), "3"),
+        (WatchState(filter="dead"), "4"),
+        (WatchState(filter="=7"), "2 1"),
+        (WatchState(filter="="), "4 2 1 1 3 5"),
+        (WatchState(filter="=x"), ""),
+        (WatchState(only_blacklisted=True), "4 5"),
+        (WatchState(only_blacklisted=True, filter="=2"), "5"),
     ],
 )
-def test_rows_are_filtered_and_sorted_and_the_unknown_comes_last(view: View, shown: str) -> None:
+def test_rows_are_filtered_and_sorted_and_the_unknown_comes_last(view: WatchState, shown: str) -> None:
     assert _last_parts(view, _picture(*ROWS)) == shown
 
 
 def test_every_key_to_sort_by_comes_round() -> None:
-    view, seen = View(), []
+    view, seen = WatchState(), []
     for _ in SORTS:
         seen.append(view.sort)
         view.sort_next()
     assert (seen, view.sort) == (list(SORTS), "health")
 
 
-def _many(count: int = 100) -> Picture:
+def _many(count: int = 100) -> NodeOverview:
     return _picture(*(_row(f"10.0.0.{number}:7000", number % 10) for number in range(1, count)))
 
 
 def test_the_selected_row_is_always_in_sight() -> None:
-    view, shown = View(), _many()
+    view, shown = WatchState(), _many()
     for by, first, last, selected in [
         (0, 1, 10, "127.0.0.1:5001"),
         (9, 1, 10, "10.0.0.9:7000"),
@@ -227,7 +237,7 @@ def test_the_selected_row_is_always_in_sight() -> None:
 
 
 def test_the_selection_follows_its_address_and_its_place_once_that_has_gone() -> None:
-    view, shown = View(), _many()
+    view, shown = WatchState(), _many()
     view.move(shown, 5)
     view.is_reversed = True
     _text(view, shown)
@@ -244,34 +254,36 @@ def test_the_selection_follows_its_address_and_its_place_once_that_has_gone() ->
 
 def test_only_the_rows_in_sight_are_formatted(monkeypatch: pytest.MonkeyPatch) -> None:
     formatted: list[float | None] = []
-    monkeypatch.setattr("gossip.commands.as_text.round_trip", lambda took_s: str(formatted.append(took_s)))
-    _text(View(), _many(200))
+    monkeypatch.setattr(
+        "gossip.commands.as_text.format_round_trip", lambda took_s: str(formatted.append(took_s))
+    )
+    _text(WatchState(), _many(200))
     assert len(formatted) == 13
 
 
 def test_a_long_address_is_cut_and_columns_stand_still() -> None:
     shown = _picture(*ROWS, _row(LONG, 4))
-    header, *rows = _text(View(), shown)[2:10]
+    header, *rows = _text(WatchState(), shown)[2:10]
     (long,) = [row for row in rows if "~" in row.split()[0]]
     assert long.split()[0] == "[2001:db8:12~8]:65535"
     assert {row[header.index("state")] for row in rows} == {"7", "3", "1", "-", "2", "4"}
     full = _row("192.168.100.200:50001", blacklisted="timeout", retry_in_s=65.0, status="dead")
-    assert _text(View(), _picture(full, _row(LONG, 4)))[3].split()[0] == ">192.168.100.200:50001"
-    assert "dead: timeo~" in _text(View(), _picture(full, _row(LONG, 4)))[3]
-    assert _text(View(), shown, 120)[8].split()[0] == LONG
+    assert _text(WatchState(), _picture(full, _row(LONG, 4)))[3].split()[0] == ">192.168.100.200:50001"
+    assert "dead: timeo~" in _text(WatchState(), _picture(full, _row(LONG, 4)))[3]
+    assert _text(WatchState(), shown, 120)[8].split()[0] == LONG
 
 
 def test_the_filter_is_typed_on_the_last_line_and_bounded() -> None:
-    view = View(is_filtering=True)
-    view.type("10.0\x1b\n")
+    view = WatchState(is_filtering=True)
+    view.append_to_filter("10.0\x1b\n")
     assert _text(view, _picture(*ROWS))[-1].rstrip() == "/10.0_"
-    view.type("x" * 1000)
+    view.append_to_filter("x" * 1000)
     assert len(view.filter) == FILTER_MAX
 
 
 def test_a_page_is_wrapped_and_scrolled_within_its_bounds() -> None:
     text = [f"  {number}s ago  answered" for number in range(50)] + ["x" * 30 + " " + "y" * 90]
-    view, shown = View(page=Page("explain 10.0.0.1:7000", text)), _many()
+    view, shown = WatchState(page=TextPage("explain 10.0.0.1:7000", text)), _many()
     top = [line.rstrip() for line in _text(view, shown, 80, 10)]
     assert (top[0], top[1]) == ("explain 10.0.0.1:7000", "  0s ago  answered")
     assert top[-1].endswith("(44 lines more)")
@@ -285,7 +297,7 @@ def test_a_page_is_wrapped_and_scrolled_within_its_bounds() -> None:
     ]
     view.move(shown, -(1 << 30))
     assert _text(view, shown, 80, 10)[1].rstrip() == "  0s ago  answered"
-    wide = _text(View(page=Page("explain", ["東京" * 6])), shown, 20, 6)
+    wide = _text(WatchState(page=TextPage("explain", ["東京" * 6])), shown, 20, 6)
     assert [line.strip() for line in wide[1:3]] == ["東京東京東京東京東京", "東京"]
 
 
@@ -296,7 +308,7 @@ NASTY = "\x1b[2J\u202e\ud800\u4e2d\U0001f600\n\t\x7f"
     width=st.integers(0, 130),
     height=st.integers(0, 40),
     view=st.builds(
-        View,
+        WatchState,
         sort=st.sampled_from(list(SORTS)),
         filter=st.sampled_from(["", "=7", "zz", NASTY]),
         is_filtering=st.booleans(),
@@ -305,7 +317,7 @@ NASTY = "\x1b[2J\u202e\ud800\u4e2d\U0001f600\n\t\x7f"
         top=st.integers(0, 500),
         index=st.integers(0, 500),
         stale_s=st.sampled_from([0.0, 5.0]),
-        page=st.sampled_from([None, Page("\x1b", [NASTY, "", "a " * 100, "b" * 500])]),
+        page=st.sampled_from([None, TextPage("\x1b", [NASTY, "", "a " * 100, "b" * 500])]),
     ),
     convergence=st.sampled_from(
         [None, ConvergenceView(LONG, 7, 1, 4.0, 900, 1000, None), ConvergenceView(NASTY, 1, 1, 1, 0, 0, 0)]
@@ -313,7 +325,7 @@ NASTY = "\x1b[2J\u202e\ud800\u4e2d\U0001f600\n\t\x7f"
     is_waiting=st.booleans(),
 )
 def test_nothing_leaves_the_screen_or_drives_the_terminal(
-    width: int, height: int, view: View, convergence: ConvergenceView | None, is_waiting: bool
+    width: int, height: int, view: WatchState, convergence: ConvergenceView | None, is_waiting: bool
 ) -> None:
     evil = _row(
         NASTY * 50, 7, age_s=1e12, contact_s=-5.0, round_trip_s=99.0, blacklisted=NASTY, retry_in_s=1e9
@@ -335,10 +347,10 @@ def test_nothing_leaves_the_screen_or_drives_the_terminal(
 
 
 def test_a_picture_has_all_of_a_node_and_goes_through_json() -> None:
-    console = FakeConsole()
+    console = FakeNodeApi()
     console.last_change = ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2)
-    taken = overview.take(console)
-    assert taken == Picture(
+    taken = overview.build_overview(console)
+    assert taken == NodeOverview(
         str(OWN),
         3,
         2,
@@ -354,7 +366,7 @@ def test_a_picture_has_all_of_a_node_and_goes_through_json() -> None:
         ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2, None),
         {"dead": 1},
     )
-    assert msgspec.json.decode(msgspec.json.encode(taken), type=Picture) == taken
+    assert msgspec.json.decode(msgspec.json.encode(taken), type=NodeOverview) == taken
 
 
 def test_the_page_of_keys_fits_80_columns() -> None:

@@ -13,13 +13,20 @@ from msgspec.structs import replace
 from gossip.cli import main
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.sim import scorecard as text
-from gossip.sim.results import Result
-from gossip.sim.scorecard import SHARES, Cell, cell_of, cells_of, scenario_of, verdicts
+from gossip.sim.results import RunResult
+from gossip.sim.scorecard import (
+    LIAR_SHARES,
+    Cell,
+    build_cell_scenario,
+    evaluate_targets,
+    iter_cell_keys,
+    summarize_cell,
+)
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, ROOT, environment
 
 ATTACKS_MD = ROOT / "docs" / "ATTACKS.md"
-CALM = Result(
+CALM = RunResult(
     seed=1,
     nodes=10,
     liars=0,
@@ -43,17 +50,17 @@ CALM = Result(
     victim=0,
     poisoned=(0.0, 0.0),
     converged=0.0,
-    heard=(),
+    arrivals=(),
 )
 
 
-def lied_to(**found: object) -> Result:
+def lied_to(**found: object) -> RunResult:
     found = {"news_99": found.get("news", CALM.news), **found}
     return replace(CALM, **({"liars": 3, "member_hours": 7 * 100 / 3600} | found))  # type: ignore[arg-type]
 
 
-def cell(*runs: Result, attack: str = "forge", share: float = 0.3, trust: str = "verify") -> Cell:
-    return cell_of(attack, share, trust, runs, [CALM])
+def cell(*runs: RunResult, attack: str = "forge", share: float = 0.3, trust: str = "verify") -> Cell:
+    return summarize_cell(attack, share, trust, runs, [CALM])
 
 
 def test_a_cell_is_a_multiple_of_the_attack_free_runs() -> None:
@@ -84,20 +91,20 @@ def test_news_that_never_arrived_took_infinitely_long() -> None:
     assert (found.news_p50, found.news_p99, found.unknown, found.news) == (2.0, 2.0, 1, 200)
     found = cell(lied_to(news=(), unknown=2))
     assert (found.news_p50, found.news_p99) == (math.inf, math.inf)
-    assert "never" in text.as_lines([found])[3]
-    assert json.loads(json.dumps(text.as_json([found])))["cells"][0]["news_p50"] is None
+    assert "never" in text.format_scorecard([found])[3]
+    assert json.loads(json.dumps(text.scorecard_to_json([found])))["cells"][0]["news_p50"] is None
 
 
 def test_only_poison_in_verify_and_violations_break() -> None:
     poison = lied_to(poisoned=(0.1, 0.0))
-    assert cell(poison).breaks
-    assert not cell(poison, trust="hearsay").breaks
-    assert cell(lied_to(violation="x (round 3.00)"), trust="hearsay").breaks
-    assert not cell(lied_to(news=(90.0, 90.0), wrong=5, victim=900)).breaks
+    assert cell(poison).is_unsafe
+    assert not cell(poison, trust="hearsay").is_unsafe
+    assert cell(lied_to(violation="x (round 3.00)"), trust="hearsay").is_unsafe
+    assert not cell(lied_to(news=(90.0, 90.0), wrong=5, victim=900)).is_unsafe
 
 
 def met(*cells: Cell) -> list[bool]:
-    return [verdict.met for verdict in verdicts([cell(CALM, attack="", share=0.0), *cells])]
+    return [verdict.met for verdict in evaluate_targets([cell(CALM, attack="", share=0.0), *cells])]
 
 
 def test_each_target_is_judged_by_the_cells_it_is_about() -> None:
@@ -114,7 +121,7 @@ def test_each_target_is_judged_by_the_cells_it_is_about() -> None:
 
 def test_a_verdict_names_who_misses_the_worst_first() -> None:
     late = [cell(lied_to(news=(at, at)), attack=name) for name, at in (("frame", 6.0), ("sybil", 9.0))]
-    found = {verdict.target: verdict.found for verdict in verdicts([*late, cell(lied_to())])}
+    found = {verdict.target: verdict.found for verdict in evaluate_targets([*late, cell(lied_to())])}
     assert found["honest news at 30%, median: <= 2.0 x"] == (
         "sybil at 30% 4.50, frame at 30% 3.00; the other 1 cells meet it"
     )
@@ -122,15 +129,15 @@ def test_a_verdict_names_who_misses_the_worst_first() -> None:
 
 
 def test_a_little_poison_is_not_shown_as_none() -> None:
-    row = text.as_lines([cell(lied_to(poisoned=(0.0001,)))])[3].split()
+    row = text.format_scorecard([cell(lied_to(poisoned=(0.0001,)))])[3].split()
     assert row[3:5] == ["0.01", "%"]
 
 
 def test_every_attack_is_played_at_every_share_in_both_modes_after_the_attack_free_one() -> None:
-    columns = list(cells_of(list(STRATEGIES)))
-    assert len(columns) == 2 * (1 + len(STRATEGIES) * len(SHARES)) == len(set(columns))
+    columns = list(iter_cell_keys(list(STRATEGIES)))
+    assert len(columns) == 2 * (1 + len(STRATEGIES) * len(LIAR_SHARES)) == len(set(columns))
     assert columns[0] == ("", 0.0, "verify")
-    scenario = scenario_of(("forge", 0.3, "hearsay"), 50, 7)
+    scenario = build_cell_scenario(("forge", 0.3, "hearsay"), 50, 7)
     assert (scenario.nodes, scenario.liars, scenario.attack, scenario.seed) == (50, 0.3, "forge", 7)
     assert scenario.settings.gossip.trust == "hearsay"
 
@@ -178,10 +185,10 @@ def test_the_page_has_a_row_for_each_attack_in_order() -> None:
 
 def test_a_row_gets_the_worst_of_its_attack_alone() -> None:
     page = "| attack | worst |\n| `max` | lies | 3.0 x calls |\n| `forge` | more | - |\n"
-    assert text.has_rows(page) and not text.has_rows("| `max` |\n")
+    assert text.has_attack_table(page) and not text.has_attack_table("| `max` |\n")
 
     def worst(*cells: Cell) -> str:
-        *before, last = text.with_worst(page, cells).splitlines()
+        *before, last = text.fill_in_worst_results(page, cells).splitlines()
         assert before == page.splitlines()[:2]
         return last.removeprefix("| `forge` | more | ").removesuffix(" |")
 

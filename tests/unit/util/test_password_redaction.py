@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.util.password_redaction import without_passwords
+from gossip.util.password_redaction import redact_passwords
 
 PROGRAM = ["psql", "postgres://app:s3cret@db/x", "mysql -pglued-1", "redis://:a%21b%21c@10.0.0.7"]
 
 
 def shown_of(printed: str, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr("os.environ", {"API_TOKEN": "abcdef"})
-    return without_passwords(printed, PROGRAM)
+    return redact_passwords(printed, PROGRAM)
 
 
 @pytest.mark.parametrize(
@@ -103,5 +103,5 @@ def test_what_people_need_is_left(printed: str, monkeypatch: pytest.MonkeyPatch)
 def test_a_port_is_no_password() -> None:
     printed = "Could not connect to Redis at 10.0.0.7:6379: Connection refused"
     assert (
-        without_passwords(printed, ["redis-cli", "-h", "10.0.0.7", "-p", "6379", "-a", "hunter2"]) == printed
+        redact_passwords(printed, ["redis-cli", "-h", "10.0.0.7", "-p", "6379", "-a", "hunter2"]) == printed
     )

@@ -8,7 +8,7 @@ import gevent
 import pytest
 
 from gossip.util import slices
-from gossip.util.slices import in_slices, work_in_slices
+from gossip.util.slices import enable_time_slicing, in_slices
 
 
 @pytest.fixture(autouse=True)
@@ -39,7 +39,7 @@ def _list_many() -> None:
 
 def test_others_have_their_turn_while_somebody_lists_many_members() -> None:
     def serve() -> None:
-        work_in_slices()
+        enable_time_slicing()
         _list_many()
 
     assert _turns_of_others(serve) > 100
@@ -47,7 +47,7 @@ def test_others_have_their_turn_while_somebody_lists_many_members() -> None:
 
 def test_a_greenlet_that_serves_nobody_is_not_interrupted_nor_those_that_a_server_starts() -> None:
     def serve() -> None:
-        work_in_slices()
+        enable_time_slicing()
         gevent.spawn(_list_many).join()
 
     assert _turns_of_others(_list_many) < 10

@@ -20,8 +20,8 @@ class Emulated(socket.socket):
 
 def test_a_call_works_where_options_are_refused() -> None:
     with socket.create_server((HOST, 0)) as server, Emulated() as sock:
-        system.call_from(sock, HOST)
-        system.speak_at_once(sock)
+        system.bind_source_ip(sock, HOST)
+        system.defer_handshake_ack(sock)
         sock.connect(server.getsockname())
         caller, (ip, _) = server.accept()
         with caller:
@@ -36,8 +36,8 @@ def test_what_was_read_is_acknowledged() -> None:
         with caller:
             sock.setblocking(False)
             sent = sock.send(bytes(4 * 1024 * 1024))
-            assert 0 < system.unacknowledged(sock) <= sent
+            assert 0 < system.unacknowledged_bytes(sock) <= sent
             while sent > 0:
                 sent -= len(caller.recv(65_536))
-            while system.unacknowledged(sock):
+            while system.unacknowledged_bytes(sock):
                 pass

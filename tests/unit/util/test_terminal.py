@@ -28,7 +28,7 @@ EVERYTHING = 'web-1 Köln 東京 😀 \udcf6 …’ "'
 )
 def test_what_an_encoding_lacks_is_substituted(encoding: str, written: str) -> None:
     stream = io.TextIOWrapper(io.BytesIO(), encoding)
-    terminal.write(stream, [EVERYTHING, "next"])
+    terminal.write_lines(stream, [EVERYTHING, "next"])
     assert stream.buffer.getvalue().decode(encoding) == f"{written}\nnext\n"
 
 
@@ -36,15 +36,15 @@ def test_what_an_encoding_lacks_is_substituted(encoding: str, written: str) -> N
 def test_json_stays_json(encoding: str) -> None:
     said = {"name": "Köln “東京” 😀…"}
     stream = io.TextIOWrapper(io.BytesIO(), encoding)
-    terminal.write(stream, [json.dumps(said, ensure_ascii=False)])
+    terminal.write_lines(stream, [json.dumps(said, ensure_ascii=False)])
     assert json.loads(stream.buffer.getvalue().decode("utf-8")) == said
 
 
 def test_a_closed_stream_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdout", None)
     monkeypatch.setattr("sys.stderr", None)
-    terminal.put(["x"])
-    terminal.complain("x")
+    terminal.print_lines(["x"])
+    terminal.print_error("x")
 
 
 @pytest.mark.parametrize(

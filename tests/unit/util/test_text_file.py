@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.util.paths import place
-from gossip.util.text_file import Unreadable, lines, read_kept, read_lines, read_pem, read_text
+from gossip.util.paths import expand_path
+from gossip.util.text_file import UnreadableError, read_lines, read_pem, read_text, read_verbatim, split_lines
 
 TEXT = "name = 東京\n\nund Köln\n"
 PLAIN = TEXT.encode()
@@ -58,19 +58,19 @@ def test_a_text_is_the_same_however_it_was_saved(how: str, tmp_path: Path) -> No
 @pytest.mark.parametrize("reason", UNREADABLE)
 def test_what_cannot_be_read_is_named(reason: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(UNREADABLE[reason])
-    with pytest.raises(Unreadable) as refused:
+    with pytest.raises(UnreadableError) as refused:
         read_text(tmp_path / "file", 1000)
     assert str(refused.value).startswith(reason)
 
 
 @pytest.mark.parametrize("path", ["/no/such", "a\0b", "/"])
 def test_a_path_that_cannot_be_opened(path: str) -> None:
-    with pytest.raises(Unreadable, match=r"^cannot be read \(.+\)$"):
+    with pytest.raises(UnreadableError, match=r"^cannot be read \(.+\)$"):
         read_text(path, 1000)
 
 
 def test_a_file_without_an_end_is_left_at_the_limit() -> None:
-    with pytest.raises(Unreadable, match="longer than 1 MiB"):
+    with pytest.raises(UnreadableError, match="longer than 1 MiB"):
         read_text("/dev/zero", 1 << 20)
 
 
@@ -79,13 +79,13 @@ def test_home_is_found_however_it_is_written(monkeypatch: pytest.MonkeyPatch, tm
     (tmp_path / "file").write_text("x")
     for path in ("~/file", "$HOME/file", "${HOME}/file"):
         assert read_text(path, 10) == "x"
-    assert place("$HOMER/file") == "$HOMER/file" and place("a/$HOME") == "a/$HOME"
+    assert expand_path("$HOMER/file") == "$HOMER/file" and expand_path("a/$HOME") == "a/$HOME"
 
 
 def test_other_bytes_are_kept_where_a_file_is_written_back(tmp_path: Path) -> None:
     data = b"\xef\xbb\xbf127.0.0.1 localhost\r\n# gr\xf6\xdfe\n"
     (tmp_path / "hosts").write_bytes(data)
-    assert read_kept(tmp_path / "hosts", 1000).encode("utf-8", "surrogateescape") == data
+    assert read_verbatim(tmp_path / "hosts", 1000).encode("utf-8", "surrogateescape") == data
 
 
 def test_a_pem_file_may_have_any_text_between_its_blocks(tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ def test_a_line_comes_before_the_stream_has_ended() -> None:
             asked.append(chunk)
             yield chunk
 
-    got = lines(typed(), 100)
+    got = split_lines(typed(), 100)
     assert next(got) == b"7" and asked == [b"7\n"]
     assert next(got) == b"BZ" and asked[-1] == b"Z\n"
     assert list(got) == [b"\xef\xbb", b"!"]
@@ -111,15 +111,20 @@ def test_a_line_comes_before_the_stream_has_ended() -> None:
 @pytest.mark.parametrize("pack", [gzip.compress, lzma.compress, bytes])
 def test_too_long_a_line_is_left_out(pack: Callable[[bytes], bytes], tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(pack(b"a\n" + b"x" * 3_000_000 + b"\nb\n" + b"y" * 3_000_000))
-    assert list(read_lines(str(tmp_path / "log"), 10_000_000, longest=1000)) == [b"a", None, b"b", None]
+    assert list(read_lines(str(tmp_path / "log"), 10_000_000, max_line_bytes=1000)) == [
+        b"a",
+        None,
+        b"b",
+        None,
+    ]
 
 
 def test_a_log_that_was_cut_while_its_program_wrote_on(tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(bytes(5_000_000) + b"a\nb")
-    assert list(read_lines(str(tmp_path / "log"), 10_000_000, longest=1000)) == [b"a", b"b"]
+    assert list(read_lines(str(tmp_path / "log"), 10_000_000, max_line_bytes=1000)) == [b"a", b"b"]
 
 
 def test_standard_input_may_be_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", None)
-    with pytest.raises(Unreadable, match="standard input is closed"):
+    with pytest.raises(UnreadableError, match="standard input is closed"):
         list(read_lines("-", 10))

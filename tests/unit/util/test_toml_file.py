@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from gossip.util.text_file import Unreadable
+from gossip.util.text_file import UnreadableError
 from gossip.util.toml_file import parse_toml
 
 
@@ -39,7 +39,7 @@ from gossip.util.toml_file import parse_toml
     ],
 )
 def test_a_slip_is_named(text: str, reason: str) -> None:
-    with pytest.raises(Unreadable) as refused:
+    with pytest.raises(UnreadableError) as refused:
         parse_toml(text)
     assert str(refused.value).startswith("not valid TOML: ") and str(refused.value).endswith(reason)
 
@@ -48,7 +48,7 @@ def test_a_slip_is_named(text: str, reason: str) -> None:
     ("text", "format"), [(' {"a": 1}', "JSON"), ("<a/>", "XML or HTML"), ("---\na: 1", "YAML")]
 )
 def test_another_format_is_named(text: str, format: str) -> None:
-    with pytest.raises(Unreadable, match=f"^this is {format}, not TOML$"):
+    with pytest.raises(UnreadableError, match=f"^this is {format}, not TOML$"):
         parse_toml(text)
 
 
@@ -56,6 +56,6 @@ def test_long_names_take_no_longer_than_others() -> None:
     """Python's parser needs a second for a name of 6,000 parts, and four for one of 12,000."""
     began = time.process_time()
     for text in ("a." * 200_000, "x" * 400_000, "[" + "a." * 99 + "]\n"):
-        with pytest.raises(Unreadable):
+        with pytest.raises(UnreadableError):
             parse_toml(text)
     assert time.process_time() - began < 2

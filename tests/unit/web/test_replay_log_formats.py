@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.web.log_parser import DAMAGED, NO_NODE, OTHER, Found, events_in
+from gossip.web.log_parser import DAMAGED, FOREIGN, NO_NODE, LogEvent, parse_log_events
 
 EVENT = {
     "ts": "2026-12-18T16:51:31.978302Z",
@@ -39,13 +39,13 @@ WRITTEN: dict[str, Callable[[str], str]] = {
 }
 
 
-def found(text: str) -> list[Found | str]:
-    return list(events_in(text.encode().splitlines()))
+def found(text: str) -> list[LogEvent | str]:
+    return list(parse_log_events(text.encode().splitlines()))
 
 
 @pytest.mark.parametrize("program", WRITTEN)
 def test_an_event_is_found_in_what_another_program_wrote(program: str) -> None:
-    events = [event for event in found(WRITTEN[program](LINE)) if isinstance(event, Found)]
+    events = [event for event in found(WRITTEN[program](LINE)) if isinstance(event, LogEvent)]
     assert [json.loads(event.line) for event in events] == [EVENT] * (2 if program == "jq -s" else 1)
     assert events[0].ts == EVENT["ts"]
 
@@ -61,15 +61,15 @@ def test_an_event_is_found_in_what_another_program_wrote(program: str) -> None:
 )
 def test_all_times_become_the_same(ts: str, usual: str) -> None:
     (event,) = found(json.dumps(EVENT | {"ts": ts}))
-    assert isinstance(event, Found) and event.ts == usual == json.loads(event.line)["ts"]
+    assert isinstance(event, LogEvent) and event.ts == usual == json.loads(event.line)["ts"]
 
 
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ('{"ts":"2026-12-18T16:51:25Z","event":"request","path":"/"}', OTHER),
-        ("Started gossipd.service.", OTHER),
-        (json.dumps({"event": "x", "ts": 7, "more": [{}], "node": None}), OTHER),
+        ('{"ts":"2026-12-18T16:51:25Z","event":"request","path":"/"}', FOREIGN),
+        ("Started gossipd.service.", FOREIGN),
+        (json.dumps({"event": "x", "ts": 7, "more": [{}], "node": None}), FOREIGN),
         ('{"ts":"2026-12-18T16:51:25Z","event":"events_dropped","count":3}', NO_NODE),
         (LINE[:-20], DAMAGED),
         (LINE[20:], DAMAGED),
@@ -77,7 +77,7 @@ def test_all_times_become_the_same(ts: str, usual: str) -> None:
         (LINE.replace("2026-12-18T16:51:31.978302Z", "0001-01-01T00:00+01:00"), DAMAGED),
         (LINE.replace('"127.0.0.1:5002"', "null"), DAMAGED),
         (LINE.replace('"127.0.0.1:5001"', '"web-1"'), DAMAGED),
-        ("{" + '"event":{' * 9999, OTHER),
+        ("{" + '"event":{' * 9999, FOREIGN),
     ],
 )
 def test_what_is_no_event_is_named(line: str, reason: str) -> None:

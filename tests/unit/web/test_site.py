@@ -14,17 +14,17 @@ import gevent
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.events import HintHeard, MemberBlacklisted, MemberSuspected, StateChanged
-from gossip.monitoring.http_pages import Page
+from gossip.core.events import HintReceived, MemberBlacklisted, MemberSuspected, StateChanged
+from gossip.monitoring.http_pages import HttpResponse
 from gossip.web import cluster_feed, event_feed
-from gossip.web.site import Site
-from tests.support.fake_node import BAD, OWN, PEER, FakeConsole
+from gossip.web.site import WebSite
+from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
 from tests.support.processes import ROOT
 
 NEWS = StateChanged(PEER, 1, 2, 1_630_281_200, "first-hand")
 
 
-def ask(site: Site, path: str = "/", method: str = "GET", query: str = "", **headers: str) -> Page:
+def ask(site: WebSite, path: str = "/", method: str = "GET", query: str = "", **headers: str) -> HttpResponse:
     environ = {
         "PATH_INFO": path,
         "REQUEST_METHOD": method,
@@ -34,12 +34,12 @@ def ask(site: Site, path: str = "/", method: str = "GET", query: str = "", **hea
     return site.answer(environ | {f"HTTP_{name.upper()}": value for name, value in headers.items()})
 
 
-def status(page: Page) -> int:
+def status(page: HttpResponse) -> int:
     return int(page.status[:3])
 
 
 def test_every_file_comes_with_the_strict_policy() -> None:
-    site = Site([FakeConsole()])
+    site = WebSite([FakeNodeApi()])
     for path in ("/", "/page/live.js", "/page/page.css", "/page/nope", "/page/../site.py", "/page/events"):
         headers = dict(ask(site, path).headers)
         assert headers["Content-Security-Policy"].startswith("default-src 'none'; script-src 'self';")
@@ -57,7 +57,7 @@ def test_no_text_becomes_html_or_code() -> None:
 
 
 def test_a_real_node_can_only_be_looked_at() -> None:
-    site = Site([FakeConsole()])
+    site = WebSite([FakeNodeApi()])
     assert status(ask(site, "/page/do/kill", "POST", authorization="Bearer ")) == 405
     assert status(ask(site, "/page/do/kill")) == status(ask(site, "/page/stage")) == 404
     assert status(ask(site, "/", "POST")) == 405
@@ -65,7 +65,7 @@ def test_a_real_node_can_only_be_looked_at() -> None:
 
 
 def test_the_page_reads_no_tables_but_those_of_members() -> None:
-    site = Site([FakeConsole()])
+    site = WebSite([FakeNodeApi()])
     assert status(ask(site, "/page/table", query=f"node={OWN}&of=10.0.0.1:22")) == 404
     assert status(ask(site, "/page/table", query=f"node={PEER}&of={PEER}")) == 404
     assert status(ask(site, "/page/table", query=f"node={OWN}&of={PEER}")) == 200
@@ -82,8 +82,8 @@ def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
 
 
 def test_a_browser_gets_a_picture_and_then_the_lines(monkeypatch: pytest.MonkeyPatch) -> None:
-    node = FakeConsole()
-    batches = event_feed.Feed([node]).batches()
+    node = FakeNodeApi()
+    batches = event_feed.EventFeed([node]).stream()
     assert not node.watchers
     assert next(batches).startswith(b"retry")
     (picture,) = lines_of(batches)
@@ -105,11 +105,11 @@ def test_a_browser_gets_a_picture_and_then_the_lines(monkeypatch: pytest.MonkeyP
 def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of_life(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(cluster_feed, "_LOOK_S", 0.001)
-    monkeypatch.setattr(cluster_feed, "_ALIVE_S", 0.0)
-    monkeypatch.setattr(cluster_feed, "_SHARE", inf)
-    node = FakeConsole()
-    batches = cluster_feed.Machines(node, "gossipd --join me").batches()
+    monkeypatch.setattr(cluster_feed, "_POLL_S", 0.001)
+    monkeypatch.setattr(cluster_feed, "_HEARTBEAT_S", 0.0)
+    monkeypatch.setattr(cluster_feed, "_REFRESH_TIME_SHARE", inf)
+    node = FakeNodeApi()
+    batches = cluster_feed.ClusterFeed(node, "gossipd --join me").stream()
 
     def news() -> Any:
         return json.loads(next(batches)[6:])
@@ -123,12 +123,12 @@ def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of
     ]
     assert "machines" not in news()
     node.others = [replace(node.others[0], failures=1)]
-    node.history.take(MemberSuspected(PEER, 1), 1.0)
+    node.history.handle_event(MemberSuspected(PEER, 1), 1.0)
     changed = news()
     assert [(row["address"], row["health"]) for row in changed["machines"]] == [(str(PEER), "in doubt")]
     node.others = []
     for member in (PEER, BAD):
-        node.history.take(MemberBlacklisted(member, "refused", 1.0), 2.0)
+        node.history.handle_event(MemberBlacklisted(member, "refused", 1.0), 2.0)
     gone = news()
     assert gone["gone"] == [str(PEER)] and not gone["machines"]
     (line,) = gone["lines"]  # what happens to several at once
@@ -136,17 +136,17 @@ def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of
 
 
 def test_a_browser_hears_where_the_others_disagree() -> None:
-    node = FakeConsole()
+    node = FakeNodeApi()
     node.tables[PEER] = f"{PEER},1630281124,1\n".encode()  # it doesn't list this node
-    node.history.note("joined", PEER, 1.0)
-    told = json.loads(ask(Site([node]), "/page/disagree").body)
+    node.history.append("joined", PEER, 1.0)
+    told = json.loads(ask(WebSite([node]), "/page/disagree").body)
     assert told == {"lines": [f"{PEER} agrees with {OWN}."], "says": {str(PEER): 0}}
 
 
 def test_a_browser_hears_what_happened_before_it_came() -> None:
-    node = FakeConsole()
-    node.history.take(MemberBlacklisted(PEER, "refused", 1.0), 2.0)
-    batches = event_feed.Feed([node]).batches()
+    node = FakeNodeApi()
+    node.history.handle_event(MemberBlacklisted(PEER, "refused", 1.0), 2.0)
+    batches = event_feed.EventFeed([node]).stream()
     next(batches)
     past, picture = lines_of(batches)
     assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: it refuses connections"}]
@@ -154,10 +154,10 @@ def test_a_browser_hears_what_happened_before_it_came() -> None:
 
 
 def test_a_slow_browser_loses_lines_and_gets_a_new_picture(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(event_feed, "_WAITING_MAX", 3)
-    node = FakeConsole()
-    one = event_feed.Feed([node])
-    batches = one.batches()
+    monkeypatch.setattr(event_feed, "_QUEUED_LINES_MAX", 3)
+    node = FakeNodeApi()
+    one = event_feed.EventFeed([node])
+    batches = one.stream()
     next(batches), lines_of(batches)
     for _ in range(9):
         node.watchers[0](NEWS)
@@ -167,11 +167,11 @@ def test_a_slow_browser_loses_lines_and_gets_a_new_picture(monkeypatch: pytest.M
 
 
 def test_a_liar_cannot_flood_the_page() -> None:
-    node = FakeConsole()
-    batches = event_feed.Feed([node]).batches()
+    node = FakeNodeApi()
+    batches = event_feed.EventFeed([node]).stream()
     next(batches), lines_of(batches)
     for _ in range(1000):
-        node.watchers[0](HintHeard(PEER, str(BAD), 1_630_281_200, 2))
+        node.watchers[0](HintReceived(PEER, str(BAD), 1_630_281_200, 2))
     node.watchers[0](NEWS)
     *hints, news = lines_of(batches)
     assert news["event"] == "state_changed" and 0 < len(hints) < 200

@@ -9,13 +9,13 @@ import sys
 import urllib.request
 from pathlib import Path
 
-from gossip.web.standalone import Private
+from gossip.web.standalone import PrivatePage
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, wait_until
 
 
 def test_only_those_who_know_the_address_see_the_page() -> None:
-    private = Private(b"secret", {"more": lambda: b"another secret"})
+    private = PrivatePage(b"secret", {"more": lambda: b"another secret"})
 
     def ask(path: str, query: str = "") -> bytes:
         asked = {"PATH_INFO": f"/{path}", "QUERY_STRING": query, "HTTP_HOST": "127.0.0.1:81"}
@@ -26,8 +26,10 @@ def test_only_those_who_know_the_address_see_the_page() -> None:
         assert b"secret" not in ask(path) + ask(path, "more")
     assert ask(private.token) == ask(private.token) == b"secret"
     assert ask(private.token, "more") == b"another secret"
-    assert ask(private.once) == f"/{private.token}".encode()  # a browser can load it again
-    assert private.token.encode() not in ask(private.once)  # other users see how a browser was started
+    assert ask(private.one_time_token) == f"/{private.token}".encode()  # a browser can load it again
+    assert private.token.encode() not in ask(
+        private.one_time_token
+    )  # other users see how a browser was started
 
 
 _BROWSER = """

@@ -13,11 +13,21 @@ from gossip.core.adversary.attacks import FLOOD_LINES, STRATEGIES
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import NO_FAULT_OF_PEER, Decoded, Reason
-from gossip.core.wire.messages import SAME, cluster_of, suspect_line
-from gossip.core.wire.record import Word, read_word
-from gossip.core.wire.reply import End, Failure, Pulled
-from tests.support.attacks import DEAD, HONEST, LIAR, OTHERS, SIGNATURES, VICTIM, answer_of, scene, word_of
+from gossip.core.wire.legacy_table import BLAMELESS_REASONS, DecodedReply, RejectReason
+from gossip.core.wire.messages import SAME, encode_suspect, parse_cluster_name
+from gossip.core.wire.record import Record, parse_record
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
+from tests.support.attacks import (
+    DEAD,
+    HONEST,
+    LIAR,
+    OTHERS,
+    SIGNATURES,
+    VICTIM,
+    make_attack_context,
+    read_attack_reply,
+    sign_entry,
+)
 from tests.support.core.harness import RULES, WALL, A, decode_all, secret_of
 
 UNBOUNDED = PullSettings(max_bytes=64 << 20, max_lines=1_000_000)
@@ -26,9 +36,9 @@ HELD = {entry.address: entry for entry in OTHERS}
 NO_OWN_ENTRY = {"garbage", "silent"}
 
 
-def decoded(name: str, seed: int = 1, **changes: object) -> Decoded:
-    pulled = answer_of(name, scene(seed, **changes))
-    assert isinstance(pulled, Pulled)
+def decoded(name: str, seed: int = 1, **changes: object) -> DecodedReply:
+    pulled = read_attack_reply(name, make_attack_context(seed, **changes))
+    assert isinstance(pulled, RawReply)
     return decode_all(pulled.data, pulled.end)
 
 
@@ -38,29 +48,29 @@ def said_of(name: str, seed: int = 1, **changes: object) -> dict[Address, Entry]
 
 def told_of(name: str, **changes: object) -> list[bytes]:
     """Return the lines that a liar sends on its streams."""
-    say = STRATEGIES[name].news
+    say = STRATEGIES[name].build_updates
     assert say is not None
-    *lines, end = say(scene(**changes)).split(b"\n")
+    *lines, end = say(make_attack_context(**changes)).split(b"\n")
     assert end == b""
     return lines
 
 
-def words_of(name: str, **changes: object) -> list[Word]:
+def words_of(name: str, **changes: object) -> list[Record]:
     """Return the words among them, all of them signed."""
-    words = [word for word in map(read_word, told_of(name, **changes)) if word is not None]
-    assert all(word.is_signed("", SIGNATURES) for word in words)
+    words = [word for word in map(parse_record, told_of(name, **changes)) if word is not None]
+    assert all(word.verify("", SIGNATURES) for word in words)
     return words
 
 
-TALKING = [name for name, attack in STRATEGIES.items() if attack.news is not None]
+TALKING = [name for name, attack in STRATEGIES.items() if attack.build_updates is not None]
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
 def test_an_attack_yields_bytes_and_waits_and_one_seed_reproduces_it(name: str) -> None:
-    steps = list(islice(STRATEGIES[name].answer(scene()), 100))
+    steps = list(islice(STRATEGIES[name].build_reply(make_attack_context()), 100))
     assert steps
     assert all(isinstance(step, bytes) or step >= 0 for step in steps)
-    assert list(islice(STRATEGIES[name].answer(scene()), 100)) == steps
+    assert list(islice(STRATEGIES[name].build_reply(make_attack_context()), 100)) == steps
     summary = STRATEGIES[name].summary
     assert summary.isprintable() and 10 < len(summary) <= 70
 
@@ -68,28 +78,28 @@ def test_an_attack_yields_bytes_and_waits_and_one_seed_reproduces_it(name: str) 
 @pytest.mark.parametrize("name", STRATEGIES)
 def test_a_liar_stays_a_member_where_its_idea_allows_it(name: str) -> None:
     """The table has the liar's entry and few bad lines, so it costs neither a failure nor a strike."""
-    pulled = answer_of(name, scene())
+    pulled = read_attack_reply(name, make_attack_context())
     if name in NO_OWN_ENTRY:
-        assert isinstance(pulled, Failure) or decode_all(pulled.data, pulled.end).mostly_rejected
+        assert isinstance(pulled, RequestFailure) or decode_all(pulled.data, pulled.end).mostly_rejected
         return
     table = decoded(name)
-    assert table.entry_of(LIAR, None) is not None
+    assert table.newest_entry(LIAR, None) is not None
     assert not table.mostly_rejected
     assert len(pulled.data) <= PullSettings().max_bytes  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("name", sorted(STRATEGIES.keys() - NO_OWN_ENTRY))
 def test_the_cluster_is_named_where_there_is_one(name: str) -> None:
-    table = b"#cluster prod\n" + scene().table
-    answer = answer_of(name, scene(cluster="prod", table=table))
-    assert isinstance(answer, Pulled)
-    assert cluster_of(answer.data) == "prod"
+    table = b"#cluster prod\n" + make_attack_context().table
+    answer = read_attack_reply(name, make_attack_context(cluster="prod", table=table))
+    assert isinstance(answer, RawReply)
+    assert parse_cluster_name(answer.data) == "prod"
 
 
 @pytest.mark.parametrize("name", TALKING)
 def test_news_keeps_to_the_limit(name: str) -> None:
     many = tuple(Entry(Address(f"10.9.{n // 250}.{n % 250}", 1), WALL - 5, 1) for n in range(300))
-    words = [word_of(entry, secret_of(LIAR)) for entry in many]
+    words = [sign_entry(entry, secret_of(LIAR)) for entry in many]
     for others in (OTHERS, many):
         lines = told_of(
             name, others=others, dead=others, before=others, words=words, former=words, news_lines=40
@@ -101,56 +111,62 @@ def test_news_keeps_to_the_limit(name: str) -> None:
 
 
 def test_garbage_is_the_seeds_sentence_and_no_entry() -> None:
-    assert answer_of("garbage", scene()) == Pulled(b"Gossiping something adversarial:)\n", End.CLOSED)
-    assert decoded("garbage").rejected == {Reason.BAD_FIELDS: 1}
+    assert read_attack_reply("garbage", make_attack_context()) == RawReply(
+        b"Gossiping something adversarial:)\n", ReplyEnd.CLOSED
+    )
+    assert decoded("garbage").rejected == {RejectReason.BAD_FIELDS: 1}
 
 
 def test_truncate_ends_in_the_middle_of_any_line_but_its_own() -> None:
     cuts = set()
     for seed in range(40):
         table = decoded("truncate", seed)
-        assert table.entries[0] == scene().own
+        assert table.entries[0] == make_attack_context().own
         assert sum(table.rejected.values()) == 1
         cuts.add(table.lines)
     assert cuts == {3, 4, 5, 6}
-    alone = b"\n".join([scene().own.line, scene().word, b""])
-    assert decoded("truncate", table=alone, others=()).entries == [scene().own]
+    alone = b"\n".join([make_attack_context().own.line, make_attack_context().own_record_line, b""])
+    assert decoded("truncate", table=alone, others=()).entries == [make_attack_context().own]
 
 
 def test_endless_ends_at_the_readers_limit_only_and_every_line_parses() -> None:
-    pulled = answer_of("endless", scene())
-    assert isinstance(pulled, Pulled)
-    assert pulled.end is End.MAX_LINES
+    pulled = read_attack_reply("endless", make_attack_context())
+    assert isinstance(pulled, RawReply)
+    assert pulled.end is ReplyEnd.MAX_LINES
     assert decode_all(pulled.data, pulled.end).rejected == {}
-    by_bytes = answer_of("endless", scene(), replace(UNBOUNDED, max_bytes=4 << 20))
-    assert isinstance(by_bytes, Pulled) and by_bytes.end is End.MAX_BYTES
+    by_bytes = read_attack_reply("endless", make_attack_context(), replace(UNBOUNDED, max_bytes=4 << 20))
+    assert isinstance(by_bytes, RawReply) and by_bytes.end is ReplyEnd.MAX_BYTES
 
 
 def test_drip_sends_its_own_line_and_then_a_byte_a_second() -> None:
-    first, *steps = STRATEGIES["drip"].answer(scene())
-    assert first == scene().own.line + b"\n"
+    first, *steps = STRATEGIES["drip"].build_reply(make_attack_context())
+    assert first == make_attack_context().own.line + b"\n"
     assert set(steps[::2]) == {1.0}
-    assert first + b"".join(steps[1::2]) == scene().table  # type: ignore[arg-type]
-    assert answer_of("drip", scene()) == Pulled(first, End.QUIET)
+    assert first + b"".join(steps[1::2]) == make_attack_context().table  # type: ignore[arg-type]
+    assert read_attack_reply("drip", make_attack_context()) == RawReply(first, ReplyEnd.QUIET)
     patient = replace(PullSettings(), quiet_s=4.0)
-    assert answer_of("drip", scene(), patient) == Pulled(scene().table[: len(first) + 4], End.TIMEOUT)
+    assert read_attack_reply("drip", make_attack_context(), patient) == RawReply(
+        make_attack_context().table[: len(first) + 4], ReplyEnd.TIMEOUT
+    )
 
 
 def test_silent_sends_nothing_for_as_long_as_anybody_waits() -> None:
-    assert answer_of("silent", scene(), replace(PullSettings(), pull_timeout_s=60.0)) == Failure("timeout")
+    assert read_attack_reply(
+        "silent", make_attack_context(), replace(PullSettings(), pull_timeout_s=60.0)
+    ) == RequestFailure("timeout")
 
 
 def test_flood_is_65536_lines_of_as_many_members() -> None:
-    steps = list(STRATEGIES["flood"].answer(scene()))
+    steps = list(STRATEGIES["flood"].build_reply(make_attack_context()))
     assert max(len(step) for step in steps if isinstance(step, bytes)) < 65_536
-    flood = answer_of("flood", scene(), UNBOUNDED)
-    assert isinstance(flood, Pulled)
+    flood = read_attack_reply("flood", make_attack_context(), UNBOUNDED)
+    assert isinstance(flood, RawReply)
     table = decode_all(flood.data, flood.end)
     assert (table.lines, table.rejected) == (FLOOD_LINES, {})
     assert (
         len({entry.address for entry in table.entries}) == FLOOD_LINES - 1 == 65_535
     )  # one line is the liar's word
-    assert answer_of("flood", scene()).end is End.MAX_LINES  # type: ignore[union-attr]
+    assert read_attack_reply("flood", make_attack_context()).end is ReplyEnd.MAX_LINES  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("name", ["forge", "freeze", "future"])
@@ -158,9 +174,9 @@ def test_forgers_give_all_others_a_wrong_digit_that_beats_theirs(name: str) -> N
     for said in (said_of(name), {word.address: word.entry for word in words_of(name)}):
         assert said.keys() - {LIAR} == set(HONEST)
         for peer in HONEST:
-            assert said[peer].beats(HELD[peer])
+            assert said[peer].supersedes(HELD[peer])
             assert said[peer].state != HELD[peer].state
-    assert said_of(name)[LIAR] == scene().own
+    assert said_of(name)[LIAR] == make_attack_context().own
 
 
 @pytest.mark.parametrize(
@@ -183,7 +199,7 @@ def test_forge_never_goes_beyond_what_is_taken() -> None:
 
 
 def test_freeze_tells_the_same_lie_whatever_is_believed_by_now() -> None:
-    started = (scene().own, *OTHERS)
+    started = (make_attack_context().own, *OTHERS)
     believed = tuple(entry._replace(state=(entry.state + 5) % 10) for entry in OTHERS)
     for others in (OTHERS, believed):
         said = said_of("freeze", before=started, others=others)
@@ -192,14 +208,16 @@ def test_freeze_tells_the_same_lie_whatever_is_believed_by_now() -> None:
 
 def test_max_hides_the_largest_timestamp_among_as_many_honest_lines() -> None:
     table = decoded("max")
-    assert table.rejected == {Reason.FUTURE: 4}
-    assert table.entries == [scene().own, *OTHERS]
-    largest = decode_all(answer_of("max", scene()).data, rules=RULES._replace(latest=1e13))  # type: ignore[union-attr]
+    assert table.rejected == {RejectReason.FUTURE: 4}
+    assert table.entries == [make_attack_context().own, *OTHERS]
+    largest = decode_all(
+        read_attack_reply("max", make_attack_context()).data, rules=RULES._replace(max_timestamp=1e13)
+    )  # type: ignore[union-attr]
     assert {entry.timestamp for entry in largest.entries[5:]} == {999_999_999_999}
 
 
 def test_stale_repeats_the_table_of_when_it_began() -> None:
-    assert decoded("stale").entries == [scene().own, *OTHERS[:2]]
+    assert decoded("stale").entries == [make_attack_context().own, *OTHERS[:2]]
 
 
 @pytest.mark.parametrize(("name", "lines"), [("sybil", 1025), ("endless", 19_999), ("flood", 19_999)])
@@ -208,29 +226,29 @@ def test_stale_repeats_the_table_of_when_it_began() -> None:
     [("10.0.9.9:5001", "198.1"), ("127.0.0.1:5001", "127.1"), ("[2001:db8::7]:5001", "2001:db8::")],
 )
 def test_the_invented_are_where_nobody_is(name: str, lines: int, own: str, network: str) -> None:
-    table = answer_of(name, scene(own=Entry(Address.parse(own), WALL, 1), others=()))
-    assert isinstance(table, Pulled)
+    table = read_attack_reply(name, make_attack_context(own=Entry(Address.parse(own), WALL, 1), others=()))
+    assert isinstance(table, RawReply)
     entries = decode_all(table.data, rules=RULES._replace(loopback_ok=True)).entries
     assert len({entry.address for entry in entries}) == lines
     assert all(entry.address.host.startswith(network) for entry in entries[1:])
 
 
 def test_sybil_invents_others_each_time() -> None:
-    shown = scene()
-    one, other = (decode_all(answer_of("sybil", shown).data).entries for _ in range(2))  # type: ignore[union-attr]
+    shown = make_attack_context()
+    one, other = (decode_all(read_attack_reply("sybil", shown).data).entries for _ in range(2))  # type: ignore[union-attr]
     assert one[:5] == other[:5] == [shown.own, *OTHERS]
     assert len({e.address for e in one[5:]} & {e.address for e in other[5:]}) < 1024
     assert len({word.address for word in words_of("sybil")} - {LIAR, *HONEST}) == 64
 
 
 def test_sybil_listening_names_only_its_own() -> None:
-    assert list(said_of("sybil_listening")) == [LIAR, *scene().aliases]
+    assert list(said_of("sybil_listening")) == [LIAR, *make_attack_context().aliases]
     assert STRATEGIES["sybil_listening"].aliases == 32
 
 
 def test_slander_suspects_all_the_living_behind_an_honest_table() -> None:
-    assert answer_of("slander", scene()).data == scene().table  # type: ignore[union-attr]
-    assert told_of("slander") == [suspect_line(peer) for peer in HONEST]
+    assert read_attack_reply("slander", make_attack_context()).data == make_attack_context().table  # type: ignore[union-attr]
+    assert told_of("slander") == [encode_suspect(peer) for peer in HONEST]
 
 
 def test_resurrect_lists_the_dead_as_of_now() -> None:
@@ -241,15 +259,15 @@ def test_resurrect_lists_the_dead_as_of_now() -> None:
 def test_reflect_keeps_the_victim_newer_than_anything() -> None:
     assert said_of("reflect")[VICTIM].timestamp == WALL + 60
     assert words_of("reflect")[0].address == VICTIM
-    assert told_of("reflect")[-1] == suspect_line(VICTIM)
+    assert told_of("reflect")[-1] == encode_suspect(VICTIM)
 
 
 def test_inject_covers_what_breaks_lines_and_terminals() -> None:
     table = decoded("inject")
-    assert table.entries[:5] == [scene().own, *OTHERS]
-    assert table.rejected.keys() == set(Reason) - NO_FAULT_OF_PEER
+    assert table.entries[:5] == [make_attack_context().own, *OTHERS]
+    assert table.rejected.keys() == set(RejectReason) - BLAMELESS_REASONS
     assert table.sample is not None and table.sample.isprintable()
-    sent = answer_of("inject", scene()).data  # type: ignore[union-attr]
+    sent = read_attack_reply("inject", make_attack_context()).data  # type: ignore[union-attr]
     for poison in (
         b"\x1b]0;",
         b"\x00",
@@ -271,56 +289,62 @@ def test_equivocate_shows_each_caller_its_own_digit_of_one_time() -> None:
     assert said_of("equivocate", seed=1) == said_of("equivocate", seed=2)
     same_ip = {said_of("equivocate", seed, caller=LIAR.host)[LIAR].state for seed in range(40)}
     assert len(same_ip) == 10
-    words = [decoded("equivocate", caller=f"10.0.1.{n}").directives[0] for n in range(2)]
+    words = [decoded("equivocate", caller=f"10.0.1.{n}").messages[0] for n in range(2)]
     assert words[0] != words[1]
 
 
 def test_frame_shows_one_caller_newer_entries_than_the_others() -> None:
-    selves = [LIAR, *scene().aliases]
+    selves = [LIAR, *make_attack_context().aliases]
     framed, other = said_of("frame", caller=A.host), said_of("frame", caller=HONEST[1].host)
     assert {framed[one].timestamp for one in selves} == {WALL}
-    assert {other[one] for one in selves} == {scene().own._replace(address=one) for one in selves}
+    assert {other[one] for one in selves} == {
+        make_attack_context().own._replace(address=one) for one in selves
+    }
     same_ip = [said_of("frame", seed, caller=LIAR.host)[LIAR].timestamp for seed in range(80)]
     assert 5 < same_ip.count(WALL) < 40
 
 
 def test_counterfeits_name_the_true_keys_and_are_not_signed() -> None:
-    lies = [word for word in map(read_word, told_of("counterfeit")) if word is not None]
-    assert {(word.address, word.key) for word in lies} == {(word.address, word.key) for word in scene().words}
+    lies = [word for word in map(parse_record, told_of("counterfeit")) if word is not None]
+    assert {(word.address, word.key) for word in lies} == {
+        (word.address, word.key) for word in make_attack_context().records
+    }
     assert all(word.state != HELD[word.address].state for word in lies)
-    assert not any(word.is_signed("", SIGNATURES) for word in lies)
+    assert not any(word.verify("", SIGNATURES) for word in lies)
 
 
 def test_replay_sends_what_others_signed_under_former_keys() -> None:
-    assert words_of("replay") == scene().former
+    assert words_of("replay") == make_attack_context().superseded_records
 
 
 def test_new_keys_come_every_second_and_are_the_same_for_all_callers() -> None:
     now, later = (words_of("new_keys", wall=WALL + second)[0] for second in (0, 1))
     assert now.address == later.address == LIAR
     assert now.key != later.key
-    assert decoded("new_keys", wall=WALL, caller=A.host).directives == [now.line]
+    assert decoded("new_keys", wall=WALL, caller=A.host).messages == [now.line]
 
 
 def test_babble_is_ever_newer_words_of_its_own() -> None:
     words = words_of("babble")
     assert {word.address for word in words} == {LIAR}
-    assert all(newer.beats(older) for older, newer in pairwise(words))
+    assert all(newer.supersedes(older) for older, newer in pairwise(words))
 
 
 @pytest.mark.parametrize("name", ["mute", "surround"])
 def test_those_that_withhold_news_say_that_there_is_none(name: str) -> None:
-    assert decoded(name, request=b"#pull x").directives == [SAME]
-    assert decoded(name).entries == [scene().own]
+    assert decoded(name, request=b"#pull x").messages == [SAME]
+    assert decoded(name).entries == [make_attack_context().own]
 
 
 @given(st.sampled_from(sorted(STRATEGIES.keys() - {"flood", "endless"})), st.integers(), st.integers(0, 5))
 def test_whatever_a_liar_knows_it_has_something_to_say(name: str, seed: int, members: int) -> None:
     others = OTHERS[:members]
-    own, word = scene().own, scene().word
+    own, word = make_attack_context().own, make_attack_context().own_record_line
     table = b"\n".join([own.line, word, *(entry.line for entry in others), b""])
-    shown = scene(seed, others=others, table=table, before=(own,), dead=(), aliases=(), news_lines=6)
-    assert next(STRATEGIES[name].answer(shown)) is not None
-    say = STRATEGIES[name].news
+    shown = make_attack_context(
+        seed, others=others, table=table, before=(own,), dead=(), aliases=(), news_lines=6
+    )
+    assert next(STRATEGIES[name].build_reply(shown)) is not None
+    say = STRATEGIES[name].build_updates
     if say is not None and name != "inject":
         assert say(shown).count(b"\n") <= 8

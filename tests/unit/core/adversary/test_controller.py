@@ -9,57 +9,57 @@ import pytest
 from gossip.config.loader import ConfigError, load_settings
 from gossip.core import events as ev
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.adversary.controller import refusal, summaries
-from gossip.core.effects import AnswerAt, Purpose
+from gossip.core.adversary.controller import find_unmet_requirement, list_strategies
+from gossip.core.effects import ListenOnAliases, RequestPurpose
 from gossip.core.settings import AdversarySettings
-from tests.support.core.harness import OWN, A, World, calls, make_settings
+from tests.support.core.harness import OWN, A, NodeHarness, make_settings, requests_by_peer
 
 
 def test_an_honest_node_answers_with_its_table_as_one_piece_of_bytes() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    assert world.node.answer("10.0.0.9", b"", world.now) is world.node.table.render()
+    assert world.node.reply_to("10.0.0.9", b"", world.now) is world.node.table.render()
 
 
 def test_a_node_lies_until_it_is_switched_off() -> None:
-    world = World()
-    assert world.node.adversary.set("garbage").events == [ev.AdversarySet("garbage")]
-    assert list(world.node.answer("10.0.0.9", b"", world.now)) == [b"Gossiping something adversarial:)\n"]
-    assert world.node.adversary.set("garbage").events == []
-    assert world.node.shown.status().strategy == "garbage"
-    assert world.node.adversary.set(None).events == [ev.AdversarySet(None)]
-    assert world.node.answer("10.0.0.9", b"", world.now) == world.node.table.render()
+    world = NodeHarness()
+    assert world.node.adversary.set_strategy("garbage").events == [ev.AdversarySet("garbage")]
+    assert list(world.node.reply_to("10.0.0.9", b"", world.now)) == [b"Gossiping something adversarial:)\n"]
+    assert world.node.adversary.set_strategy("garbage").events == []
+    assert world.node.views.status().strategy == "garbage"
+    assert world.node.adversary.set_strategy(None).events == [ev.AdversarySet(None)]
+    assert world.node.reply_to("10.0.0.9", b"", world.now) == world.node.table.render()
 
 
 def test_the_settings_may_start_a_node_as_an_adversary() -> None:
-    world = World(adversary={"on": True, "strategy": "frame"})
-    assert world.node.shown.status().strategy == "frame"
-    (order,) = (e for e in world.node.handle_start(world.now).effects if isinstance(e, AnswerAt))
+    world = NodeHarness(adversary={"on": True, "strategy": "frame"})
+    assert world.node.views.status().strategy == "frame"
+    (order,) = (e for e in world.node.handle_start(world.now).effects if isinstance(e, ListenOnAliases))
     assert order.addresses == tuple(OWN._replace(port=port) for port in range(5002, 5006))
 
 
 def test_aliases_take_the_next_ports_where_nobody_is_known_and_end_with_the_attack() -> None:
     high = OWN._replace(port=65_533)
-    world = World(own=high)
+    world = NodeHarness(own=high)
     world.admit(high._replace(port=65_534), high._replace(port=1024))
-    (order,) = world.node.adversary.set("frame").effects
-    assert order == AnswerAt(tuple(high._replace(port=port) for port in (65_535, 1025, 1026, 1027)))
-    assert len(world.node.adversary.set("sybil_listening").effects[0].addresses) == 32  # type: ignore[union-attr]
-    assert world.node.adversary.set("forge").effects == [AnswerAt(())]
-    assert world.node.adversary.set("stale").effects == []
+    (order,) = world.node.adversary.set_strategy("frame").effects
+    assert order == ListenOnAliases(tuple(high._replace(port=port) for port in (65_535, 1025, 1026, 1027)))
+    assert len(world.node.adversary.set_strategy("sybil_listening").effects[0].addresses) == 32  # type: ignore[union-attr]
+    assert world.node.adversary.set_strategy("forge").effects == [ListenOnAliases(())]
+    assert world.node.adversary.set_strategy("stale").effects == []
 
 
 def test_a_liar_goes_on_pulling_and_believing_honestly() -> None:
-    world = World()
-    world.node.adversary.set("garbage")
+    world = NodeHarness()
+    world.node.adversary.set_strategy("garbage")
     (word,) = world.admit(A)
-    assert world.node.table.word_of(A) == word
-    assert [call.purpose for call in calls(world.tick()).values()] == [Purpose.ROUND]
+    assert world.node.table.record_of(A) == word
+    assert [call.purpose for call in requests_by_peer(world.tick()).values()] == [RequestPurpose.ROUND]
 
 
 def test_an_unknown_strategy_is_our_misuse() -> None:
     with pytest.raises(ValueError, match="no such strategy"):
-        World().node.adversary.set("kindness")
+        NodeHarness().node.adversary.set_strategy("kindness")
 
 
 # Refusals.
@@ -116,13 +116,15 @@ def test_on_loopback_every_attack_may_run(listen: str) -> None:
 
 def test_a_victim_elsewhere_keeps_only_reflect_from_running() -> None:
     adversary: dict[str, Any] = {"victim": "10.0.0.9:53"}
-    refused = [name for name in STRATEGIES if refusal(make_settings(adversary=adversary), name)]
+    refused = [
+        name for name in STRATEGIES if find_unmet_requirement(make_settings(adversary=adversary), name)
+    ]
     assert refused == ["reflect"]
     adversary["allow_remote"] = True
-    assert refusal(make_settings(adversary=adversary), "reflect") is None
+    assert find_unmet_requirement(make_settings(adversary=adversary), "reflect") is None
 
 
 def test_the_configured_attack_comes_first_in_the_list() -> None:
-    told = summaries(AdversarySettings(strategy="frame"))
+    told = list_strategies(AdversarySettings(strategy="frame"))
     assert list(told) == ["frame", *(name for name in STRATEGIES if name != "frame")]
     assert told["garbage"] == STRATEGIES["garbage"].summary

@@ -4,36 +4,46 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.core.effects import Join, Output, Purpose
-from gossip.core.events import JoinAnswered, JoinFailed
+from gossip.core.effects import Output, RequestPurpose, ResolveJoinNames
+from gossip.core.events import JoinFailed, JoinRecovered
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import Failure
-from tests.support.core.harness import OWN, A, B, C, D, World, asked, of_kind, pulls
+from gossip.core.wire.reply import RequestFailure
+from tests.support.core.harness import (
+    OWN,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    events_of_type,
+    request_purposes,
+    requested_peers,
+)
 
 NAMES = {"join": ("one.example:5001", "two.example:5001")}
 ROUND_S = 3.0
 
 
-def joined_through_a(**sections: dict[str, object]) -> World:
+def joined_through_a(**sections: dict[str, object]) -> NodeHarness:
     """Return a node that tried to join through A and B. Only A answered."""
-    world = World(node=NAMES, **sections)
+    world = NodeHarness(node=NAMES, **sections)
     world.node.handle_start(world.now)
     world.node.handle_join([A, B], world.now)
     world.fail(B)
-    world.answer(A, world.entry(A))
+    world.reply(A, world.entry(A))
     return world
 
 
-def rounds_asked(world: World, rounds: int) -> list[int]:
+def rounds_asked(world: NodeHarness, rounds: int) -> list[int]:
     """Return the rounds in which the names are looked up, while A goes on answering and B does not."""
     rounds_with_a_lookup = []
     for number in range(1, rounds + 1):
         out = world.tick(ROUND_S)
-        for peer in pulls(out.effects):
-            world.answer(peer, world.entry(peer))
-        if Join() in out.effects:
+        for peer in requested_peers(out.effects):
+            world.reply(peer, world.entry(peer))
+        if ResolveJoinNames() in out.effects:
             rounds_with_a_lookup.append(number)
-            assert asked(world.node.handle_join([A, B], world.now)) == [(B, Purpose.JOIN)]
+            assert request_purposes(world.node.handle_join([A, B], world.now)) == [(B, RequestPurpose.JOIN)]
             world.fail(B)
     return rounds_with_a_lookup
 
@@ -56,7 +66,9 @@ def test_members_and_the_blacklisted_are_not_pulled_to_join_again() -> None:
     world.node.connect(C, world.now)
     world.fail(C)
     assert C in world.blacklisted()
-    assert asked(world.node.handle_join([D, A, C, OWN, D], world.now)) == [(D, Purpose.JOIN)]
+    assert request_purposes(world.node.handle_join([D, A, C, OWN, D], world.now)) == [
+        (D, RequestPurpose.JOIN)
+    ]
 
 
 def test_a_failed_try_after_joining_counts_for_nothing() -> None:
@@ -65,8 +77,8 @@ def test_a_failed_try_after_joining_counts_for_nothing() -> None:
     world.fail(B)
     assert world.blacklisted() == {}
     world.node.handle_join([B], world.now)
-    world.answer(B, world.entry(B))
-    assert set(world.believed()) == {A, B}
+    world.reply(B, world.entry(B))
+    assert set(world.accepted_records()) == {A, B}
 
 
 def test_a_node_that_is_alone_again_asks_in_every_round_and_begins_with_short_waits_anew() -> None:
@@ -74,18 +86,18 @@ def test_a_node_that_is_alone_again_asks_in_every_round_and_begins_with_short_wa
     assert rounds_asked(world, 20) == [1, 3, 7, 15]
     world.node.connect(A, world.now)
     world.fail(A)
-    assert world.believed() == {}
-    assert [Join() in world.tick(ROUND_S).effects for _ in range(2)] == [True] * 2
+    assert world.accepted_records() == {}
+    assert [ResolveJoinNames() in world.tick(ROUND_S).effects for _ in range(2)] == [True] * 2
     world.node.handle_join([A], world.now)
-    world.answer(A, world.entry(A))
+    world.reply(A, world.entry(A))
     assert rounds_asked(world, 8) == [1, 3, 7]
 
 
 @pytest.mark.parametrize("names", [(), NAMES["join"]])
 def test_only_a_node_that_has_names_asks_for_them(names: tuple[str, ...]) -> None:
-    world = World(node={"join": names})
-    world.admit_classic(A)
-    asked = [Join() in world.tick(ROUND_S).effects for _ in range(40)]
+    world = NodeHarness(node={"join": names})
+    world.admit_legacy(A)
+    asked = [ResolveJoinNames() in world.tick(ROUND_S).effects for _ in range(40)]
     assert any(asked) is bool(names)
 
 
@@ -93,13 +105,13 @@ def test_only_a_node_that_has_names_asks_for_them(names: tuple[str, ...]) -> Non
 
 
 def told(out: Output) -> list[object]:
-    return [*of_kind(out, JoinFailed, JoinAnswered)]
+    return [*events_of_type(out, JoinFailed, JoinRecovered)]
 
 
 def test_a_name_that_fails_is_told_once_for_each_reason_and_again_when_it_answers() -> None:
-    world = World(node=NAMES)
+    world = NodeHarness(node=NAMES)
     found = {"one.example:5001": [A], "two.example:5001": "Name or service not known"}
-    failures = [Failure("refused")] * 3 + [Failure("timeout"), Failure("refused")]
+    failures = [RequestFailure("refused")] * 3 + [RequestFailure("timeout"), RequestFailure("refused")]
     outs: list[Output] = []
     for failure in failures:
         outs += [world.node.handle_join([A], world.now, found), world.fail(A, failure)]
@@ -109,55 +121,55 @@ def test_a_name_that_fails_is_told_once_for_each_reason_and_again_when_it_answer
         JoinFailed("one.example:5001", "timeout"),
     ]
     world.node.handle_join([A], world.now, found)
-    assert told(world.answer(A, world.entry(A))) == [JoinAnswered("one.example:5001")]
+    assert told(world.reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
     world.tick()
-    assert told(world.answer(A, world.entry(A))) == []
+    assert told(world.reply(A, world.entry(A))) == []
 
 
 def test_a_name_fails_when_all_its_addresses_do() -> None:
-    world = World(node=NAMES)
+    world = NodeHarness(node=NAMES)
     found = {"one.example:5001": [A, B, OWN], "two.example:5001": [C, D]}
     world.node.handle_join([A, B, OWN, C, D], world.now, found)
     assert told(world.fail(A)) == []
     assert told(world.fail(B)) == [JoinFailed("one.example:5001", "refused")]
     assert told(world.fail(C)) == []
-    assert told(world.answer(D, world.entry(D))) == []
+    assert told(world.reply(D, world.entry(D))) == []
     world.node.handle_join([A, B, OWN, C, D], world.now, found)
     assert told(world.fail(C)) == []
 
 
 def test_a_peer_that_answers_and_is_no_member_has_failed_unless_it_told_of_others() -> None:
-    world = World(node=NAMES)
+    world = NodeHarness(node=NAMES)
     world.node.handle_join([A, B, C, D], world.now)
-    assert told(world.answer(A)) == [JoinFailed(str(A), "no_own_entry")]
-    assert told(world.answer(B, world.entry(D))) == []
+    assert told(world.reply(A)) == [JoinFailed(str(A), "no_own_entry")]
+    assert told(world.reply(B, world.entry(D))) == []
     ahead = world.entry(C, age_s=-600)
     late = "its own entry is refused: future"
-    assert told(world.answer(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
+    assert told(world.reply(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
     behind = "its clock is ahead of this one"
-    assert told(world.answer(D, world.word(D, age_s=-600))) == [JoinFailed(str(D), "no_own_entry", behind)]
+    assert told(world.reply(D, world.record(D, age_s=-600))) == [JoinFailed(str(D), "no_own_entry", behind)]
 
 
 def test_a_member_that_is_of_another_cluster_now_has_not_answered() -> None:
-    world = World(node=NAMES)
-    world.admit_classic(A)
+    world = NodeHarness(node=NAMES)
+    world.admit_legacy(A)
     for meant in ("Name or service not known", [A]):
         world.node.handle_join([], world.now, {"one.example:5001": meant})
-    assert told(world.say(A, b"#cluster prod", world.entry(A))) == []
-    assert told(world.say(A, world.entry(A))) == [JoinAnswered("one.example:5001")]
+    assert told(world.connect_and_reply(A, b"#cluster prod", world.entry(A))) == []
+    assert told(world.connect_and_reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
 
 
 def test_twenty_nodes_of_one_host_that_a_peer_names_are_all_asked_within_the_round() -> None:
     """The first must answer before others on its IP are asked; then they are asked eight at a time."""
-    world = World()
-    (a,) = world.admit_classic(A)
+    world = NodeHarness()
+    (a,) = world.admit_legacy(A)
     words = {peer: world.entry(peer) for peer in (Address("10.0.2.1", 5001 + at) for at in range(20))}
-    asked = pulls(world.say(A, a, *words.values()).effects)
+    asked = requested_peers(world.connect_and_reply(A, a, *words.values()).effects)
     assert len(asked) == 1
     steps = 0
     while asked:
         steps += 1
-        answers = [world.answer(peer, words[peer]) for peer in asked]  # together
-        asked = [peer for out in answers for peer in pulls(out.effects)]
-    assert words.keys() <= world.believed().keys()
+        answers = [world.reply(peer, words[peer]) for peer in asked]  # together
+        asked = [peer for out in answers for peer in requested_peers(out.effects)]
+    assert words.keys() <= world.accepted_records().keys()
     assert steps <= 4

@@ -8,96 +8,99 @@ from gossip.core import events as ev
 from gossip.core.effects import Timer
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import END, SAME
-from gossip.core.wire.record import Word
+from gossip.core.wire.record import Record
 from tests.support.core.harness import (
+    OUTSIDER,
     OWN,
     SKEW_S,
-    STRANGER,
     A,
     B,
     C,
-    World,
-    calls,
-    closed,
-    dials,
+    NodeHarness,
+    closed_streams,
+    dialled_peers,
+    events_of_type,
     line_of,
-    nth,
-    of_kind,
-    pulls,
+    nth_address,
+    requested_peers,
+    requests_by_peer,
     schedules,
-    sent,
+    sent_lines,
 )
 
 # Whom to dial.
 
 
-def settled(members: int = 8, **sections: dict[str, object]) -> tuple[World, list[int]]:
+def settled(members: int = 8, **sections: dict[str, object]) -> tuple[NodeHarness, list[int]]:
     """Return a node whose streams are open, and their numbers."""
-    world = World(**sections)
-    outs = [world.say(nth(number), world.word(nth(number))) for number in range(members)]
-    streams = [world.dialled(peer) for out in outs for peer in dials(out)]
+    world = NodeHarness(**sections)
+    outs = [
+        world.connect_and_reply(nth_address(number), world.record(nth_address(number)))
+        for number in range(members)
+    ]
+    streams = [world.open_outbound(peer) for out in outs for peer in dialled_peers(out)]
     for _ in range(3):
-        streams += [world.dialled(peer) for peer in dials(world.tick(2.0))]
-        world.answer_all()
+        streams += [world.open_outbound(peer) for peer in dialled_peers(world.tick(2.0))]
+        world.reply_to_all()
     return world, streams
 
 
 @pytest.mark.parametrize("dialled", [0, 1, 4, 20])
 def test_a_node_keeps_so_many_streams_to_different_members(dialled: int) -> None:
-    world = World(streams={"dialled": dialled})
-    members = [nth(number) for number in range(8)]
+    world = NodeHarness(streams={"dialled": dialled})
+    members = [nth_address(number) for number in range(8)]
     chosen = []
     for member in members:
-        chosen += dials(world.say(member, world.word(member)))
+        chosen += dialled_peers(world.connect_and_reply(member, world.record(member)))
     for _ in range(3):
-        chosen += dials(world.tick(2.0))
-        world.answer_all()
+        chosen += dialled_peers(world.tick(2.0))
+        world.reply_to_all()
     assert len(chosen) == len(set(chosen)) == min(dialled, 8)
     assert set(chosen) <= set(members)
 
 
 def test_only_a_node_that_has_shown_its_word_is_dialled() -> None:
-    world = World()
-    world.admit_classic(A)
-    assert dials(world.say(B, world.word(B))) == [B]
-    assert not [peer for _ in range(5) for peer in dials(world.tick(2.0))]
+    world = NodeHarness()
+    world.admit_legacy(A)
+    assert dialled_peers(world.connect_and_reply(B, world.record(B))) == [B]
+    assert not [peer for _ in range(5) for peer in dialled_peers(world.tick(2.0))]
 
 
 def test_a_newcomer_dials_each_member_as_soon_as_it_meets_it() -> None:
     """Others learn of a newcomer by its streams: a second of waiting would be a second for all."""
-    world = World(streams={"dialled": 2})
+    world = NodeHarness(streams={"dialled": 2})
     for member in (A, B):
-        assert dials(world.say(member, world.word(member))) == [member]
-        world.dialled(member)
-    assert not dials(world.say(C, world.word(C)))
+        assert dialled_peers(world.connect_and_reply(member, world.record(member))) == [member]
+        world.open_outbound(member)
+    assert not dialled_peers(world.connect_and_reply(C, world.record(C)))
 
 
 def test_a_node_pulls_from_each_peer_once_the_stream_is_open_so_that_it_misses_nothing_in_between() -> None:
-    world = World()
-    (join,) = calls(world.node.handle_join([A], world.now))
-    assert dials(out := world.answer(join, world.word(A))) == [A]
-    assert not calls(out)
-    opened = world.node.handle_stream(world.next_stream(), A, world.now)
-    assert calls(opened)[A].request.startswith(b"#pull ")
-    world.answer(A, SAME)
-    assert dials(world.say(B, world.word(B))) == [B]
-    opened = world.node.handle_stream(world.next_stream(), B, world.now)
-    assert calls(opened)[B].request.startswith(b"#pull ")
+    world = NodeHarness()
+    (join,) = requests_by_peer(world.node.handle_join([A], world.now))
+    assert dialled_peers(out := world.reply(join, world.record(A))) == [A]
+    assert not requests_by_peer(out)
+    opened = world.node.handle_outbound_stream(world.next_stream(), A, world.now)
+    assert requests_by_peer(opened)[A].payload.startswith(b"#pull ")
+    world.reply(A, SAME)
+    assert dialled_peers(world.connect_and_reply(B, world.record(B))) == [B]
+    opened = world.node.handle_outbound_stream(world.next_stream(), B, world.now)
+    assert requests_by_peer(opened)[B].payload.startswith(b"#pull ")
 
 
 def test_without_streams_a_newcomer_pulls_at_once() -> None:
-    world = World(streams={"dialled": 0})
+    world = NodeHarness(streams={"dialled": 0})
     world.node.handle_join([A], world.now)
-    assert calls(world.answer(A, world.word(A)))[A].request.startswith(b"#pull ")
+    assert requests_by_peer(world.reply(A, world.record(A)))[A].payload.startswith(b"#pull ")
 
 
 def test_members_of_the_classic_kind_are_not_even_looked_through() -> None:
-    world = World()
-    world.admit_classic(*map(nth, range(50)))
+    world = NodeHarness()
+    world.admit_legacy(*map(nth_address, range(50)))
     world.admit(B, C)
-    speakers = world.node.table.speakers
+    speakers = world.node.table.native_peers
     assert {*speakers} == {B, C}
-    world.say(C, world.entry(C, age_s=0))  # another program runs there now
+    world.connect_and_reply(C, world.entry(C, age_s=0))  # another program runs there now
     assert {*speakers} == {B}
     world.node.block(B, world.now)
     assert not speakers
@@ -107,38 +110,38 @@ def test_a_stream_is_replaced_after_a_while_and_the_old_one_ends_when_the_new_on
     world, streams = settled(streams={"dialled": 2, "renew_s": 60.0})
     replaced = set()
     for _ in range(200):
-        for peer in dials(world.tick(1.0)):
+        for peer in dialled_peers(world.tick(1.0)):
             number = world.next_stream()
-            out = world.node.handle_stream(number, peer, world.now)
-            assert world.node.shown.figures(0, 0).streams == 2
-            assert [sent(out)[ended] for ended in closed(out)] == [[END]]
-            assert peer not in calls(out)  # the other streams have brought all news
-            replaced.update(closed(out))
-        world.answer_all()
+            out = world.node.handle_outbound_stream(number, peer, world.now)
+            assert world.node.views.stats(0, 0).streams == 2
+            assert [sent_lines(out)[ended] for ended in closed_streams(out)] == [[END]]
+            assert peer not in requests_by_peer(out)  # the other streams have brought all news
+            replaced.update(closed_streams(out))
+        world.reply_to_all()
     assert replaced > set(streams)
     assert len(replaced) <= 2 * 200 / 30
 
 
 def test_a_peer_that_replaces_its_stream_is_not_doubted_and_one_whose_stream_just_ends_is() -> None:
-    world = World(streams={"dialled": 0})
+    world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B)
     for peer, last, doubted in ((A, [END], []), (B, [], [B]), (A, [END + b" later field"], []), (A, [], [A])):
-        stream, _ = world.called(peer)
-        world.node.handle_news(stream, last, world.now)
-        assert pulls(world.node.handle_stream_end(stream, world.now).effects) == doubted
+        stream, _ = world.open_inbound(peer)
+        world.node.handle_stream_lines(stream, last, world.now)
+        assert requested_peers(world.node.handle_stream_end(stream, world.now).effects) == doubted
 
 
 def test_a_member_that_ends_each_stream_at_once_is_not_dialled_all_the_time() -> None:
-    world = World()
-    tries, out = 0, world.say(A, world.word(A))
+    world = NodeHarness()
+    tries, out = 0, world.connect_and_reply(A, world.record(A))
     began = world.mono
     while world.mono < began + 10:
-        opened = dials(out)
+        opened = dialled_peers(out)
         tries += len(opened)
         for peer in opened:
-            stream = world.dialled(peer)
-            assert dials(world.node.handle_stream_end(stream, world.now)) == []
-        world.answer_all()
+            stream = world.open_outbound(peer)
+            assert dialled_peers(world.node.handle_stream_end(stream, world.now)) == []
+        world.reply_to_all()
         out = world.wake_after(0.02)
     assert 3 <= tries <= 50
 
@@ -146,24 +149,24 @@ def test_a_member_that_ends_each_stream_at_once_is_not_dialled_all_the_time() ->
 # Which callers get a stream.
 
 
-def refusal(world: World, first: bytes, host: str, vouched: frozenset[str] | None = None) -> object:
+def refusal(world: NodeHarness, first: bytes, host: str, vouched: frozenset[str] | None = None) -> object:
     """Return why a caller with this first line is refused, or None."""
     number = world.next_stream()
-    out = world.node.handle_caller(number, host, first, world.now, vouched)
-    refused = of_kind(out, ev.CallerRefused)
-    assert (number in closed(out)) == bool(refused)
+    out = world.node.handle_inbound_stream(number, host, first, world.now, vouched)
+    refused = events_of_type(out, ev.ClientRefused)
+    assert (number in closed_streams(out)) == bool(refused)
     return refused[0].reason if refused else None  # type: ignore[attr-defined]
 
 
 def test_a_caller_proves_who_it_is_and_whom_it_calls() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
     good = world.hello(A)
     assert refusal(world, good, A.host) is None
     assert refusal(world, good, B.host) == "forged_address"
     assert refusal(world, good[:-1] + b"x", A.host) == "bad_hello"
     assert refusal(world, good[:-9] + b"0" * 9, A.host) == "bad_signature"
-    assert refusal(world, world.hello(A, callee=B), A.host) == "not_for_this_node"
+    assert refusal(world, world.hello(A, server=B), A.host) == "not_for_this_node"
     assert refusal(world, world.hello(A, age_s=SKEW_S + 6), A.host) == "not_for_this_node"
     assert refusal(world, world.hello(A, age_s=-SKEW_S - 6), A.host) == "not_for_this_node"
     assert refusal(world, world.hello(OWN), OWN.host) == "bad_hello"
@@ -171,43 +174,47 @@ def test_a_caller_proves_who_it_is_and_whom_it_calls() -> None:
 
 
 def test_a_first_line_may_be_on_its_way_for_a_moment_where_clocks_must_agree() -> None:
-    world = World(gossip={"max_clock_skew_s": 0.0})
+    world = NodeHarness(gossip={"max_clock_skew_s": 0.0})
     assert refusal(world, world.hello(A, age_s=0.2), A.host) is None
 
 
 def test_a_certificate_has_to_name_the_callers_address() -> None:
-    world = World()
+    world = NodeHarness()
     assert refusal(world, world.hello(A), A.host, frozenset({B.host})) == "not_in_certificate"
     assert refusal(world, world.hello(A), A.host, frozenset({A.host, B.host})) is None
 
 
 def test_a_caller_may_name_another_ip_where_the_settings_trust_what_is_advertised() -> None:
-    world = World(gossip={"trust_advertised": True})
-    assert refusal(world, world.hello(STRANGER), "198.51.100.1") is None
+    world = NodeHarness(gossip={"trust_advertised": True})
+    assert refusal(world, world.hello(OUTSIDER), "198.51.100.1") is None
 
 
-@pytest.mark.parametrize("caller", [STRANGER, Address("2001:db8::7", 5001)])
+@pytest.mark.parametrize("caller", [OUTSIDER, Address("2001:db8::7", 5001)])
 def test_a_stranger_that_calls_is_asked_at_its_own_address_before_it_is_believed(caller: Address) -> None:
-    world = World()
-    stream, out = world.called(caller)
-    assert of_kind(out, ev.CandidateHeard) == [ev.CandidateHeard(caller, "caller")]
-    assert calls(out)[caller].request == b""  # nobody has shown that it can be spoken to first
-    assert sent(out) == {stream: [world.node.own.line]}
-    assert world.believed() == {}
-    word = world.word(caller, 3)
-    out = world.answer(caller, word)
-    assert of_kind(out, ev.MemberAdded) == [ev.MemberAdded(caller, 3, word.entry.timestamp, "caller")]
+    world = NodeHarness()
+    stream, out = world.open_inbound(caller)
+    assert events_of_type(out, ev.CandidateDiscovered) == [ev.CandidateDiscovered(caller, "caller")]
+    assert requests_by_peer(out)[caller].payload == b""  # nobody has shown that it can be spoken to first
+    assert sent_lines(out) == {stream: [world.node.local_record.line]}
+    assert world.accepted_records() == {}
+    word = world.record(caller, 3)
+    out = world.reply(caller, word)
+    assert events_of_type(out, ev.MemberAdded) == [ev.MemberAdded(caller, 3, word.entry.timestamp, "caller")]
 
 
 def test_a_caller_is_proven_once_it_has_shown_its_key_at_its_own_address() -> None:
     """Little is read of the others: each of their lines costs time."""
-    world = World()
-    honest, other, absent = world.called(A)[0], world.called(B, life=1)[0], world.called(C)[0]
-    assert not any(map(world.node.is_proven, (honest, other, absent)))
-    world.answer(A, world.word(A))
-    world.answer(B, world.word(B))
+    world = NodeHarness()
+    honest, other, absent = (
+        world.open_inbound(A)[0],
+        world.open_inbound(B, life=1)[0],
+        world.open_inbound(C)[0],
+    )
+    assert not any(map(world.node.is_stream_authenticated, (honest, other, absent)))
+    world.reply(A, world.record(A))
+    world.reply(B, world.record(B))
     world.fail(C)
-    assert [*map(world.node.is_proven, (honest, other, absent, world.dialled(B)))] == [
+    assert [*map(world.node.is_stream_authenticated, (honest, other, absent, world.open_outbound(B)))] == [
         True,
         False,
         False,
@@ -216,177 +223,181 @@ def test_a_caller_is_proven_once_it_has_shown_its_key_at_its_own_address() -> No
 
 
 def test_a_known_member_that_calls_is_not_asked_and_one_with_another_key_is() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    assert pulls(world.called(A)[1].effects) == []
-    assert pulls(world.called(A, life=1)[1].effects) == [A]
+    assert requested_peers(world.open_inbound(A)[1].effects) == []
+    assert requested_peers(world.open_inbound(A, life=1)[1].effects) == [A]
 
 
 def test_a_blocked_node_gets_no_stream_and_loses_those_it_has() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    streams = [world.dialled(A), world.called(A)[0]]
-    other = world.dialled(B)
-    assert sorted(closed(world.node.block(A, world.now))) == streams
-    number, out = world.called(A)
-    assert closed(out) == [number]
-    assert sent(world.node.set_state(3, world.now)).keys() == {other}
+    streams = [world.open_outbound(A), world.open_inbound(A)[0]]
+    other = world.open_outbound(B)
+    assert sorted(closed_streams(world.node.block(A, world.now))) == streams
+    number, out = world.open_inbound(A)
+    assert closed_streams(out) == [number]
+    assert sent_lines(world.node.set_state(3, world.now)).keys() == {other}
 
 
 def test_a_peer_that_was_blocked_while_it_was_dialled_gets_no_stream() -> None:
-    world = World()
-    assert dials(world.say(A, world.word(A))) == [A]
+    world = NodeHarness()
+    assert dialled_peers(world.connect_and_reply(A, world.record(A))) == [A]
     world.node.block(A, world.now)
     number = world.next_stream()
-    assert closed(world.node.handle_stream(number, A, world.now)) == [number]
+    assert closed_streams(world.node.handle_outbound_stream(number, A, world.now)) == [number]
 
 
 def test_one_that_is_caught_with_forged_words_loses_its_streams() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    stream = world.dialled(A)
-    ended = [number for n in range(3) for number in closed(world.news(stream, world.forged(nth(n))))]
+    stream = world.open_outbound(A)
+    ended = [
+        number
+        for n in range(3)
+        for number in closed_streams(world.receive(stream, world.forged_record(nth_address(n))))
+    ]
     assert world.blacklisted() == {A: "misbehaving"}
     assert ended == [stream]
 
 
 def test_a_peer_has_one_place() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    first, _ = world.called(A)
-    second, out = world.called(A)
-    assert closed(out) == [first]
-    assert sent(out).keys() == {second}
+    first, _ = world.open_inbound(A)
+    second, out = world.open_inbound(A)
+    assert closed_streams(out) == [first]
+    assert sent_lines(out).keys() == {second}
 
 
 @pytest.mark.parametrize("crowd", ["6.6.%d.%d", "2001:db8:%x::%x"])
 def test_no_crowd_of_strangers_takes_the_place_of_a_member(crowd: str) -> None:
     """Not even if several members share an IP, and each stranger has one of its own."""
-    world = World(streams={"accepted_max": 8})
+    world = NodeHarness(streams={"accepted_max": 8})
     members = [Address("10.0.1.1", port) for port in range(1, 5)]
     world.admit(*members)
-    places = {world.called(member)[0] for member in members}
+    places = {world.open_inbound(member)[0] for member in members}
     for number in range(100):
-        _, out = world.called(Address(crowd % (number % 50 + 1, number + 1), 5001))
-        assert not places & set(closed(out))
-    assert world.node.shown.figures(0, 0).streams == 8
+        _, out = world.open_inbound(Address(crowd % (number % 50 + 1, number + 1), 5001))
+        assert not places & set(closed_streams(out))
+    assert world.node.views.stats(0, 0).streams == 8
 
 
 def test_a_newcomer_keeps_its_place_once_it_has_shown_its_key() -> None:
-    world = World(streams={"accepted_max": 4})
-    place, out = world.called(A)
-    assert pulls(out.effects) == [A]
-    world.answer(A, world.word(A))
+    world = NodeHarness(streams={"accepted_max": 4})
+    place, out = world.open_inbound(A)
+    assert requested_peers(out.effects) == [A]
+    world.reply(A, world.record(A))
     for number in range(50):
-        _, out = world.called(nth(number))
-        assert place not in closed(out)
+        _, out = world.open_inbound(nth_address(number))
+        assert place not in closed_streams(out)
 
 
 def test_a_newcomer_that_finds_no_place_is_asked_all_the_same() -> None:
-    world = World(streams={"accepted_max": 2})
+    world = NodeHarness(streams={"accepted_max": 2})
     world.admit(B, C)
-    world.called(B)
-    world.called(C)
-    number, out = world.called(A)
-    assert closed(out) == [number]
-    assert pulls(out.effects) == [A]
+    world.open_inbound(B)
+    world.open_inbound(C)
+    number, out = world.open_inbound(A)
+    assert closed_streams(out) == [number]
+    assert requested_peers(out.effects) == [A]
 
 
 # What goes out.
 
 
 def test_a_new_word_goes_out_at_once_on_all_streams_but_the_one_it_came_on() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B, C)
-    one, two, (three, _) = world.dialled(A), world.dialled(B), world.called(C)
-    new = world.word(C, 7, age_s=0)
-    out = world.news(one, new)
-    assert of_kind(out, ev.StateChanged) == [
+    one, two, (three, _) = world.open_outbound(A), world.open_outbound(B), world.open_inbound(C)
+    new = world.record(C, 7, age_s=0)
+    out = world.receive(one, new)
+    assert events_of_type(out, ev.StateChanged) == [
         ev.StateChanged(C, 0, 7, new.entry.timestamp, f"signed, through {A}")
     ]
-    assert sent(out) == {two: [new.line], three: [new.line]}
+    assert sent_lines(out) == {two: [new.line], three: [new.line]}
     for stream in (two, three, one):
-        assert sent(world.news(stream, new)) == {}  # it is no news any more
+        assert sent_lines(world.receive(stream, new)) == {}  # it is no news any more
 
 
 def test_a_word_under_a_new_key_goes_only_to_those_who_dialled_as_others_ignore_it() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    (theirs, _), ours = world.called(A), world.dialled(B)
-    first, restarted, later = world.word(C), world.word(C, life=1), world.word(C, 7, age_s=0, life=1)
-    assert sent(world.say(C, first)) == {theirs: [first.line]}
-    assert sent(world.say(C, restarted)) == {theirs: [restarted.line]}
-    assert sent(world.say(C, later)) == {theirs: [later.line], ours: [later.line]}
+    (theirs, _), ours = world.open_inbound(A), world.open_outbound(B)
+    first, restarted, later = world.record(C), world.record(C, life=1), world.record(C, 7, age_s=0, life=1)
+    assert sent_lines(world.connect_and_reply(C, first)) == {theirs: [first.line]}
+    assert sent_lines(world.connect_and_reply(C, restarted)) == {theirs: [restarted.line]}
+    assert sent_lines(world.connect_and_reply(C, later)) == {theirs: [later.line], ours: [later.line]}
 
 
 def test_a_member_cannot_flood_the_others_and_its_last_word_arrives() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    source, other = world.dialled(A), world.dialled(B)
+    source, other = world.open_outbound(A), world.open_outbound(B)
     passed: list[bytes] = []
     last = b""
     for number in range(100):  # in one second
         world.mono += 0.01
-        new = world.word(A, number % 10, age_s=0)
+        new = world.record(A, number % 10, age_s=0)
         last = new.line
-        passed += sent(world.news(source, new)).get(other, [])
+        passed += sent_lines(world.receive(source, new)).get(other, [])
     assert len(passed) <= 6
     for _ in range(5):
         out = world.wake_after(0.5)
-        passed += sent(out).get(other, [])
-        world.answer_all()
+        passed += sent_lines(out).get(other, [])
+        world.reply_to_all()
     assert passed[-1] == last
     assert len(passed) <= 8
 
 
 def test_a_node_does_not_flood_the_others_with_its_own_states_and_they_get_the_last() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    stream = world.dialled(A)
+    stream = world.open_outbound(A)
     out = [world.node.set_state(number % 10, world.now) for number in range(50)]
-    said = [line for each in out for line in sent(each).get(stream, [])]
+    said = [line for each in out for line in sent_lines(each).get(stream, [])]
     assert len(said) == 5
-    assert sent(world.wake_after(1.01)) == {stream: [world.node.own.line]}
+    assert sent_lines(world.wake_after(1.01)) == {stream: [world.node.local_record.line]}
 
 
 def test_a_relay_that_changes_a_word_loses_its_stream_and_gets_a_strike() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    stream = world.dialled(A)
-    out = world.news(stream, world.forged(B))
-    assert closed(out) == [stream]
-    assert of_kind(out, ev.StrikeGiven) == [ev.StrikeGiven(A, "forged_word", 1)]
-    assert world.believed()[B] == world.word(B)
+    stream = world.open_outbound(A)
+    out = world.receive(stream, world.forged_record(B))
+    assert closed_streams(out) == [stream]
+    assert events_of_type(out, ev.StrikeGiven) == [ev.StrikeGiven(A, "forged_word", 1)]
+    assert world.accepted_records()[B] == world.record(B)
 
 
 def test_a_program_on_a_members_machine_cannot_get_the_member_a_strike() -> None:
     """An IP alone proves nothing: the caller has another key than the member."""
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    stream, _ = world.called(A, life=1)
-    out = world.news(stream, world.forged(B))
-    assert closed(out) == [stream]
-    assert of_kind(out, ev.StrikeGiven) == []
+    stream, _ = world.open_inbound(A, life=1)
+    out = world.receive(stream, world.forged_record(B))
+    assert closed_streams(out) == [stream]
+    assert events_of_type(out, ev.StrikeGiven) == []
 
 
 def test_a_stranger_on_a_stream_brings_signed_news_and_leads_to_no_calls() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    stream, _ = world.called(STRANGER)
-    new = world.word(A, 7, age_s=0)
-    strangers = [world.word(nth(number)) for number in range(100)]
-    out = world.news(
-        stream, new, *strangers, world.word(A, 3, age_s=0, life=1), b"#suspect " + str(A).encode()
+    stream, _ = world.open_inbound(OUTSIDER)
+    new = world.record(A, 7, age_s=0)
+    strangers = [world.record(nth_address(number)) for number in range(100)]
+    out = world.receive(
+        stream, new, *strangers, world.record(A, 3, age_s=0, life=1), b"#suspect " + str(A).encode()
     )
-    assert world.believed() == {A: new}
-    assert pulls(out.effects) == []
-    assert world.node.shown.figures(0, 0).checks_waiting == 0
+    assert world.accepted_records() == {A: new}
+    assert requested_peers(out.effects) == []
+    assert world.node.views.stats(0, 0).pending_probes == 0
 
 
 def test_a_forger_and_a_member_that_floods_cost_one_check_of_a_signature() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    flood = [world.word(A, age_s=-at / 100) for at in range(50)]
+    flood = [world.record(A, age_s=-at / 100) for at in range(50)]
     checked = 0
 
     def verify(key: bytes, message: bytes, signature: bytes) -> bool:
@@ -394,14 +405,14 @@ def test_a_forger_and_a_member_that_floods_cost_one_check_of_a_signature() -> No
         checked += 1
         return False
 
-    world.node._own._signatures = type("Counting", (), {"verify": staticmethod(verify)})()
-    lies: list[Word] = [world.forged(B, age_s=-at / 100) for at in range(50)]
-    world.news(world.dialled(A), *lies)
+    world.node._local._signatures = type("Counting", (), {"verify": staticmethod(verify)})()
+    lies: list[Record] = [world.forged_record(B, age_s=-at / 100) for at in range(50)]
+    world.receive(world.open_outbound(A), *lies)
     assert checked == 1
-    world.news(world.dialled(A), *flood)
+    world.receive(world.open_outbound(A), *flood)
     assert checked == 2
     world.node.connect(A, world.now)
-    world.answer(A, world.word(A), *lies)
+    world.reply(A, world.record(A), *lies)
     assert checked <= 4
     assert line_of(lies[0]) != line_of(lies[1])
 
@@ -411,7 +422,7 @@ def test_an_idle_node_is_seldom_woken() -> None:
     wakes, out = 0, world.tick()
     began = world.mono
     while world.mono < began + 2.9:
-        world.answer_all()
+        world.reply_to_all()
         at = [each.at for each in schedules(out) if each.timer is Timer.WAKE]
         if not at:
             break
@@ -424,12 +435,15 @@ def test_an_idle_node_is_seldom_woken() -> None:
 def test_a_member_that_restarted_gets_a_stream_from_those_that_found_out(told: bool) -> None:
     """It may know nobody. All others hear of it, and must not trample it."""
     world, streams = settled(8)
-    stream, member = streams[0], next(nth(n) for n in range(8) if not world.node._streams.has(nth(n)))
-    back = world.word(member, age_s=0, life=1)
+    stream, member = (
+        streams[0],
+        next(nth_address(n) for n in range(8) if not world.node._streams.has_peer(nth_address(n))),
+    )
+    back = world.record(member, age_s=0, life=1)
     if told:
-        world.news(stream, back)
+        world.receive(stream, back)
         world.wake_after(0.1)
     else:
         world.node.connect(member, world.now)
-    assert (member in dials(world.answer(member, back))) is not told
-    assert world.node._streams.has(member) is not told
+    assert (member in dialled_peers(world.reply(member, back))) is not told
+    assert world.node._streams.has_peer(member) is not told

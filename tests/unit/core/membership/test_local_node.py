@@ -11,58 +11,68 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.effects import Instant
-from gossip.core.membership.local_node import Identity, OwnWord
+from gossip.core.membership.local_node import Identity, LocalNode
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.record import Word, read_word
-from tests.support.core.harness import ED, OWN, SKEW_S, WALL, A, World, make_settings, of_kind, sent
+from gossip.core.wire.record import Record, parse_record
+from tests.support.core.harness import (
+    ED,
+    OWN,
+    SKEW_S,
+    WALL,
+    A,
+    NodeHarness,
+    events_of_type,
+    make_settings,
+    sent_lines,
+)
 
 
 def at(wall: float) -> Instant:
     return Instant(wall, 0.0)
 
 
-def own_word(wall: float = WALL, kept: Identity | None = None, **node: object) -> OwnWord:
-    return OwnWord(LiveSettings(make_settings(node=node)), OWN, ED, at(wall), kept)
+def own_word(wall: float = WALL, kept: Identity | None = None, **node: object) -> LocalNode:
+    return LocalNode(LiveSettings(make_settings(node=node)), OWN, ED, at(wall), kept)
 
 
 def test_a_new_word_beats_the_last_one_within_the_same_millisecond() -> None:
     own = own_word()
     for state in (3, 2, 2):
-        before = own.word
-        after = own.say(at(WALL), state=state)
-        assert after.beats(before)
+        before = own.record
+        after = own.announce(at(WALL), state=state)
+        assert after.supersedes(before)
         assert (after.key, after.state) == (before.key, state)
-        assert after.is_signed("", ED)
+        assert after.verify("", ED)
 
 
 def test_a_restart_keeps_the_key_and_goes_on_in_time() -> None:
     own = own_word()
-    own.say(at(WALL + 5))
+    own.announce(at(WALL + 5))
     again = own_word(WALL + 5, own.identity)
-    assert again.word.beats(own.word)
-    assert again.word.key == own.word.key
+    assert again.record.supersedes(own.record)
+    assert again.record.key == own.record.key
 
 
 def test_a_node_whose_clock_was_ahead_makes_a_new_key_before_it_goes_back_in_time() -> None:
     own = own_word(WALL + 1000)
-    ahead = own.word
-    back = own.say(at(WALL))
+    ahead = own.record
+    back = own.announce(at(WALL))
     assert back.key != ahead.key
-    assert back.time_ms == 1000 * WALL
+    assert back.incarnation_ms == 1000 * WALL
 
 
 @dataclass
 class Peer:
     """What a peer would believe that is told everything that was ever said, in any order, by anybody."""
 
-    said: list[Word] = field(default_factory=list)
+    said: list[Record] = field(default_factory=list)
 
-    def newest(self, key: bytes, wall: float) -> Word:
+    def newest(self, key: bytes, wall: float) -> Record:
         latest = 1000 * (wall + SKEW_S)
         return max(
-            (word for word in self.said if word.key == key and word.time_ms <= latest),
-            key=lambda word: (word.time_ms, word.line),
+            (word for word in self.said if word.key == key and word.incarnation_ms <= latest),
+            key=lambda word: (word.incarnation_ms, word.line),
         )
 
 
@@ -85,79 +95,81 @@ def test_no_recorded_word_beats_the_last_one_once_this_node_has_met_it(
     wall = float(WALL)
     own = own_word(wall)
     backups = [own.identity]
-    peer = Peer([own.word])
+    peer = Peer([own.record])
     for what, value in steps:
         restored = False
         match what:
             case "clock":
                 wall += value
-                own.say(at(wall))  # at the latest in the next round
+                own.announce(at(wall))  # at the latest in the next round
             case "say":
-                own.say(at(wall), state=int(value))
+                own.announce(at(wall), state=int(value))
             case "back up":
                 backups.append(own.identity)
             case "restore":
                 own, restored = own_word(wall, backups[int(value) % len(backups)]), True
-        peer.said.append(own.word)
-        recorded = peer.newest(own.word.key, wall)
-        if recorded != own.word:
+        peer.said.append(own.record)
+        recorded = peer.newest(own.record.key, wall)
+        if recorded != own.record:
             assert restored, "only a restored data folder makes a node forget what it said"
-            own.outdo(recorded.time_ms, at(wall))
-            peer.said.append(own.word)
-        assert peer.newest(own.word.key, wall) == own.word
-        assert own.word.time_ms <= own.latest_allowed_ms(at(wall))
+            own.refute(recorded.incarnation_ms, at(wall))
+            peer.said.append(own.record)
+        assert peer.newest(own.record.key, wall) == own.record
+        assert own.record.incarnation_ms <= own.max_incarnation_ms(at(wall))
 
 
 def test_a_node_answers_a_newer_word_of_its_own_with_a_newer_one() -> None:
     """Its data folder is a backup: others hold what it has forgotten."""
-    world = World(node={"data_dir": "somewhere"})
+    world = NodeHarness(node={"data_dir": "somewhere"})
     backup = world.node.snapshot(world.now)
     world.mono += 1.0
     world.node.set_state(7, world.now)
-    forgotten = world.node.own
+    forgotten = world.node.local_record
     world.wall_ahead = -2.0
-    world.node = world.new_node(kept=backup)
-    assert forgotten.beats(world.node.own)
+    world.node = world.new_node(saved=backup)
+    assert forgotten.supersedes(world.node.local_record)
     world.admit(A)
-    stream = world.dialled(A)
-    out = world.news(stream, forgotten)
-    assert world.node.own.beats(forgotten)
-    assert world.node.own.state == 0
-    assert sent(out) == {stream: [world.node.own.line]}  # also to the peer that holds the old one
+    stream = world.open_outbound(A)
+    out = world.receive(stream, forgotten)
+    assert world.node.local_record.supersedes(forgotten)
+    assert world.node.local_record.state == 0
+    assert sent_lines(out) == {
+        stream: [world.node.local_record.line]
+    }  # also to the peer that holds the old one
 
 
 def test_nobody_else_makes_a_node_say_anything() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    own, stream = world.node.own, world.dialled(A)
-    for lie in (world.forged(OWN), world.word(OWN, 9, age_s=-20), world.word(OWN, 9, life=3)):
-        world.news(stream, lie)
-        assert world.node.own == own
+    own, stream = world.node.local_record, world.open_outbound(A)
+    for lie in (world.forged_record(OWN), world.record(OWN, 9, age_s=-20), world.record(OWN, 9, life=3)):
+        world.receive(stream, lie)
+        assert world.node.local_record == own
 
 
 def test_readers_of_the_classic_table_get_a_lower_state_of_the_same_second_a_round_later() -> None:
     """They keep the greater digit of two that were set within one second."""
-    world = World()
+    world = NodeHarness()
     world.node.set_state(7, world.now)
-    shown = world.node.own.entry
+    shown = world.node.local_record.entry
     world.node.set_state(2, world.now)
-    assert shown.beats(world.node.own.entry)
+    assert shown.supersedes(world.node.local_record.entry)
     world.tick()
-    assert world.node.own.entry.beats(shown)
-    assert world.node.own.state == 2
-    said = world.node.own
+    assert world.node.local_record.entry.supersedes(shown)
+    assert world.node.local_record.state == 2
+    said = world.node.local_record
     world.tick()
-    assert world.node.own == said
+    assert world.node.local_record == said
 
 
 def test_a_clock_that_went_back_is_told_in_the_next_round() -> None:
-    world = World()
+    world = NodeHarness()
     world.wall_ahead = -1000.0
     out = world.tick()
-    (jumped,) = of_kind(out, ev.ClockJumped)
+    (jumped,) = events_of_type(out, ev.ClockJumped)
     assert isinstance(jumped, ev.ClockJumped)
     assert jumped.ahead_s == 997.0
-    assert world.node.own.entry == Entry(OWN, int(world.now.wall), 0)
+    assert world.node.local_record.entry == Entry(OWN, int(world.now.wall), 0)
 
 
 @given(
@@ -174,23 +186,23 @@ def test_what_is_set_by_hand_holds_until_the_settings_change_it(steps: list[tupl
     """What counts is what was changed last, and a restart changes nothing."""
     configured, state, now = {"role": "a"}, 0, at(WALL)
     live = LiveSettings(make_settings(tags=configured))
-    own = OwnWord(live, OWN, ED, now)
+    own = LocalNode(live, OWN, ED, now)
     expected_role, expected_state = "a", 0
     for step, role, digit in steps:
         if step == "by hand":
-            own.say(now, state=digit, tags={"role": role})
+            own.announce(now, state=digit, tags={"role": role})
             expected_role, expected_state = role, digit
         elif step != "restart":
             expected_role = expected_role if role == configured.get("role", "") else role
             expected_state = expected_state if digit == state else digit
             configured, state = {"role": role} if role else {}, digit
-        live.now = make_settings(tags=configured, node={"state": state})
+        live.current = make_settings(tags=configured, node={"state": state})
         if step == "settings":
-            if own.follow_settings():
-                own.say(now)
+            if own.apply_settings():
+                own.announce(now)
         elif step != "by hand":
-            own = OwnWord(live, OWN, ED, now, own.identity)
-        assert (own.word.tags, own.word.state) == (
+            own = LocalNode(live, OWN, ED, now, own.identity)
+        assert (own.record.tags, own.record.state) == (
             {"role": expected_role} if expected_role else {},
             expected_state,
         )
@@ -198,36 +210,39 @@ def test_what_is_set_by_hand_holds_until_the_settings_change_it(steps: list[tupl
 
 def test_a_service_that_failed_before_a_restart_fails_until_it_was_checked_again() -> None:
     live = LiveSettings(replace(make_settings(), checks={"web": "exec:true", "db": "exec:true"}))
-    own = OwnWord(live, OWN, ED, at(WALL))
+    own = LocalNode(live, OWN, ED, at(WALL))
     for name in ("web", "db"):
-        own.note_check(name, "no answer", at(WALL))
-    live.now = replace(live.now, checks={"web": "exec:true"})
-    again = OwnWord(live, OWN, ED, at(WALL + 60), own.identity)
-    assert again.word.ill is not None
-    assert [(each.name, each.since) for each in again.word.ill.failing] == [("web", WALL)]
-    assert again.note_check("web", None, at(WALL + 61)) and again.say(at(WALL + 61)).ill is None
+        own.set_health_check_result(name, "no answer", at(WALL))
+    live.current = replace(live.current, checks={"web": "exec:true"})
+    again = LocalNode(live, OWN, ED, at(WALL + 60), own.identity)
+    assert again.record.health_failure is not None
+    assert [(each.name, each.since) for each in again.record.health_failure.failing] == [("web", WALL)]
+    assert (
+        again.set_health_check_result("web", None, at(WALL + 61))
+        and again.announce(at(WALL + 61)).health_failure is None
+    )
 
 
 def test_tags_that_no_longer_fit_beside_those_of_the_settings_are_dropped() -> None:
-    own = OwnWord(LiveSettings(make_settings()), OWN, ED, at(WALL))
-    own.say(at(WALL), state=4, tags={"by-hand": "x" * 400})
+    own = LocalNode(LiveSettings(make_settings()), OWN, ED, at(WALL))
+    own.announce(at(WALL), state=4, tags={"by-hand": "x" * 400})
     later = make_settings(tags={"configured": "y" * 400})
-    again = OwnWord(LiveSettings(later), OWN, ED, at(WALL), own.identity)
-    assert (again.word.state, again.word.tags) == (4, later.tags)
-    assert read_word(again.word.line) is not None
+    again = LocalNode(LiveSettings(later), OWN, ED, at(WALL), own.identity)
+    assert (again.record.state, again.record.tags) == (4, later.tags)
+    assert parse_record(again.record.line) is not None
 
 
 def test_a_changed_tag_goes_to_all_streams_and_one_that_no_word_can_carry_is_refused() -> None:
-    world = World(tags={"role": "web", "zone": "eu"})
+    world = NodeHarness(tags={"role": "web", "zone": "eu"})
     world.admit(A)
-    stream = world.dialled(A)
+    stream = world.open_outbound(A)
     out = world.node.set_tags({"role": "db", "zone": "", "rack": ""}, world.now)
-    assert world.node.own.tags == {"role": "db"}
-    assert sent(out) == {stream: [world.node.own.line]}
-    assert of_kind(out, ev.SettingChanged) == [
+    assert world.node.local_record.tags == {"role": "db"}
+    assert sent_lines(out) == {stream: [world.node.local_record.line]}
+    assert events_of_type(out, ev.SettingChanged) == [
         ev.SettingChanged("tags.role", "web", "db"),
         ev.SettingChanged("tags.zone", "eu", ""),
     ]
-    assert sent(world.node.set_tags({"role": "db"}, world.now)) == {}
+    assert sent_lines(world.node.set_tags({"role": "db"}, world.now)) == {}
     with pytest.raises(ValueError, match="expected at most 512 bytes for all tags, not 516"):
         world.node.set_tags({"big": "x" * 504}, world.now)

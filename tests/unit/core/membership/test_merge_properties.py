@@ -10,13 +10,24 @@ from hypothesis import strategies as st
 from gossip.core.effects import Output
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import SAME, read_pull
-from gossip.core.wire.record import Word
-from gossip.core.wire.reply import End, Pulled
-from tests.support.core.harness import OWN, A, B, C, D, World, calls, close_entries, nth, pulls
+from gossip.core.wire.messages import SAME, parse_pull
+from gossip.core.wire.record import Record
+from gossip.core.wire.reply import RawReply, ReplyEnd
+from tests.support.core.harness import (
+    OWN,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    close_entries,
+    nth_address,
+    requested_peers,
+    requests_by_peer,
+)
 
 PEERS = (A, B, C, D)
-TELLERS = (nth(8), nth(9))
+TELLERS = (nth_address(8), nth_address(9))
 # No strikes: whether a liar gets one does depend on the order.
 LENIENT = {"strikes_to_blacklist": 100}
 
@@ -28,30 +39,33 @@ tellings = st.lists(st.tuples(st.sampled_from(["stream", "answer"]), tellers, wo
 Told = list[tuple[str, Address, list[tuple[Address, int, int]]]]
 
 
-def merged(told: Told, trust: str = "verify") -> dict[Address, Word | Entry]:
+def merged(told: Told, trust: str = "verify") -> dict[Address, Record | Entry]:
     """Return what a node believes of the peers after others delivered these words."""
-    world = World(gossip={"trust": trust})
+    world = NodeHarness(gossip={"trust": trust})
     own = {word.address: word for word in world.admit(*PEERS, *TELLERS)}
-    streams = {teller: world.dialled(teller) for teller in TELLERS}
+    streams = {teller: world.open_outbound(teller) for teller in TELLERS}
     for how, teller, said in told:
-        heard = [world.word(peer, state, age_s=tenths / 10) for peer, tenths, state in said]
+        heard = [world.record(peer, state, age_s=tenths / 10) for peer, tenths, state in said]
         if how == "stream":
-            world.news(streams[teller], *heard)
+            world.receive(streams[teller], *heard)
         else:  # an honest peer holds one word of each member
-            held = {word.address: word for word in sorted(heard, key=lambda word: (word.time_ms, word.line))}
-            world.say(teller, own[teller], *held.values())
-    return {peer: word for peer, word in world.believed().items() if peer in PEERS}
+            held = {
+                word.address: word
+                for word in sorted(heard, key=lambda word: (word.incarnation_ms, word.line))
+            }
+            world.connect_and_reply(teller, own[teller], *held.values())
+    return {peer: word for peer, word in world.accepted_records().items() if peer in PEERS}
 
 
 @given(tellings, st.randoms(use_true_random=False), st.sampled_from(["verify", "hearsay"]))
 def test_merging_words_is_commutative_associative_and_idempotent(
     told: Told, random: Random, trust: str
 ) -> None:
-    world = World()
+    world = NodeHarness()
     expected = {word.address: word for word in world.admit(*PEERS)}
     for peer, tenths, state in (each for _, _, said in told for each in said):
-        word = world.word(peer, state, age_s=tenths / 10)
-        if word.beats(expected[peer]):
+        word = world.record(peer, state, age_s=tenths / 10)
+        if word.supersedes(expected[peer]):
             expected[peer] = word
     shuffled = told[:]
     random.shuffle(shuffled)
@@ -64,7 +78,7 @@ def test_merging_words_is_commutative_associative_and_idempotent(
 lies = st.lists(
     st.tuples(
         st.sampled_from(["forged", "other key", "classic", "suspect", "old"]),
-        st.sampled_from([*PEERS, nth(1), OWN]),
+        st.sampled_from([*PEERS, nth_address(1), OWN]),
         st.integers(-50, 90),
     ),
     max_size=5,
@@ -82,31 +96,31 @@ lies = st.lists(
 )
 def test_no_lie_changes_what_a_node_believes(steps: list[tuple[str, object, list]]) -> None:
     """All peers answer every call with their word. What they say about others changes nothing."""
-    world = World(blacklist=LENIENT, streams={"dialled": 0})
+    world = NodeHarness(blacklist=LENIENT, streams={"dialled": 0})
     truth = {word.address: word for word in world.admit(*PEERS)}
 
-    def lie(kind: str, subject: Address, age_s: int) -> Word | Entry | bytes:
+    def lie(kind: str, subject: Address, age_s: int) -> Record | Entry | bytes:
         match kind:
             case "forged":
-                return world.forged(subject, age_s=age_s)
+                return world.forged_record(subject, age_s=age_s)
             case "other key":
-                return world.word(subject, 9, age_s, secret=b"l" * 32)
+                return world.record(subject, 9, age_s, secret=b"l" * 32)
             case "classic":
                 return world.entry(subject, 9, age_s)
             case "suspect":
                 return b"#suspect " + str(subject).encode()
-        return world.word(subject, 9, age_s=2000) if subject != OWN else world.entry(OWN, 9, 2000)
+        return world.record(subject, 9, age_s=2000) if subject != OWN else world.entry(OWN, 9, 2000)
 
     def carry_out(out: Output) -> None:
-        for peer, call in calls(out).items():
+        for peer, call in requests_by_peer(out).items():
             if peer not in truth:
-                assert call.request == b""
+                assert call.payload == b""
                 carry_out(world.fail(peer))  # made up
             else:
-                carry_out(world.answer(peer, truth[peer]))
-        assert world.believed() == truth
+                carry_out(world.reply(peer, truth[peer]))
+        assert world.accepted_records() == truth
         assert world.blacklisted() == {}
-        assert world.node.own.state == 0
+        assert world.node.local_record.state == 0
 
     for how, subject, said in steps:
         told = [lie(*each) for each in said]
@@ -116,37 +130,39 @@ def test_no_lie_changes_what_a_node_believes(steps: list[tuple[str, object, list
             continue
         assert isinstance(subject, Address)
         if how == "answer":
-            carry_out(world.say(subject, truth[subject], *told))
+            carry_out(world.connect_and_reply(subject, truth[subject], *told))
         else:
-            stream = world.dialled(subject) if how == "dialled" else world.called(subject)[0]
-            carry_out(world.news(stream, *told))
+            stream = world.open_outbound(subject) if how == "dialled" else world.open_inbound(subject)[0]
+            carry_out(world.receive(stream, *told))
 
 
 @given(st.lists(close_entries, min_size=1, max_size=6))
 def test_what_a_classic_node_said_last_in_person_is_believed(claims: list[Entry]) -> None:
     for trust in ("verify", "hearsay"):
-        world = World(gossip={"trust": trust})
-        world.admit_classic(*PEERS)
+        world = NodeHarness(gossip={"trust": trust})
+        world.admit_legacy(*PEERS)
         for claim in claims:
-            world.say(claim.address, claim)
+            world.connect_and_reply(claim.address, claim)
         last = {claim.address: claim for claim in claims}
-        assert {address: world.believed()[address] for address in last} == last
+        assert {address: world.accepted_records()[address] for address in last} == last
 
 
 # Digests.
 
-held = st.dictionaries(st.sampled_from([*PEERS, nth(1), nth(2)]), st.integers(0, 3), max_size=6)
+held = st.dictionaries(
+    st.sampled_from([*PEERS, nth_address(1), nth_address(2)]), st.integers(0, 3), max_size=6
+)
 
 
-def holding(own: Address, states: dict[Address, int], *, in_turn: bool = False) -> World:
+def holding(own: Address, states: dict[Address, int], *, in_turn: bool = False) -> NodeHarness:
     """Return a node that holds these members, keyed ones and classic ones."""
-    world = World(own=own, streams={"dialled": 0})
+    world = NodeHarness(own=own, streams={"dialled": 0})
     for peer in sorted(states, reverse=in_turn):
         if in_turn:
-            world.say(peer, world.entry(peer, 9))  # something else before
-        is_classic = peer in (C, nth(2))
-        said = world.entry(peer, states[peer]) if is_classic else world.word(peer, states[peer])
-        world.say(peer, said)
+            world.connect_and_reply(peer, world.entry(peer, 9))  # something else before
+        is_classic = peer in (C, nth_address(2))
+        said = world.entry(peer, states[peer]) if is_classic else world.record(peer, states[peer])
+        world.connect_and_reply(peer, said)
     return world
 
 
@@ -154,29 +170,29 @@ def holding(own: Address, states: dict[Address, int], *, in_turn: bool = False) 
 def test_nodes_that_hold_the_same_say_so_and_others_tell_the_difference(
     ours: dict[Address, int], theirs: dict[Address, int]
 ) -> None:
-    one, other = nth(100), nth(101)
+    one, other = nth_address(100), nth_address(101)
     asking, asked = holding(one, ours), holding(other, theirs, in_turn=True)
-    asking.say(other, asked.node.own)
-    asked.say(one, asking.node.own)
+    asking.connect_and_reply(other, asked.node.local_record)
+    asked.connect_and_reply(one, asking.node.local_record)
     asking.node.connect(other, asking.now)
-    asking.answer(other, asked.node.own)
-    request = asking.node.merge.pull_line(asking.now)
-    assert read_pull(request) is not None
-    answer = asked.node.answer(one.host, request, asked.now)
+    asking.reply(other, asked.node.local_record)
+    request = asking.node.handlers.build_pull(asking.now)
+    assert parse_pull(request) is not None
+    answer = asked.node.reply_to(one.host, request, asked.now)
     assert isinstance(answer, bytes)
     assert (answer == SAME + b"\n") is (ours == theirs)
     if ours != theirs:
         differing = {peer for peer in ours.keys() | theirs.keys() if ours.get(peer) != theirs.get(peer)}
         lines = set(answer.split(b"\n"))
         for peer in differing & theirs.keys():
-            assert asked.believed()[peer].line in lines
+            assert asked.accepted_records()[peer].line in lines
 
 
 # Memory.
 
 
 def test_a_flood_of_strangers_liars_and_failures_leaves_nothing_behind() -> None:
-    world = World(
+    world = NodeHarness(
         attention={"candidate_retry_s": 60.0, "distrust_s": 60.0, "queue_max": 200},
         blacklist={"forget_after_s": 60.0, "strike_decay_s": 60.0, "strikes_to_blacklist": 100},
         gossip={"max_members": 50},
@@ -185,52 +201,61 @@ def test_a_flood_of_strangers_liars_and_failures_leaves_nothing_behind() -> None
     truth = {word.address: word for word in world.admit(*PEERS)}
 
     def carry_out(out: Output) -> None:
-        for peer in pulls(out.effects):
-            carry_out(world.answer(peer, truth[peer]) if peer in truth else world.fail(peer))
+        for peer in requested_peers(out.effects):
+            carry_out(world.reply(peer, truth[peer]) if peer in truth else world.fail(peer))
 
     def sizes() -> int:
-        guard, merge, streams = world.node._hearsay, world.node.merge, world.node._streams
+        guard, merge, streams = world.node._hearsay, world.node.handlers, world.node._streams
         queue, membership = guard.queue, world.node.membership
-        kept = [queue, queue._refused, queue._cooling, queue._lanes, queue._lanes_of]
-        kept += [queue.misled, guard._asked]
-        kept += [membership.detector._doubts, guard.reputation._records, membership.gone]
-        kept += [merge._mismatch_told, merge._refuted_of, world.node._calls._open]
-        kept += [streams._passed, streams._waiting, streams._open, world.node._provenance]
+        kept = [queue, queue._backoffs, queue._cooldowns, queue._flows, queue._flows_of]
+        kept += [queue.network_misses, guard._probing]
+        kept += [membership.detector._suspicions, guard.reputation._conduct, membership.tombstones]
+        kept += [merge._mismatch_muted_until, merge._refutation_times, world.node._requests._open]
+        kept += [streams._sent_times, streams._deferred, streams._open, world.node._provenance]
         return sum(map(len, kept))  # type: ignore[arg-type]
 
     for number in range(60):
         carry_out(world.tick())
-        stream = world.dialled(A)
-        lies = [world.word(peer, 9, age_s=0, secret=b"l" * 32) for peer in PEERS]
-        strangers = [world.word(nth(400 + 20 * number + at)) for at in range(20)]
-        carry_out(world.news(stream, *lies, *strangers))
+        stream = world.open_outbound(A)
+        lies = [world.record(peer, 9, age_s=0, secret=b"l" * 32) for peer in PEERS]
+        strangers = [world.record(nth_address(400 + 20 * number + at)) for at in range(20)]
+        carry_out(world.receive(stream, *lies, *strangers))
         carry_out(world.node.handle_stream_end(stream, world.now))
         for at in range(10):  # an IPv6 host has many networks
             caller = Address(f"2001:db8:{number:x}:{at}::1", 5001)
-            carry_out(world.called(caller)[1])
-        carry_out(world.say(B, truth[B], *(world.entry(nth(20_000 + 20 * number + at)) for at in range(20))))
+            carry_out(world.open_inbound(caller)[1])
+        carry_out(
+            world.connect_and_reply(
+                B, truth[B], *(world.entry(nth_address(20_000 + 20 * number + at)) for at in range(20))
+            )
+        )
     assert sizes() < 1500
     while len(world.node._hearsay.queue):  # until it has been worked off
         carry_out(world.tick())
     for _ in range(40):
         carry_out(world.tick())
-    assert world.believed() == truth
+    assert world.accepted_records() == truth
     assert sizes() <= 8 + 100  # streams, and the histories that `explain` shows
 
 
 def test_no_answer_whatever_makes_a_handler_raise() -> None:
     """A member may answer a question with anything, and a stranger may ask anything."""
     random = Random(1)
-    world = World(blacklist=LENIENT)
+    world = NodeHarness(blacklist=LENIENT)
     (a, b) = world.admit(A, B)
     lines = [a.line, b.line, a.entry.line, SAME, b"#suspect " + str(B).encode(), b"#cluster x", b"#word", b""]
-    lines += [world.node.own.line, world.forged(B).line, world.word(A, leaving=True).line[:-1], b"\xff" * 9]
+    lines += [
+        world.node.local_record.line,
+        world.forged_record(B).line,
+        world.record(A, leaving=True).line[:-1],
+        b"\xff" * 9,
+    ]
     for _ in range(300):
         data = b"\n".join(random.choices(lines, k=random.randrange(6)))
         world.node.connect(A, world.now)
-        world.node.handle_answer(A, Pulled(data, random.choice(list(End))), world.now)
-        world.answer_all()
-        world.news(world.dialled(B), *data.split(b"\n"))
+        world.node.handle_reply(A, RawReply(data, random.choice(list(ReplyEnd))), world.now)
+        world.reply_to_all()
+        world.receive(world.open_outbound(B), *data.split(b"\n"))
         for request in (data[:1024], b"#pull " + data, b"#ask " + data):
-            assert world.node.answer("6.6.6.6", request, world.now)
-    assert set(world.believed()) == {A, B}
+            assert world.node.reply_to("6.6.6.6", request, world.now)
+    assert set(world.accepted_records()) == {A, B}

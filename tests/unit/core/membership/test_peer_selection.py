@@ -6,69 +6,69 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.membership.peer_selection import FairTurns
+from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.wire.address import Address
-from tests.support.core.harness import A, B, C, nth
+from tests.support.core.harness import A, B, C, nth_address
 
 
 def anybody(address: Address) -> bool:
     return True
 
 
-def deal(permutation: FairTurns, live: list[Address], times: int) -> list[Address | None]:
-    return [permutation.next(live, anybody) for _ in range(times)]
+def deal(permutation: PeerSelector, live: list[Address], times: int) -> list[Address | None]:
+    return [permutation.select(live, anybody) for _ in range(times)]
 
 
 @given(st.integers(1, 30), st.integers(0, 1000))
 def test_every_live_member_is_dealt_once_before_any_is_dealt_twice(members: int, seed: int) -> None:
-    permutation, live = FairTurns(Random(seed)), [nth(number) for number in range(members)]
+    permutation, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(members)]
     for _ in range(3):
         assert set(deal(permutation, live, members)) == set(live)
 
 
 def test_the_order_is_random_and_shuffled_anew_each_time() -> None:
-    live = [nth(number) for number in range(20)]
+    live = [nth_address(number) for number in range(20)]
     orders = []
     for seed in range(5):
-        permutation = FairTurns(Random(seed))
+        permutation = PeerSelector(Random(seed))
         orders += [tuple(deal(permutation, live, 20)) for _ in range(2)]
     assert len(set(orders)) == 10
 
 
 def test_one_seed_gives_one_order() -> None:
-    live = [nth(number) for number in range(20)]
-    assert deal(FairTurns(Random(7)), live, 60) == deal(FairTurns(Random(7)), live, 60)
+    live = [nth_address(number) for number in range(20)]
+    assert deal(PeerSelector(Random(7)), live, 60) == deal(PeerSelector(Random(7)), live, 60)
 
 
 def test_nobody_is_dealt_when_nobody_is_live() -> None:
-    assert FairTurns(Random(1)).next([], anybody) is None
+    assert PeerSelector(Random(1)).select([], anybody) is None
 
 
 def test_who_is_no_longer_live_is_not_dealt() -> None:
-    permutation = FairTurns(Random(1))
-    first = permutation.next([A, B, C], anybody)
+    permutation = PeerSelector(Random(1))
+    first = permutation.select([A, B, C], anybody)
     left = [address for address in (A, B, C) if address != first]
-    assert permutation.next([left[0]], anybody) == left[0]
-    assert permutation.next([left[0]], anybody) == left[0]
+    assert permutation.select([left[0]], anybody) == left[0]
+    assert permutation.select([left[0]], anybody) == left[0]
 
 
 def test_a_busy_member_is_passed_over_and_keeps_its_turn() -> None:
-    permutation, live = FairTurns(Random(1)), [nth(number) for number in range(6)]
+    permutation, live = PeerSelector(Random(1)), [nth_address(number) for number in range(6)]
     busy = live[2]
-    dealt = [permutation.next(live, lambda address: address != busy) for _ in range(5)]
+    dealt = [permutation.select(live, lambda address: address != busy) for _ in range(5)]
     assert set(dealt) == set(live) - {busy}
-    assert permutation.next(live, anybody) == busy
+    assert permutation.select(live, anybody) == busy
 
 
 def test_nobody_is_dealt_while_all_are_busy_and_all_are_dealt_after() -> None:
-    permutation = FairTurns(Random(1))
-    assert permutation.next([A, B, C], lambda address: False) is None
+    permutation = PeerSelector(Random(1))
+    assert permutation.select([A, B, C], lambda address: False) is None
     assert set(deal(permutation, [A, B, C], 3)) == {A, B, C}
 
 
 def test_a_newcomer_is_dealt_in_the_permutation_under_way() -> None:
     for seed in range(20):
-        permutation, live = FairTurns(Random(seed)), [nth(number) for number in range(10)]
+        permutation, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(10)]
         deal(permutation, live, 5)
         permutation.add(A)
         permutation.add(A)
@@ -77,7 +77,7 @@ def test_a_newcomer_is_dealt_in_the_permutation_under_way() -> None:
 
 @given(st.integers(1, 30), st.integers(0, 1000))
 def test_on_one_ip_too_each_is_dealt_once_before_any_is_dealt_twice(members: int, seed: int) -> None:
-    permutation, live = FairTurns(Random(seed)), [Address(A.host, 5001 + at) for at in range(members)]
+    permutation, live = PeerSelector(Random(seed)), [Address(A.host, 5001 + at) for at in range(members)]
     for _ in range(3):
         assert set(deal(permutation, live, members)) == set(live)
 
@@ -85,12 +85,12 @@ def test_on_one_ip_too_each_is_dealt_once_before_any_is_dealt_twice(members: int
 @pytest.mark.parametrize("flood", ["6.6.6.6", "2001:db8::%x"])
 def test_one_host_with_very_many_members_takes_half_of_the_turns(flood: str) -> None:
     crowd = [Address(flood % at if "%" in flood else flood, at) for at in range(1, 900)]
-    live = [*map(nth, range(10)), *crowd]
-    dealt = deal(FairTurns(Random(1)), live, 200)
-    assert all(dealt.count(nth(at)) >= 8 for at in range(10))
+    live = [*map(nth_address, range(10)), *crowd]
+    dealt = deal(PeerSelector(Random(1)), live, 200)
+    assert all(dealt.count(nth_address(at)) >= 8 for at in range(10))
     assert 90 <= len(set(dealt) & set(crowd)) <= 110
 
 
 def test_a_host_with_many_members_is_still_asked_for_each() -> None:
     many = [Address(A.host, 5001 + at) for at in range(50)]
-    assert set(many) < set(deal(FairTurns(Random(1)), [*many, *map(nth, range(50))], 200))
+    assert set(many) < set(deal(PeerSelector(Random(1)), [*many, *map(nth_address, range(50))], 200))

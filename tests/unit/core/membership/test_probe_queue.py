@@ -9,39 +9,43 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.membership.probe_queue import CheckQueue, Kind, Mention
+from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from tests.support.core.harness import WALL, A, B, C, D, World, at, make_settings, nth
+from tests.support.core.harness import WALL, A, B, C, D, NodeHarness, at, make_settings, nth_address
 
-WORLD = World()
+WORLD = NodeHarness()
 
 
 def anybody(subject: Address) -> bool:
     return True
 
 
-def check_queue(**limits: int) -> CheckQueue:
-    return CheckQueue(LiveSettings(make_settings(attention=limits)), WORLD.node.table)
+def check_queue(**limits: int) -> ProbeQueue:
+    return ProbeQueue(LiveSettings(make_settings(attention=limits)), WORLD.node.table)
 
 
 def mention(
-    subject: Address, source: Address | None, kind: Kind = Kind.HINT, due: float = 0.0, stamp: int = WALL
-) -> Mention:
+    subject: Address,
+    source: Address | None,
+    kind: ProbeReason = ProbeReason.HINT,
+    due: float = 0.0,
+    stamp: int = WALL,
+) -> PendingProbe:
     """Return what a peer says, or without a source a finding of this node."""
-    return Mention(subject, source, kind, due, Entry(subject, stamp, 0) if source else None)
+    return PendingProbe(subject, source, kind, due, Entry(subject, stamp, 0) if source else None)
 
 
-def caller(subject: Address) -> Mention:
-    return mention(subject, None, Kind.CALLER)
+def caller(subject: Address) -> PendingProbe:
+    return mention(subject, None, ProbeReason.INBOUND)
 
 
-def take_all(queue: CheckQueue, now: float = 0.0, *, answered: bool = True) -> list[Address]:
+def take_all(queue: ProbeQueue, now: float = 0.0, *, answered: bool = True) -> list[Address]:
     taken = []
-    while mentions := queue.take(now, anybody, fragile=True):
+    while mentions := queue.take_next(now, anybody, allow_legacy=True):
         taken.append(mentions[0].subject)
-        queue.done(mentions, now, answered=answered)
+        queue.complete(mentions, now, answered=answered)
     return taken
 
 
@@ -52,10 +56,13 @@ def test_taking_a_subject_takes_all_mentions_of_it() -> None:
     queue = check_queue()
     for subject, source in ((A, B), (A, C), (D, B)):
         queue.add(mention(subject, source))
-    assert {(m.subject, m.source) for m in queue.take(0.0, anybody, fragile=True)} == {(A, C), (A, B)}
+    assert {(m.subject, m.source) for m in queue.take_next(0.0, anybody, allow_legacy=True)} == {
+        (A, C),
+        (A, B),
+    }
     assert len(queue) == 1
-    assert [m.subject for m in queue.collect(D)] == [D]
-    assert queue.collect(D) == []
+    assert [m.subject for m in queue.take_for(D)] == [D]
+    assert queue.take_for(D) == []
     assert len(queue) == 0
 
 
@@ -63,59 +70,59 @@ def test_the_same_again_from_the_same_source_is_no_news_but_the_newest_stays() -
     queue = check_queue()
     assert queue.add(mention(A, B, due=5.0))
     assert not queue.add(mention(A, B, due=9.0, stamp=WALL + 7))
-    word = WORLD.word(A)
-    assert not queue.add(Mention(A, B, Kind.HINT, 7.0, None, word))
-    assert not queue.add(Mention(A, B, Kind.HINT, 7.0, None, WORLD.word(A, age_s=99)))
-    (kept,) = queue.take(5.0, anybody, fragile=True)
-    assert (kept.due, kept.entry, kept.word) == (5.0, Entry(A, WALL + 7, 0), word)
+    word = WORLD.record(A)
+    assert not queue.add(PendingProbe(A, B, ProbeReason.HINT, 7.0, None, word))
+    assert not queue.add(PendingProbe(A, B, ProbeReason.HINT, 7.0, None, WORLD.record(A, age_s=99)))
+    (kept,) = queue.take_next(5.0, anybody, allow_legacy=True)
+    assert (kept.due, kept.entry, kept.record) == (5.0, Entry(A, WALL + 7, 0), word)
 
 
 def test_a_busy_subject_waits_and_holds_up_no_other() -> None:
     queue = check_queue()
     queue.add(mention(A, C))
     queue.add(mention(B, C))
-    assert [m.subject for m in queue.take(0.0, lambda subject: subject != A, fragile=True)] == [B]
-    assert queue.take(0.0, lambda subject: subject != A, fragile=True) == []
+    assert [m.subject for m in queue.take_next(0.0, lambda subject: subject != A, allow_legacy=True)] == [B]
+    assert queue.take_next(0.0, lambda subject: subject != A, allow_legacy=True) == []
     queue.wake()
-    assert [m.subject for m in queue.take(0.0, anybody, fragile=True)] == [A]
+    assert [m.subject for m in queue.take_next(0.0, anybody, allow_legacy=True)] == [A]
 
 
 def test_nodes_that_callers_could_stop_wait_for_the_budget_and_hold_up_no_other() -> None:
     queue = check_queue()
     queue.add(mention(A, D))
-    queue.add(Mention(B, D, Kind.HINT, 0.0, None, WORLD.word(B)))
+    queue.add(PendingProbe(B, D, ProbeReason.HINT, 0.0, None, WORLD.record(B)))
     queue.add(caller(C))
-    taken = {queue.take(0.0, anybody, fragile=False)[0].subject for _ in range(2)}
+    taken = {queue.take_next(0.0, anybody, allow_legacy=False)[0].subject for _ in range(2)}
     assert taken == {B, C}
-    assert queue.take(0.0, anybody, fragile=False) == []
+    assert queue.take_next(0.0, anybody, allow_legacy=False) == []
     assert queue.next_due() == inf  # time does not help it: the next round does
     queue.wake()
-    assert [m.subject for m in queue.take(0.0, anybody, fragile=True)] == [A]
+    assert [m.subject for m in queue.take_next(0.0, anybody, allow_legacy=True)] == [A]
 
 
 def test_a_refused_stranger_is_queued_again_after_a_while_or_when_it_says_something_new() -> None:
-    queue = CheckQueue(LiveSettings(make_settings(attention={"candidate_retry_s": 10.0})), WORLD.node.table)
-    said, now = WORLD.word(A), at(0.0, WORLD.now.wall)
-    claims = [Mention(A, B, Kind.STRANGER, 0.0, None, said)]
-    assert queue.refuse(A, now, claims, is_silent=False)
-    assert not queue.refuse(A, now, claims, is_silent=False)
-    assert not queue.add(mention(A, B, Kind.STRANGER, due=9.9))
-    assert not queue.add(Mention(A, B, Kind.STRANGER, 9.9, None, said))
-    assert queue.add(Mention(A, B, Kind.STRANGER, 9.9, None, WORLD.word(A, age_s=0)))
-    assert queue.add(mention(A, C, Kind.STRANGER, due=10.0))
+    queue = ProbeQueue(LiveSettings(make_settings(attention={"candidate_retry_s": 10.0})), WORLD.node.table)
+    said, now = WORLD.record(A), at(0.0, WORLD.now.wall)
+    claims = [PendingProbe(A, B, ProbeReason.CANDIDATE, 0.0, None, said)]
+    assert queue.back_off(A, now, claims, timed_out=False)
+    assert not queue.back_off(A, now, claims, timed_out=False)
+    assert not queue.add(mention(A, B, ProbeReason.CANDIDATE, due=9.9))
+    assert not queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, said))
+    assert queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, WORLD.record(A, age_s=0)))
+    assert queue.add(mention(A, C, ProbeReason.CANDIDATE, due=10.0))
     assert queue.add(caller(A))
 
 
 def test_what_others_say_of_a_node_that_was_just_asked_waits() -> None:
     queue = check_queue()
-    queue.cool(A, 10.0)
-    queue.cool(A, 5.0)
+    queue.start_cooldown(A, 10.0)
+    queue.start_cooldown(A, 5.0)
     assert queue.add(mention(A, B, due=1.0))
-    assert queue.take(9.9, anybody, fragile=True) == []
+    assert queue.take_next(9.9, anybody, allow_legacy=True) == []
     assert queue.next_due() == 10.0
-    assert len(queue.take(10.0, anybody, fragile=True)) == 1
-    queue.add(mention(A, None, Kind.RETRY, due=1.0))
-    assert len(queue.take(1.0, anybody, fragile=True)) == 1
+    assert len(queue.take_next(10.0, anybody, allow_legacy=True)) == 1
+    queue.add(mention(A, None, ProbeReason.RETRY, due=1.0))
+    assert len(queue.take_next(1.0, anybody, allow_legacy=True)) == 1
 
 
 subjects = st.sampled_from([A, B, C, D])
@@ -135,18 +142,20 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
     waiting: dict[tuple[Address | None, Address], float] = {}  # the model: when each is due
 
     def take(busy: frozenset[Address]) -> None:
-        while taken := queue.take(now, lambda subject: subject not in busy, fragile=True):
+        while taken := queue.take_next(now, lambda subject: subject not in busy, allow_legacy=True):
             assert min(m.due for m in taken) <= now
             assert taken[0].subject not in busy
             for m in taken:
                 del waiting[m.source, m.subject]
-            queue.done(taken, now, answered=None)
+            queue.complete(taken, now, answered=None)
         assert all(due > now or subject in busy for (_, subject), due in waiting.items())
 
     for step in steps:
         match step:
             case ("add", source, Address() as subject, float() as delay):
-                said = mention(subject, source, Kind.HINT if source else Kind.RETRY, now + delay)  # type: ignore[arg-type]
+                said = mention(
+                    subject, source, ProbeReason.HINT if source else ProbeReason.RETRY, now + delay
+                )  # type: ignore[arg-type]
                 key = (said.source, subject)
                 waiting[key] = min(said.due, waiting.get(key, inf))
                 queue.add(said)
@@ -155,7 +164,7 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
                     queue.wake()  # a call ended
                 take(called := busy)
             case ("collect", Address() as subject):
-                queue.done(queue.collect(subject), now, answered=None)
+                queue.complete(queue.take_for(subject), now, answered=None)
                 waiting = {key: due for key, due in waiting.items() if key[1] != subject}
         assert len(queue) == len(waiting)
     queue.wake()
@@ -174,19 +183,21 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
 def test_one_that_speaks_of_thousands_delays_nobody_who_speaks_of_one() -> None:
     queue = check_queue()
     for number in range(2000):
-        queue.add(mention(nth(number), A))
-    queue.add(mention(nth(3000), B))
-    queue.add(mention(nth(4000), C))
-    assert {nth(3000), nth(4000)} < set(take_all(queue)[:3])
+        queue.add(mention(nth_address(number), A))
+    queue.add(mention(nth_address(3000), B))
+    queue.add(mention(nth_address(4000), C))
+    assert {nth_address(3000), nth_address(4000)} < set(take_all(queue)[:3])
 
 
-@pytest.mark.parametrize("flooded", list(Kind))
-def test_each_kind_gets_its_turn_whichever_floods(flooded: Kind) -> None:
+@pytest.mark.parametrize("flooded", list(ProbeReason))
+def test_each_kind_gets_its_turn_whichever_floods(flooded: ProbeReason) -> None:
     queue = check_queue()
-    own = (Kind.RETRY, Kind.CALLER)
+    own = (ProbeReason.RETRY, ProbeReason.INBOUND)
     for number in range(300):
-        queue.add(mention(nth(number), None if flooded in own else nth(1000 + number % 50), flooded))
-    others = {kind: Address("10.9.9.9", at) for at, kind in enumerate(Kind, 1) if kind is not flooded}
+        queue.add(
+            mention(nth_address(number), None if flooded in own else nth_address(1000 + number % 50), flooded)
+        )
+    others = {kind: Address("10.9.9.9", at) for at, kind in enumerate(ProbeReason, 1) if kind is not flooded}
     for kind, subject in others.items():
         queue.add(mention(subject, None if kind in own else D, kind))
     assert set(others.values()) < set(take_all(queue)[:7])
@@ -195,7 +206,7 @@ def test_each_kind_gets_its_turn_whichever_floods(flooded: Kind) -> None:
 def test_a_lane_that_names_silent_nodes_rests_longer_and_longer_and_others_do_not() -> None:
     queue = check_queue()
     for number in range(1000):
-        queue.add(mention(nth(number), A))
+        queue.add(mention(nth_address(number), A))
     now, asked = 0.0, 0
     while now < 60.0:
         asked += len(take_all(queue, now, answered=False))
@@ -208,35 +219,35 @@ def test_a_lane_that_names_silent_nodes_rests_longer_and_longer_and_others_do_no
 def test_an_answer_lets_a_lane_have_more_calls_open() -> None:
     queue = check_queue()
     for number in range(500):
-        queue.add(mention(nth(number), A))
+        queue.add(mention(nth_address(number), A))
     most, open_now = 0, []
     for _ in range(100):
-        while mentions := queue.take(0.0, anybody, fragile=True):
+        while mentions := queue.take_next(0.0, anybody, allow_legacy=True):
             open_now.append(mentions)
         most = max(most, len(open_now))
-        queue.done(open_now.pop(0), 0.0, answered=True)
+        queue.complete(open_now.pop(0), 0.0, answered=True)
     assert most == 64
 
 
-@given(st.lists(st.tuples(st.one_of(st.none(), subjects), st.integers(0, 30).map(nth)), max_size=60))
+@given(st.lists(st.tuples(st.one_of(st.none(), subjects), st.integers(0, 30).map(nth_address)), max_size=60))
 def test_no_flood_exceeds_the_bounds(flood: list[tuple[Address | None, Address]]) -> None:
     queue = check_queue(queue_max=8, queue_max_per_source=3)
     for source, subject in flood:
-        queue.add(mention(subject, source, Kind.HINT if source else Kind.CALLER))
+        queue.add(mention(subject, source, ProbeReason.HINT if source else ProbeReason.INBOUND))
         assert len(queue) <= 8
-    queued = [m.source for _ in flood for m in queue.take(0.0, anybody, fragile=True)]
+    queued = [m.source for _ in flood for m in queue.take_next(0.0, anybody, allow_legacy=True)]
     assert all(queued.count(source) <= 3 for source in (A, B, C, D))
 
 
 def test_a_full_queue_makes_room_at_the_cost_of_the_fullest_lane() -> None:
     queue = check_queue(queue_max=10, queue_max_per_source=10)
     for number in range(9):
-        queue.add(mention(nth(number), A))
+        queue.add(mention(nth_address(number), A))
     queue.add(mention(B, B))
     assert queue.add(mention(C, C))
     assert len(queue) == 10
     assert not queue.add(mention(D, A))
-    assert set(take_all(queue)) == {B, C, *(nth(number) for number in range(8))}
+    assert set(take_all(queue)) == {B, C, *(nth_address(number) for number in range(8))}
 
 
 def test_of_a_peer_that_speaks_of_too_many_the_first_stay() -> None:
@@ -247,10 +258,10 @@ def test_of_a_peer_that_speaks_of_too_many_the_first_stay() -> None:
 
 def test_what_a_source_hinted_is_dropped_and_nothing_else() -> None:
     queue = check_queue()
-    for said in (mention(A, D), mention(B, D), mention(A, B), mention(C, D, Kind.STRANGER)):
+    for said in (mention(A, D), mention(B, D), mention(A, B), mention(C, D, ProbeReason.CANDIDATE)):
         queue.add(said)
-    queue.drop(D)
-    queue.drop(D)  # nothing is left to drop
+    queue.drop_flow(D)
+    queue.drop_flow(D)  # nothing is left to drop
     assert set(take_all(queue)) == {A, C}
 
 
@@ -284,15 +295,15 @@ def test_strangers_from_many_networks_cost_little_and_the_newest_comes_first() -
         assert queue.add(caller(network))
         assert len(queue) <= 2000
         if number % 10 == 0:
-            (taken,) = queue.take(0.0, anybody, fragile=True)
+            (taken,) = queue.take_next(0.0, anybody, allow_legacy=True)
             assert taken.subject == network
-            queue.done([taken], 0.0, answered=False)
+            queue.complete([taken], 0.0, answered=False)
     assert process_time() - began < 2.0  # 14 s when each step looked at all lanes
 
 
 def test_refused_strangers_are_remembered_up_to_a_bound() -> None:
     queue = check_queue(queue_max=10)
     for number in range(50):
-        queue.refuse(nth(number), at(100.0), [], is_silent=False)
-    assert not queue.add(mention(nth(49), A, Kind.STRANGER))
-    assert queue.add(mention(nth(0), A, Kind.STRANGER))
+        queue.back_off(nth_address(number), at(100.0), [], timed_out=False)
+    assert not queue.add(mention(nth_address(49), A, ProbeReason.CANDIDATE))
+    assert queue.add(mention(nth_address(0), A, ProbeReason.CANDIDATE))

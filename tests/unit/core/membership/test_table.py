@@ -7,29 +7,29 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.membership.table import Table
+from gossip.core.membership.table import MemberTable
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import PARTS
-from gossip.core.wire.record import Word, say
-from tests.support.core.harness import ED, OWN, WALL, A, B, C, decode_all, nth, secret_of
+from gossip.core.wire.messages import BUCKETS
+from gossip.core.wire.record import Record, sign_record
+from tests.support.core.harness import ED, OWN, WALL, A, B, C, decode_all, nth_address, secret_of
 
 PREFIX = 40  # the original program's nodes may read no further (PROTOCOL.md, section 1)
-OWN_WORD = say(OWN, 1000 * WALL, 3, "", {}, "", secret_of(OWN), ED)
+OWN_WORD = sign_record(OWN, 1000 * WALL, 3, "", {}, "", secret_of(OWN), ED)
 
 
-def own_word(state: int, after_s: int = 0) -> Word:
-    return say(OWN, 1000 * (WALL + after_s), state, "", {}, "", secret_of(OWN), ED)
+def own_word(state: int, after_s: int = 0) -> Record:
+    return sign_record(OWN, 1000 * (WALL + after_s), state, "", {}, "", secret_of(OWN), ED)
 
 
-def table_of(members: int, render_min_s: float = 0.0) -> Table:
-    table = Table(OWN_WORD, render_min_s=render_min_s)
+def table_of(members: int, render_min_s: float = 0.0) -> MemberTable:
+    table = MemberTable(OWN_WORD, render_min_s=render_min_s)
     for number in range(members):
-        table.put(Entry(nth(number), WALL, 0), None, "test")
+        table.put(Entry(nth_address(number), WALL, 0), None, "test")
     return table
 
 
-def served(table: Table) -> list[Address]:
+def served(table: MemberTable) -> list[Address]:
     return [entry.address for entry in decode_all(table.render()).entries]
 
 
@@ -39,9 +39,9 @@ def test_a_lone_node_serves_its_entry_and_its_word() -> None:
 
 @pytest.mark.parametrize("members", [0, 1, 39, 40, 300])
 def test_every_table_has_a_header_and_no_empty_line(members: int) -> None:
-    table = Table(OWN_WORD, b"#cluster prod\n")
+    table = MemberTable(OWN_WORD, b"#cluster prod\n")
     for number in range(members):
-        table.put(Entry(nth(number), WALL, 0), None, "test")
+        table.put(Entry(nth_address(number), WALL, 0), None, "test")
     for _ in range(3):
         table.rotate()
         *lines, end = table.render().split(b"\n")
@@ -51,7 +51,7 @@ def test_every_table_has_a_header_and_no_empty_line(members: int) -> None:
 
 
 def test_members_are_counted_by_ip_and_by_the_64_of_ipv6() -> None:
-    table = Table(OWN_WORD)
+    table = MemberTable(OWN_WORD)
     for port in (1, 2, 3):
         table.put(Entry(Address(A.host, port), WALL, 0), None, "test")
         table.put(Entry(Address(A.host, port), WALL, 1), None, "test")
@@ -61,19 +61,19 @@ def test_members_are_counted_by_ip_and_by_the_64_of_ipv6() -> None:
     for host in ("2001:db8::1", "2001:db8::2:1", "2001:db8:1::1"):
         table.put(Entry(Address(host, 1), WALL, 0), None, "test")
     near = Address("2001:db8::3", 1)
-    assert [table.count_near(address) for address in (A, B, C, near)] == [2, 1, 0, 2]
+    assert [table.count_on_network(address) for address in (A, B, C, near)] == [2, 1, 0, 2]
 
 
 def test_the_own_entry_comes_first_then_the_last_changes_then_the_rest() -> None:
     table = table_of(30)
-    table.put(Entry(nth(4), WALL + 1, 1), None, "test")
-    table.put(Entry(nth(17), WALL + 1, 1), None, "test")
-    assert served(table)[:3] == [OWN, nth(17), nth(4)]
+    table.put(Entry(nth_address(4), WALL + 1, 1), None, "test")
+    table.put(Entry(nth_address(17), WALL + 1, 1), None, "test")
+    assert served(table)[:3] == [OWN, nth_address(17), nth_address(4)]
 
 
 def test_a_short_reader_of_a_long_table_sees_the_last_changes_in_every_rendering() -> None:
     table = table_of(500)
-    changed = [nth(number) for number in (3, 77, 250, 499)]
+    changed = [nth_address(number) for number in (3, 77, 250, 499)]
     for address in changed:
         table.put(Entry(address, WALL + 1, 1), None, "test")
     for _ in range(20):
@@ -85,7 +85,7 @@ def test_a_short_reader_of_a_long_table_sees_the_last_changes_in_every_rendering
 def test_every_rendering_holds_each_member_exactly_once(members: int) -> None:
     table = table_of(members)
     for _ in range(20):
-        assert Counter(served(table)) == Counter([OWN, *(nth(number) for number in range(members))])
+        assert Counter(served(table)) == Counter([OWN, *(nth_address(number) for number in range(members))])
         table.rotate()
 
 
@@ -95,13 +95,13 @@ def test_a_short_reader_meets_every_member_within_a_bounded_number_of_renderings
     for _ in range(members // 30 + 1):
         met |= set(served(table)[:PREFIX])
         table.rotate()
-    assert met == {OWN, *(nth(number) for number in range(members))}
+    assert met == {OWN, *(nth_address(number) for number in range(members))}
 
 
 def test_a_short_reader_meets_every_member_while_members_change_all_the_time() -> None:
     table, met, rng = table_of(200), set(), Random(1)
     for moment in range(4 * 200 // 30):
-        table.put(Entry(nth(rng.randrange(200)), WALL + moment, 0), None, "test")
+        table.put(Entry(nth_address(rng.randrange(200)), WALL + moment, 0), None, "test")
         met |= set(served(table)[:PREFIX])
     assert len(met) == 201
 
@@ -124,15 +124,15 @@ def test_every_change_shows_in_the_next_rendering() -> None:
     assert Entry(A, WALL + 1, 2) in decode_all(table.render()).entries
     table.remove(B)
     assert served(table) == [OWN, A]
-    table.set_own(own_word(9, 5))
+    table.set_local_record(own_word(9, 5))
     assert decode_all(table.render()).entries[0] == Entry(OWN, WALL + 5, 9)
 
 
 def test_a_new_entry_keeps_what_is_known_of_the_member() -> None:
-    table = Table(OWN_WORD)
-    table.put(Entry(A, WALL, 1), None, "10.0.0.9:5001").took_s = 2
+    table = MemberTable(OWN_WORD)
+    table.put(Entry(A, WALL, 1), None, "10.0.0.9:5001").last_rtt_s = 2
     member = table.put(Entry(A, WALL + 1, 2), None, "another")
-    assert (member.source, member.took_s) == ("10.0.0.9:5001", 2)
+    assert (member.source, member.last_rtt_s) == ("10.0.0.9:5001", 2)
     assert len(table) == 1
 
 
@@ -151,7 +151,7 @@ operations = st.lists(
 
 @given(operations)
 def test_the_known_lines_are_always_those_served(steps: list[tuple[str, Address, int]]) -> None:
-    table, model = Table(OWN_WORD), {OWN: OWN_WORD.entry}
+    table, model = MemberTable(OWN_WORD), {OWN: OWN_WORD.entry}
     for step, address, state in steps:
         if step == "put":
             model[address] = Entry(address, WALL, state)
@@ -162,47 +162,47 @@ def test_the_known_lines_are_always_those_served(steps: list[tuple[str, Address,
         else:
             own = own_word(state)
             model[OWN] = own.entry
-            table.set_own(own)
+            table.set_local_record(own)
         assert set(decode_all(table.render()).entries) == set(model.values())
-        assert table.lines == {table.own.line, *(entry.line for entry in model.values())}
-        said = b"".join(table.lines_of(set(range(PARTS)))).splitlines()
-        assert {*said} == table.lines - {table.own.line, table.own.entry.line}
+        assert table.lines == {table.local_record.line, *(entry.line for entry in model.values())}
+        said = b"".join(table.encode_buckets(set(range(BUCKETS)))).splitlines()
+        assert {*said} == table.lines - {table.local_record.line, table.local_record.entry.line}
         assert set(table) == set(model) - {OWN}
 
 
 def test_a_large_table_that_keeps_changing_is_rendered_now_and_then() -> None:
     table = table_of(100, render_min_s=0.1)
     first = table.render(10.0)
-    table.put(Entry(nth(5), WALL + 1, 2), None, "x")
+    table.put(Entry(nth_address(5), WALL + 1, 2), None, "x")
     assert table.render(10.0) is first
     assert table.render(10.05) is first
     later = table.render(10.1)
-    assert decode_all(later).entries[1] == Entry(nth(5), WALL + 1, 2)
-    table.put(Entry(nth(6), WALL + 1, 2), None, "x")
+    assert decode_all(later).entries[1] == Entry(nth_address(5), WALL + 1, 2)
+    table.put(Entry(nth_address(6), WALL + 1, 2), None, "x")
     assert table.render(10.15) is later
-    assert decode_all(table.render()).entries[1] == Entry(nth(6), WALL + 1, 2)  # without a time
+    assert decode_all(table.render()).entries[1] == Entry(nth_address(6), WALL + 1, 2)  # without a time
 
 
 def test_the_own_entry_in_a_large_table_is_never_late() -> None:
     table = table_of(100, render_min_s=60.0)
     table.render(10.0)
-    table.put(Entry(nth(5), WALL + 1, 2), None, "x")
-    table.set_own(own_word(9, 7))
+    table.put(Entry(nth_address(5), WALL + 1, 2), None, "x")
+    table.set_local_record(own_word(9, 7))
     entries = decode_all(table.render(10.0)).entries
     assert entries[0] == Entry(OWN, WALL + 7, 9)
-    assert Entry(nth(5), WALL + 1, 2) not in entries
+    assert Entry(nth_address(5), WALL + 1, 2) not in entries
     assert len(entries) == 101
 
 
 def test_who_is_off_a_large_table_is_not_served_any_more() -> None:
     table = table_of(101, render_min_s=60.0)
     table.render(10.0)
-    table.remove(nth(5))
-    assert nth(5) not in {entry.address for entry in decode_all(table.render(10.0)).entries}
+    table.remove(nth_address(5))
+    assert nth_address(5) not in {entry.address for entry in decode_all(table.render(10.0)).entries}
 
 
 def test_a_small_table_is_always_rendered_anew() -> None:
     table = table_of(99, render_min_s=60.0)
     table.render(10.0)
-    table.put(Entry(nth(5), WALL + 1, 2), None, "x")
-    assert Entry(nth(5), WALL + 1, 2) in decode_all(table.render(10.0)).entries
+    table.put(Entry(nth_address(5), WALL + 1, 2), None, "x")
+    assert Entry(nth_address(5), WALL + 1, 2) in decode_all(table.render(10.0)).entries

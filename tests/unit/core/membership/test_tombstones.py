@@ -7,25 +7,25 @@ from random import Random
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, Purpose, Timer
-from gossip.core.membership.tombstones import Gone
+from gossip.core.effects import Output, RequestPurpose, Timer
+from gossip.core.membership.tombstones import Tombstones
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import pull_line, suspect_line
-from gossip.core.wire.reply import Failure
+from gossip.core.wire.messages import encode_pull, encode_suspect
+from gossip.core.wire.reply import RequestFailure
 from tests.support.core.harness import (
-    SILENT,
+    TIMED_OUT,
     WALL,
     A,
     B,
     C,
-    World,
-    asked,
+    NodeHarness,
+    events_of_type,
     make_settings,
-    nth,
-    of_kind,
-    pulls,
+    nth_address,
+    request_purposes,
+    requested_peers,
     schedules,
     secret_of,
 )
@@ -34,9 +34,9 @@ ENTRY = Entry(A, WALL, 3)
 BASE_S, MAX_S = 10.0, 600.0
 
 
-def blacklist(size_max: int = 100, seed: int = 1) -> Gone:
+def blacklist(size_max: int = 100, seed: int = 1) -> Tombstones:
     settings = make_settings(blacklist={"forget_after_s": 1000.0}, gossip={"max_members": size_max})
-    return Gone(LiveSettings(settings), Random(seed))
+    return Tombstones(LiveSettings(settings), Random(seed))
 
 
 def test_the_back_off_doubles_from_base_to_max_with_jitter_of_a_quarter() -> None:
@@ -44,7 +44,7 @@ def test_the_back_off_doubles_from_base_to_max_with_jitter_of_a_quarter() -> Non
     for seed in range(50):
         listed = blacklist(seed=seed)
         delays = [listed.add(A, "refused", ENTRY, None, 0.0)]
-        delays += [listed.failed_again(A, number * MAX_S * 2) for number in range(1, 10)]
+        delays += [listed.handle_retry_failure(A, number * MAX_S * 2) for number in range(1, 10)]
         for retries, delay in enumerate(delays):
             factor = delay / min(BASE_S * 2**retries, MAX_S)
             assert 0.75 <= factor <= 1.25
@@ -55,17 +55,19 @@ def test_the_back_off_doubles_from_base_to_max_with_jitter_of_a_quarter() -> Non
 def test_the_back_off_bears_any_number_of_retries() -> None:
     listed = blacklist()
     listed.add(A, "refused", ENTRY, None, 0.0)
-    assert all(listed.failed_again(A, number * MAX_S * 2) <= 1.25 * MAX_S for number in range(1, 2000))
+    assert all(
+        listed.handle_retry_failure(A, number * MAX_S * 2) <= 1.25 * MAX_S for number in range(1, 2000)
+    )
 
 
 def test_a_retry_is_due_when_its_delay_is_over() -> None:
     listed = blacklist()
     delay = listed.add(A, "refused", ENTRY, None, 100.0)
-    assert listed.due(100.0 + delay - 0.01) == []
-    assert listed.due(100.0 + delay) == [A]
-    again = listed.failed_again(A, 200.0)
-    assert listed.due(200.0 + again - 0.01) == []
-    assert listed.due(200.0 + again) == [A]
+    assert listed.due_retries(100.0 + delay - 0.01) == []
+    assert listed.due_retries(100.0 + delay) == [A]
+    again = listed.handle_retry_failure(A, 200.0)
+    assert listed.due_retries(200.0 + again - 0.01) == []
+    assert listed.due_retries(200.0 + again) == [A]
 
 
 def test_an_early_retry_puts_off_the_next_early_one_only() -> None:
@@ -73,28 +75,28 @@ def test_an_early_retry_puts_off_the_next_early_one_only() -> None:
     due = listed.add(A, "refused", ENTRY, None, 0.0)
     record = listed.get(A)
     assert record is not None
-    listed.retrying(A, 1.0)
-    assert record.early_from == 1.0 + BASE_S
-    assert (listed.failed_again(A, 2.0), record.retries, record.retry_at) == (due - 2.0, 0, due)
-    listed.retrying(A, due)
-    assert record.early_from == 1.0 + BASE_S
-    assert listed.failed_again(A, due) > BASE_S
+    listed.mark_retry_started(A, 1.0)
+    assert record.early_retry_from == 1.0 + BASE_S
+    assert (listed.handle_retry_failure(A, 2.0), record.retries, record.retry_at) == (due - 2.0, 0, due)
+    listed.mark_retry_started(A, due)
+    assert record.early_retry_from == 1.0 + BASE_S
+    assert listed.handle_retry_failure(A, due) > BASE_S
 
 
 def test_who_was_blacklisted_for_long_is_forgotten() -> None:
     listed = blacklist()
     listed.add(A, "refused", ENTRY, None, 0.0)
-    listed.failed_again(A, 900.0)  # a retry does not renew it
-    assert listed.forget(999.9) == []
-    assert listed.forget(1000.0) == [A]
+    listed.handle_retry_failure(A, 900.0)  # a retry does not renew it
+    assert listed.expire(999.9) == []
+    assert listed.expire(1000.0) == [A]
     assert A not in listed
 
 
 def test_beyond_the_bound_the_oldest_is_forgotten() -> None:
     listed = blacklist(size_max=3)
     for number in range(5):
-        listed.add(nth(number), "refused", None, None, float(number))
-    assert listed.forget(10.0) == [nth(0), nth(1)]
+        listed.add(nth_address(number), "refused", None, None, float(number))
+    assert listed.expire(10.0) == [nth_address(0), nth_address(1)]
     assert len(listed) == 3
 
 
@@ -103,9 +105,9 @@ def test_a_block_by_hand_is_for_good_and_outside_the_bound() -> None:
     assert listed.block(A, ENTRY, None, 0.0)
     assert not listed.block(A, ENTRY, None, 0.0)
     listed.add(B, "refused", None, None, 0.0)
-    assert listed.due(1e9) == [B]
-    assert listed.forget(1.0) == []
-    assert listed.forget(1e9) == [B]
+    assert listed.due_retries(1e9) == [B]
+    assert listed.expire(1.0) == []
+    assert listed.expire(1e9) == [B]
     assert listed.is_blocked(A)
     assert listed.remove(A) is not None
     assert not listed.is_blocked(A)
@@ -114,167 +116,170 @@ def test_a_block_by_hand_is_for_good_and_outside_the_bound() -> None:
 # What puts a node on it and takes it off.
 
 
-def fail_rounds(world: World, peer: Address, times: int) -> list[Output]:
+def fail_rounds(world: NodeHarness, peer: Address, times: int) -> list[Output]:
     """Make `times` pulls from `peer` fail, one a round."""
     outs = []
     while len(outs) < times:
-        opened = pulls(world.tick().effects)
+        opened = requested_peers(world.tick().effects)
         outs += [world.fail(who) for who in opened if who == peer]
     return outs
 
 
-def blacklisted_world() -> World:
-    world = World()
-    world.admit_classic(A)
+def blacklisted_world() -> NodeHarness:
+    world = NodeHarness()
+    world.admit_legacy(A)
     fail_rounds(world, A, 5)
     return world
 
 
 def test_a_suspect_that_answers_is_told_of_once() -> None:
-    world = World()
-    entry = world.admit_classic(A)[0]
+    world = NodeHarness()
+    entry = world.admit_legacy(A)[0]
     fail_rounds(world, A, 2)
-    outs = [world.say(A, entry) for _ in range(2)]
-    assert of_kind(outs[0], ev.MemberAnswered) == [ev.MemberAnswered(A)]
-    assert not of_kind(outs[1], ev.MemberAnswered)
+    outs = [world.connect_and_reply(A, entry) for _ in range(2)]
+    assert events_of_type(outs[0], ev.SuspicionCleared) == [ev.SuspicionCleared(A)]
+    assert not events_of_type(outs[1], ev.SuspicionCleared)
 
 
 def test_failed_pulls_make_a_suspect_and_at_the_configured_count_a_blacklisted_node() -> None:
-    world = World(blacklist={"failures_to_blacklist": 3})
-    world.admit_classic(A)
+    world = NodeHarness(blacklist={"failures_to_blacklist": 3})
+    world.admit_legacy(A)
     first, second, third = fail_rounds(world, A, 3)
     assert first.events[1:] == [ev.MemberSuspected(A, 1)]
     assert second.events[1:] == [ev.MemberSuspected(A, 2)]
-    (banned,) = of_kind(third, ev.MemberBlacklisted)
+    (banned,) = events_of_type(third, ev.MemberBlacklisted)
     assert isinstance(banned, ev.MemberBlacklisted)
     assert (banned.member, banned.reason) == (A, "refused")
     assert world.blacklisted() == {A: "refused"}
-    assert world.believed() == {}
+    assert world.accepted_records() == {}
 
 
 def test_a_suspect_is_checked_soon_and_an_answer_clears_it() -> None:
-    world = World(blacklist={"failures_to_blacklist": 2}, streams={"dialled": 0})
-    (entry,) = world.admit_classic(A)
+    world = NodeHarness(blacklist={"failures_to_blacklist": 2}, streams={"dialled": 0})
+    (entry,) = world.admit_legacy(A)
     world.tick()
     (wake,) = (each.at for each in schedules(world.fail(A)) if each.timer is Timer.WAKE)
     assert world.mono + 1.0 < wake < world.mono + 3.0
-    assert asked(world.wake_after(wake - world.mono)) == [(A, Purpose.CHECK)]
-    world.answer(A, entry)
+    assert request_purposes(world.wake_after(wake - world.mono)) == [(A, RequestPurpose.PROBE)]
+    world.reply(A, entry)
     fail_rounds(world, A, 1)
     assert world.blacklisted() == {}
 
 
 def test_a_blacklisted_node_is_neither_selected_nor_heard_about() -> None:
     world = blacklisted_world()
-    (b,) = world.admit_classic(B)
+    (b,) = world.admit_legacy(B)
     stale = world.entry(A, age_s=500)
     for _ in range(2):
-        assert pulls(world.tick().effects) == [B]
-        assert asked(world.answer(B, b, stale)) == []
-    assert A not in world.believed()
+        assert requested_peers(world.tick().effects) == [B]
+        assert request_purposes(world.reply(B, b, stale)) == []
+    assert A not in world.accepted_records()
 
 
 def test_a_blacklisted_node_is_retried_after_its_back_off_and_forgiven_when_it_answers() -> None:
     world = blacklisted_world()
-    (view,) = world.node.shown.blacklist(world.now)
+    (view,) = world.node.views.tombstones(world.now)
     assert view.retry_in_s is not None
-    assert pulls(world.tick(view.retry_in_s - 0.1).effects) == []
-    assert (A, Purpose.RETRY) in asked(world.tick(0.2))
+    assert requested_peers(world.tick(view.retry_in_s - 0.1).effects) == []
+    assert (A, RequestPurpose.RETRY) in request_purposes(world.tick(0.2))
     word = world.entry(A, state=4, age_s=0)
-    (event,) = world.answer(A, word).events[1:]
-    assert isinstance(event, ev.MemberForgiven)
+    (event,) = world.reply(A, word).events[1:]
+    assert isinstance(event, ev.MemberRejoined)
     assert (event.member, event.state) == (A, 4)
-    assert world.believed() == {A: word}
+    assert world.accepted_records() == {A: word}
     assert world.blacklisted() == {}
 
 
 def test_a_retry_that_became_due_again_while_one_was_under_way_waits_for_the_new_back_off() -> None:
     world = blacklisted_world()
-    assert (A, Purpose.RETRY) in asked(world.tick(60.0))
-    assert pulls(world.tick(60.0).effects) == []
-    assert pulls(world.fail(A).effects) == []
-    assert pulls(world.tick().effects) == []
+    assert (A, RequestPurpose.RETRY) in request_purposes(world.tick(60.0))
+    assert requested_peers(world.tick(60.0).effects) == []
+    assert requested_peers(world.fail(A).effects) == []
+    assert requested_peers(world.tick().effects) == []
 
 
 @pytest.mark.parametrize("own_entry", [None, "another's"])
 def test_a_retry_without_an_own_entry_fails_like_one_without_an_answer(own_entry: str | None) -> None:
     world = blacklisted_world()
     world.tick(100.0)
-    out = world.answer(A, *([world.entry(C)] if own_entry else []))
+    out = world.reply(A, *([world.entry(C)] if own_entry else []))
     assert [type(event) for event in out.events] == [ev.PullFinished, ev.RetryFailed]
-    (view,) = world.node.shown.blacklist(world.now)
+    (view,) = world.node.views.tombstones(world.now)
     assert view.retries == 1
     assert view.retry_in_s is not None and view.retry_in_s >= 0.75 * 2 * BASE_S
 
 
 def test_news_of_a_blacklisted_node_earns_it_one_early_retry() -> None:
     world = blacklisted_world()
-    (b,) = world.admit_classic(B)
-    out = world.say(B, b, world.entry(A, age_s=0))
-    assert asked(out) == [(A, Purpose.RETRY)]
+    (b,) = world.admit_legacy(B)
+    out = world.connect_and_reply(B, b, world.entry(A, age_s=0))
+    assert request_purposes(out) == [(A, RequestPurpose.RETRY)]
     world.fail(A)
-    assert asked(world.say(B, b, world.entry(A, age_s=-20))) == []
+    assert request_purposes(world.connect_and_reply(B, b, world.entry(A, age_s=-20))) == []
 
 
 def test_false_signs_of_life_neither_put_off_the_retries_nor_make_many() -> None:
     """Else one liar could hide for minutes that a member is back, or turn all nodes on its address."""
-    world = World()
+    world = NodeHarness()
     world.admit(A, B)
-    liar = world.dialled(B)
+    liar = world.open_outbound(B)
     world.node.connect(A, world.now)
     world.fail(A)
     retried, began = [], world.mono
     while world.mono < began + 150.0:
-        lie = world.word(A, age_s=0, secret=secret_of(B))
-        for out in (world.news(liar, lie), world.tick(0.5)):
-            for peer in pulls(out.effects):
+        lie = world.record(A, age_s=0, secret=secret_of(B))
+        for out in (world.receive(liar, lie), world.tick(0.5)):
+            for peer in requested_peers(out.effects):
                 if peer == A:
                     retried.append(world.mono - began)
                     world.fail(A)
                 else:
-                    world.answer(peer, *world.same)
-    (view,) = world.node.shown.blacklist(world.now)
+                    world.reply(peer, *world.in_sync_reply)
+    (view,) = world.node.views.tombstones(world.now)
     assert 50 <= view.retries <= 110  # two nodes try it three times in six seconds
     assert len(retried) <= 150 / BASE_S + 1 + view.retries
 
 
 def test_news_of_a_lost_member_that_comes_too_early_is_kept() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B, C)
-    liar, honest = world.dialled(B), world.dialled(C)
+    liar, honest = world.open_outbound(B), world.open_outbound(C)
     world.node.connect(A, world.now)
     world.fail(A)
-    assert pulls(world.news(liar, world.word(A, age_s=0, secret=secret_of(B))).effects) == [A]
+    assert requested_peers(world.receive(liar, world.record(A, age_s=0, secret=secret_of(B))).effects) == [A]
     world.mono += 0.1
-    world.news(honest, world.word(A, age_s=0))  # while the call is under way
+    world.receive(honest, world.record(A, age_s=0))  # while the call is under way
     world.fail(A)
-    world.node.membership.gone.get(A).retry_at = 1e9  # type: ignore[union-attr]
-    assert A not in pulls(world.wake_after(BASE_S - 1.0).effects)
-    assert A in pulls(world.wake_after(1.0).effects)
+    world.node.membership.tombstones.get(A).retry_at = 1e9  # type: ignore[union-attr]
+    assert A not in requested_peers(world.wake_after(BASE_S - 1.0).effects)
+    assert A in requested_peers(world.wake_after(1.0).effects)
 
 
 def test_lost_members_are_tried_as_often_as_all_nodes_together_can_bear() -> None:
     """However many were lost, this node tries one a second; and those lost last as often as all others."""
     listed, many = blacklist(size_max=1000), 300
-    word = World().word(A)
+    word = NodeHarness().record(A)
     for number in range(many):
-        listed.add(nth(number), "timeout", ENTRY, word, 0.0, turn_s=30.0)
-    last = [listed.add(nth(many + number), "timeout", ENTRY, word, 500.0, turn_s=30.0) for number in range(3)]
+        listed.add(nth_address(number), "timeout", ENTRY, word, 0.0, turn_s=30.0)
+    last = [
+        listed.add(nth_address(many + number), "timeout", ENTRY, word, 500.0, turn_s=30.0)
+        for number in range(3)
+    ]
     assert all(5.0 <= delay <= 15.0 for delay in last)
-    old = [listed.failed_again(nth(number), 1000.0, turn_s=30.0) for number in range(many)]
+    old = [listed.handle_retry_failure(nth_address(number), 1000.0, turn_s=30.0) for number in range(many)]
     assert all(0.5 * many <= delay <= 1.5 * (many + 3) for delay in old)
 
 
 def test_a_command_to_connect_blacklists_who_cannot_be_reached_at_once() -> None:
-    world = World()
-    assert asked(world.node.connect(A, world.now)) == [(A, Purpose.USER)]
-    world.fail(A, Failure("timeout"))
+    world = NodeHarness()
+    assert request_purposes(world.node.connect(A, world.now)) == [(A, RequestPurpose.USER)]
+    world.fail(A, RequestFailure("timeout"))
     assert world.blacklisted() == {A: "timeout"}
 
 
 def test_a_command_to_connect_takes_over_the_pull_under_way() -> None:
-    world = World()
-    world.admit_classic(A)
+    world = NodeHarness()
+    world.admit_legacy(A)
     world.tick()
     assert world.node.connect(A, world.now) == Output()
     world.fail(A)
@@ -283,79 +288,79 @@ def test_a_command_to_connect_takes_over_the_pull_under_way() -> None:
 
 @pytest.mark.parametrize("purpose", ["round", "user"])
 def test_failures_of_this_machine_count_for_nothing(purpose: str) -> None:
-    world = World(blacklist={"failures_to_blacklist": 1})
-    world.admit_classic(A)
+    world = NodeHarness(blacklist={"failures_to_blacklist": 1})
+    world.admit_legacy(A)
     if purpose == "round":
         world.tick()
     else:
         world.node.connect(A, world.now)
-    out = world.fail(A, Failure("no_descriptors", ours=True))
+    out = world.fail(A, RequestFailure("no_descriptors", is_local=True))
     assert [type(event) for event in out.events] == [ev.PullFailed]
     assert getattr(out.events[0], "failures", None) == 0
     assert world.blacklisted() == {}
 
 
 def test_a_failed_join_counts_for_nothing() -> None:
-    world = World(node={"join": ("seed",)})
-    assert asked(world.node.handle_join([A], world.now)) == [(A, Purpose.JOIN)]
+    world = NodeHarness(node={"join": ("seed",)})
+    assert request_purposes(world.node.handle_join([A], world.now)) == [(A, RequestPurpose.JOIN)]
     assert [type(event) for event in world.fail(A).events] == [ev.PullFailed, ev.JoinFailed]
-    assert asked(world.node.handle_join([A], world.now)) == [(A, Purpose.JOIN)]
+    assert request_purposes(world.node.handle_join([A], world.now)) == [(A, RequestPurpose.JOIN)]
 
 
 def test_block_removes_a_member_and_its_late_answer_is_ignored() -> None:
-    world = World()
-    (word,) = world.admit_classic(A)
+    world = NodeHarness()
+    (word,) = world.admit_legacy(A)
     world.tick()
     assert world.node.block(A, world.now).events == [ev.MemberBlocked(A)]
     assert world.node.block(A, world.now).events == []
-    out = world.answer(A, word, world.entry(C))
+    out = world.reply(A, word, world.entry(C))
     assert ([type(event) for event in out.events], out.effects) == ([ev.PullFinished], [])
-    assert world.believed() == {}
+    assert world.accepted_records() == {}
     with pytest.raises(ValueError, match="blocked"):
         world.node.connect(A, world.now)
 
 
 def test_block_ignores_a_late_failure_and_outlasts_every_retry() -> None:
-    world = World()
-    world.admit_classic(A)
+    world = NodeHarness()
+    world.admit_legacy(A)
     world.tick()
     world.node.block(A, world.now)
     assert [type(event) for event in world.fail(A).events] == [ev.PullFailed]
-    assert pulls(world.tick(10**7).effects) == []
+    assert requested_peers(world.tick(10**7).effects) == []
     assert world.blacklisted() == {A: "blocked"}
 
 
 def test_a_suspect_that_is_blocked_is_no_suspect_any_more() -> None:
-    world, line = World(), suspect_line(A)
+    world, line = NodeHarness(), encode_suspect(A)
     world.admit(A)
-    world.node.handle_stream_end(world.dialled(A), world.now)
-    world.fail(A, SILENT)
-    request = pull_line([0] * 64, [])
-    answer = world.node.answer(B.host, request, world.now)
+    world.node.handle_stream_end(world.open_outbound(A), world.now)
+    world.fail(A, TIMED_OUT)
+    request = encode_pull([0] * 64, [])
+    answer = world.node.reply_to(B.host, request, world.now)
     assert isinstance(answer, bytes) and line in answer
     world.node.block(A, world.now)
-    answer = world.node.answer(B.host, request, world.now)
+    answer = world.node.reply_to(B.host, request, world.now)
     assert isinstance(answer, bytes) and line not in answer
 
 
 def test_unblock_lets_a_node_be_asked_and_admitted_again() -> None:
-    world = World()
+    world = NodeHarness()
     world.node.block(A, world.now)
     out = world.node.unblock(A, world.now)
-    assert (out.events, asked(out)) == ([ev.MemberUnblocked(A)], [(A, Purpose.CHECK)])
+    assert (out.events, request_purposes(out)) == ([ev.MemberUnblocked(A)], [(A, RequestPurpose.PROBE)])
     assert world.node.unblock(A, world.now).events == []
-    world.answer(A, world.entry(A))
-    assert set(world.believed()) == {A}
+    world.reply(A, world.entry(A))
+    assert set(world.accepted_records()) == {A}
 
 
 def test_a_node_forgotten_is_not_raised_from_the_dead_by_hearsay() -> None:
-    world = World(blacklist={"forget_after_s": 60.0})
-    world.admit_classic(A, B)
+    world = NodeHarness(blacklist={"forget_after_s": 60.0})
+    world.admit_legacy(A, B)
     for _ in range(6):
         world.node.connect(A, world.now)
         world.fail(A)
     assert ev.MemberForgotten(A) in world.tick(61.0).events
-    out = world.say(B, world.entry(B, age_s=0), world.entry(A, age_s=0))
-    assert asked(out) == [(A, Purpose.CHECK)]
+    out = world.connect_and_reply(B, world.entry(B, age_s=0), world.entry(A, age_s=0))
+    assert request_purposes(out) == [(A, RequestPurpose.PROBE)]
     world.fail(A)
-    assert set(world.believed()) == {B}
+    assert set(world.accepted_records()) == {B}

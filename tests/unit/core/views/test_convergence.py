@@ -4,60 +4,73 @@ from __future__ import annotations
 
 from gossip.core.effects import Instant, Output
 from gossip.core.events import OwnStateSet, StateChanged
-from gossip.core.membership.table import Table
-from gossip.core.views.convergence import Convergence
+from gossip.core.membership.table import MemberTable
+from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.views.models import ConvergenceView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import ASK, suspect_line
-from gossip.core.wire.record import Word
-from gossip.core.wire.reply import End, Pulled
-from tests.support.core.harness import OWN, STRANGER, A, B, C, D, Said, World, calls, nth, of_kind, pulls
+from gossip.core.wire.messages import ASK, encode_suspect
+from gossip.core.wire.record import Record
+from gossip.core.wire.reply import RawReply, ReplyEnd
+from tests.support.core.harness import (
+    OUTSIDER,
+    OWN,
+    A,
+    B,
+    C,
+    D,
+    NodeHarness,
+    Payload,
+    events_of_type,
+    nth_address,
+    requested_peers,
+    requests_by_peer,
+)
 
 
-def _view(world: World) -> ConvergenceView:
-    found = world.node.shown.convergence(world.now)
+def _view(world: NodeHarness) -> ConvergenceView:
+    found = world.node.views.convergence(world.now)
     assert found is not None
     return found
 
 
-def _known(world: World) -> tuple[int, int]:
+def _known(world: NodeHarness) -> tuple[int, int]:
     view = _view(world)
     return view.known, view.members
 
 
-def _say(world: World, peer: Address, *said: Said) -> Output:
+def _say(world: NodeHarness, peer: Address, *said: Payload) -> Output:
     """Let a peer answer with these lines. The pull that follows is given up: its answer would count, too."""
     world.node.connect(peer, world.now)
-    out = world.answer(peer, *said)
-    if peer in pulls(out.effects):
-        world.node.abandon_call(peer, world.now)
+    out = world.reply(peer, *said)
+    if peer in requested_peers(out.effects):
+        world.node.abandon_request(peer, world.now)
     return out
 
 
-def _changed() -> tuple[World, Word]:
+def _changed() -> tuple[NodeHarness, Record]:
     """Return a world with the members A, B and C, in which A has just set a new state."""
-    world = World()
+    world = NodeHarness()
     world.admit(A, B, C)
-    new = world.word(A, 7, age_s=1)
+    new = world.record(A, 7, age_s=1)
     _say(world, A, new)
     return world, new
 
 
 def test_nothing_is_known_before_the_first_change_and_joining_is_none() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
-    assert world.node.shown.convergence(world.now) is None
+    assert world.node.views.convergence(world.now) is None
 
 
 def test_the_subject_and_this_node_have_a_change_and_others_once_they_were_seen_to() -> None:
     world, new = _changed()
     world.mono += 2
     assert _view(world) == ConvergenceView(str(A), 7, new.entry.timestamp, 2.0, 2, 4)
-    _say(world, B, world.word(B), new)
+    _say(world, B, world.record(B), new)
     assert _known(world) == (3, 4)
     world.mono += 3
-    _say(world, C, world.word(C), new)
+    _say(world, C, world.record(C), new)
     assert _view(world) == ConvergenceView(str(A), 7, new.entry.timestamp, 5.0, 4, 4, took_s=5.0)
     world.mono += 60
     assert _view(world).took_s == 5.0
@@ -65,135 +78,135 @@ def test_the_subject_and_this_node_have_a_change_and_others_once_they_were_seen_
 
 def test_a_table_without_the_change_or_with_an_older_entry_is_not_counted() -> None:
     world, new = _changed()
-    _say(world, B, world.word(B))
-    _say(world, C, world.word(C), world.word(A, 1, age_s=500))
+    _say(world, B, world.record(B))
+    _say(world, C, world.record(C), world.record(A, 1, age_s=500))
     assert _known(world) == (2, 4)
     assert new.state == 7
 
 
 def test_the_last_table_counts_unless_it_was_cut() -> None:
     world, new = _changed()
-    _say(world, B, world.word(B), new)
+    _say(world, B, world.record(B), new)
     world.node.connect(B, world.now)
-    world.node.handle_answer(B, Pulled(world.word(B).line + b"\n", End.MAX_BYTES), world.now)
+    world.node.handle_reply(B, RawReply(world.record(B).line + b"\n", ReplyEnd.MAX_BYTES), world.now)
     assert _known(world) == (3, 4)
-    _say(world, B, world.word(B))
+    _say(world, B, world.record(B))
     assert _known(world) == (2, 4)
 
 
 def test_a_member_that_only_says_how_it_is_takes_nothing_back() -> None:
     world, new = _changed()
-    to_c = world.dialled(C)
-    _say(world, B, world.word(B), new)
-    world.news(to_c, suspect_line(B))
-    assert calls(world.wake_after(1.0))[B].request == ASK
-    world.answer(B, world.word(B))
+    to_c = world.open_outbound(C)
+    _say(world, B, world.record(B), new)
+    world.receive(to_c, encode_suspect(B))
+    assert requests_by_peer(world.wake_after(1.0))[B].payload == ASK
+    world.reply(B, world.record(B))
     assert _known(world) == (4, 4)
 
 
 def test_a_newer_change_begins_anew_and_the_own_one_is_a_change() -> None:
     world, new = _changed()
-    _say(world, B, world.word(B), new)
+    _say(world, B, world.record(B), new)
     world.node.set_state(4, world.now)
-    own = world.node.own
+    own = world.node.local_record
     assert _view(world) == ConvergenceView(str(OWN), 4, own.entry.timestamp, 0.0, 1, 4)
-    _say(world, B, world.word(B), own)
-    world.news(world.dialled(C), own)
+    _say(world, B, world.record(B), own)
+    world.receive(world.open_outbound(C), own)
     assert _known(world) == (3, 4)
-    _say(world, C, world.word(C, 2, age_s=1))
+    _say(world, C, world.record(C, 2, age_s=1))
     assert _view(world).address == str(C)
 
 
 def test_the_one_that_delivered_it_is_known_to_have_it() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A, B, C)
-    _say(world, B, world.word(B), world.word(A, 7, age_s=1))
+    _say(world, B, world.record(B), world.record(A, 7, age_s=1))
     assert _known(world) == (3, 4)
 
 
 def test_a_stream_that_brings_it_counts_and_one_that_brings_something_else_takes_nothing_back() -> None:
-    world = World()
+    world = NodeHarness()
     *_, held = world.admit(A, B, C)
-    stream = world.dialled(B)
-    new = world.word(A, 7, age_s=1)
+    stream = world.open_outbound(B)
+    new = world.record(A, 7, age_s=1)
     _say(world, A, new)
-    world.news(stream, held)
+    world.receive(stream, held)
     assert _known(world) == (2, 4)
-    world.news(stream, new)
+    world.receive(stream, new)
     assert _known(world) == (3, 4)
-    world.news(stream, world.word(C, 0, age_s=1))
+    world.receive(stream, world.record(C, 0, age_s=1))
     assert _known(world) == (3, 4)
 
 
 def test_a_forged_newer_entry_is_not_the_change() -> None:
     world, _ = _changed()
-    _say(world, B, world.word(B), world.forged(A, 9))
+    _say(world, B, world.record(B), world.forged_record(A, 9))
     assert _known(world) == (2, 4)
 
 
 def test_the_same_state_stamped_anew_is_still_the_change() -> None:
     world, new = _changed()
-    again = world.word(A, 7, age_s=0)
+    again = world.record(A, 7, age_s=0)
     _say(world, A, again)
     assert _view(world).timestamp == new.entry.timestamp
-    _say(world, B, world.word(B), new)
-    _say(world, C, world.word(C), again)
+    _say(world, B, world.record(B), new)
+    _say(world, C, world.record(C), again)
     assert _known(world) == (3, 4)  # B has the older word
-    _say(world, B, world.word(B), again)
+    _say(world, B, world.record(B), again)
     assert _known(world) == (4, 4)
 
 
 def test_a_liar_speaks_for_itself_only_and_a_stranger_for_nobody() -> None:
     world, new = _changed()
-    _say(world, D, world.word(C), new)  # no own entry: it is not admitted
-    world.news(world.called(STRANGER)[0], new)
+    _say(world, D, world.record(C), new)  # no own entry: it is not admitted
+    world.receive(world.open_inbound(OUTSIDER)[0], new)
     assert _known(world) == (2, 4)
 
 
 def test_members_that_leave_and_come_are_not_counted_before_they_were_seen() -> None:
     world, new = _changed()
-    _say(world, B, world.word(B), new)
+    _say(world, B, world.record(B), new)
     world.node.block(B, world.now)
     assert _known(world) == (2, 3)
-    _say(world, C, world.word(C), new)
+    _say(world, C, world.record(C), new)
     assert _view(world).took_s is not None
-    _say(world, D, world.word(D))
+    _say(world, D, world.record(D))
     assert (_known(world), _view(world).took_s) == ((3, 4), None)
     world.node.block(A, world.now)
-    assert world.node.shown.convergence(world.now) is None
+    assert world.node.views.convergence(world.now) is None
 
 
 def test_in_hearsay_the_one_that_told_it_has_it() -> None:
-    world = World(gossip={"trust": "hearsay"})
+    world = NodeHarness(gossip={"trust": "hearsay"})
     world.admit(A, B, C)
-    assert of_kind(_say(world, B, world.word(B), world.word(A, 7, age_s=1)), StateChanged)
+    assert events_of_type(_say(world, B, world.record(B), world.record(A, 7, age_s=1)), StateChanged)
     assert _known(world) == (3, 4)
 
 
 def test_who_has_left_does_not_stay_in_memory() -> None:
-    table = Table(World().node.own)
-    convergence, now = Convergence(table), Instant(1.0, 1.0)
-    convergence.note([OwnStateSet(1, 0, 1)], now)
+    table = MemberTable(NodeHarness().node.local_record)
+    convergence, now = ConvergenceTracker(table), Instant(1.0, 1.0)
+    convergence.observe_events([OwnStateSet(1, 0, 1)], now)
     for number in range(1000):
-        peer: Address = nth(number)
+        peer: Address = nth_address(number)
         table.put(Entry(peer, 1, 0), None, "join")
-        convergence.seen(peer, {table.own.line}, now, whole=True, is_same=False)
+        convergence.observe_reply(peer, {table.local_record.line}, now, is_full_table=True, is_same=False)
         table.remove(peer)
-    assert len(convergence._known) <= 3
-    view = convergence.view(now)
+    assert len(convergence._confirmed) <= 3
+    view = convergence.build_view(now)
     assert view is not None
     assert (view.known, view.members) == (1, 1)
 
 
 def test_a_round_trip_is_the_time_that_the_last_finished_pull_took() -> None:
-    world = World()
+    world = NodeHarness()
     world.admit(A)
     for took_s in (0.25, 0.5):
         world.node.connect(A, world.now)
         world.mono += took_s
-        world.answer(A, world.word(A))
-    assert pulls(world.tick().effects) == [A]
+        world.reply(A, world.record(A))
+    assert requested_peers(world.tick().effects) == [A]
     world.mono += 9
     world.fail(A)
-    own, member = world.node.shown.members(world.now)
+    own, member = world.node.views.members(world.now)
     assert (own.round_trip_s, member.round_trip_s) == (None, 0.5)

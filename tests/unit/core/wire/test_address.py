@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.wire.address import Address, AddressError, parse_cached
+from gossip.core.wire.address import Address, AddressError, try_parse_address
 from tests.support.core.harness import addresses
 
 
@@ -123,7 +123,7 @@ def test_addresses_sort_as_numbers_ipv4_first() -> None:
 @given(addresses)
 def test_every_written_address_is_read_back(address: Address) -> None:
     assert Address.parse(str(address)) == address
-    assert parse_cached(str(address)) == address
+    assert try_parse_address(str(address)) == address
     assert address.is_ipv6 == (ipaddress.ip_address(address.host).version == 6)
 
 
@@ -135,10 +135,10 @@ def test_a_text_is_an_address_only_in_the_one_form_it_is_written(text: str) -> N
     try:
         parsed = Address.parse(text)
     except AddressError:
-        assert parse_cached(text) is None
+        assert try_parse_address(text) is None
     else:
         assert str(parsed) == text
-        assert parse_cached(text) == parsed
+        assert try_parse_address(text) == parsed
 
 
 @given(st.integers(0, 2**128 - 1), st.integers(0, 2**64 - 1) | st.just(0))

@@ -28,20 +28,20 @@ from tests.support.core.harness import A, B, close_entries
 def test_the_greater_timestamp_then_the_greater_state_wins(
     mine: tuple[int, int], other: tuple[int, int], beats: bool
 ) -> None:
-    assert Entry(A, *mine).beats(Entry(A, *other)) is beats
+    assert Entry(A, *mine).supersedes(Entry(A, *other)) is beats
 
 
 def test_the_address_decides_nothing() -> None:
-    assert not Entry(A, 10, 1).beats(Entry(B, 10, 1))
-    assert not Entry(B, 10, 1).beats(Entry(A, 10, 1))
+    assert not Entry(A, 10, 1).supersedes(Entry(B, 10, 1))
+    assert not Entry(B, 10, 1).supersedes(Entry(A, 10, 1))
 
 
 @given(close_entries, close_entries, close_entries)
 def test_beats_is_a_total_order(a: Entry, b: Entry, c: Entry) -> None:
     equal = (a.timestamp, a.state) == (b.timestamp, b.state)
-    assert [a.beats(b), b.beats(a), equal].count(True) == 1
-    if a.beats(b) and b.beats(c):
-        assert a.beats(c)
+    assert [a.supersedes(b), b.supersedes(a), equal].count(True) == 1
+    if a.supersedes(b) and b.supersedes(c):
+        assert a.supersedes(c)
 
 
 @given(st.lists(st.builds(Entry, st.just(A), st.integers(0, 3), st.integers(0, 2)), min_size=1, max_size=5))
@@ -50,7 +50,7 @@ def test_keeping_the_winner_gives_the_same_in_every_order(entries: list[Entry]) 
     for order in permutations([*entries, entries[0]]):
         held = order[0]
         for entry in order[1:]:
-            held = entry if entry.beats(held) else held
+            held = entry if entry.supersedes(held) else held
         winners.add(held)
     assert winners == {max(entries, key=lambda entry: (entry.timestamp, entry.state))}
 

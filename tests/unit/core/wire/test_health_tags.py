@@ -8,59 +8,79 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.text import clean
-from gossip.core.wire.health_tags import FAILING, ILL, Ill, Service, ill_of, read, released, written
-from gossip.core.wire.record import TAGS_BYTES, read_tags, read_word, say, tags_problem, tags_text
+from gossip.core.text import normalize_text
+from gossip.core.wire.health_tags import (
+    FAILING_TAG,
+    UNHEALTHY_TAG,
+    FailingCheck,
+    HealthFailure,
+    build_health_failure,
+    encode_health_tags,
+    parse_health_summary,
+    parse_health_tags,
+)
+from gossip.core.wire.record import (
+    MAX_TAGS_BYTES,
+    check_tags_size,
+    encode_tags,
+    parse_record,
+    parse_tags,
+    sign_record,
+)
 from tests.support.core.harness import ED, OWN
 
 NAMES = ["backup", "database", "mail", "queue", "web"]
 NAME = st.text(st.characters(codec="utf-8", exclude_categories=["C", "Z"]), min_size=1, max_size=20)
 
 
-def heard(ill: Ill, tags: Mapping[str, str]) -> Ill | None:
+def heard(ill: HealthFailure, tags: Mapping[str, str]) -> HealthFailure | None:
     """Return what others hear of a machine whose node has these tags, too."""
-    said = {**tags, **written(ill, lambda more: not tags_problem({**tags, **more}))}
-    assert not tags_problem(said)
-    read_back = read_tags(tags_text(said))
-    return read({name: read_back[name] for name in (ILL, FAILING) if name in read_back})
+    said = {**tags, **encode_health_tags(ill, lambda more: not check_tags_size({**tags, **more}))}
+    assert not check_tags_size(said)
+    read_back = parse_tags(encode_tags(said))
+    return parse_health_tags(
+        {name: read_back[name] for name in (UNHEALTHY_TAG, FAILING_TAG) if name in read_back}
+    )
 
 
 def test_what_a_check_prints_makes_no_other_service() -> None:
-    disk = Service("disk", 7, "2 volumes are full; backup fails: a,b;3 100%")
-    assert heard(ill_of([disk]), {}).failing == (disk,)  # type: ignore[arg-type, union-attr]
+    disk = FailingCheck("disk", 7, "2 volumes are full; backup fails: a,b;3 100%")
+    assert heard(build_health_failure([disk]), {}).failing == (disk,)  # type: ignore[arg-type, union-attr]
 
 
 @given(st.dictionaries(NAME, NAME, min_size=1, max_size=3), st.none() | NAME)
 def test_everything_arrives_if_there_is_room(failing: dict[str, str], drained: str | None) -> None:
-    services = [Service(name, 100 + at, why) for at, (name, why) in enumerate(failing.items())]
-    ill = ill_of(services, None if drained is None else Service("", 90, drained))
+    services = [FailingCheck(name, 100 + at, why) for at, (name, why) in enumerate(failing.items())]
+    ill = build_health_failure(services, None if drained is None else FailingCheck("", 90, drained))
     found = heard(ill, {})  # type: ignore[arg-type]
     assert ill is not None and found is not None
-    assert (found.since, found.drained) == (ill.since, drained and clean(drained))
-    assert [each.name for each in found.failing] == [clean(name) for name in failing][: len(found.failing)]
+    assert (found.since, found.drained) == (ill.since, drained and normalize_text(drained))
+    assert [each.name for each in found.failing] == [normalize_text(name) for name in failing][
+        : len(found.failing)
+    ]
     assert len(found.failing) + found.more_failing == len(failing)
 
 
 @pytest.mark.parametrize("room", range(0, 400, 7))
 def test_a_word_can_be_read_and_says_the_most_important_whatever_room_there_is(room: int) -> None:
     """At least 23 bytes say that a service fails, and 33 that somebody drained the machine."""
-    services = [Service(name, 1_800_000_000, "no answer & so on") for name in NAMES]
-    for drained in (None, Service("", 1_800_000_000, "new disk")):
-        ill = ill_of(services, drained)
+    services = [FailingCheck(name, 1_800_000_000, "no answer & so on") for name in NAMES]
+    for drained in (None, FailingCheck("", 1_800_000_000, "new disk")):
+        ill = build_health_failure(services, drained)
         more = {"since": 1_800_000_000, "notifies": "abc,def", "takes_sealed": True, "ill": ill}
-        own = {"a": "x" * (TAGS_BYTES - 2 - room)}
-        said = say(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)  # type: ignore[arg-type]
-        found = read_word(said.line)
-        assert found is not None and found.tags == own and found.ill == said.ill
-        assert (found.ill is not None) == (room >= (23 if drained is None else 33))
-        assert found.ill is None or (found.ill.drained is None) == (drained is None)
-        assert found.since is not None or room < (23 if drained is None else 33) + 25
+        own = {"a": "x" * (MAX_TAGS_BYTES - 2 - room)}
+        said = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)  # type: ignore[arg-type]
+        found = parse_record(said.line)
+        assert found is not None and found.tags == own and found.health_failure == said.health_failure
+        assert (found.health_failure is not None) == (room >= (23 if drained is None else 33))
+        assert found.health_failure is None or (found.health_failure.drained is None) == (drained is None)
+        assert found.started_at is not None or room < (23 if drained is None else 33) + 25
 
 
-@pytest.mark.parametrize("room", range(60, TAGS_BYTES - 60, 25))
+@pytest.mark.parametrize("room", range(60, MAX_TAGS_BYTES - 60, 25))
 def test_services_without_room_are_counted(room: int) -> None:
-    services = [Service(name, 1_800_000_000, "no answer within 10 s") for name in NAMES]
-    found = heard(ill_of(services), {"a": "x" * (TAGS_BYTES - room)})  # type: ignore[arg-type]
+    services = [FailingCheck(name, 1_800_000_000, "no answer within 10 s") for name in NAMES]
+    found = heard(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})  # type: ignore[arg-type]
     assert found is not None and len(found.failing) + found.more_failing == len(NAMES)
     assert {each.why for each in found.failing} <= {"", "no answer within 10 s"}
     if room > 150:
@@ -69,14 +89,16 @@ def test_services_without_room_are_counted(room: int) -> None:
 
 def test_released_versions_say_it_in_words() -> None:
     both = "web fails: HTTP 503; db fails: refused"
-    assert released(1, both).failing == (Service("web", 1, "HTTP 503; db fails: refused"),)
-    assert released(1, "drained: new disk; web fails").drained == "new disk; web fails"
-    assert released(1, "drained").drained == ""
-    assert released(1, "drained; web fails: no").drained == "web fails: no"
-    assert released(1, "lost in transit").more_failing == 1
+    assert parse_health_summary(1, both).failing == (FailingCheck("web", 1, "HTTP 503; db fails: refused"),)
+    assert parse_health_summary(1, "drained: new disk; web fails").drained == "new disk; web fails"
+    assert parse_health_summary(1, "drained").drained == ""
+    assert parse_health_summary(1, "drained; web fails: no").drained == "web fails: no"
+    assert parse_health_summary(1, "lost in transit").more_failing == 1
 
 
 @pytest.mark.parametrize("table", ["", ";;", "a,b,c", "a,1,2,3", "99999999999999999", ",,", "a", "%,%25,%"])
 def test_strangers_write_it_too(table: str) -> None:
-    assert read({ILL: "5 x", FAILING: table}) == Ill(5, "x", more_failing=1)
-    assert read({ILL: "soon x", FAILING: table}) is None
+    assert parse_health_tags({UNHEALTHY_TAG: "5 x", FAILING_TAG: table}) == HealthFailure(
+        5, "x", more_failing=1
+    )
+    assert parse_health_tags({UNHEALTHY_TAG: "soon x", FAILING_TAG: table}) is None

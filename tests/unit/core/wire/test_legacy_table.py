@@ -7,29 +7,29 @@ from msgspec.structs import replace
 
 from gossip.core.settings import PullSettings
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import Reason, decode, escape, parse_line
-from gossip.core.wire.reply import End, Pulled, TableReader
+from gossip.core.wire.legacy_table import RejectReason, decode_reply, escape_bytes, parse_entry
+from gossip.core.wire.reply import RawReply, ReplyEnd, ReplyReader
 from tests.support.core.harness import (
     RULES,
     SKEW_S,
     WALL,
     A,
     B,
-    cut,
     decode_all,
     entries,
-    nth,
+    nth_address,
     read_in_chunks,
+    split_at,
 )
 
 LIMITS = PullSettings()
 LINE = b"10.0.1.1:5001,1630281124,3"
 OTHER = b"10.0.1.2:5001,1630281125,4"
 ENTRY = Entry(A, 1_630_281_124, 3)
-CUT_ENDS = [End.TIMEOUT, End.RESET, End.MAX_BYTES, End.MAX_LINES]
+CUT_ENDS = [ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES]
 
 BAD_LINES = {
-    Reason.NOT_ASCII: [
+    RejectReason.NOT_ASCII: [
         LINE + b"\x00",
         b"\x00",
         b"10.0.1.1:5001,\t1,3",
@@ -43,8 +43,8 @@ BAD_LINES = {
         "10.0.1.٣:5001,1,3".encode(),
         b"\x80" * 200,  # before too_long
     ],
-    Reason.TOO_LONG: [b"1" * 129, b"," * 129, LINE.ljust(129), b"x" * 100_000],
-    Reason.BAD_FIELDS: [
+    RejectReason.TOO_LONG: [b"1" * 129, b"," * 129, LINE.ljust(129), b"x" * 100_000],
+    RejectReason.BAD_FIELDS: [
         b" ",
         b"10.0.1.1:5001",
         b"10.0.1.1:5001,1",
@@ -54,7 +54,7 @@ BAD_LINES = {
         b"1" * 128,
         b"Gossiping something adversarial:)",
     ],
-    Reason.BAD_ADDRESS: [
+    RejectReason.BAD_ADDRESS: [
         b",1,3",
         b"10.0.1.1,1,3",
         b"010.0.1.1:5001,1,3",
@@ -74,7 +74,7 @@ BAD_LINES = {
         b"[fe80::1%eth0]:5001,1,3",
         b"nowhere,+1,x",
     ],
-    Reason.BAD_TIMESTAMP: [
+    RejectReason.BAD_TIMESTAMP: [
         b"10.0.1.1:5001,%s,x" % stamp
         for stamp in (
             b"",
@@ -91,19 +91,21 @@ BAD_LINES = {
             b"1" * 13,
         )
     ],
-    Reason.BAD_STATE: [
+    RejectReason.BAD_STATE: [
         b"10.0.1.1:5001,999999999999,%s" % state
         for state in (b"", b"10", b"00", b"-1", b"+1", b" 1", b"1 ", b"a")
     ],
-    Reason.LOOPBACK: [b"127.0.0.1:5001,999999999999,3", b"[::1]:5001,1,3"],
-    Reason.FUTURE: [b"10.0.1.1:5001,%d,3" % (WALL + SKEW_S + 1), b"10.0.1.1:5001,999999999999,3"],
+    RejectReason.LOOPBACK: [b"127.0.0.1:5001,999999999999,3", b"[::1]:5001,1,3"],
+    RejectReason.FUTURE: [b"10.0.1.1:5001,%d,3" % (WALL + SKEW_S + 1), b"10.0.1.1:5001,999999999999,3"],
 }
 
 
 @pytest.mark.parametrize(
-    ("reason", "line"), [(reason, line) for reason in Reason for line in BAD_LINES[reason]]
+    ("reason", "line"), [(reason, line) for reason in RejectReason for line in BAD_LINES[reason]]
 )
-def test_a_bad_line_gets_the_first_reason_that_holds_and_stops_no_other(reason: Reason, line: bytes) -> None:
+def test_a_bad_line_gets_the_first_reason_that_holds_and_stops_no_other(
+    reason: RejectReason, line: bytes
+) -> None:
     decoded = decode_all(LINE + b"\n" + line + b"\n" + OTHER + b"\n")
     assert decoded.rejected == {reason: 1}
     assert [entry.address for entry in decoded.entries] == [A, B]
@@ -126,19 +128,19 @@ def test_a_good_line_is_taken_as_it_is(line: bytes) -> None:
 
 def test_a_line_may_be_as_long_as_the_limit_and_no_longer() -> None:
     exact = RULES._replace(max_line_bytes=len(LINE))
-    assert parse_line(LINE, exact) == ENTRY
-    assert parse_line(LINE + b"3", exact) is Reason.TOO_LONG
+    assert parse_entry(LINE, exact) == ENTRY
+    assert parse_entry(LINE + b"3", exact) is RejectReason.TOO_LONG
 
 
 @pytest.mark.parametrize("line", [b"127.0.0.1:5001,1,3", b"127.9.9.9:5001,1,3", b"[::1]:5001,1,3"])
 def test_loopback_is_taken_only_from_a_peer_on_loopback(line: bytes) -> None:
-    assert parse_line(line, RULES) is Reason.LOOPBACK
-    assert isinstance(parse_line(line, RULES._replace(loopback_ok=True)), Entry)
+    assert parse_entry(line, RULES) is RejectReason.LOOPBACK
+    assert isinstance(parse_entry(line, RULES._replace(loopback_ok=True)), Entry)
 
 
 @given(entries)
 def test_every_entry_is_read_back_from_its_line(entry: Entry) -> None:
-    assert parse_line(entry.line, RULES) == entry
+    assert parse_entry(entry.line, RULES) == entry
 
 
 def test_crlf_is_accepted_as_lf() -> None:
@@ -153,27 +155,27 @@ def test_known_lines_are_counted_but_not_taken_again() -> None:
 def test_lines_of_our_dialect_are_no_entries_and_kept_apart() -> None:
     decoded = decode_all(b"#cluster prod\n#later, anything\n" + LINE + b"\n")
     assert (decoded.lines, decoded.entries, decoded.rejected) == (3, [ENTRY], {})
-    assert decoded.directives == [b"#cluster prod", b"#later, anything"]
+    assert decoded.messages == [b"#cluster prod", b"#later, anything"]
 
 
-@pytest.mark.parametrize("end", End)
-def test_a_tail_without_newline_is_taken_if_it_parses_whole(end: End) -> None:
+@pytest.mark.parametrize("end", ReplyEnd)
+def test_a_tail_without_newline_is_taken_if_it_parses_whole(end: ReplyEnd) -> None:
     assert len(decode_all(LINE + b"\n" + OTHER, end).entries) == 2
 
 
 @pytest.mark.parametrize("end", CUT_ENDS)
-def test_a_tail_that_was_cut_off_is_nobodys_fault(end: End) -> None:
+def test_a_tail_that_was_cut_off_is_nobodys_fault(end: ReplyEnd) -> None:
     decoded = decode_all(LINE + b"\n" + OTHER[:-1], end)
     assert (decoded.lines, decoded.entries, decoded.rejected) == (1, [ENTRY], {})
 
 
-@pytest.mark.parametrize("end", [End.CLOSED, End.QUIET])
-def test_a_broken_tail_of_a_finished_table_is_rejected(end: End) -> None:
-    assert decode_all(LINE + b"\n" + OTHER[:-1], end).rejected == {Reason.BAD_STATE: 1}
+@pytest.mark.parametrize("end", [ReplyEnd.CLOSED, ReplyEnd.QUIET])
+def test_a_broken_tail_of_a_finished_table_is_rejected(end: ReplyEnd) -> None:
+    assert decode_all(LINE + b"\n" + OTHER[:-1], end).rejected == {RejectReason.BAD_STATE: 1}
 
 
 def test_an_endless_line_is_rejected_however_it_ended() -> None:
-    assert decode_all(b"1" * 1000, End.TIMEOUT).rejected == {Reason.TOO_LONG: 1}
+    assert decode_all(b"1" * 1000, ReplyEnd.TIMEOUT).rejected == {RejectReason.TOO_LONG: 1}
 
 
 @pytest.mark.parametrize(
@@ -187,33 +189,35 @@ def test_mostly_rejected_means_more_than_half(lines: int, rejected: int, mostly:
 def test_the_word_of_a_node_is_its_greatest_entry_whether_new_or_known() -> None:
     older, newer = ENTRY._replace(timestamp=5), ENTRY._replace(timestamp=7)
     both = decode_all(newer.line + b"\n" + older.line + b"\n")
-    assert both.entry_of(A, None) == newer
-    assert both.entry_of(B, None) is None
+    assert both.newest_entry(A, None) == newer
+    assert both.newest_entry(B, None) is None
     known = decode_all(newer.line + b"\n" + older.line + b"\n", known=[newer.line])
-    assert known.entry_of(A, newer) == newer
-    assert decode_all(older.line + b"\n", known=[newer.line]).entry_of(A, newer) == older
-    assert decode_all(OTHER + b"\n", known=[newer.line]).entry_of(A, newer) is None
+    assert known.newest_entry(A, newer) == newer
+    assert decode_all(older.line + b"\n", known=[newer.line]).newest_entry(A, newer) == older
+    assert decode_all(OTHER + b"\n", known=[newer.line]).newest_entry(A, newer) is None
 
 
 def test_no_more_than_max_lines_are_decoded() -> None:
     data = LINE + b"\n" + OTHER + b"\nx\n" + OTHER
-    assert decode(Pulled(data, End.MAX_LINES), set(), RULES, 2).lines == 2
+    assert decode_reply(RawReply(data, ReplyEnd.MAX_LINES), set(), RULES, 2).lines == 2
 
 
 def test_of_new_lines_only_some_are_read_and_what_the_peer_says_of_itself() -> None:
     """Parsing 20,000 IPv6 entries held up everything else for a third of a second."""
-    new = [Entry(nth(number), WALL, 1).line for number in range(20)]
+    new = [Entry(nth_address(number), WALL, 1).line for number in range(20)]
     known, own = Entry(B, WALL, 1).line, Entry(A, WALL, 1)
     lines = [*new[:4], known, b"x", *new[4:], own.line, own._replace(state=2).line]
-    decoded = decode(Pulled(b"\n".join(lines), End.CLOSED), {known}, RULES, 100, max_new=6, peer=A)
+    decoded = decode_reply(
+        RawReply(b"\n".join(lines), ReplyEnd.CLOSED), {known}, RULES, 100, max_new=6, peer=A
+    )
     assert [entry.line for entry in decoded.entries] == [*new[:5], own.line]
-    assert (decoded.lines, decoded.rejected) == (8, {Reason.BAD_FIELDS: 1})
+    assert (decoded.lines, decoded.rejected) == (8, {RejectReason.BAD_FIELDS: 1})
     assert decoded.seen == set(lines)
 
 
 @given(st.binary(max_size=200))
 def test_escaped_text_is_printable_ascii_on_one_line(data: bytes) -> None:
-    assert all(32 <= ord(char) < 127 for char in escape(data))
+    assert all(32 <= ord(char) < 127 for char in escape_bytes(data))
     sample = decode_all(data + b"\n").sample
     assert sample is None or (len(sample) <= 200 and all(32 <= ord(char) < 127 for char in sample))
 
@@ -236,13 +240,13 @@ def test_a_table_reads_the_same_however_it_was_cut(
     limits = replace(LIMITS, max_bytes=most, max_lines=lines)
     whole = read_in_chunks([data], limits)
     byte_by_byte = read_in_chunks([data[at : at + 1] for at in range(len(data))], limits)
-    assert whole == read_in_chunks(cut(data, places), limits) == byte_by_byte
+    assert whole == read_in_chunks(split_at(data, places), limits) == byte_by_byte
     assert len(whole.data) <= most
-    assert decode(whole, set(), RULES, lines).lines <= lines
+    assert decode_reply(whole, set(), RULES, lines).lines <= lines
 
 
-@given(tables, st.sampled_from(End))
-def test_any_bytes_decode_and_every_line_is_accounted_for(data: bytes, end: End) -> None:
+@given(tables, st.sampled_from(ReplyEnd))
+def test_any_bytes_decode_and_every_line_is_accounted_for(data: bytes, end: ReplyEnd) -> None:
     known = {OTHER, b"known"}
     decoded = decode_all(data, end, known=list(known))
     lines = data.replace(b"\r\n", b"\n").split(b"\n")
@@ -250,9 +254,9 @@ def test_any_bytes_decode_and_every_line_is_accounted_for(data: bytes, end: End)
     if lines[-1] == b"" or decoded.lines < len(lines):
         lines.pop()  # the tail: nothing, or not a line
     skipped = sum(line in known or line.startswith(b"#") for line in lines)
-    assert decoded.directives == [line for line in lines if line.startswith(b"#")]
+    assert decoded.messages == [line for line in lines if line.startswith(b"#")]
     assert decoded.lines == len(lines) == skipped + len(decoded.entries) + sum(decoded.rejected.values())
-    assert set(decoded.rejected) <= set(Reason)
+    assert set(decoded.rejected) <= set(RejectReason)
     assert (decoded.sample is None) == (not decoded.rejected)
     assert all(entry.line in lines for entry in decoded.entries)
 
@@ -269,28 +273,30 @@ def test_a_caller_that_wants_one_line_reads_up_to_its_end_however_the_answer_was
 ) -> None:
     data = LINE + b"\n" + before + b"\n#word 10.0.1.1:5001 x\n" + after
 
-    def read(chunks: list[bytes]) -> Pulled:
-        reader = TableReader(most, 100, b"#word 10.0.1.1:5001 ")
-        return reader.pulled(next((end for end in map(reader.feed, chunks) if end), End.CLOSED))
+    def read(chunks: list[bytes]) -> RawReply:
+        reader = ReplyReader(most, 100, b"#word 10.0.1.1:5001 ")
+        return reader.to_reply(next((end for end in map(reader.feed, chunks) if end), ReplyEnd.CLOSED))
 
     whole = read([data])
-    assert whole == read(cut(data, places)) == read([data[at : at + 1] for at in range(len(data))])
+    assert whole == read(split_at(data, places)) == read([data[at : at + 1] for at in range(len(data))])
     wanted = data.index(b"\n", data.index(b"\n#word 10.0.1.1:5001 ") + 1) + 1
     if wanted < most:
-        assert whole == Pulled(data[:wanted], End.ENOUGH)
+        assert whole == RawReply(data[:wanted], ReplyEnd.ENOUGH)
 
 
 def test_reading_ends_at_max_lines_and_max_bytes() -> None:
     few = replace(LIMITS, max_lines=2)
-    assert read_in_chunks([LINE + b"\n", OTHER + b"\n" + LINE], few) == Pulled(
-        LINE + b"\n" + OTHER + b"\n", End.MAX_LINES
+    assert read_in_chunks([LINE + b"\n", OTHER + b"\n" + LINE], few) == RawReply(
+        LINE + b"\n" + OTHER + b"\n", ReplyEnd.MAX_LINES
     )
     small = replace(LIMITS, max_bytes=30)
-    assert read_in_chunks([LINE, b"\n", OTHER], small) == Pulled(LINE + b"\n" + OTHER[:3], End.MAX_BYTES)
+    assert read_in_chunks([LINE, b"\n", OTHER], small) == RawReply(
+        LINE + b"\n" + OTHER[:3], ReplyEnd.MAX_BYTES
+    )
 
 
 def test_a_table_counts_as_begun_at_its_first_whole_line() -> None:
-    reader = TableReader(LIMITS.max_bytes, LIMITS.max_lines)
+    reader = ReplyReader(LIMITS.max_bytes, LIMITS.max_lines)
     reader.feed(LINE)
     assert not reader.has_line
     reader.feed(b"\n")
@@ -309,7 +315,7 @@ def test_a_table_counts_as_begun_at_its_first_whole_line() -> None:
 def test_a_megabyte_of_anything_costs_bounded_time_and_memory(unit: bytes, step: int) -> None:
     data = unit * (LIMITS.max_bytes // len(unit) + 2)
     pulled = read_in_chunks([data[at : at + step] for at in range(0, len(data), step)], LIMITS)
-    decoded = decode(pulled, set(), RULES, LIMITS.max_lines)
+    decoded = decode_reply(pulled, set(), RULES, LIMITS.max_lines)
     assert len(pulled.data) <= LIMITS.max_bytes
     assert decoded.lines <= LIMITS.max_lines
-    assert pulled.end in (End.MAX_BYTES, End.MAX_LINES)
+    assert pulled.end in (ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES)

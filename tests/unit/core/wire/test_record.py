@@ -5,92 +5,92 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.core.text import clean
+from gossip.core.text import normalize_text
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import (
-    TAGS_BYTES,
-    WORD_BYTES,
-    Word,
-    has_tags,
-    read_word,
-    say,
-    tags_problem,
-    tags_text,
+    MAX_RECORD_BYTES,
+    MAX_TAGS_BYTES,
+    Record,
+    check_tags_size,
+    encode_tags,
+    matches_tags,
+    parse_record,
+    sign_record,
 )
-from gossip.core.wire.signing import encoded, signed
+from gossip.core.wire.signing import encode_base64, sign_line
 from gossip.net.signatures import Ed25519
 
 ED = Ed25519()
 SECRET = bytes(range(32))
 A = Address("10.0.0.7", 5001)
-TEXTS = st.text(max_size=12).filter(str.isprintable).map(clean)
+TEXTS = st.text(max_size=12).filter(str.isprintable).map(normalize_text)
 
 
-def word(name: str = "web-1", cluster: str = "prod", time_ms: int = 1_795_400_821_123, **tags: str) -> Word:
-    return say(A, time_ms, 8, name, tags, cluster, SECRET, ED)
+def word(name: str = "web-1", cluster: str = "prod", time_ms: int = 1_795_400_821_123, **tags: str) -> Record:
+    return sign_record(A, time_ms, 8, name, tags, cluster, SECRET, ED)
 
 
 def test_a_word_can_be_read_by_people() -> None:
     said = word(role="db", zone="eu")
     assert said.line.startswith(b"#word 10.0.0.7:5001 1795400821123 8 here web-1 role=db&zone=eu ")
-    assert len(word("n" * 64, x="y" * 500).line) <= WORD_BYTES
+    assert len(word("n" * 64, x="y" * 500).line) <= MAX_RECORD_BYTES
     assert said.entry == Entry(A, 1_795_400_821, 8)
 
 
 @given(name=TEXTS, tags=st.dictionaries(TEXTS, TEXTS, max_size=4), leaving=st.booleans())
 @example(name="-", tags={"": "-", "a=b&c": "%2D #"}, leaving=True)
 def test_what_is_said_is_read(name: str, tags: dict[str, str], leaving: bool) -> None:
-    said = say(A, 1, 0, name, tags, "", SECRET, ED, is_leaving=leaving)
-    read = read_word(said.line)
-    if len(tags_text(tags)) <= TAGS_BYTES and len(said.line.split(b" ")[5]) <= 64:
+    said = sign_record(A, 1, 0, name, tags, "", SECRET, ED, is_leaving=leaving)
+    read = parse_record(said.line)
+    if len(encode_tags(tags)) <= MAX_TAGS_BYTES and len(said.line.split(b" ")[5]) <= 64:
         assert read is not None
         assert read == said
-        assert read.is_signed("", ED)
+        assert read.verify("", ED)
 
 
 def test_texts_are_read_in_the_form_in_which_they_are_compared() -> None:
     """Released nodes say them as they were typed."""
-    read = read_word(word(" web-1", ort="Ko\u0308ln ").line)
+    read = parse_record(word(" web-1", ort="Ko\u0308ln ").line)
     assert read is not None
     assert (read.name, read.tags) == ("web-1", {"ort": "Köln"})
-    assert has_tags(read.tags, {"ort ": "Ko\u0308ln"})
+    assert matches_tags(read.tags, {"ort ": "Ko\u0308ln"})
 
 
 def test_a_later_version_may_say_more() -> None:
     before, key, _ = word(role="db").line.rsplit(b" ", 2)
-    line = signed(before + b" load=3 more " + key, "prod", SECRET, ED)
-    read = read_word(line)
+    line = sign_line(before + b" load=3 more " + key, "prod", SECRET, ED)
+    read = parse_record(line)
     assert read is not None
     assert (read.tags, read.line) == ({"role": "db"}, line)
-    assert read.is_signed("prod", ED)
+    assert read.verify("prod", ED)
 
 
 def test_a_word_says_since_when_the_process_runs_as_a_tag_if_there_is_room() -> None:
-    said = say(A, 1, 0, "", {"role": "db"}, "", SECRET, ED, since=1_795_400_000)
+    said = sign_record(A, 1, 0, "", {"role": "db"}, "", SECRET, ED, started_at=1_795_400_000)
     assert b" gossipd.since=1795400000&role=db " in said.line
-    assert read_word(said.line) == said
-    assert (said.since, said.tags) == (1_795_400_000, {"role": "db"})
-    called = say(A, 1, 0, "", {"role": "db"}, "", SECRET, ED, takes_sealed=True)
-    assert read_word(called.line) == called and called.takes_sealed
-    full = {"x": "y" * (TAGS_BYTES - 2)}
-    crowded = say(A, 1, 0, "", full, "", SECRET, ED, since=1_795_400_000, takes_sealed=True)
-    assert read_word(crowded.line) == crowded
-    assert (crowded.since, crowded.tags, crowded.takes_sealed) == (None, full, False)
+    assert parse_record(said.line) == said
+    assert (said.started_at, said.tags) == (1_795_400_000, {"role": "db"})
+    called = sign_record(A, 1, 0, "", {"role": "db"}, "", SECRET, ED, accepts_sealed=True)
+    assert parse_record(called.line) == called and called.accepts_sealed
+    full = {"x": "y" * (MAX_TAGS_BYTES - 2)}
+    crowded = sign_record(A, 1, 0, "", full, "", SECRET, ED, started_at=1_795_400_000, accepts_sealed=True)
+    assert parse_record(crowded.line) == crowded
+    assert (crowded.started_at, crowded.tags, crowded.accepts_sealed) == (None, full, False)
 
 
-@given(name=st.text(st.sampled_from("aж東🦊 %-"), min_size=8, max_size=64).map(clean))
+@given(name=st.text(st.sampled_from("aж東🦊 %-"), min_size=8, max_size=64).map(normalize_text))
 @example(name="🦊" * 64)
 def test_a_name_may_have_64_characters_in_any_script(name: str) -> None:
     """The released version finds the rest of it in a tag."""
     said = word(name, role="db")
-    assert read_word(said.line) == said and len(said.line) <= WORD_BYTES
-    assert tags_problem({"role": "db"}, name) is None
+    assert parse_record(said.line) == said and len(said.line) <= MAX_RECORD_BYTES
+    assert check_tags_size({"role": "db"}, name) is None
 
 
 def test_a_stranger_cannot_write_a_name_that_breaks_a_line() -> None:
-    said = word("web", **{"gossipd.name": encoded("\n\x1b[2J\u202e".encode() + b"\xff")})
-    read = read_word(said.line)
+    said = word("web", **{"gossipd.name": encode_base64("\n\x1b[2J\u202e".encode() + b"\xff")})
+    read = parse_record(said.line)
     assert read is not None and read.name == r"web\n\x1b[2J\u202e" + "\ufffd"
 
 
@@ -99,8 +99,8 @@ def test_nothing_in_a_word_can_be_changed(at: int, byte: int) -> None:
     line = word(role="db").line
     at %= len(line)
     changed = line[:at] + bytes([byte]) + line[at + 1 :]
-    read = read_word(changed)
-    assert changed == line or read is None or not read.is_signed("prod", ED)
+    read = parse_record(changed)
+    assert changed == line or read is None or not read.verify("prod", ED)
 
 
 def test_a_signature_has_one_spelling_so_no_relay_can_make_a_greater_line() -> None:
@@ -110,33 +110,33 @@ def test_a_signature_has_one_spelling_so_no_relay_can_make_a_greater_line() -> N
     for at in (len(line), key_end):
         for byte in range(0x21, 0x7F):
             changed = line[: at - 1] + bytes([byte]) + line[at:]
-            read = read_word(changed)
-            assert changed == line or read is None or not read.is_signed("prod", ED)
+            read = parse_record(changed)
+            assert changed == line or read is None or not read.verify("prod", ED)
 
 
 def test_a_name_or_tag_cannot_control_a_terminal_or_break_a_line() -> None:
     said = word("a\n\tb", **{"role": "\x1b[2J", "\u202e": "x"})
-    read = read_word(said.line)
+    read = parse_record(said.line)
     assert read is not None
-    assert read.is_signed("prod", ED)
+    assert read.verify("prod", ED)
     assert (read.name, read.tags) == ("a\\n\\tb", {"role": "\\x1b[2J", "\\u202e": "x"})
 
 
 def test_a_word_says_nothing_in_another_cluster() -> None:
     said = word()
-    assert said.is_signed("prod", ED)
-    assert not said.is_signed("test", ED)
-    assert not said.is_signed("", ED)
+    assert said.verify("prod", ED)
+    assert not said.verify("test", ED)
+    assert not said.verify("", ED)
 
 
 def test_the_newer_word_wins_then_the_greater_line() -> None:
     older, newer, other = word(time_ms=1), word(time_ms=2), word("web-2", time_ms=2)
-    assert newer.beats(older)
-    assert not older.beats(newer)
-    assert newer.beats(other) != other.beats(newer)
+    assert newer.supersedes(older)
+    assert not older.supersedes(newer)
+    assert newer.supersedes(other) != other.supersedes(newer)
 
 
 @given(st.binary(max_size=1100))
 def test_rubbish_is_no_word(data: bytes) -> None:
-    assert read_word(data) is None
-    assert read_word(b"#word " + data) is None
+    assert parse_record(data) is None
+    assert parse_record(b"#word " + data) is None

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.config.sinks import parse_sink
-from gossip.log.ship.formats import encode, unix_ns
-from gossip.log.ship.shipper import wait_s
+from gossip.log.ship.formats import encode_batch, parse_timestamp_ns
+from gossip.log.ship.shipper import backoff_s
 
 LINE = (
     b'{"ts":"2026-11-23T02:21:59.711244Z","level":"warning","event":"pull_failed","node":"127.0.0.1:6021"}\n'
@@ -21,12 +21,12 @@ DEBUG = LINE.replace(b"warning", b"debug")
 
 
 def test_a_syslog_message_carries_time_level_name_and_the_json() -> None:
-    (message,) = encode(parse_sink("syslog+udp://h:1?facility=local3&app=g"), "my host", [LINE])
+    (message,) = encode_batch(parse_sink("syslog+udp://h:1?facility=local3&app=g"), "my host", [LINE])
     assert message == b"<156>1 2026-11-23T02:21:59.711244Z myhost g - pull_failed - " + LINE.rstrip()
 
 
 def test_a_stream_of_messages_is_counted() -> None:
-    (stream,) = encode(parse_sink("syslog+tcp://h:1"), "h", [LINE, DEBUG])
+    (stream,) = encode_batch(parse_sink("syslog+tcp://h:1"), "h", [LINE, DEBUG])
     first, rest = stream.split(b" ", 1)
     message = b"<28>1 2026-11-23T02:21:59.711244Z h gossipd - pull_failed - " + LINE.rstrip()
     assert int(first) == len(message) and rest.startswith(message)
@@ -34,47 +34,52 @@ def test_a_stream_of_messages_is_counted() -> None:
 
 
 def test_what_is_no_event_is_still_a_message() -> None:
-    (message,) = encode(parse_sink("syslog+udp://h:1"), "", [b"nonsense\n"])
+    (message,) = encode_batch(parse_sink("syslog+udp://h:1"), "", [b"nonsense\n"])
     assert message == b"<30>1 - - gossipd - - - nonsense"
 
 
 def test_loki_gets_nanoseconds_as_text_and_a_stream_for_each_node_and_level() -> None:
     sink = parse_sink("loki+http://h/x?label=job:g&label=env:a=b")
-    body = json.loads(gzip.decompress(encode(sink, "h", [LINE, DEBUG, LINE])[0]))
+    body = json.loads(gzip.decompress(encode_batch(sink, "h", [LINE, DEBUG, LINE])[0]))
     ns, text = "1795400519711244000", LINE.decode().rstrip()
     labels = {"job": "g", "env": "a=b"}
     labels["node"] = "127.0.0.1:6021"
     assert body["streams"][0] == {"stream": {**labels, "level": "warning"}, "values": [[ns, text]] * 2}
     assert body["streams"][1]["stream"] == {**labels, "level": "debug"}
-    default = encode(parse_sink("loki+http://h/x"), "h", [b'{"level":"info"}\n'])[0]
+    default = encode_batch(parse_sink("loki+http://h/x"), "h", [b'{"level":"info"}\n'])[0]
     assert json.loads(gzip.decompress(default))["streams"][0]["stream"] == {"job": "gossipd", "level": "info"}
 
 
 def test_times_are_exact_and_none_is_zero() -> None:
-    assert unix_ns("2021-08-29T23:52:04.000007Z") == 1_630_281_124_000_007_000
-    assert unix_ns("") == unix_ns("today") == unix_ns("2021-08-29T23:52:04") == 0
+    assert parse_timestamp_ns("2021-08-29T23:52:04.000007Z") == 1_630_281_124_000_007_000
+    assert (
+        parse_timestamp_ns("")
+        == parse_timestamp_ns("today")
+        == parse_timestamp_ns("2021-08-29T23:52:04")
+        == 0
+    )
 
 
 def test_gzip_holds_the_same_lines() -> None:
-    assert gzip.decompress(encode(parse_sink("http://h/"), "h", [LINE, DEBUG])[0]) == LINE + DEBUG
+    assert gzip.decompress(encode_batch(parse_sink("http://h/"), "h", [LINE, DEBUG])[0]) == LINE + DEBUG
     for plain in ("http://h/#gzip=no", "tcp://h:1"):
-        assert encode(parse_sink(plain), "h", [LINE, DEBUG]) == [LINE + DEBUG]
+        assert encode_batch(parse_sink(plain), "h", [LINE, DEBUG]) == [LINE + DEBUG]
 
 
 @given(failures=st.integers(1, 10_000), seed=st.integers())
 def test_the_back_off_is_random_and_bounded(failures: int, seed: int) -> None:
-    wait = wait_s(failures, 0.5, 30.0, Random(seed))
+    wait = backoff_s(failures, 0.5, 30.0, Random(seed))
     assert 0 <= wait <= min(30.0, 0.5 * 2 ** min(failures - 1, 10))
 
 
 def test_the_back_off_uses_all_of_its_room() -> None:
-    waits = [wait_s(4, 0.5, 30.0, Random(seed)) for seed in range(200)]
+    waits = [backoff_s(4, 0.5, 30.0, Random(seed)) for seed in range(200)]
     assert min(waits) < 0.2 and 3.8 < max(waits) <= 4.0
 
 
 def test_a_damaged_line_is_a_message_too() -> None:
     damaged = LINE.replace(b"warning", b"\xffarning")
-    (message,) = encode(parse_sink("syslog+udp://h:1"), "h", [damaged])
+    (message,) = encode_batch(parse_sink("syslog+udp://h:1"), "h", [damaged])
     assert message == b"<30>1 - h gossipd - - - " + damaged.rstrip()
 
 
@@ -89,4 +94,4 @@ def test_rubbish_in_a_damaged_spool_is_encoded_as_it_is(url: str) -> None:
         b'{"ts":"\xc3\xa4"}\n',
         b"[]\n",
     ):
-        assert encode(parse_sink(url), "host", [line])
+        assert encode_batch(parse_sink(url), "host", [line])

@@ -9,11 +9,11 @@ from pathlib import Path
 import gevent
 import pytest
 
-from gossip.core.redaction import unsecret
-from gossip.log.router import open_outlet
-from gossip.log.ship.spool import load
-from tests.support.log.collectors import Ship, numbers, shipping, with_sinks
-from tests.support.log.failing_collector import FAULTS, Collector, collecting
+from gossip.core.redaction import redact_secrets
+from gossip.log.router import open_log_router
+from gossip.log.ship.spool import load_offset
+from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs, with_sinks
+from tests.support.log.failing_collector import FAULTS, FailingCollector, running_collector
 from tests.support.peers import until
 from tests.support.processes import HOST
 
@@ -21,96 +21,103 @@ pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
 
 
 @pytest.fixture
-def ship(closes_its_sockets: None) -> Iterator[Ship]:
-    with shipping() as start:
+def ship(closes_its_sockets: None) -> Iterator[ShippingLogFactory]:
+    with shipping_logs() as start:
         yield start
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-def test_a_collector_that_fails_twice_gets_everything(fault: str, ship: Ship, tmp_path: Path) -> None:
-    with collecting(fault, fault) as collector:
+def test_a_collector_that_fails_twice_gets_everything(
+    fault: str, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector(fault, fault) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=100, ship_timeout_s=3.0)
-        one.say(250)
-        until(lambda: one.outlet.shippers()[0].sent == 250, "all sent")
-        (view,) = one.outlet.shippers()
+        one.emit_numbered(250)
+        until(lambda: one.router.shipper_views()[0].sent == 250, "all sent")
+        (view,) = one.router.shipper_views()
         assert (view.lag_events, view.lag_bytes, view.lag_s) == (0, 0, 0.0)
         assert (view.retries, view.dropped, view.refused) == (2, 0, 0)
     assert sorted(set(collector.numbers())) == list(range(250))
-    assert [name for name, _ in one.told] == ["shipping_failed", "shipping_resumed"]  # once, not twice
+    assert [name for name, _ in one.reports] == ["shipping_failed", "shipping_resumed"]  # once, not twice
 
 
-def test_one_that_is_down_at_first_gets_everything_in_order(ship: Ship, tmp_path: Path) -> None:
-    collector = Collector()
+def test_one_that_is_down_at_first_gets_everything_in_order(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    collector = FailingCollector()
     one = ship(tmp_path, collector.url)
-    one.say(1000)
-    until(lambda: one.outlet.shippers()[0].retries >= 2, "two failures")
-    view = one.outlet.shippers()[0]
+    one.emit_numbered(1000)
+    until(lambda: one.router.shipper_views()[0].retries >= 2, "two failures")
+    view = one.router.shipper_views()[0]
     assert (view.sent, view.lag_events) == (0, 1000)
     assert view.lag_s > 0 and view.lag_bytes > 50_000
     collector.start()
-    until(lambda: one.outlet.shippers()[0].sent == 1000, "all sent")
+    until(lambda: one.router.shipper_views()[0].sent == 1000, "all sent")
     collector.stop()
     assert collector.numbers() == list(range(1000))
-    assert one.of("shipping_failed")[0]["reason"] == "Connection refused"
+    assert one.reports_named("shipping_failed")[0]["reason"] == "Connection refused"
 
 
-def test_what_was_not_shipped_is_shipped_by_the_next_start(ship: Ship, tmp_path: Path) -> None:
-    collector = Collector()
+def test_what_was_not_shipped_is_shipped_by_the_next_start(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    collector = FailingCollector()
     first = ship(tmp_path, collector.url)
-    first.say(300)
-    first.outlet.close(0.05)
+    first.emit_numbered(300)
+    first.router.close(0.05)
     collector.start()
     second = ship(tmp_path, collector.url)
-    until(lambda: second.outlet.shippers()[0].sent == 300, "all sent")
-    second.outlet.close(1)
+    until(lambda: second.router.shipper_views()[0].sent == 300, "all sent")
+    second.router.close(1)
     third = ship(tmp_path, collector.url)
-    third.say(1)
-    until(lambda: third.outlet.shippers()[0].sent == 1, "one more")
+    third.emit_numbered(1)
+    until(lambda: third.router.shipper_views()[0].sent == 1, "one more")
     collector.stop()
     assert collector.numbers() == [*range(300), 0]  # nothing of the first 300 again
 
 
-def test_what_all_have_taken_leaves_the_disk(ship: Ship, tmp_path: Path) -> None:
-    with collecting() as collector:
+def test_what_all_have_taken_leaves_the_disk(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    with running_collector() as collector:
         one = ship(tmp_path, collector.url)
         for _ in range(2):
-            one.say(1000, text="x" * 100)
+            one.emit_numbered(1000, text="x" * 100)
             until(
-                lambda: one.outlet.shippers()[0].lag_events == 0 and one.outlet.shippers()[0].sent >= one.said
+                lambda: (
+                    one.router.shipper_views()[0].lag_events == 0
+                    and one.router.shipper_views()[0].sent >= one.emitted
+                )
             )
-        one.say(1)
-        until(lambda: one.outlet.shippers()[0].sent == one.said, "all sent")
+        one.emit_numbered(1)
+        until(lambda: one.router.shipper_views()[0].sent == one.emitted, "all sent")
         assert sum(path.stat().st_size for path in tmp_path.glob("events-*")) < 65_536
 
 
-def place_after_three(ship: Ship, folder: Path, url: str) -> Path:
+def place_after_three(ship: ShippingLogFactory, folder: Path, url: str) -> Path:
     """Ship three events, stop, and return the file with the collector's place."""
     first = ship(folder, url)
-    first.say(3)
-    until(lambda: first.outlet.shippers()[0].sent == 3, "all sent")
-    first.outlet.close(1)
+    first.emit_numbered(3)
+    until(lambda: first.router.shipper_views()[0].sent == 3, "all sent")
+    first.router.close(1)
     (path,) = folder.glob("*.offset")
     return path
 
 
-def test_a_position_that_has_the_name_of_an_older_version_counts(ship: Ship, tmp_path: Path) -> None:
-    with collecting() as collector:
+def test_a_position_that_has_the_name_of_an_older_version_counts(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector() as collector:
         path = place_after_three(ship, tmp_path, collector.url)
         path.rename(path.with_name(f"with-a-secret-{path.name.rpartition('-')[2]}"))
         second = ship(tmp_path, collector.url)
-        second.say(1)
-        until(lambda: second.outlet.shippers()[0].sent == 1, "one more")
+        second.emit_numbered(1)
+        until(lambda: second.router.shipper_views()[0].sent == 1, "one more")
     assert collector.numbers() == [0, 1, 2, 0]
 
 
-def test_the_request_is_what_collectors_take(ship: Ship, tmp_path: Path) -> None:
+def test_the_request_is_what_collectors_take(ship: ShippingLogFactory, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_bytes(b"\xef\xbb\xbfAuthorization: Bearer abc\r\n")  # copied from curl, on Windows
-    with collecting() as collector:
+    with running_collector() as collector:
         options = f"authorization={secret}&header=X-Scope-OrgID:team%20a"
         one = ship(tmp_path / "spool", f"{collector.url}#{options}")
-        one.say(3)
-        until(lambda: len(collector.taken) == 3, "three events")
+        one.emit_numbered(3)
+        until(lambda: len(collector.accepted) == 3, "three events")
     headers = collector.headers[0]
     assert (headers["path"], headers["Authorization"]) == ("/in?a=b", "Bearer abc")
     assert (headers["Content-Type"], headers["Content-Encoding"]) == ("application/x-ndjson", "gzip")
@@ -122,12 +129,14 @@ def test_the_request_is_what_collectors_take(ship: Ship, tmp_path: Path) -> None
     "saved",
     ["Basic x", "\ufeffBasic x\r\n", "Authorization: Basic x", '"Basic x"', "-H 'authorization:Basic x'"],
 )
-def test_a_secret_is_the_same_however_it_was_saved(saved: str, ship: Ship, tmp_path: Path) -> None:
+def test_a_secret_is_the_same_however_it_was_saved(
+    saved: str, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     secret = tmp_path / "secret"
     secret.write_text(saved, "utf-8")
-    with collecting() as collector:
-        ship(tmp_path / "spool", f"{collector.url}#authorization={secret}").say(1)
-        until(lambda: len(collector.taken) == 1, "the event")
+    with running_collector() as collector:
+        ship(tmp_path / "spool", f"{collector.url}#authorization={secret}").emit_numbered(1)
+        until(lambda: len(collector.accepted) == 1, "the event")
     assert collector.headers[0]["Authorization"] == "Basic x"
 
 
@@ -136,62 +145,68 @@ def test_a_secret_is_the_same_however_it_was_saved(saved: str, ship: Ship, tmp_p
     [(None, "cannot be read (No such file or directory)"), (b"a\nb", "expected one line of printable")],
 )
 def test_a_secret_that_cannot_be_used_is_told(
-    content: bytes | None, reason: str, ship: Ship, tmp_path: Path
+    content: bytes | None, reason: str, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     secret = tmp_path / "secret"
     if content is not None:
         secret.write_bytes(content)
-    with collecting() as collector:
+    with running_collector() as collector:
         one = ship(tmp_path / "spool", f"{collector.url}#authorization={secret}")
-        one.say(1)
-        until(lambda: one.of("shipping_failed"), "the failure")
-        assert f"{secret}: {reason}" in str(one.of("shipping_failed")[0]["reason"])
+        one.emit_numbered(1)
+        until(lambda: one.reports_named("shipping_failed"), "the failure")
+        assert f"{secret}: {reason}" in str(one.reports_named("shipping_failed")[0]["reason"])
         secret.write_text("Basic x")
-        until(lambda: len(collector.taken) == 1, "the event, once it can be used")
+        until(lambda: len(collector.accepted) == 1, "the event, once it can be used")
 
 
-def test_an_event_that_is_refused_is_found_and_given_up_alone(ship: Ship, tmp_path: Path) -> None:
-    with collecting(poison='"value":37}') as collector:
+def test_an_event_that_is_refused_is_found_and_given_up_alone(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector(poison='"value":37}') as collector:
         one = ship(tmp_path, collector.url)
-        one.say(100, text="x")
-        until(lambda: one.outlet.shippers()[0].sent == 99, "all but one sent")
-        (view,) = one.outlet.shippers()
+        one.emit_numbered(100, text="x")
+        until(lambda: one.router.shipper_views()[0].sent == 99, "all but one sent")
+        (view,) = one.router.shipper_views()
     assert (view.sent, view.refused) == (99, 1)
     assert collector.numbers() == [number for number in range(100) if number != 37]
-    (refused,) = one.of("event_refused")
+    (refused,) = one.reports_named("event_refused")
     assert (refused["event_of_refused"], refused["reason"]) == ("setting_changed", "400 Bad Request: for fun")
 
 
-def test_one_that_takes_little_at_once_is_given_little(ship: Ship, tmp_path: Path) -> None:
-    with collecting(max_lines=10) as collector:
+def test_one_that_takes_little_at_once_is_given_little(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    with running_collector(max_lines=10) as collector:
         one = ship(tmp_path, collector.url)
-        one.say(200)
-        until(lambda: one.outlet.shippers()[0].sent == 200, "all sent")
-        assert one.outlet.shippers()[0].refused == 0
+        one.emit_numbered(200)
+        until(lambda: one.router.shipper_views()[0].sent == 200, "all sent")
+        assert one.router.shipper_views()[0].refused == 0
     assert collector.numbers() == list(range(200))
 
 
-def test_a_slow_collector_gets_all_events_in_smaller_batches(ship: Ship, tmp_path: Path) -> None:
-    with collecting(event_s=0.001) as collector:
+def test_a_slow_collector_gets_all_events_in_smaller_batches(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector(event_s=0.001) as collector:
         one = ship(tmp_path, collector.url, ship_timeout_s=0.4, batch_wait_s=1.0)
-        one.say(1500)
-        until(lambda: one.outlet.shippers()[0].sent == 1500, "all sent")
+        one.emit_numbered(1500)
+        until(lambda: one.router.shipper_views()[0].sent == 1500, "all sent")
     assert set(collector.numbers()) == set(range(1500))
-    assert len(collector.taken) < 4000
+    assert len(collector.accepted) < 4000
 
 
-def test_a_collector_is_left_alone_for_as_long_as_it_asks(ship: Ship, tmp_path: Path) -> None:
-    with collecting("429 1") as collector:
+def test_a_collector_is_left_alone_for_as_long_as_it_asks(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    with running_collector("429 1") as collector:
         one = ship(tmp_path, collector.url)
-        one.say(1)
+        one.emit_numbered(1)
         until(lambda: collector.seen, "the first try")
         began = time.monotonic()
-        until(lambda: collector.taken, "the second")
+        until(lambda: collector.accepted, "the second")
     assert time.monotonic() - began > 0.8
 
 
-def test_loki_refuses_an_event_without_holding_up_the_others(ship: Ship, tmp_path: Path) -> None:
-    with collecting(poison="old") as collector:
+def test_loki_refuses_an_event_without_holding_up_the_others(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector(poison="old") as collector:
         one = ship(
             tmp_path,
             f"loki+http://{HOST}:{collector.port}",
@@ -199,108 +214,116 @@ def test_loki_refuses_an_event_without_holding_up_the_others(ship: Ship, tmp_pat
             retry_base_s=60.0,
             retry_max_s=60.0,
         )
-        one.say(2, text="old")
-        one.say(3)
-        until(lambda: one.outlet.shippers()[0].sent == 3, "the others sent")
-    one.outlet.close(0.2)
-    assert [name for name, _ in one.told] == ["event_refused"] * 2
+        one.emit_numbered(2, text="old")
+        one.emit_numbered(3)
+        until(lambda: one.router.shipper_views()[0].sent == 3, "the others sent")
+    one.router.close(0.2)
+    assert [name for name, _ in one.reports] == ["event_refused"] * 2
 
 
-def test_a_wrong_path_costs_no_event(ship: Ship, tmp_path: Path) -> None:
-    with collecting(*["404"] * 8) as collector:
+def test_a_wrong_path_costs_no_event(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    with running_collector(*["404"] * 8) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=1)
-        one.say(5)
-        until(lambda: one.outlet.shippers()[0].sent == 5, "all sent")
+        one.emit_numbered(5)
+        until(lambda: one.router.shipper_views()[0].sent == 5, "all sent")
     assert collector.numbers() == list(range(5))
-    assert one.of("shipping_failed")[0]["reason"] == "404 Not Found: for fun"
+    assert one.reports_named("shipping_failed")[0]["reason"] == "404 Not Found: for fun"
 
 
-def test_a_full_spool_drops_the_oldest_counts_them_and_says_so(ship: Ship, tmp_path: Path) -> None:
-    collector = Collector()
+def test_a_full_spool_drops_the_oldest_counts_them_and_says_so(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    collector = FailingCollector()
     one = ship(tmp_path, collector.url, spool_max_bytes=1_048_576)
-    one.say(20_000)
-    (view,) = one.outlet.shippers()
+    one.emit_numbered(20_000)
+    (view,) = one.router.shipper_views()
     while view.lag_events + view.dropped < 20_000:
         gevent.sleep(0.01)
-        (view,) = one.outlet.shippers()
+        (view,) = one.router.shipper_views()
     on_disk = sum(path.stat().st_size for path in tmp_path.glob("events-*"))
     assert on_disk <= 1_048_576 + 65_536 + 512 * 120
     collector.start()
-    until(lambda: one.outlet.shippers()[0].lag_events == 0, "the rest sent")
-    (view,) = one.outlet.shippers()
+    until(lambda: one.router.shipper_views()[0].lag_events == 0, "the rest sent")
+    (view,) = one.router.shipper_views()
     collector.stop()
     assert view.dropped > 1000 and view.sent == 20_000 - view.dropped
-    assert sum(int(str(told["count"])) for told in one.of("spool_dropped")) == view.dropped
+    assert sum(int(str(told["count"])) for told in one.reports_named("spool_dropped")) == view.dropped
     numbers = collector.numbers()
     assert len(numbers) == view.sent and numbers == sorted(set(numbers))
     # The newest are kept. A batch that was under way while older events made room may come before them.
     assert numbers[-1000:] == list(range(19_000, 20_000))
-    kept = load(next(tmp_path.glob("*.offset")))
+    kept = load_offset(next(tmp_path.glob("*.offset")))
     assert kept is not None and kept.dropped == view.dropped
 
 
-def test_a_file_that_can_not_be_read_holds_up_no_other(ship: Ship, tmp_path: Path) -> None:
-    collector, collector_2 = Collector(), Collector()
+def test_a_file_that_can_not_be_read_holds_up_no_other(ship: ShippingLogFactory, tmp_path: Path) -> None:
+    collector, collector_2 = FailingCollector(), FailingCollector()
     one = ship(tmp_path, collector.url, collector_2.url, spool_max_bytes=1_048_576)
     for _ in range(3):
-        one.say(500, text="x" * 100)
-        until(lambda: one.outlet.shippers()[0].lag_events == one.said, "all in the spool")
+        one.emit_numbered(500, text="x" * 100)
+        until(lambda: one.router.shipper_views()[0].lag_events == one.emitted, "all in the spool")
     _, bad, *_ = sorted(tmp_path.glob("events-*"))
-    of_bad = numbers(bad.read_bytes().splitlines())
+    of_bad = event_numbers(bad.read_bytes().splitlines())
     bad.unlink()
     bad.mkdir()
     collector.start()
     collector_2.start()
-    until(lambda: all(each.lag_events == 0 for each in one.outlet.shippers()), "all others sent")
+    until(lambda: all(each.lag_events == 0 for each in one.router.shipper_views()), "all others sent")
     collector.stop()
     collector_2.stop()
-    others = [number for number in range(one.said) if number not in of_bad]
+    others = [number for number in range(one.emitted) if number not in of_bad]
     assert of_bad and sorted(collector.numbers()) == sorted(collector_2.numbers()) == others
     aside = {"set_aside": str(bad.with_suffix(".damaged-1")), "reason": "Is a directory"}
-    assert one.of("spool_damaged") == [{"path": str(bad), **aside}]
-    assert [told["count"] for told in one.of("spool_dropped")] == [len(of_bad)] * 2
+    assert one.reports_named("spool_damaged") == [{"path": str(bad), **aside}]
+    assert [told["count"] for told in one.reports_named("spool_dropped")] == [len(of_bad)] * 2
 
 
-def test_events_are_refused_although_the_file_for_them_can_not_be_used(ship: Ship, tmp_path: Path) -> None:
-    with collecting(poison='"value":3}') as collector:
+def test_events_are_refused_although_the_file_for_them_can_not_be_used(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector(poison='"value":3}') as collector:
         one = ship(tmp_path, collector.url)
-        path = one.outlet._shippers[0]._refused_path
+        path = one.router._shippers[0]._refused_path
         path.mkdir()
-        one.say(9)
-        until(lambda: one.outlet.shippers()[0].sent == 8, "all but one sent")
-    assert numbers(path.read_bytes().splitlines()) == [3]
-    assert [told["path"] for told in one.of("spool_damaged")] == [str(path)]
+        one.emit_numbered(9)
+        until(lambda: one.router.shipper_views()[0].sent == 8, "all but one sent")
+    assert event_numbers(path.read_bytes().splitlines()) == [3]
+    assert [told["path"] for told in one.reports_named("spool_damaged")] == [str(path)]
 
 
-def test_a_slow_collector_delays_neither_another_nor_the_hub(ship: Ship, tmp_path: Path) -> None:
-    with collecting("silent") as slow, collecting() as quick:
+def test_a_slow_collector_delays_neither_another_nor_the_hub(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector("silent") as slow, running_collector() as quick:
         one = ship(tmp_path, slow.url, quick.url)
         turns = 0
-        one.say(100)
-        while len(quick.taken) < 100:
+        one.emit_numbered(100)
+        while len(quick.accepted) < 100:
             gevent.sleep(0.001)
             turns += 1
-        assert one.outlet.shippers()[0].sent == 0 and turns < 2000
+        assert one.router.shipper_views()[0].sent == 0 and turns < 2000
         slow.ended.set()
 
 
-def test_a_damaged_record_of_the_place_is_told_and_all_is_sent_again(ship: Ship, tmp_path: Path) -> None:
-    with collecting() as collector:
+def test_a_damaged_record_of_the_place_is_told_and_all_is_sent_again(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
+    with running_collector() as collector:
         path = place_after_three(ship, tmp_path, collector.url)
         path.write_bytes(b"\xff" * 40)
         second = ship(tmp_path, collector.url)
-        until(lambda: second.outlet.shippers()[0].sent == 3, "all sent again")
-    assert second.told == [("offset_damaged", {"sink": unsecret(collector.url), "path": str(path)})]
+        until(lambda: second.router.shipper_views()[0].sent == 3, "all sent again")
+    assert second.reports == [("offset_damaged", {"sink": redact_secrets(collector.url), "path": str(path)})]
     assert collector.numbers() == [0, 1, 2] * 2
 
 
 def test_a_bug_in_a_writer_is_told(tmp_path: Path) -> None:
     crashes: list[object] = []
-    outlet = open_outlet(
+    outlet = open_log_router(
         with_sinks(f"file:{tmp_path / 'log'}"), no_shell=True, at_terminal=False, above_prompt=None
     )
     assert outlet is not None
-    outlet.ship(lambda event: None, crashes.append)
+    outlet.start_shipping(lambda event: None, crashes.append)
     (writer,) = outlet._writers
     writer.greenlet.kill(ZeroDivisionError())
     until(lambda: crashes, "the crash")

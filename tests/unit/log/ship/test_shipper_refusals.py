@@ -19,8 +19,8 @@ import pytest
 
 from gossip.core.events import Event
 from gossip.log.daemon_events import ShippingFailed
-from gossip.log.ship.spool import REFUSED, REFUSED_MAX_BYTES, Spool
-from tests.support.log.collectors import Ship, Shipping, shipping
+from gossip.log.ship.spool import REFUSED_MAX_BYTES, REFUSED_SUFFIX, Spool
+from tests.support.log.collectors import ShippingLog, ShippingLogFactory, shipping_logs
 from tests.support.peers import until
 from tests.support.processes import HOST
 
@@ -83,8 +83,8 @@ def judging(judge: Judge) -> Iterator[Judging]:
 
 
 @pytest.fixture
-def ship(closes_its_sockets: None) -> Iterator[Ship]:
-    with shipping() as start:
+def ship(closes_its_sockets: None) -> Iterator[ShippingLogFactory]:
+    with shipping_logs() as start:
         yield start
 
 
@@ -95,16 +95,16 @@ def refusing(status: int, *numbers: int) -> Judge:
 
 def kept(folder: Path) -> list[int]:
     """Return the numbers of the events in the file of refused ones."""
-    (path,) = folder.glob(f"*{REFUSED}")
+    (path,) = folder.glob(f"*{REFUSED_SUFFIX}")
     return [json.loads(line)["value"] for line in path.read_bytes().splitlines()]
 
 
-def is_done(one: Shipping) -> Callable[[], bool]:
+def is_done(one: ShippingLog) -> Callable[[], bool]:
     """Return what tells whether all that was said has been sent or refused."""
 
     def holds() -> bool:
-        (view,) = one.outlet.shippers()
-        return view.sent + view.refused >= one.said and view.lag_events == 0
+        (view,) = one.router.shipper_views()
+        return view.sent + view.refused >= one.emitted and view.lag_events == 0
 
     return holds
 
@@ -120,36 +120,36 @@ def is_done(one: Shipping) -> Callable[[], bool]:
     ids=str,
 )
 def test_what_is_never_taken_is_kept_and_all_others_arrive(
-    status: int, bad: tuple[int, ...], ship: Ship, tmp_path: Path
+    status: int, bad: tuple[int, ...], ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with judging(refusing(status, *bad)) as collector:
         one = ship(tmp_path, collector.url)
-        one.say(40)
+        one.emit_numbered(40)
         until(is_done(one), "everything decided")
-        (view,) = one.outlet.shippers()
+        (view,) = one.router.shipper_views()
     taken = collector.numbers()
     assert set(taken) == set(range(40)) - set(bad)
     repeats = len(taken) - len(set(taken))
     assert repeats <= 3 * (39 in bad)  # if no later one is left to try, an earlier one is
     assert (view.sent, view.refused, view.dropped) == (40 - len(bad), len(bad), 0)
     assert kept(tmp_path) == list(bad)
-    told = one.of("event_refused")
+    told = one.reports_named("event_refused")
     assert len(told) == len(bad) and Path(str(told[0]["path"])).parent == tmp_path
 
 
 @pytest.mark.parametrize("status", [400, 429, RESET])
-def test_while_none_is_taken_none_is_to_blame(status: int, ship: Ship, tmp_path: Path) -> None:
+def test_while_none_is_taken_none_is_to_blame(status: int, ship: ShippingLogFactory, tmp_path: Path) -> None:
     with judging(lambda events: status) as collector:
         one = ship(tmp_path, collector.url, retry_max_s=0.01)
-        one.say(40)
-        until(lambda: one.outlet.shippers()[0].retries > 12, "many tries")
-        (view,) = one.outlet.shippers()
+        one.emit_numbered(40)
+        until(lambda: one.router.shipper_views()[0].retries > 12, "many tries")
+        (view,) = one.router.shipper_views()
         assert (view.sent, view.refused, view.lag_events) == (0, 0, 40)
-        assert len(one.of("shipping_failed")) == 1
+        assert len(one.reports_named("shipping_failed")) == 1
         collector.judge = lambda events: 204
         until(is_done(one), "all sent")
     assert sorted(collector.numbers()) == list(range(40))
-    assert not list(tmp_path.glob(f"*{REFUSED}"))
+    assert not list(tmp_path.glob(f"*{REFUSED_SUFFIX}"))
 
 
 class Loki:
@@ -177,16 +177,16 @@ class Loki:
 
 @pytest.mark.parametrize("before", [0, 5])
 def test_loki_gets_the_rest_although_many_events_became_too_old(
-    before: int, ship: Ship, tmp_path: Path
+    before: int, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     loki = Loki()
     with judging(loki.judge) as collector:
         one = ship(tmp_path, f"loki+{collector.url}", retry_max_s=0.01, batch_max_bytes=4096)
-        one.say(before)
+        one.emit_numbered(before)
         until(is_done(one), "those before the outage")
         collector.judge = lambda events: 503
-        one.say(110)
-        until(lambda: one.outlet.shippers()[0].lag_events == 110, "all in the spool")
+        one.emit_numbered(110)
+        until(lambda: one.router.shipper_views()[0].lag_events == 110, "all in the spool")
         loki.oldest = 80
         collector.judge = loki.judge
         until(is_done(one), "everything decided")
@@ -194,39 +194,43 @@ def test_loki_gets_the_rest_although_many_events_became_too_old(
     assert kept(tmp_path) == [*range(before, 80)]
 
 
-def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(ship: Ship, tmp_path: Path) -> None:
+def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     rng = Random(1)
     with judging(lambda events: rng.choice((204, 502))) as collector:
         one = ship(tmp_path, collector.url, batch_max_events=1, retry_max_s=0.01)
-        one.say(60)
+        one.emit_numbered(60)
         until(is_done(one), "all sent")
     assert set(collector.numbers()) == set(range(60))
 
 
-def test_one_that_cannot_read_gzip_gets_everything_plain(ship: Ship, tmp_path: Path) -> None:
+def test_one_that_cannot_read_gzip_gets_everything_plain(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with judging(lambda events: 204) as collector:
         collector.reads_gzip = False
         one = ship(tmp_path, collector.url, batch_max_events=10)
-        one.say(30)
+        one.emit_numbered(30)
         until(is_done(one), "all sent")
-    assert (collector.numbers(), one.told) == (list(range(30)), [])
+    assert (collector.numbers(), one.reports) == (list(range(30)), [])
 
 
-def test_the_only_event_waits_until_another_shows_that_it_is_to_blame(ship: Ship, tmp_path: Path) -> None:
+def test_the_only_event_waits_until_another_shows_that_it_is_to_blame(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     with judging(refusing(400, 0)) as collector:
         one = ship(tmp_path, collector.url)
-        one.say(1)
-        until(lambda: one.of("shipping_failed"), "the failure")
-        assert one.outlet.shippers()[0].refused == 0
-        one.say(1)
+        one.emit_numbered(1)
+        until(lambda: one.reports_named("shipping_failed"), "the failure")
+        assert one.router.shipper_views()[0].refused == 0
+        one.emit_numbered(1)
         until(is_done(one), "both decided")
     assert (collector.numbers(), kept(tmp_path)) == ([1], [0])
-    assert [name for name, _ in one.told] == ["shipping_failed", "event_refused", "shipping_resumed"]
+    assert [name for name, _ in one.reports] == ["shipping_failed", "event_refused", "shipping_resumed"]
 
 
 @pytest.mark.parametrize("status", [400, RESET])
 def test_what_we_log_of_a_collector_that_refuses_it_comes_to_an_end(
-    status: int, ship: Ship, tmp_path: Path
+    status: int, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     reports = {"event_refused", "shipping_failed", "shipping_resumed"}
     with judging(
@@ -235,27 +239,27 @@ def test_what_we_log_of_a_collector_that_refuses_it_comes_to_an_end(
         one = ship(tmp_path, collector.url)
 
         def tell_and_log(event: Event) -> None:
-            one._tell(event)
+            one._record_report(event)
             one.log.emit(event)
 
-        one.outlet._shippers[0]._emit = tell_and_log
-        one.say(1)
+        one.router._shippers[0]._emit = tell_and_log
+        one.emit_numbered(1)
         tell_and_log(ShippingFailed("sink", "reason"))
-        one.say(30)
+        one.emit_numbered(30)
         until(is_done(one), "everything decided")
-        said = len(one.told)
+        said = len(one.reports)
         gevent.sleep(0.2)
-        assert len(one.told) == said < 12
+        assert len(one.reports) == said < 12
     assert set(collector.numbers()) == set(range(31))
 
 
 def test_the_file_of_refused_events_has_a_bound(tmp_path: Path) -> None:
-    path, spool = tmp_path / f"sink{REFUSED}", Spool(tmp_path, 2**20)
+    path, spool = tmp_path / f"sink{REFUSED_SUFFIX}", Spool(tmp_path, 2**20)
     line = b"x" * (REFUSED_MAX_BYTES // 4) + b"\n"
     for _ in range(12):
-        spool.keep_refused(path, line)
+        spool.store_refused(path, line)
     spool.close()
     spool.release()
-    sizes = [file.stat().st_size for file in tmp_path.glob(f"*{REFUSED}*")]
+    sizes = [file.stat().st_size for file in tmp_path.glob(f"*{REFUSED_SUFFIX}*")]
     assert len(sizes) == 2 and max(sizes) <= REFUSED_MAX_BYTES
     assert path.stat().st_mode & 0o077 == 0

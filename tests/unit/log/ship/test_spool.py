@@ -13,9 +13,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.log.daemon_events import SpoolDamaged
-from gossip.log.router import OutletError
-from gossip.log.ship.spool import Offset, Point, Spool, forget_others, load, save, segment_name
-from tests.support.log.spool import BEGIN, LINE, MIB, lines, never, read_all
+from gossip.log.router import LogOpenError
+from gossip.log.ship.spool import (
+    SinkOffset,
+    Spool,
+    SpoolPosition,
+    load_offset,
+    remove_stale_offsets,
+    save_offset,
+    segment_name,
+)
+from tests.support.log.spool import BEGIN, LINE, MIB, never, numbered_lines, read_all
 
 
 @pytest.fixture
@@ -30,25 +38,25 @@ def again(spool: Spool) -> Spool:
     """Open the folder as the next process does, after this one is gone."""
     spool.close()
     spool.release()
-    return Spool(spool.folder, MIB)
+    return Spool(spool.directory, MIB)
 
 
 def test_what_was_written_is_read_in_order(spool: Spool) -> None:
-    assert spool.put(lines(0, 3000), never) == (3000, None)
-    assert spool.end == Point(3000 * 63, 3000)
-    assert spool.put(lines(3000, 3010), never) == (10, None)
-    assert len(spool.bases) == 2  # the first was complete
+    assert spool.put(numbered_lines(0, 3000), never) == (3000, None)
+    assert spool.end == SpoolPosition(3000 * 63, 3000)
+    assert spool.put(numbered_lines(3000, 3010), never) == (10, None)
+    assert len(spool.segment_starts) == 2  # the first was complete
     assert read_all(spool) == list(range(3010))
-    assert read_all(spool, Point(63 * 2999, 2999)) == list(range(2999, 3010))
+    assert read_all(spool, SpoolPosition(63 * 2999, 2999)) == list(range(2999, 3010))
 
 
 def test_files_of_other_names_are_left_alone(spool: Spool) -> None:
-    spool.put(lines(0, 10), never)
+    spool.put(numbered_lines(0, 10), never)
     for name in ("events-1-2.jsonl", "notes"):
-        (spool.folder / name).write_text("x")
+        (spool.directory / name).write_text("x")
     spool = again(spool)
     assert read_all(spool) == list(range(10))
-    assert (spool.folder / "notes").exists()
+    assert (spool.directory / "notes").exists()
     spool.close()
     spool.release()
 
@@ -57,7 +65,7 @@ def test_only_this_user_can_read_it(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         spool = Spool(tmp_path / "data" / "spool", MIB)
-        spool.put(lines(0, 1), never)
+        spool.put(numbered_lines(0, 1), never)
         spool.close()
         spool.release()
     finally:
@@ -68,8 +76,8 @@ def test_only_this_user_can_read_it(tmp_path: Path) -> None:
 
 def test_a_line_longer_than_a_read_comes_whole_and_alone(spool: Spool) -> None:
     spool.put([b"x" * 5000 + b"\n", b"y\n"], never)
-    assert spool.read(BEGIN, 1, 1000) == (Point(0, 0), [b"x" * 5000 + b"\n"])
-    assert spool.read(Point(5001, 1), 10, 1000) == (Point(5001, 1), [b"y\n"])
+    assert spool.read(BEGIN, 1, 1000) == (SpoolPosition(0, 0), [b"x" * 5000 + b"\n"])
+    assert spool.read(SpoolPosition(5001, 1), 10, 1000) == (SpoolPosition(5001, 1), [b"y\n"])
 
 
 @given(cut=st.integers(0, 10 * 63))
@@ -78,12 +86,12 @@ def test_a_crash_at_any_byte_leaves_whole_lines_that_are_gone_on_from(
     cut: int, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     spool = Spool(tmp_path_factory.mktemp("spool"), MIB)
-    spool.put(lines(0, 10), never)
-    os.truncate(spool.folder / segment_name(spool.bases[-1]), cut)
+    spool.put(numbered_lines(0, 10), never)
+    os.truncate(spool.directory / segment_name(spool.segment_starts[-1]), cut)
     spool = again(spool)
     whole = cut // 63
-    assert spool.end == Point(63 * whole, whole)
-    spool.put(lines(whole, 20), never)
+    assert spool.end == SpoolPosition(63 * whole, whole)
+    spool.put(numbered_lines(whole, 20), never)
     assert read_all(spool) == list(range(20))
     spool.close()
     spool.release()
@@ -93,72 +101,77 @@ def test_a_line_that_a_full_disk_cut_is_never_read_and_others_take_its_place(spo
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
     try:
-        cut, still = spool.put(lines(0, 100), never), spool.put(lines(100, 101), never)
+        cut, still = spool.put(numbered_lines(0, 100), never), spool.put(numbered_lines(100, 101), never)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert [(taken, error and error.errno) for taken, error in (cut, still)] == [
         (79, errno.EFBIG),
         (0, errno.EFBIG),
     ]
-    assert spool.end == Point(79 * 63, 79) and read_all(spool) == list(range(79))
+    assert spool.end == SpoolPosition(79 * 63, 79) and read_all(spool) == list(range(79))
     assert spool.put([b"7\n"], never) == (1, None)  # shorter than the half line
     spool = again(spool)
-    assert spool.put(lines(100, 110), never) == (10, None)
+    assert spool.put(numbered_lines(100, 110), never) == (10, None)
     assert read_all(spool) == [*range(79), 7, *range(100, 110)]
     spool.close()
     spool.release()
 
 
 def test_what_every_reader_has_passed_is_deleted(spool: Spool) -> None:
-    spool.readers = lambda: [Point(400_000, 6349), Point(130_000, 2063)]
+    spool.readers = lambda: [SpoolPosition(400_000, 6349), SpoolPosition(130_000, 2063)]
     for start in range(0, 6000, 1000):
-        spool.put(lines(start, start + 1000), never)
-    names = {path.name for path in spool.folder.glob("events-*")}
-    assert names == {segment_name(base) for base in spool.bases}
-    assert [base.byte for base in spool.bases] == [126_000, 252_000]
+        spool.put(numbered_lines(start, start + 1000), never)
+    names = {path.name for path in spool.directory.glob("events-*")}
+    assert names == {segment_name(base) for base in spool.segment_starts}
+    assert [base.byte for base in spool.segment_starts] == [126_000, 252_000]
 
 
 def test_a_full_disk_is_emptied_of_what_was_read_by_all(spool: Spool) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
     try:
-        taken, _ = spool.put(lines(0, 100), never)
+        taken, _ = spool.put(numbered_lines(0, 100), never)
         spool.readers = lambda: [spool.end]
-        then = spool.put(lines(79, 100), never)  # as a new file it has room again
+        then = spool.put(numbered_lines(79, 100), never)  # as a new file it has room again
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-    assert (taken, then, spool.end) == (79, (21, None), Point(100 * 63, 100))
-    assert spool.bases == (Point(79 * 63, 79),) and len(list(spool.folder.glob("events-*"))) == 1
-    assert read_all(spool, spool.bases[0]) == list(range(79, 100))
+    assert (taken, then, spool.end) == (79, (21, None), SpoolPosition(100 * 63, 100))
+    assert (
+        spool.segment_starts == (SpoolPosition(79 * 63, 79),)
+        and len(list(spool.directory.glob("events-*"))) == 1
+    )
+    assert read_all(spool, spool.segment_starts[0]) == list(range(79, 100))
 
 
 def test_a_full_spool_drops_the_oldest_segments_only(spool: Spool) -> None:
     for start in range(0, 30_000, 500):
-        spool.put(lines(start, start + 500), never)
-    held = sum(path.stat().st_size for path in spool.folder.glob("events-*"))
+        spool.put(numbered_lines(start, start + 500), never)
+    held = sum(path.stat().st_size for path in spool.directory.glob("events-*"))
     assert MIB - 2 * 65_536 < held <= MIB + 500 * 63
-    begins, (first,) = spool.read(Point(0, 0), 1, 1000)
-    assert begins == spool.bases[0] and int(first) == begins.line > 0
+    begins, (first,) = spool.read(SpoolPosition(0, 0), 1, 1000)
+    assert begins == spool.segment_starts[0] and int(first) == begins.line > 0
     assert read_all(spool, begins) == list(range(begins.line, 30_000))
 
 
 def test_lines_never_get_numbers_that_were_shipped(spool: Spool) -> None:
-    spool.put(lines(0, 10), never)
-    save(spool.folder / "a.offset", Offset("a", 50 * 63, 50))  # a power cut took the lines after 10
+    spool.put(numbered_lines(0, 10), never)
+    save_offset(
+        spool.directory / "a.offset", SinkOffset("a", 50 * 63, 50)
+    )  # a power cut took the lines after 10
     spool = again(spool)
-    assert spool.end == Point(50 * 63, 50)
-    spool.put(lines(50, 60), never)
-    assert read_all(spool, Point(50 * 63, 50)) == list(range(50, 60))
+    assert spool.end == SpoolPosition(50 * 63, 50)
+    spool.put(numbered_lines(50, 60), never)
+    assert read_all(spool, SpoolPosition(50 * 63, 50)) == list(range(50, 60))
     assert read_all(spool) == [*range(10), *range(50, 60)]
     spool.close()
     spool.release()
 
 
 def test_a_segment_that_somebody_removed_is_passed_over(spool: Spool) -> None:
-    spool.put(lines(0, 2000), never)
-    spool.put(lines(2000, 2010), never)
-    (spool.folder / segment_name(spool.bases[0])).unlink()
-    assert spool.read(Point(0, 0), 1, 100) == (spool.bases[1], [LINE % 2000])
+    spool.put(numbered_lines(0, 2000), never)
+    spool.put(numbered_lines(2000, 2010), never)
+    (spool.directory / segment_name(spool.segment_starts[0])).unlink()
+    assert spool.read(SpoolPosition(0, 0), 1, 100) == (spool.segment_starts[1], [LINE % 2000])
 
 
 @pytest.mark.parametrize(
@@ -166,10 +179,10 @@ def test_a_segment_that_somebody_removed_is_passed_over(spool: Spool) -> None:
     [b'{"sink":"\xff"}', b'{"sink":"a","byte":1%018d,"line":0}' % 0],  # no segment can have that name
 )
 def test_a_damaged_offset_keeps_nobody_from_the_start(damaged: bytes, spool: Spool) -> None:
-    spool.put(lines(0, 10), never)
-    (spool.folder / "a.offset").write_bytes(damaged)
+    spool.put(numbered_lines(0, 10), never)
+    (spool.directory / "a.offset").write_bytes(damaged)
     second = again(spool)
-    second.put(lines(10, 20), never)
+    second.put(numbered_lines(10, 20), never)
     third = again(second)
     assert read_all(third) == list(range(20))
     third.close()
@@ -178,25 +191,25 @@ def test_a_damaged_offset_keeps_nobody_from_the_start(damaged: bytes, spool: Spo
 
 def test_a_damaged_offset_is_none(tmp_path: Path) -> None:
     path = tmp_path / "a.offset"
-    assert load(path) is None
+    assert load_offset(path) is None
     path.write_bytes(b'{"sink":"a","byte":1')
-    assert load(path) is None
-    save(path, Offset("a", 7, 1, 2, 3))
-    assert load(path) == Offset("a", 7, 1, dropped=2, refused=3)
-    forget_others(tmp_path, ["b"])
+    assert load_offset(path) is None
+    save_offset(path, SinkOffset("a", 7, 1, 2, 3))
+    assert load_offset(path) == SinkOffset("a", 7, 1, dropped=2, refused=3)
+    remove_stale_offsets(tmp_path, ["b"])
     assert not path.exists()
 
 
 def test_a_folder_is_of_one_process(spool: Spool) -> None:
-    with pytest.raises(OutletError, match="another process ships from it; stop that one"):
-        Spool(spool.folder, MIB)
+    with pytest.raises(LogOpenError, match="another process ships from it; stop that one"):
+        Spool(spool.directory, MIB)
 
 
 def test_a_folder_that_cannot_be_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(OutletError, match=r"cannot be used .* is not a folder"):
+    with pytest.raises(LogOpenError, match=r"cannot be used .* is not a folder"):
         Spool(tmp_path / "file", MIB)
-    with pytest.raises(OutletError, match="cannot be used"):
+    with pytest.raises(LogOpenError, match="cannot be used"):
         Spool("~nobody-of-this-name/x", MIB)
 
 
@@ -206,7 +219,7 @@ def test_a_folder_that_could_not_be_read_is_free_again(
     def refuse(path: Path) -> list[str]:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    with monkeypatch.context() as patched, pytest.raises(OutletError, match=r"used \(Permission denied\)"):
+    with monkeypatch.context() as patched, pytest.raises(LogOpenError, match=r"used \(Permission denied\)"):
         patched.setattr(os, "listdir", refuse)
         Spool(tmp_path, MIB)
     Spool(tmp_path, MIB).release()
@@ -219,16 +232,16 @@ def spoil(path: Path) -> None:
 
 
 def test_the_last_segment_is_set_aside_if_it_can_not_be_gone_on_from(spool: Spool) -> None:
-    spool.put(lines(0, 2000), never)
-    spool.put(lines(2000, 2010), never)
-    save(spool.folder / "a.offset", Offset("a", 63 * 2005, 2005))
-    path = spool.folder / segment_name(spool.bases[-1])
+    spool.put(numbered_lines(0, 2000), never)
+    spool.put(numbered_lines(2000, 2010), never)
+    save_offset(spool.directory / "a.offset", SinkOffset("a", 63 * 2005, 2005))
+    path = spool.directory / segment_name(spool.segment_starts[-1])
     spoil(path)
     second = again(spool)
     assert [*second.damaged] == [
         SpoolDamaged(str(path), str(path.with_suffix(".damaged-1")), "Is a directory")
     ]
-    second.put(lines(3000, 3010), never)
+    second.put(numbered_lines(3000, 3010), never)
     assert read_all(second) == [*range(2000), *range(3000, 3010)]
     assert second.end.line == 2015, "no number is given twice"
     third = again(second)
@@ -238,32 +251,32 @@ def test_the_last_segment_is_set_aside_if_it_can_not_be_gone_on_from(spool: Spoo
 
 
 def test_a_segment_that_goes_while_it_is_written_costs_no_later_line(spool: Spool) -> None:
-    spool.put(lines(0, 10), never)
-    spoil(spool.folder / segment_name(spool.bases[-1]))
+    spool.put(numbered_lines(0, 10), never)
+    spoil(spool.directory / segment_name(spool.segment_starts[-1]))
     assert read_all(spool) == []
-    spool.put(lines(10, 20), never)
-    (spool.folder / segment_name(spool.bases[-1])).unlink()
-    spool.put(lines(20, 30), never)
+    spool.put(numbered_lines(10, 20), never)
+    (spool.directory / segment_name(spool.segment_starts[-1])).unlink()
+    spool.put(numbered_lines(20, 30), never)
     assert read_all(spool) == [*range(20, 30)]
 
 
 def test_a_read_that_fails_for_another_reason_is_no_damage(spool: Spool) -> None:
-    spool.put(lines(0, 10), never)
+    spool.put(numbered_lines(0, 10), never)
     with pytest.raises(OSError, match="open files"):
-        spool.set_aside(spool.folder / segment_name(BEGIN), OSError(errno.EMFILE, "Too many open files"))
+        spool.quarantine(spool.directory / segment_name(BEGIN), OSError(errno.EMFILE, "Too many open files"))
     assert read_all(spool) == [*range(10)]
 
 
 def test_a_position_that_can_not_be_saved_is_forgotten(tmp_path: Path) -> None:
     path, limits = tmp_path / "a.offset", resource.getrlimit(resource.RLIMIT_FSIZE)
-    save(path, Offset("a", 7, 1))
+    save_offset(path, SinkOffset("a", 7, 1))
     size = path.stat().st_size
-    save(path, Offset("a", 10**18 - 1, 10**15 - 1, 10**9, 10**9))
+    save_offset(path, SinkOffset("a", 10**18 - 1, 10**15 - 1, 10**9, 10**9))
     assert path.stat().st_size == size, "it needs no more room than the first one"
     resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
     try:
         with pytest.raises(OSError, match="No space left"):
-            save(path, Offset("a", 8, 2))
+            save_offset(path, SinkOffset("a", 8, 2))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert not path.exists()

@@ -6,8 +6,16 @@ from pathlib import Path
 
 from gossip.config.sinks import parse_sink
 from gossip.core.wire.address import Address
-from gossip.log.ship.spool import REFUSED, Offset, Point, Spool, offset_path, save, take_along
-from tests.support.log.spool import MIB, lines, never, read_all
+from gossip.log.ship.spool import (
+    REFUSED_SUFFIX,
+    SinkOffset,
+    Spool,
+    SpoolPosition,
+    adopt_former_spools,
+    offset_path,
+    save_offset,
+)
+from tests.support.log.spool import MIB, never, numbered_lines, read_all
 
 OWN, FORMER, EARLIER, OTHER_PORT = (
     Address(*each) for each in (("10.0.0.3", 5001), ("10.0.0.2", 5001), ("fd00::1", 5001), ("10.0.0.2", 5002))
@@ -22,7 +30,7 @@ def folder_of(home: Path, node: Address) -> Path:
 def fill(home: Path, node: Address, start: int, stop: int) -> Spool:
     """Write lines into the spool of a node, which stays open."""
     spool = Spool(folder_of(home, node), MIB)
-    spool.put(lines(start, stop), never)
+    spool.put(numbered_lines(start, stop), never)
     return spool
 
 
@@ -32,7 +40,7 @@ def close(spool: Spool) -> None:
 
 
 def taken(home: Path) -> list[int]:
-    take_along(folder_of(home, OWN), OWN, MIB, SINKS)
+    adopt_former_spools(folder_of(home, OWN), OWN, MIB, SINKS)
     spool = Spool(folder_of(home, OWN), MIB)
     found = read_all(spool)
     close(spool)
@@ -52,7 +60,9 @@ def test_all_that_was_left_under_other_ips_comes_along_but_nothing_of_other_node
 def test_only_what_some_sink_lacks_is_added_to_newer_events(tmp_path: Path) -> None:
     former = fill(tmp_path, FORMER, 0, 100)
     for sink, line in zip(SINKS, (40, 70), strict=True):
-        save(offset_path(former.folder, sink), Offset(sink.name, *Point(63 * line, line)))
+        save_offset(
+            offset_path(former.directory, sink), SinkOffset(sink.name, *SpoolPosition(63 * line, line))
+        )
     close(former)
     close(fill(tmp_path, OWN, 100, 110))
     assert taken(tmp_path) == [*range(100, 110), *range(40, 100)]
@@ -60,7 +70,9 @@ def test_only_what_some_sink_lacks_is_added_to_newer_events(tmp_path: Path) -> N
 
 def test_a_sink_that_never_took_any_lacks_all(tmp_path: Path) -> None:
     former = fill(tmp_path, FORMER, 0, 100)
-    save(offset_path(former.folder, SINKS[0]), Offset(SINKS[0].name, *Point(63 * 100, 100)))
+    save_offset(
+        offset_path(former.directory, SINKS[0]), SinkOffset(SINKS[0].name, *SpoolPosition(63 * 100, 100))
+    )
     close(former)
     close(fill(tmp_path, OWN, 100, 110))
     assert taken(tmp_path) == [*range(100, 110), *range(100)]
@@ -69,9 +81,9 @@ def test_a_sink_that_never_took_any_lacks_all(tmp_path: Path) -> None:
 def test_refused_events_move_with_the_node(tmp_path: Path) -> None:
     for node, line in ((FORMER, b"1\n"), (OWN, b"0\n")):
         close(fill(tmp_path, node, 0, 1))
-        (folder_of(tmp_path, node) / f"sink{REFUSED}").write_bytes(line)
+        (folder_of(tmp_path, node) / f"sink{REFUSED_SUFFIX}").write_bytes(line)
     taken(tmp_path)
-    assert (folder_of(tmp_path, OWN) / f"sink{REFUSED}").read_bytes() == b"0\n1\n"
+    assert (folder_of(tmp_path, OWN) / f"sink{REFUSED_SUFFIX}").read_bytes() == b"0\n1\n"
 
 
 def test_the_spool_of_a_node_that_runs_is_left_alone(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from gevent.monkey import get_original
 
 from gossip.config.sinks import parse_sink
 from gossip.log.ship import transports
-from gossip.log.ship.transports import Unsent, retry_after_s, transport
+from gossip.log.ship.transports import DeliveryError, create_transport, retry_after_s
 from tests.support.peers import ON_LOOPBACK
 from tests.support.processes import HOST
 
@@ -56,10 +56,10 @@ class Talker:
 def deliver(talker: Talker, payload: bytes = b"{}\n") -> str:
     """Deliver a batch, and return what became of it."""
     with talker.running():
-        way = transport(parse_sink(f"{talker.url}#gzip=no"))
+        way = create_transport(parse_sink(f"{talker.url}#gzip=no"))
         try:
             way.deliver([payload])
-        except Unsent as error:
+        except DeliveryError as error:
             return str(error)
         finally:
             way.close()
@@ -126,7 +126,7 @@ def test_one_that_never_says_hello_leaves_no_descriptor_open(closes_its_sockets:
     with native_socket() as silent:
         silent.bind((HOST, 0))
         silent.listen()
-        way = transport(parse_sink(f"https://{HOST}:{silent.getsockname()[1]}/"))
+        way = create_transport(parse_sink(f"https://{HOST}:{silent.getsockname()[1]}/"))
         with pytest.raises(gevent.Timeout), gevent.Timeout(0.1):
             way.deliver([b"{}\n"])
         way.close()

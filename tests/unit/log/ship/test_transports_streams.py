@@ -17,17 +17,17 @@ from gevent.server import StreamServer
 
 from gossip.config.sinks import parse_sink
 from gossip.log.ship import transports
-from gossip.log.ship.transports import end_and_await_end, transport
-from tests.support.log.collectors import Ship, numbers, shipping
-from tests.support.peers import PATIENCE_S, until
+from gossip.log.ship.transports import create_transport, shutdown_and_drain
+from tests.support.log.collectors import ShippingLogFactory, event_numbers, shipping_logs
+from tests.support.peers import WAIT_TIMEOUT_S, until
 from tests.support.processes import HOST, free_ports
 
 pytestmark = [pytest.mark.filterwarnings("error::ResourceWarning"), pytest.mark.portable]
 
 
 @pytest.fixture
-def ship(closes_its_sockets: None) -> Iterator[Ship]:
-    with shipping() as start:
+def ship(closes_its_sockets: None) -> Iterator[ShippingLogFactory]:
+    with shipping_logs() as start:
         yield start
 
 
@@ -76,40 +76,44 @@ class Reader:
 
 
 @pytest.mark.parametrize("mood", ["dies", "cuts"])
-def test_what_a_dead_collector_had_not_read_is_sent_again(mood: str, ship: Ship, tmp_path: Path) -> None:
+def test_what_a_dead_collector_had_not_read_is_sent_again(
+    mood: str, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     reader = Reader()
     reader.moods = [mood, mood]
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}", batch_max_events=5000)
-        one.say(2000)
-        until(lambda: one.outlet.shippers()[0].sent == 2000, "all sent")
-    assert one.outlet.shippers()[0].retries == 2
-    assert numbers(reader.data.splitlines()) == list(range(2000))
+        one.emit_numbered(2000)
+        until(lambda: one.router.shipper_views()[0].sent == 2000, "all sent")
+    assert one.router.shipper_views()[0].retries == 2
+    assert event_numbers(reader.data.splitlines()) == list(range(2000))
 
 
-def test_without_a_handshake_one_connection_serves_all(ship: Ship, tmp_path: Path) -> None:
+def test_without_a_handshake_one_connection_serves_all(ship: ShippingLogFactory, tmp_path: Path) -> None:
     reader = Reader()
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}?confirm=sent", batch_max_events=10)
-        one.say(100)
-        until(lambda: one.outlet.shippers()[0].sent == 100, "all sent")
-        one.outlet.close(1)
+        one.emit_numbered(100)
+        until(lambda: one.router.shipper_views()[0].sent == 100, "all sent")
+        one.router.close(1)
         until(lambda: reader.data, "its end")
     assert reader.connections == 1
-    assert numbers(reader.data.splitlines()) == list(range(100))
+    assert event_numbers(reader.data.splitlines()) == list(range(100))
 
 
-def test_one_that_ends_before_it_has_everything_has_taken_nothing(ship: Ship, tmp_path: Path) -> None:
+def test_one_that_ends_before_it_has_everything_has_taken_nothing(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     reader = Reader()
     reader.receive_bytes = 4096
     reader.moods = ["ends early"]
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}", batch_wait_s=1.0)
-        one.say(900, text="x" * 1000)
-        until(lambda: one.outlet.shippers()[0].sent == 900, "all sent")
-    assert one.outlet.shippers()[0].retries == 1
-    assert "before it had everything" in str(one.of("shipping_failed")[0]["reason"])
-    assert numbers(reader.data.splitlines()) == list(range(900))
+        one.emit_numbered(900, text="x" * 1000)
+        until(lambda: one.router.shipper_views()[0].sent == 900, "all sent")
+    assert one.router.shipper_views()[0].retries == 1
+    assert "before it had everything" in str(one.reports_named("shipping_failed")[0]["reason"])
+    assert event_numbers(reader.data.splitlines()) == list(range(900))
 
 
 @pytest.fixture(scope="module")
@@ -123,30 +127,34 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def test_tls_is_checked_and_counted_messages_arrive(certificate: Path, ship: Ship, tmp_path: Path) -> None:
+def test_tls_is_checked_and_counted_messages_arrive(
+    certificate: Path, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
     reader = Reader(ssl_context=context)
     url = f"syslog+tls://{HOST}:{reader.port}"
     with reader.running():
         one = ship(tmp_path / "a", f"{url}?ca={certificate}&facility=local0", batch_max_events=10)
-        one.say(25)
-        until(lambda: one.outlet.shippers()[0].sent == 25, "all sent")
+        one.emit_numbered(25)
+        until(lambda: one.router.shipper_views()[0].sent == 25, "all sent")
         messages, rest = [], reader.data
         while rest:
             length, _, rest = rest.partition(b" ")
             messages.append(rest[: int(length)])
             rest = rest[int(length) :]
         assert messages[0].startswith(b"<134>1 20") and b" gossipd - setting_changed - {" in messages[0]
-        assert numbers([message[message.index(b"{") :] for message in messages]) == list(range(25))
+        assert event_numbers([message[message.index(b"{") :] for message in messages]) == list(range(25))
         two = ship(tmp_path / "b", url)
-        two.say(1)
-        until(lambda: two.of("shipping_failed"), "the failure")
-        assert "certificate verify failed" in str(two.of("shipping_failed")[0]["reason"])
-        assert two.outlet.shippers()[0].sent == 0
+        two.emit_numbered(1)
+        until(lambda: two.reports_named("shipping_failed"), "the failure")
+        assert "certificate verify failed" in str(two.reports_named("shipping_failed")[0]["reason"])
+        assert two.router.shipper_views()[0].sent == 0
 
 
-def test_a_collector_may_ask_for_a_certificate(certificate: Path, ship: Ship, tmp_path: Path) -> None:
+def test_a_collector_may_ask_for_a_certificate(
+    certificate: Path, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
     context.load_verify_locations(certificate)
@@ -155,12 +163,12 @@ def test_a_collector_may_ask_for_a_certificate(certificate: Path, ship: Ship, tm
     url = f"syslog+tls://{HOST}:{reader.port}?ca={certificate}&cert={certificate}"
     with reader.running():
         one = ship(tmp_path / "a", url)
-        one.say(1)
-        until(lambda: one.outlet.shippers()[0].sent == 1, "the event sent")
+        one.emit_numbered(1)
+        until(lambda: one.router.shipper_views()[0].sent == 1, "the event sent")
         two = ship(tmp_path / "b", f"{url}&key={tmp_path / 'none'}")
-        two.say(1)
-        until(lambda: two.of("shipping_failed"), "the failure")
-    assert "No such file" in str(two.of("shipping_failed")[0]["reason"])
+        two.emit_numbered(1)
+        until(lambda: two.reports_named("shipping_failed"), "the failure")
+    assert "No such file" in str(two.reports_named("shipping_failed")[0]["reason"])
 
 
 def test_the_end_of_tls_waits_for_a_collector_that_is_slow_to_read(certificate: Path) -> None:
@@ -184,27 +192,29 @@ def test_the_end_of_tls_waits_for_a_collector_that_is_slow_to_read(certificate: 
         with pytest.raises(BlockingIOError):
             while True:
                 gevent.socket.socket.send(sock, b"x" * 65_536)  # below TLS, too
-        ending = gevent.spawn(end_and_await_end, sock)
+        ending = gevent.spawn(shutdown_and_drain, sock)
         gevent.sleep(0)
         is_full.set()
-        ending.get(timeout=PATIENCE_S)
+        ending.get(timeout=WAIT_TIMEOUT_S)
     server.stop()
     assert received.rpartition(b"x" * 1000)[2].startswith(b"\x17\x03\x03\0\x13"), "an alert"
 
 
-def test_datagrams_go_one_by_one_and_one_too_long_is_given_up(ship: Ship, tmp_path: Path) -> None:
+def test_datagrams_go_one_by_one_and_one_too_long_is_given_up(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((HOST, 0))
-        sock.settimeout(PATIENCE_S)
+        sock.settimeout(WAIT_TIMEOUT_S)
         one = ship(tmp_path, f"syslog+udp://{HOST}:{sock.getsockname()[1]}")
-        one.say(2)
-        one.say(1, text="x" * 70_000)
-        one.say(1)
-        until(lambda: one.outlet.shippers()[0].sent == 3, "all but one sent")
+        one.emit_numbered(2)
+        one.emit_numbered(1, text="x" * 70_000)
+        one.emit_numbered(1)
+        until(lambda: one.router.shipper_views()[0].sent == 3, "all but one sent")
         received = [sock.recv(65_536) for _ in range(3)]
     assert received[0].startswith(b"<30>1 ")
-    assert numbers([message[message.index(b"{") :] for message in received]) == [0, 1, 3]
-    assert one.outlet.shippers()[0].refused == 1
+    assert event_numbers([message[message.index(b"{") :] for message in received]) == [0, 1, 3]
+    assert one.router.shipper_views()[0].refused == 1
 
 
 def test_datagrams_follow_a_name_that_moves(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -215,14 +225,14 @@ def test_datagrams_follow_a_name_that_moves(monkeypatch: pytest.MonkeyPatch) -> 
     def fail() -> None:
         raise OSError("no name server")
 
-    way = transport(parse_sink("syslog+udp://collector:1"))
+    way = create_transport(parse_sink("syslog+udp://collector:1"))
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as old,
         socket.socket(type=socket.SOCK_DGRAM) as new,
     ):
         for sock, texts in ((old, [b"1", b"2"]), (new, [b"3"])):
             sock.bind((HOST, 0))
-            sock.settimeout(PATIENCE_S)
+            sock.settimeout(WAIT_TIMEOUT_S)
             found[:] = [(socket.AF_INET, socket.SOCK_DGRAM, 0, "", sock.getsockname())]
             for text in texts:
                 way.deliver([text])
@@ -234,7 +244,7 @@ def test_datagrams_follow_a_name_that_moves(monkeypatch: pytest.MonkeyPatch) -> 
 def test_others_have_their_turn_between_datagrams() -> None:
     sock = gevent.socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind((HOST, 0))
-    way = transport(parse_sink(f"syslog+udp://{HOST}:{sock.getsockname()[1]}"))
+    way = create_transport(parse_sink(f"syslog+udp://{HOST}:{sock.getsockname()[1]}"))
     way.deliver([b"x"])
     turns: list[int] = []
     waiting = gevent.spawn(turns.append, 1)
@@ -246,7 +256,7 @@ def test_others_have_their_turn_between_datagrams() -> None:
 
 
 def test_a_name_that_hangs_holds_one_thread_however_often_it_is_tried(
-    ship: Ship, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ship: ShippingLogFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_up: list[object] = []
     answered = gevent.event.Event()
@@ -256,10 +266,10 @@ def test_a_name_that_hangs_holds_one_thread_however_often_it_is_tried(
         answered.wait()
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
-    monkeypatch.setattr("gossip.net.resolver.addresses", hang)
+    monkeypatch.setattr("gossip.net.resolver.lookup_host", hang)
     one = ship(tmp_path, "tcp://hangs.example:9", ship_timeout_s=0.02)
-    one.say(1)
-    until(lambda: one.outlet.shippers()[0].retries >= 3, "three failures")
+    one.emit_numbered(1)
+    until(lambda: one.router.shipper_views()[0].retries >= 3, "three failures")
     assert looked_up == [("hangs.example", 9)]
     answered.set()
     until(lambda: len(looked_up) > 1, "another look-up, now that the first has failed")

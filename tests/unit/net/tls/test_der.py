@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.text import printable
-from gossip.net.tls.der import TEXT_MAX, read_certificate
+from gossip.net.tls.der import TEXT_MAX, parse_certificate
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 KINDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATION_NAME, NameOID.LOCALITY_NAME, NameOID.TITLE)
@@ -35,11 +35,11 @@ def signed(subject: x509.Name, issuer: x509.Name, *alternatives: x509.GeneralNam
 @given(names, names)
 def test_names_are_written_as_rfc_4514_has_them(subject: x509.Name, issuer: x509.Name) -> None:
     cert = signed(subject, issuer)
-    said = read_certificate(cert.public_bytes(Encoding.DER))
+    said = parse_certificate(cert.public_bytes(Encoding.DER))
     for ours, theirs in ((said.subject, subject), (said.issuer, issuer)):
         assert ours == (printable(theirs.rfc4514_string(), TEXT_MAX) or "(no name)")
-    assert (said.since, said.until) == (cert.not_valid_before_utc, cert.not_valid_after_utc)
-    assert (said.ips, said.dns, said.is_for_any) == (frozenset(), (), False)
+    assert (said.not_before, said.not_after) == (cert.not_valid_before_utc, cert.not_valid_after_utc)
+    assert (said.ips, said.dns, said.has_wildcard) == (frozenset(), (), False)
 
 
 def test_ips_and_names_are_told_without_wildcards() -> None:
@@ -49,8 +49,8 @@ def test_ips_and_names_are_told_without_wildcards() -> None:
         *(x509.IPAddress(ip_address(ip)) for ip in ips),
         x509.RFC822Name("admin@example.org"),
     )
-    said = read_certificate(signed(x509.Name([]), x509.Name([]), *alternatives).public_bytes(Encoding.DER))
-    assert (said.ips, said.dns, said.is_for_any) == (frozenset(ips), ("web-7",), True)
+    said = parse_certificate(signed(x509.Name([]), x509.Name([]), *alternatives).public_bytes(Encoding.DER))
+    assert (said.ips, said.dns, said.has_wildcard) == (frozenset(ips), ("web-7",), True)
 
 
 @given(st.lists(st.tuples(st.integers(0, 10_000), st.integers(0, 255)), max_size=4), st.integers(0, 10_000))
@@ -59,7 +59,7 @@ def test_a_damaged_certificate_is_read_or_refused(changes: list[tuple[int, int]]
     for place, byte in changes:
         data[place % len(data)] = byte
     try:
-        read_certificate(bytes(data[: end if end % 4 == 0 else None]))
+        parse_certificate(bytes(data[: end if end % 4 == 0 else None]))
     except ValueError as error:
         assert str(error)
 
@@ -67,7 +67,7 @@ def test_a_damaged_certificate_is_read_or_refused(changes: list[tuple[int, int]]
 @pytest.mark.parametrize("data", [b"", b"0", b"\x30\x82", b"\x30\x03\x02\x01\x00", bytes(999), b"\xff" * 999])
 def test_what_is_no_certificate_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
-        read_certificate(data)
+        parse_certificate(data)
 
 
 DER = signed(

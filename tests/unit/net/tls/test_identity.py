@@ -13,10 +13,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
 
-from gossip.agent.tls_setup import read_tls_again
-from gossip.core.settings import Difference, Settings, TlsSettings
+from gossip.agent.tls_setup import reload_tls
+from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import Failure, Pulled
+from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.tls import certificate_hosts
 from gossip.net.tls.events import (
     TlsCertificate,
@@ -27,7 +27,17 @@ from gossip.net.tls.events import (
 )
 from gossip.net.tls.files import TlsFileError
 from tests.support.peers import ON_LOOPBACK
-from tests.support.tls import FUTURE, HOST, NOW, PAST, Party, authority, reissue, serving, written
+from tests.support.tls import (
+    FUTURE,
+    HOST,
+    NOW,
+    PAST,
+    TlsParty,
+    named_ca,
+    reissue,
+    running_tls_listener,
+    write_tls_files,
+)
 
 pytestmark = ON_LOOPBACK
 
@@ -36,12 +46,12 @@ TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
 
 @pytest.fixture
 def ours(tmp_path: Path) -> TlsSettings:
-    return written(tmp_path / "n1")
+    return write_tls_files(tmp_path / "n1")
 
 
 def refusal(settings: TlsSettings, own: str = HOST) -> str:
     with pytest.raises(TlsFileError) as caught:
-        Party(settings, own)
+        TlsParty(settings, own)
     text = str(caught.value)
     assert "\n" not in text
     return text
@@ -86,7 +96,7 @@ def test_a_file_of_something_else_is_named(
 
 
 def test_a_key_of_another_certificate_is_named(ours: TlsSettings, tmp_path: Path) -> None:
-    other = written(tmp_path / "n2")
+    other = write_tls_files(tmp_path / "n2")
     text = refusal(replace(ours, key=other.key))
     assert text.startswith(f'tls.key = "{other.key}": is not the key of tls.cert = "{ours.cert}" (CN=n1,')
 
@@ -103,7 +113,7 @@ def test_a_key_of_another_certificate_is_named(ours: TlsSettings, tmp_path: Path
 def test_a_certificate_that_others_would_refuse_is_refused_at_the_start(
     tmp_path: Path, issued: dict[str, object], expected: str
 ) -> None:
-    settings = written(tmp_path / "n1", **issued)  # type: ignore[arg-type]
+    settings = write_tls_files(tmp_path / "n1", **issued)  # type: ignore[arg-type]
     text = refusal(settings)
     assert text.startswith(f'tls.cert = "{settings.cert}": the certificate of CN=n1,')
     assert expected in text
@@ -111,15 +121,15 @@ def test_a_certificate_that_others_would_refuse_is_refused_at_the_start(
 
 
 def test_a_certificate_for_another_ip_than_the_own_is_refused_at_the_start(tmp_path: Path) -> None:
-    settings = written(tmp_path / "n1", "10.0.0.9", "localhost")
+    settings = write_tls_files(tmp_path / "n1", "10.0.0.9", "localhost")
     text = refusal(settings, "10.0.0.7")
     assert "is for 10.0.0.9, localhost, not for 10.0.0.7" in text
     assert text.endswith("expected subjectAltName IP:10.0.0.7, the address that others know this node by")
-    assert Party(settings).told  # localhost leads to 127.0.0.1
+    assert TlsParty(settings).events  # localhost leads to 127.0.0.1
 
 
 def test_a_certificate_with_a_wildcard_or_a_cn_only_is_told_that_these_do_not_count(tmp_path: Path) -> None:
-    text = refusal(written(tmp_path / HOST, "*.example.org"))
+    text = refusal(write_tls_files(tmp_path / HOST, "*.example.org"))
     assert "is for no IP and no name (wildcards and the CN do not count), not for 127.0.0.1" in text
 
 
@@ -132,11 +142,11 @@ def test_a_certificate_whose_key_cannot_be_read_is_named(ours: TlsSettings) -> N
 
 
 def test_ipv6_addresses_are_known_in_any_notation(tmp_path: Path) -> None:
-    assert Party(written(tmp_path / "n1", "2001:0db8:0::0001"), "2001:db8::1").told
+    assert TlsParty(write_tls_files(tmp_path / "n1", "2001:0db8:0::0001"), "2001:db8::1").events
 
 
 def test_the_certificate_in_use_is_told_at_the_start(ours: TlsSettings) -> None:
-    (told,) = Party(ours).told
+    (told,) = TlsParty(ours).events
     assert isinstance(told, TlsCertificate)
     assert (told.mode, told.names, told.level) == ("require", (HOST,), "info")
     assert told.subject.startswith("CN=n1,")
@@ -150,10 +160,10 @@ def test_the_certificate_in_use_is_told_at_the_start(ours: TlsSettings) -> None:
 def test_a_node_whose_clock_may_be_wrong_starts_and_says_that_others_refuse_it(
     tmp_path: Path, issued: dict[str, datetime], told: str
 ) -> None:
-    settings = written(tmp_path / "n1", **{"not_before": PAST, **issued})
-    party = Party(settings, may_wait=True)
-    assert isinstance(party.told[0], TlsCertificateOutOfDate) and told in party.told[0].reason
-    assert told in (party.tls.why_refused() or "")
+    settings = write_tls_files(tmp_path / "n1", **{"not_before": PAST, **issued})
+    party = TlsParty(settings, may_wait=True)
+    assert isinstance(party.events[0], TlsCertificateOutOfDate) and told in party.events[0].reason
+    assert told in (party.tls.certificate_problem() or "")
     assert told in (party.tls.reload(settings) or "")  # while it runs, the old files may be better
 
 
@@ -162,55 +172,55 @@ def test_a_name_that_leads_only_home_on_its_own_machine_is_left_to_the_others_to
 ) -> None:
     """Debian's /etc/hosts says that a machine is 127.0.1.1."""
     monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [Address("127.0.1.1", 1)])
-    told = Party(written(tmp_path / "n1", "web-7"), "10.0.0.7").told
+    told = TlsParty(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7").events
     assert told[0] == TlsNamesUnanswered(("web-7",), "10.0.0.7")
-    assert "not for 10.0.0.7" in refusal(written(tmp_path / "n2", "localhost"), "10.0.0.7")
+    assert "not for 10.0.0.7" in refusal(write_tls_files(tmp_path / "n2", "localhost"), "10.0.0.7")
     monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [Address("10.0.0.8", 1)])
-    assert "not for 10.0.0.7" in refusal(written(tmp_path / "n1", "web-7"), "10.0.0.7")
+    assert "not for 10.0.0.7" in refusal(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7")
 
 
 # Read again.
 
 
 def test_a_reload_takes_new_files_for_new_connections(ours: TlsSettings) -> None:
-    listening, calling = Party(ours), Party(ours)
+    listening, calling = TlsParty(ours), TlsParty(ours)
     folder = Path(ours.cert).parent
-    with serving(listening, lambda *_: TABLE) as address:
-        assert isinstance(calling.pull(address), Pulled)
-        written(folder, of="Theirs", trusts="Theirs")
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
+        assert isinstance(calling.pull(address), RawReply)
+        write_tls_files(folder, issuer="Theirs", trusts="Theirs")
         assert listening.tls.reload(listening.tls.settings) is None
         result = calling.pull(address)
-        assert isinstance(result, Failure)
+        assert isinstance(result, RequestFailure)
         assert result.reason == "tls_wrong_ca"
         assert calling.tls.reload(calling.tls.settings) is None
-        assert isinstance(calling.pull(address), Pulled)
-    until = datetime.fromtimestamp(calling.tls.certificate_until(), UTC)
-    assert f"{until:%FT%TZ}" == calling.told[1].not_after  # type: ignore[attr-defined]
-    assert [type(event) for event in calling.told] == [TlsCertificate, TlsCertificate]
+        assert isinstance(calling.pull(address), RawReply)
+    until = datetime.fromtimestamp(calling.tls.certificate_expiry(), UTC)
+    assert f"{until:%FT%TZ}" == calling.events[1].not_after  # type: ignore[attr-defined]
+    assert [type(event) for event in calling.events] == [TlsCertificate, TlsCertificate]
 
 
 def test_a_reload_says_which_files_have_changed(ours: TlsSettings) -> None:
-    tls, now = Party(ours).tls, Settings(tls=ours)
-    assert read_tls_again(tls, now) is None
-    written(Path(ours.cert).parent, not_after=NOW.replace(year=NOW.year + 2))
-    changed = read_tls_again(tls, now)
-    assert isinstance(changed, Difference) and changed.setting == "tls.cert"
+    tls, now = TlsParty(ours).tls, Settings(tls=ours)
+    assert reload_tls(tls, now) is None
+    write_tls_files(Path(ours.cert).parent, not_after=NOW.replace(year=NOW.year + 2))
+    changed = reload_tls(tls, now)
+    assert isinstance(changed, SettingDifference) and changed.setting == "tls.cert"
     assert changed.value == (f"good until {NOW.replace(year=NOW.year + 2):%FT%TZ}",)
     with Path(ours.ca).open("ab") as file:
-        file.write(authority("Theirs").cert_pem.bytes())
-    changed = read_tls_again(tls, now)
-    assert isinstance(changed, Difference) and changed.setting == "tls.ca"
+        file.write(named_ca("Theirs").cert_pem.bytes())
+    changed = reload_tls(tls, now)
+    assert isinstance(changed, SettingDifference) and changed.setting == "tls.ca"
 
 
 @pytest.mark.parametrize("name", ["cert", "key", "ca"])
 def test_a_reload_is_all_or_nothing(ours: TlsSettings, name: str) -> None:
-    listening, calling = Party(ours), Party(ours)
-    with serving(listening, lambda *_: TABLE) as address:
-        written(Path(ours.cert).parent, of="Theirs", trusts="Theirs")
+    listening, calling = TlsParty(ours), TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
+        write_tls_files(Path(ours.cert).parent, issuer="Theirs", trusts="Theirs")
         Path(getattr(ours, name)).write_text("half")
         assert listening.tls.reload(listening.tls.settings) is not None
-        assert isinstance(calling.pull(address), Pulled)
-    failed = listening.told[-1]
+        assert isinstance(calling.pull(address), RawReply)
+    failed = listening.events[-1]
     assert isinstance(failed, TlsReloadFailed)
     assert failed.reason.startswith(f"tls.{name} = ")
 
@@ -226,7 +236,7 @@ def test_an_expired_ca_beside_a_new_one_of_the_same_name_is_nobodys_problem(tmp_
         return made.add_extension(constraints, critical=True).sign(key, hashes.SHA256()), key
 
     (old, _), (new, signer) = ca(NOW - timedelta(days=1)), ca(FUTURE)
-    files = written(tmp_path / "n1", not_before=PAST)
+    files = write_tls_files(tmp_path / "n1", not_before=PAST)
     own = x509.load_pem_x509_certificate(Path(files.cert).read_bytes())
     names = own.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     made = x509.CertificateBuilder(new.subject, own.subject, own.public_key(), 2, PAST, FUTURE)
@@ -235,56 +245,60 @@ def test_an_expired_ca_beside_a_new_one_of_the_same_name_is_nobodys_problem(tmp_
         made.add_extension(names, critical=False).sign(signer, hashes.SHA256()).public_bytes(pem)
     )
     Path(files.ca).write_bytes(old.public_bytes(pem) + new.public_bytes(pem))
-    party = Party(files)
-    assert party.tls.why_refused() is None and len(party.told) == 1
+    party = TlsParty(files)
+    assert party.tls.certificate_problem() is None and len(party.events) == 1
 
 
 def test_a_certificate_that_expires_within_14_days_is_warned_of_once_a_day(tmp_path: Path) -> None:
-    settings = written(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=20))
+    settings = write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=20))
     clock = [NOW.timestamp()]
-    party = Party(settings, wall=lambda: clock[0])
+    party = TlsParty(settings, wall=lambda: clock[0])
     for hour in range(24 * 20):
         clock[0] = NOW.timestamp() + 3600 * hour
-        party.tls.ways(Address("10.0.0.1", 1))  # as every pull asks
-    told = [event for event in party.told if isinstance(event, TlsCertificateExpiring)]
+        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull asks
+    told = [event for event in party.events if isinstance(event, TlsCertificateExpiring)]
     assert [event.days_left for event in told] == [float(day) for day in range(14, 0, -1)]
     assert told[0].level == "warning"
 
 
 def test_a_clock_that_was_years_ahead_silences_no_warning(tmp_path: Path) -> None:
     clock = [(NOW + timedelta(days=3650)).timestamp()]
-    files = written(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2))
-    party = Party(files, wall=lambda: clock[0])
+    files = write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2))
+    party = TlsParty(files, wall=lambda: clock[0])
     clock[0] = NOW.timestamp()
-    party.tls.ways(Address("10.0.0.1", 1))
-    assert [event.days_left for event in party.told[-1:]] == [2.0]  # type: ignore[attr-defined]
+    party.tls.transports_for(Address("10.0.0.1", 1))
+    assert [event.days_left for event in party.events[-1:]] == [2.0]  # type: ignore[attr-defined]
 
 
 def test_new_files_are_found_without_a_reload_before_the_old_ones_expire(tmp_path: Path) -> None:
     clock = [NOW.timestamp()]
-    party = Party(written(tmp_path / "n1", not_after=NOW + timedelta(days=15)), wall=lambda: clock[0])
-    written(tmp_path / "n1", not_after=NOW + timedelta(days=90))
+    party = TlsParty(
+        write_tls_files(tmp_path / "n1", not_after=NOW + timedelta(days=15)), wall=lambda: clock[0]
+    )
+    write_tls_files(tmp_path / "n1", not_after=NOW + timedelta(days=90))
     for hours, days_left in ((0.5, 15), (2, 15), (36, 90)):
         clock[0] = NOW.timestamp() + 3600 * hours
-        party.tls.ways(Address("10.0.0.1", 1))
-        assert round((party.tls.certificate_until() - NOW.timestamp()) / 86_400) == days_left
-    assert [type(event) for event in party.told] == [TlsCertificate, TlsCertificate]
+        party.tls.transports_for(Address("10.0.0.1", 1))
+        assert round((party.tls.certificate_expiry() - NOW.timestamp()) / 86_400) == days_left
+    assert [type(event) for event in party.events] == [TlsCertificate, TlsCertificate]
 
 
 def test_a_certificate_for_a_day_is_renewed_without_a_reload_and_without_a_warning(tmp_path: Path) -> None:
     clock, hour = [NOW.timestamp()], timedelta(hours=1)
-    party = Party(written(tmp_path / "n1", not_before=NOW, not_after=NOW + 24 * hour), wall=lambda: clock[0])
+    party = TlsParty(
+        write_tls_files(tmp_path / "n1", not_before=NOW, not_after=NOW + 24 * hour), wall=lambda: clock[0]
+    )
     for hours in (12, 15.9, 17, 23.9, 24.1):
         if hours == 17:
-            written(tmp_path / "n1", not_before=NOW, not_after=NOW + 40 * hour)
+            write_tls_files(tmp_path / "n1", not_before=NOW, not_after=NOW + 40 * hour)
         clock[0] = (NOW + hours * hour).timestamp()
-        party.tls.ways(Address("10.0.0.1", 1))  # as every pull asks
-        assert party.tls.why_refused() is None
-    assert [type(event) for event in party.told] == [TlsCertificate, TlsCertificate]
+        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull asks
+        assert party.tls.certificate_problem() is None
+    assert [type(event) for event in party.events] == [TlsCertificate, TlsCertificate]
 
 
 def test_a_certificate_that_expires_soon_is_warned_of_at_the_start_and_at_a_reload(tmp_path: Path) -> None:
-    party = Party(written(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2)))
+    party = TlsParty(write_tls_files(tmp_path / "n1", not_before=PAST, not_after=NOW + timedelta(days=2)))
     assert party.tls.reload(party.tls.settings) is None
     kinds = [TlsCertificate, TlsCertificateExpiring]
-    assert [type(event) for event in party.told] == kinds + kinds
+    assert [type(event) for event in party.events] == kinds + kinds

@@ -14,13 +14,23 @@ from OpenSSL import SSL
 
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import Failure
-from gossip.net.tls.connection import TlsStream
-from gossip.net.tls.errors import REQUIRED, TlsProblem
+from gossip.core.wire.reply import RequestFailure
+from gossip.net.tls.connection import TlsConnection
+from gossip.net.tls.errors import TLS_REQUIRED_LINE, TlsError
 from gossip.net.tls.files import TlsFileError
-from gossip.net.tls.identity import load
-from tests.support.peers import ON_LOOPBACK, call, in_thread, read_to_end, until
-from tests.support.tls import HOST, WRONG, Party, for_servers_only, hasty, reissue, serving, standard, written
+from gossip.net.tls.identity import load_identity
+from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end, until
+from tests.support.tls import (
+    HOST,
+    INVALID_CERTIFICATES,
+    TlsParty,
+    reissue,
+    running_tls_listener,
+    stdlib_context,
+    with_short_handshake,
+    write_server_only_files,
+    write_tls_files,
+)
 
 pytestmark = ON_LOOPBACK
 
@@ -29,7 +39,7 @@ TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
 
 @pytest.fixture
 def ours(tmp_path: Path) -> TlsSettings:
-    return written(tmp_path / "n1")
+    return write_tls_files(tmp_path / "n1")
 
 
 def calls(address: Address, settings: TlsSettings | None, trusts: TlsSettings) -> str:
@@ -40,7 +50,7 @@ def calls(address: Address, settings: TlsSettings | None, trusts: TlsSettings) -
         context.load_cert_chain(settings.cert, settings.key)
 
     def dialogue() -> str:
-        with call(address) as sock:
+        with connect_client(address) as sock:
             try:
                 with context.wrap_socket(sock) as tls:
                     read_to_end(tls)
@@ -52,74 +62,74 @@ def calls(address: Address, settings: TlsSettings | None, trusts: TlsSettings) -
     return error
 
 
-@pytest.mark.parametrize("reason", WRONG)
+@pytest.mark.parametrize("reason", INVALID_CERTIFICATES)
 def test_a_caller_whose_certificate_is_not_valid_is_refused(
     ours: TlsSettings, tmp_path: Path, reason: str
 ) -> None:
-    issued, detail = WRONG[reason]
-    theirs, listening = written(tmp_path / "n2", **issued), Party(ours)
-    with serving(listening, lambda *_: TABLE) as address:
+    issued, detail = INVALID_CERTIFICATES[reason]
+    theirs, listening = write_tls_files(tmp_path / "n2", **issued), TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         said = calls(address, theirs, ours)
-        until(listening.refused, "the refusal")
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+    (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert re.fullmatch(detail, refused.detail)
     assert "alert" in said  # and not only an end
 
 
 def test_a_caller_without_a_certificate_is_refused(ours: TlsSettings) -> None:
-    listening = Party(ours)
-    with serving(listening, lambda *_: TABLE) as address:
+    listening = TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "certificate required" in calls(address, None, ours)
-        until(listening.refused, "the refusal")
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_no_certificate"
     assert refused.detail == "it showed no certificate; its tls.cert must be set"
 
 
 def test_a_caller_whose_certificate_is_for_servers_only_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
-    listening, theirs = Party(ours), for_servers_only(tmp_path / "n2")
-    with serving(listening, lambda *_: TABLE) as address:
+    listening, theirs = TlsParty(ours), write_server_only_files(tmp_path / "n2")
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "alert" in calls(address, theirs, ours)
-        until(listening.refused, "the refusal")
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_wrong_purpose"
     assert re.fullmatch(
         r"the certificate of CN=n2, .* extendedKeyUsage serverAuth and clientAuth, .*", refused.detail
     )
     with pytest.raises(TlsFileError, match="extendedKeyUsage"):  # as its own node would find
-        Party(theirs)
+        TlsParty(theirs)
 
 
 def test_a_caller_that_does_not_accept_our_certificate_is_the_one_who_refuses(
     ours: TlsSettings, tmp_path: Path
 ) -> None:
-    listening, theirs = Party(ours), written(tmp_path / "n2", of="Theirs", trusts="Theirs")
-    with serving(listening, lambda *_: TABLE) as address:
-        result = Party(theirs).pull(address)
-        until(listening.refused, "the refusal")
-    assert isinstance(result, Failure)
+    listening, theirs = TlsParty(ours), write_tls_files(tmp_path / "n2", issuer="Theirs", trusts="Theirs")
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
+        result = TlsParty(theirs).pull(address)
+        until(listening.refusals, "the refusal")
+    assert isinstance(result, RequestFailure)
     assert result.reason == "tls_wrong_ca"
-    (refused,) = listening.refused()
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_rejected"
     assert re.search(r"our certificate \(CN=n1,.*\): unknown ca", refused.detail)
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")
 def test_a_caller_with_an_old_version_only_is_refused(ours: TlsSettings) -> None:
-    context = standard(ours, ssl.Purpose.SERVER_AUTH)
+    context = stdlib_context(ours, ssl.Purpose.SERVER_AUTH)
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_1
-    listening = Party(ours)
+    listening = TlsParty(ours)
 
     def dialogue(address: Address) -> None:
-        with call(address) as sock, suppress(OSError), context.wrap_socket(sock):
+        with connect_client(address) as sock, suppress(OSError), context.wrap_socket(sock):
             pass
 
-    with serving(listening, lambda *_: TABLE) as address:
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         in_thread(dialogue, address)
-        until(listening.refused, "the refusal")
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_handshake"
     assert "unsupported protocol" in refused.detail
 
@@ -138,62 +148,62 @@ def test_a_caller_with_an_old_version_only_is_refused(ours: TlsSettings) -> None
 def test_a_caller_that_speaks_no_tls_or_never_ends_its_handshake_is_refused_in_time(
     ours: TlsSettings, first: bytes, reason: str, detail: str
 ) -> None:
-    listening, honest = Party(hasty(ours)), Party(ours)
+    listening, honest = TlsParty(with_short_handshake(ours)), TlsParty(ours)
 
     def dialogue(address: Address) -> bytes:
-        with call(address, first) as sock, suppress(ConnectionResetError):
+        with connect_client(address, first) as sock, suppress(ConnectionResetError):
             return read_to_end(sock)
         return b""
 
-    with serving(listening, lambda *_: TABLE) as address:
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         received = in_thread(dialogue, address)
-        until(listening.refused, "the refusal")
-        assert not isinstance(honest.pull(address), Failure)
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+        assert not isinstance(honest.pull(address), RequestFailure)
+    (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert refused.detail.startswith(detail)
-    assert (received == REQUIRED) == (reason == "tls_plain_caller")
+    assert (received == TLS_REQUIRED_LINE) == (reason == "tls_plain_caller")
 
 
 def test_callers_that_stall_delay_nobody(ours: TlsSettings) -> None:
-    listening = Party(replace(ours, handshake_timeout_s=60))
-    with serving(listening, lambda *_: TABLE) as address:
-        crowd = [call(address, b"\x16\x03\x01" if n % 2 else b"") for n in range(60)]
-        assert not isinstance(Party(ours).pull(address), Failure)
-        assert listening.refused() == []  # before any of them was given up
+    listening = TlsParty(replace(ours, handshake_timeout_s=60))
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
+        crowd = [connect_client(address, b"\x16\x03\x01" if n % 2 else b"") for n in range(60)]
+        assert not isinstance(TlsParty(ours).pull(address), RequestFailure)
+        assert listening.refusals() == []  # before any of them was given up
         for sock in crowd:
             sock.close()
 
 
 def test_who_calls_again_and_again_is_told_of_once_a_minute(ours: TlsSettings) -> None:
-    listening = Party(ours)
-    with serving(listening, lambda *_: TABLE) as address:
+    listening = TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         for _ in range(20):
-            with call(address, b"rubbish") as sock:
-                assert in_thread(read_to_end, sock) == REQUIRED
-    assert len(listening.refused()) == 1
+            with connect_client(address, b"rubbish") as sock:
+                assert in_thread(read_to_end, sock) == TLS_REQUIRED_LINE
+    assert len(listening.refusals()) == 1
 
 
 def test_a_caller_with_a_huge_certificate_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
     names = (f"n{n}.{'x' * 60}.example.org" for n in range(1000))
-    theirs, listening = written(tmp_path / "n2", *names), Party(ours)
-    with serving(listening, lambda *_: TABLE) as address:
+    theirs, listening = write_tls_files(tmp_path / "n2", *names), TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         calls(address, theirs, ours)
-        until(listening.refused, "the refusal")
-        assert not isinstance(Party(ours).pull(address), Failure)
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+        assert not isinstance(TlsParty(ours).pull(address), RequestFailure)
+    (refused,) = listening.refusals()
     assert (refused.reason, refused.detail) == ("tls_handshake", "over 65536 bytes of handshake")
 
 
 def test_a_certificate_that_openssl_takes_and_the_parser_does_not_is_refused(
     ours: TlsSettings, tmp_path: Path
 ) -> None:
-    theirs, listening = written(tmp_path / "n2"), Party(ours)
+    theirs, listening = write_tls_files(tmp_path / "n2"), TlsParty(ours)
     reissue(theirs, *(b"\xa0\x03\x02\x01" + version for version in (b"\2", b"\1")))  # X.509 v2
-    with serving(listening, lambda *_: TABLE) as address:
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         calls(address, theirs, ours)
-        until(listening.refused, "the refusal")
-    (refused,) = listening.refused()
+        until(listening.refusals, "the refusal")
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_bad_certificate"
     assert refused.detail == "its certificate cannot be read: 1 is not a valid X509 version"
 
@@ -211,8 +221,8 @@ class Fast:
     def sendall(self, data: bytes) -> None: ...
     def settimeout(self, timeout_s: float) -> None: ...
     def setsockopt(self, *option: int) -> None: ...
-    def stream(self, settings: TlsSettings) -> TlsStream:
-        return TlsStream(self, load(settings, HOST), is_server=True)  # type: ignore[arg-type]
+    def stream(self, settings: TlsSettings) -> TlsConnection:
+        return TlsConnection(self, load_identity(settings, HOST), is_server=True)  # type: ignore[arg-type]
 
 
 def test_a_caller_whose_bytes_are_always_there_lets_others_run(ours: TlsSettings) -> None:
@@ -224,7 +234,7 @@ def test_a_caller_whose_bytes_are_always_there_lets_others_run(ours: TlsSettings
             gevent.sleep(0)
 
     other = gevent.spawn(others)
-    with pytest.raises(TlsProblem, match="it ended the connection"):
+    with pytest.raises(TlsError, match="it ended the connection"):
         Fast(b"\x16\x03\x01\x20\0\x01\0\x1f\xfc" + bytes(2000), 1).stream(ours).handshake()
     other.kill()
     assert len(turns) > 1000
@@ -242,7 +252,7 @@ def test_a_caller_that_sends_and_sends_and_no_data_is_cut_off(
     flood = Fast(bytes(1_000_000), 1000)
     stream = flood.stream(ours)
     monkeypatch.setattr(stream, "_tls", Busy())
-    with pytest.raises(TlsProblem, match="over 65536 bytes without data"):
+    with pytest.raises(TlsError, match="over 65536 bytes without data"):
         stream.recv(1)
     assert len(flood.left) > 900_000
 
@@ -254,7 +264,7 @@ def test_a_caller_that_wants_to_agree_anew_is_not_let(ours: TlsSettings) -> None
     context.use_privatekey_file(ours.key)
     caller, heard, said = SSL.Connection(context, None), ssl.MemoryBIO(), ssl.MemoryBIO()
     caller.set_connect_state()
-    listener = load(ours, HOST).side(heard, said, is_server=True)
+    listener = load_identity(ours, HOST).new_endpoint(heard, said, is_server=True)
 
     def take_turns() -> None:
         for _ in range(3):

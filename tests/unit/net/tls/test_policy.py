@@ -14,17 +14,25 @@ import pytest
 from gevent import Greenlet
 from gevent.event import Event
 
-from gossip.core.adversary.attacks import Step
+from gossip.core.adversary.attacks import ReplyStep
 from gossip.core.settings import ListenerSettings, StreamSettings, TlsSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import End, Failure, Pulled
-from gossip.net.stream import Channel, Connection
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
+from gossip.net.stream import Connection, PeerStream
 from gossip.net.tls import certificate_hosts
-from gossip.net.tls.errors import REQUIRED
-from gossip.net.tls.identity import load
-from tests.support.daemons import pull_once, served
-from tests.support.peers import ON_LOOPBACK, Peer, call, in_thread, read_to_end, until
-from tests.support.tls import HOST, LIMITS, Party, hasty, serving, standard, written
+from gossip.net.tls.errors import TLS_REQUIRED_LINE
+from gossip.net.tls.identity import load_identity
+from tests.support.daemons import pull_once, running_listener
+from tests.support.peers import ON_LOOPBACK, FakePeer, connect_client, in_thread, read_to_end, until
+from tests.support.tls import (
+    HOST,
+    LIMITS,
+    TlsParty,
+    running_tls_listener,
+    stdlib_context,
+    with_short_handshake,
+    write_tls_files,
+)
 
 pytestmark = ON_LOOPBACK
 
@@ -34,8 +42,8 @@ LARGE = LINE * 15_000  # 420 kB
 SLOW = ListenerSettings(answer_timeout_s=30)
 
 
-def whole(table: bytes) -> Pulled:
-    return Pulled(table, End.CLOSED)
+def whole(table: bytes) -> RawReply:
+    return RawReply(table, ReplyEnd.CLOSED)
 
 
 def echo(_: str, line: bytes) -> bytes:
@@ -44,7 +52,7 @@ def echo(_: str, line: bytes) -> bytes:
 
 @pytest.fixture
 def ours(tmp_path: Path) -> TlsSettings:
-    return written(tmp_path / "n1")
+    return write_tls_files(tmp_path / "n1")
 
 
 # TLS on both sides.
@@ -52,16 +60,16 @@ def ours(tmp_path: Path) -> TlsSettings:
 
 @pytest.mark.parametrize("table", [TABLE, LARGE])
 def test_a_table_arrives_whole_by_tls(ours: TlsSettings, table: bytes) -> None:
-    listening = Party(ours)
-    with serving(listening, lambda *_: table, SLOW) as address:
-        assert Party(ours).pull(address) == whole(table)
-    assert listening.refused() == []
+    listening = TlsParty(ours)
+    with running_tls_listener(listening, lambda *_: table, SLOW) as address:
+        assert TlsParty(ours).pull(address) == whole(table)
+    assert listening.refusals() == []
 
 
 @pytest.mark.parametrize("mode", ["prefer", "require"])
 def test_a_request_by_tls_is_answered_and_silence_soon(tmp_path: Path, mode: str) -> None:
-    party = Party(written(tmp_path / "n1", mode=mode))
-    with serving(party, echo, SLOW) as address:
+    party = TlsParty(write_tls_files(tmp_path / "n1", mode=mode))
+    with running_tls_listener(party, echo, SLOW) as address:
         assert party.pull(address, b"#ask") == whole(b"<#ask>\n")
         assert party.pull(address) == whole(b"<>\n")
 
@@ -70,53 +78,53 @@ def test_a_request_by_tls_is_answered_and_silence_soon(tmp_path: Path, mode: str
 def test_a_caller_with_another_library_is_answered_and_gets_a_graceful_end(
     ours: TlsSettings, version: ssl.TLSVersion
 ) -> None:
-    context = standard(ours, ssl.Purpose.SERVER_AUTH)
+    context = stdlib_context(ours, ssl.Purpose.SERVER_AUTH)
     context.maximum_version = version
 
     def dialogue(address: Address) -> bytes:
-        with call(address) as sock, context.wrap_socket(sock, suppress_ragged_eofs=False) as tls:
+        with connect_client(address) as sock, context.wrap_socket(sock, suppress_ragged_eofs=False) as tls:
             return read_to_end(tls)  # without a close_notify it would raise
 
-    with serving(Party(ours), lambda *_: LARGE, SLOW) as address:
+    with running_tls_listener(TlsParty(ours), lambda *_: LARGE, SLOW) as address:
         assert in_thread(dialogue, address) == LARGE
 
 
 def test_a_peer_with_another_library_is_pulled_from(ours: TlsSettings) -> None:
-    context = standard(ours, ssl.Purpose.CLIENT_AUTH)
+    context = stdlib_context(ours, ssl.Purpose.CLIENT_AUTH)
     heard: list[bytes] = []
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         with context.wrap_socket(conn, server_side=True) as tls:
             heard.append(tls.recv(4096))
             tls.sendall(TABLE)
             tls.unwrap()
 
-    with Peer(behave) as peer:
-        assert Party(ours).pull(peer.address, b"#ask") == whole(TABLE)
+    with FakePeer(behave) as peer:
+        assert TlsParty(ours).pull(peer.address, b"#ask") == whole(TABLE)
     assert heard == [b"#ask\n"]
 
 
 def test_a_table_that_is_cut_off_without_tls_saying_so_is_not_taken_for_whole(ours: TlsSettings) -> None:
-    context = standard(ours, ssl.Purpose.CLIENT_AUTH)
+    context = stdlib_context(ours, ssl.Purpose.CLIENT_AUTH)
 
-    def behave(conn: socket.socket, peer: Peer) -> None:
+    def behave(conn: socket.socket, peer: FakePeer) -> None:
         with context.wrap_socket(conn, server_side=True) as tls:
             tls.sendall(LINE + LINE[:9])
             tls.shutdown(socket.SHUT_WR)  # a FIN, as anybody on the way can forge it
             peer.hold()
 
-    with Peer(behave) as peer:
-        assert Party(ours).pull(peer.address) == Pulled(LINE + LINE[:9], End.RESET)
+    with FakePeer(behave) as peer:
+        assert TlsParty(ours).pull(peer.address) == RawReply(LINE + LINE[:9], ReplyEnd.RESET)
 
 
 def test_an_answer_over_time_goes_by_tls_too(ours: TlsSettings) -> None:
-    def drip(*_: object) -> Iterator[Step]:
+    def drip(*_: object) -> Iterator[ReplyStep]:
         yield TABLE[:9]
         yield 0.05
         yield TABLE[9:]
 
-    with serving(Party(ours), drip) as address:
-        assert Party(ours).pull(address) == whole(TABLE)
+    with running_tls_listener(TlsParty(ours), drip) as address:
+        assert TlsParty(ours).pull(address) == whole(TABLE)
 
 
 # A certificate for a name: the system's name service decides for which IP.
@@ -125,31 +133,31 @@ def test_an_answer_over_time_goes_by_tls_too(ours: TlsSettings) -> None:
 def test_a_certificate_with_a_name_that_leads_to_the_peer_is_as_good_as_one_with_its_ip(
     tmp_path: Path,
 ) -> None:
-    named = written(tmp_path / "named", "localhost")
+    named = write_tls_files(tmp_path / "named", "localhost")
     streams: list[Any] = []
 
     def on_stream(connection: Connection, *about: object) -> None:
         connection.close()
         streams.append(about)
 
-    with serving(Party(named), lambda *_: None, on_stream=on_stream) as address:
-        assert Party(named).pull(address, b"#stream") == Failure("reset")
+    with running_tls_listener(TlsParty(named), lambda *_: None, on_stream=on_stream) as address:
+        assert TlsParty(named).pull(address, b"#stream") == RequestFailure("reset")
     ((host, hello, vouched),) = streams
     assert (host, hello) == (HOST, b"#stream")
     assert HOST in vouched
 
 
 def test_what_is_no_tls_after_the_first_line_of_a_stream_ends_it_and_crashes_nothing(tmp_path: Path) -> None:
-    ours, theirs = written(tmp_path / "n1"), written(tmp_path / "n2")
+    ours, theirs = write_tls_files(tmp_path / "n1"), write_tls_files(tmp_path / "n2")
     running: list[Greenlet] = []
 
     def on_stream(connection: Connection, *about: object) -> None:
-        running.append(gevent.spawn(Channel(connection, StreamSettings()).run, pytest.fail))
+        running.append(gevent.spawn(PeerStream(connection, StreamSettings()).run, pytest.fail))
 
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    tls = standard(theirs, ssl.Purpose.SERVER_AUTH).wrap_bio(incoming, outgoing)
+    tls = stdlib_context(theirs, ssl.Purpose.SERVER_AUTH).wrap_bio(incoming, outgoing)
     with (
-        serving(Party(ours), lambda *_: None, on_stream=on_stream) as address,
+        running_tls_listener(TlsParty(ours), lambda *_: None, on_stream=on_stream) as address,
         gevent.socket.create_connection((address.host, address.port)) as sock,
     ):
         while True:
@@ -183,11 +191,11 @@ def test_the_name_service_is_asked_once_and_no_longer_than_there_is_time(
     monkeypatch.setattr(certificate_hosts, "resolve", resolve)
     monkeypatch.setattr(certificate_hosts, "monotonic", lambda: clock[0])
     dns = ("gone.test", "hangs.test", "there.test", "*.wild.test", "10.0.0.9")
-    cert = load(written(tmp_path / "n1", *dns), HOST).cert
-    found, deadline = certificate_hosts.Names(), clock[0] + 0.05
-    assert found.is_for(cert, "10.0.0.9", deadline)
+    cert = load_identity(write_tls_files(tmp_path / "n1", *dns), HOST).cert
+    found, deadline = certificate_hosts.CertificateHosts(), clock[0] + 0.05
+    assert found.covers(cert, "10.0.0.9", deadline)
     assert asked == []  # its IP is in the certificate
-    assert not found.is_for(cert, "10.0.0.7", deadline)  # too late to ask for the third
+    assert not found.covers(cert, "10.0.0.7", deadline)  # too late to ask for the third
     for _ in range(3):
         assert found.hosts_of(cert, deadline + 60) == {"10.0.0.7", "10.0.0.9"}
     assert asked == ["gone.test:1", "hangs.test:1", "there.test:1"]
@@ -206,8 +214,11 @@ def test_a_look_up_that_hangs_is_not_begun_again_and_its_late_answer_is_kept(
         return [Address("10.0.0.7", 1)]
 
     monkeypatch.setattr(certificate_hosts, "resolve", resolve)
-    monkeypatch.setattr(certificate_hosts, "_UNFOUND_KEPT_S", 0.0)
-    cert, found = load(written(tmp_path / "n1", "hangs.test"), HOST).cert, certificate_hosts.Names()
+    monkeypatch.setattr(certificate_hosts, "_NEGATIVE_TTL_S", 0.0)
+    cert, found = (
+        load_identity(write_tls_files(tmp_path / "n1", "hangs.test"), HOST).cert,
+        certificate_hosts.CertificateHosts(),
+    )
     for _ in range(3):
         assert found.hosts_of(cert, time.monotonic() + 0.01) == frozenset()
     answers.set()
@@ -230,19 +241,22 @@ def test_while_no_name_server_answers_the_last_addresses_count(
 
     monkeypatch.setattr(certificate_hosts, "resolve", resolve)
     monkeypatch.setattr(certificate_hosts, "monotonic", lambda: clock[0])
-    cert, found = load(written(tmp_path / "n1", "there.test"), HOST).cert, certificate_hosts.Names()
+    cert, found = (
+        load_identity(write_tls_files(tmp_path / "n1", "there.test"), HOST).cert,
+        certificate_hosts.CertificateHosts(),
+    )
 
     def is_for(host: str, after_s: float = 0.0) -> bool:
         clock[0] += after_s
-        return found.is_for(cert, host, clock[0] + 10)
+        return found.covers(cert, host, clock[0] + 10)
 
-    assert not is_for("10.0.0.7") and found.unanswered(cert) == ["there.test"]
+    assert not is_for("10.0.0.7") and found.unresolved_names(cert) == ["there.test"]
     said = [Address("10.0.0.7", 1)]
     assert not is_for("10.0.0.7", 0.5)  # not asked again within a second
-    assert is_for("10.0.0.7", 1.0) and found.unanswered(cert) == []
+    assert is_for("10.0.0.7", 1.0) and found.unresolved_names(cert) == []
     said = socket.EAI_AGAIN
     assert is_for("10.0.0.7", 3600.0) and not is_for("10.0.0.8")
-    assert is_for("10.0.0.7", 3600.0) and found.unanswered(cert) == ["there.test"]
+    assert is_for("10.0.0.7", 3600.0) and found.unresolved_names(cert) == ["there.test"]
     said = [Address("10.0.0.8", 1)]
     assert is_for("10.0.0.8", 2.0) and not is_for("10.0.0.7")
     said = socket.EAI_NONAME  # a name server says so
@@ -253,32 +267,34 @@ def test_while_no_name_server_answers_the_last_addresses_count(
 
 
 def test_a_node_that_prefers_tls_serves_plain_callers_as_ever(tmp_path: Path) -> None:
-    prefers = Party(written(tmp_path / "n1", mode="prefer"))
-    with serving(prefers, lambda _, line: echo(_, line) if line else LARGE, SLOW) as address:
+    prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
+    with running_tls_listener(prefers, lambda _, line: echo(_, line) if line else LARGE, SLOW) as address:
         assert pull_once(address, LIMITS, None) == whole(LARGE)
         assert pull_once(address, LIMITS, None, b"#ask") == whole(b"<#ask>\n")
-        with call(address, b"GET / HTTP/1.1\r\n\r\n") as sock:  # no need to wait for a ClientHello
+        with connect_client(address, b"GET / HTTP/1.1\r\n\r\n") as sock:  # no need to wait for a ClientHello
             assert in_thread(read_to_end, sock) == LARGE
-    assert prefers.refused() == []
+    assert prefers.refusals() == []
 
 
 def test_a_node_that_prefers_tls_calls_a_plain_peer_in_plain_text_and_for_a_while_at_once(
     tmp_path: Path,
 ) -> None:
-    prefers = Party(written(tmp_path / "n1", mode="prefer"))
+    prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
     heard: list[bytes] = []
-    with served(lambda _, line: heard.append(line) or TABLE) as address:
+    with running_listener(lambda _, line: heard.append(line) or TABLE) as address:
         for _ in range(3):
             assert prefers.pull(address, b"#ask") == whole(TABLE)
     assert heard == [b""] + [b"#ask"] * 3  # the first is a ClientHello
 
 
 def test_a_peer_that_has_moved_to_tls_since_is_pulled_by_tls_within_the_same_pull(tmp_path: Path) -> None:
-    prefers = Party(written(tmp_path / "n1", mode="prefer"))
-    with serving(Party(hasty(written(tmp_path / "n2"))), lambda *_: TABLE) as address:
-        prefers.tls.found(address, [None], is_answered=True)
+    prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
+    with running_tls_listener(
+        TlsParty(with_short_handshake(write_tls_files(tmp_path / "n2"))), lambda *_: TABLE
+    ) as address:
+        prefers.tls.record_outcome(address, [None], is_answered=True)
         assert prefers.pull(address) == whole(TABLE)
-        assert prefers.tls.ways(address)[0] is not None
+        assert prefers.tls.transports_for(address)[0] is not None
 
 
 def test_a_table_that_was_not_asked_for_is_read_to_its_end_before_the_call_in_plain_text(
@@ -286,48 +302,48 @@ def test_a_table_that_was_not_asked_for_is_read_to_its_end_before_the_call_in_pl
 ) -> None:
     went_early: list[bool] = []
 
-    def seed(conn: socket.socket, peer: Peer) -> None:
+    def seed(conn: socket.socket, peer: FakePeer) -> None:
         for _ in range(20):
             conn.sendall(LINE)
-            peer.over.wait(0.01)
+            peer.finished.wait(0.01)
         conn.shutdown(socket.SHUT_WR)
         went_early.append(False)
 
-    with Peer(seed) as peer:
-        result = Party(written(tmp_path / "n1", mode="prefer")).pull(peer.address)
-        assert result == Pulled(LINE * 20, End.CLOSED)
-    assert (went_early, peer.faults) == ([False, False], [])
+    with FakePeer(seed) as peer:
+        result = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer")).pull(peer.address)
+        assert result == RawReply(LINE * 20, ReplyEnd.CLOSED)
+    assert (went_early, peer.errors) == ([False, False], [])
 
 
 def test_a_node_that_requires_tls_takes_nothing_from_a_plain_peer(ours: TlsSettings) -> None:
-    with served(lambda *_: TABLE) as address:
-        result = Party(ours).pull(address)
+    with running_listener(lambda *_: TABLE) as address:
+        result = TlsParty(ours).pull(address)
     told = "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode"
-    assert result == Failure("tls_plain_peer", detail=told)
+    assert result == RequestFailure("tls_plain_peer", detail=told)
 
 
 def test_who_speaks_plain_text_is_told_that_tls_is_required(ours: TlsSettings) -> None:
-    with serving(Party(hasty(ours)), lambda *_: TABLE) as address:
-        with call(address) as sock:
-            assert in_thread(read_to_end, sock) == REQUIRED
+    with running_tls_listener(TlsParty(with_short_handshake(ours)), lambda *_: TABLE) as address:
+        with connect_client(address) as sock:
+            assert in_thread(read_to_end, sock) == TLS_REQUIRED_LINE
         result = pull_once(address, LIMITS, None)
     told = "it speaks TLS only: start this node with the cluster's secret (--secret FILE), or set tls.mode"
-    assert result == Failure("tls_required", len(REQUIRED), detail=told)
+    assert result == RequestFailure("tls_required", len(TLS_REQUIRED_LINE), detail=told)
 
 
 def test_a_peer_that_is_away_is_called_by_tls_first_when_it_is_back(tmp_path: Path) -> None:
-    prefers = Party(written(tmp_path / "n1", mode="prefer"))
-    with served(lambda *_: TABLE) as address:
+    prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
+    with running_listener(lambda *_: TABLE) as address:
         assert prefers.pull(address) == whole(TABLE)
-        assert prefers.tls.ways(address)[0] is None
-    assert prefers.pull(address) == Failure("refused")
-    assert prefers.tls.ways(address)[0] is not None
+        assert prefers.tls.transports_for(address)[0] is None
+    assert prefers.pull(address) == RequestFailure("refused")
+    assert prefers.tls.transports_for(address)[0] is not None
 
 
 def test_whom_is_known_to_speak_plain_text_is_bounded(ours: TlsSettings, tmp_path: Path) -> None:
-    tls = Party(written(tmp_path / "n2", mode="prefer")).tls
+    tls = TlsParty(write_tls_files(tmp_path / "n2", mode="prefer")).tls
     peers = [Address("10.0.0.1", port) for port in range(1, 5001)]
     for peer in peers:
-        tls.found(peer, [None], is_answered=True)
-    ways = [tls.ways(peer)[0] is None for peer in peers]
+        tls.record_outcome(peer, [None], is_answered=True)
+    ways = [tls.transports_for(peer)[0] is None for peer in peers]
     assert (sum(ways), ways[0], ways[-1]) == (4096, False, True)

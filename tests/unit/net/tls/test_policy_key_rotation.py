@@ -9,18 +9,18 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from gossip.config.secret_file import new_secret, written
+from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.net.client import connect
-from gossip.net.stream import Channel
+from gossip.net.stream import PeerStream
 from gossip.net.tls.issuer import is_issued_by
-from gossip.net.tls.secret import authority, sign
-from tests.support.peers import ON_LOOPBACK, PATIENCE_S, until
-from tests.support.tls import FUTURE, HOST, PAST, Party, serving
+from gossip.net.tls.secret import derive_ca, issue_certificate
+from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S, until
+from tests.support.tls import FUTURE, HOST, PAST, TlsParty, running_tls_listener
 
 pytestmark = ON_LOOPBACK
 
-OLD, NEW = new_secret(1), new_secret(2)
+OLD, NEW = generate_secret(1), generate_secret(2)
 PEM = serialization.Encoding.PEM
 
 # OpenSSL treats each of these as the name of the CA (RFC 5280, section 7.1).
@@ -33,7 +33,7 @@ SPELLINGS = {
 
 
 def ca_certificate(secret):
-    return x509.load_der_x509_certificate(authority(secret).cert)
+    return x509.load_der_x509_certificate(derive_ca(secret).cert)
 
 
 def ca_name(secret):
@@ -55,35 +55,35 @@ def issue(key, issuer, signer):
 def peer_signed_by_old_secret(directory, issuer):
     key = ec.generate_private_key(ec.SECP256R1())
     files = {
-        "cert": issue(key, issuer, authority(OLD).key).public_bytes(PEM),
+        "cert": issue(key, issuer, derive_ca(OLD).key).public_bytes(PEM),
         "key": key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()),
         "ca": ca_certificate(OLD).public_bytes(PEM),
     }
     for name, content in files.items():
         (directory / name).write_bytes(content)
     paths = {name: str(directory / name) for name in files}
-    return Party(TlsSettings(mode="require", handshake_timeout_s=30, **paths))
+    return TlsParty(TlsSettings(mode="require", handshake_timeout_s=30, **paths))
 
 
 @pytest.mark.parametrize("direction", ["inbound", "outbound"])
 @pytest.mark.parametrize("spelling", SPELLINGS)
 def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, direction):
     file = tmp_path / "cluster.secret"
-    file.write_text(written([OLD]))
-    node = Party(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30))
+    file.write_text(format_secrets([OLD]))
+    node = TlsParty(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30))
     peer = peer_signed_by_old_secret(tmp_path, SPELLINGS[spelling](ca_name(OLD)))
     client, server = (peer, node) if direction == "inbound" else (node, peer)
     received, channels, running = [], [], []
 
     def keep_open(connection, *_):
-        channels.append(Channel(connection, StreamSettings(silent_s=600)))
+        channels.append(PeerStream(connection, StreamSettings(silent_s=600)))
         running.append(gevent.spawn(channels[-1].run, received.extend))
 
     def reload(*secrets):
-        file.write_text(written(secrets))
+        file.write_text(format_secrets(secrets))
         assert node.tls.reload(node.tls.settings) is None
 
-    with serving(server, lambda *_: None, on_stream=keep_open) as address:
+    with running_tls_listener(server, lambda *_: None, on_stream=keep_open) as address:
         keep_open(connect(address, b"#stream", monotonic() + 60, None, client.tls))
         until(lambda: len(channels) == 2, "the stream")
 
@@ -93,14 +93,14 @@ def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, d
     until(lambda: received == [b"#still connected"], "a line while both secrets are trusted")
 
     reload(NEW)
-    assert len(gevent.joinall(running, PATIENCE_S)) == 2
+    assert len(gevent.joinall(running, WAIT_TIMEOUT_S)) == 2
 
 
 def test_the_signature_decides_who_issued_a_certificate():
     key = ec.generate_private_key(ec.SECP256R1())
-    forged = issue(key, ca_name(NEW), authority(OLD).key).public_bytes(serialization.Encoding.DER)
-    genuine = sign(NEW, [HOST], is_pass=True).cert
-    assert is_issued_by(genuine, authority(NEW).cert)
-    assert not is_issued_by(genuine, authority(OLD).cert)
-    assert not is_issued_by(forged, authority(NEW).cert)
-    assert not is_issued_by(genuine[:-5], authority(NEW).cert)
+    forged = issue(key, ca_name(NEW), derive_ca(OLD).key).public_bytes(serialization.Encoding.DER)
+    genuine = issue_certificate(NEW, [HOST], is_pass=True).cert
+    assert is_issued_by(genuine, derive_ca(NEW).cert)
+    assert not is_issued_by(genuine, derive_ca(OLD).cert)
+    assert not is_issued_by(forged, derive_ca(NEW).cert)
+    assert not is_issued_by(genuine[:-5], derive_ca(NEW).cert)

@@ -8,20 +8,20 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from gossip.config.secret_file import Secret, new_secret
-from gossip.core.wire.reply import End, Failure, Pulled
-from gossip.net.client import call
+from gossip.config.secret_file import Secret, generate_secret
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
+from gossip.net.client import send_request
 from gossip.net.tls import sealed
-from gossip.net.tls.secret import pass_for
-from tests.support.daemons import served
+from gossip.net.tls.secret import issue_pass
+from tests.support.daemons import running_listener
 from tests.support.peers import ON_LOOPBACK
-from tests.support.tls import FUTURE, HOST, LIMITS, NOW, Party, serving, written
+from tests.support.tls import FUTURE, HOST, LIMITS, NOW, TlsParty, running_tls_listener, write_tls_files
 from tests.unit.net.tls.test_secret import party
 
 pytestmark = ON_LOOPBACK
 
 WORD = b"#cluster prod\n#word of the peer\n"
-OLD, LATER = new_secret(1), new_secret(2)
+OLD, LATER = generate_secret(1), generate_secret(2)
 SHORT, EMPTY, FULL = b"#ask 17,18", b"#pull " + b"A" * 344, b"#pull " + bytes(range(48, 123)) * 4 + b"A" * 44
 
 
@@ -30,10 +30,10 @@ def answer(_: str, request: bytes) -> bytes:
 
 
 def asked(
-    caller: Party, listening: Party, request: bytes = SHORT, *, takes_sealed: bool = True
-) -> Pulled | Failure:
-    with serving(listening, answer) as address:
-        return call(
+    caller: TlsParty, listening: TlsParty, request: bytes = SHORT, *, takes_sealed: bool = True
+) -> RawReply | RequestFailure:
+    with running_tls_listener(listening, answer) as address:
+        return send_request(
             address,
             request,
             b"",
@@ -41,12 +41,12 @@ def asked(
             LIMITS.pull_timeout_s,
             None,
             caller.tls,
-            takes_sealed=takes_sealed,
+            accepts_sealed=takes_sealed,
         )
 
 
-def answered(request: bytes = SHORT) -> Pulled:
-    return Pulled(answer("", request), End.CLOSED)
+def answered(request: bytes = SHORT) -> RawReply:
+    return RawReply(answer("", request), ReplyEnd.CLOSED)
 
 
 @pytest.mark.parametrize(
@@ -56,14 +56,14 @@ def test_a_request_is_answered_without_a_handshake(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request_line: bytes, takes_sealed: bool
 ) -> None:
     caller, listening = party(tmp_path, OLD), party(tmp_path, OLD)
-    monkeypatch.setattr(listening.tls, "answer", pytest.fail)
+    monkeypatch.setattr(listening.tls, "server_handshake", pytest.fail)
     assert asked(caller, listening, request_line, takes_sealed=takes_sealed) == answered(request_line)
-    assert len(caller.tls._by_tls) == 1
+    assert len(caller.tls._tls_peers) == 1
 
 
 @pytest.mark.parametrize("takes_sealed", [True, False])
 def test_in_all_other_cases_there_is_a_handshake(tmp_path: Path, takes_sealed: bool) -> None:
-    ours, with_pass = party(tmp_path, OLD), party(tmp_path, pass_for([HOST], [OLD]))
+    ours, with_pass = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST], [OLD]))
     before, after = party(tmp_path, OLD, LATER), party(tmp_path, LATER, OLD)
     for pair in ((ours, with_pass), (with_pass, ours), (before, after), (after, before)):
         assert asked(*pair, takes_sealed=takes_sealed) == answered()
@@ -73,21 +73,21 @@ def test_in_all_other_cases_there_is_a_handshake(tmp_path: Path, takes_sealed: b
 def test_nodes_without_the_secret_itself_need_one_handshake_for_both_directions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with_pass = party(tmp_path, pass_for([HOST], [OLD]))
-    files = [written(tmp_path / name, not_after=FUTURE) for name in ("n1", "n2")]
+    with_pass = party(tmp_path, issue_pass([HOST], [OLD]))
+    files = [write_tls_files(tmp_path / name, not_after=FUTURE) for name in ("n1", "n2")]
     clock = [NOW.timestamp()]
-    certified = Party(files[0], wall=lambda: clock[0]), Party(files[1], wall=lambda: clock[0])
+    certified = TlsParty(files[0], wall=lambda: clock[0]), TlsParty(files[1], wall=lambda: clock[0])
     for one, other in ((party(tmp_path, OLD), with_pass), certified):
         assert asked(one, other, takes_sealed=False) == answered()
         with monkeypatch.context() as patch:
             for each in (one, other):
-                patch.setattr(each.tls, "answer", pytest.fail)
+                patch.setattr(each.tls, "server_handshake", pytest.fail)
             assert (
                 asked(one, other, takes_sealed=False) == asked(other, one, takes_sealed=False) == answered()
             )
     one, other = certified
-    hands = mock.Mock(side_effect=other.tls.answer)
-    monkeypatch.setattr(other.tls, "answer", hands)
+    hands = mock.Mock(side_effect=other.tls.server_handshake)
+    monkeypatch.setattr(other.tls, "server_handshake", hands)
     assert one.tls.reload(files[0]) is None  # it may trust others now
     assert asked(one, other, takes_sealed=False) == answered()
     clock[0] = FUTURE.timestamp()  # the certificates have expired
@@ -98,49 +98,49 @@ def test_nodes_without_the_secret_itself_need_one_handshake_for_both_directions(
 def test_who_has_answered_without_a_handshake_reads_long_requests_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one, other = Party(written(tmp_path / "n1")), Party(written(tmp_path / "n2"))
-    with serving(other, answer) as address:
+    one, other = TlsParty(write_tls_files(tmp_path / "n1")), TlsParty(write_tls_files(tmp_path / "n2"))
+    with running_tls_listener(other, answer) as address:
         for request in (SHORT, SHORT, FULL):
             how = LIMITS, LIMITS.pull_timeout_s, None, one.tls
-            assert call(address, request, b"", *how) == answered(request)
-            monkeypatch.setattr(other.tls, "answer", pytest.fail)
+            assert send_request(address, request, b"", *how) == answered(request)
+            monkeypatch.setattr(other.tls, "server_handshake", pytest.fail)
 
 
 @pytest.mark.parametrize("secrets", [[LATER], [Secret(1, bytes(32))], [LATER, OLD]])
 def test_another_secret_reads_nothing(tmp_path: Path, secrets: list[Secret]) -> None:
     result = asked(party(tmp_path, OLD), party(tmp_path, *secrets))
-    assert isinstance(result, Failure) and result.reason == "tls_other_secret"
+    assert isinstance(result, RequestFailure) and result.reason == "tls_other_secret"
 
 
 def test_a_node_with_its_own_certificate_is_judged_by_that(tmp_path: Path) -> None:
     ours = party(tmp_path, OLD)
-    both = Party(replace(written(tmp_path / "files"), secret=ours.tls.settings.secret))
+    both = TlsParty(replace(write_tls_files(tmp_path / "files"), secret=ours.tls.settings.secret))
     result = asked(ours, both)
-    assert isinstance(result, Failure) and result.reason == "tls_other_secret"
+    assert isinstance(result, RequestFailure) and result.reason == "tls_other_secret"
 
 
 @pytest.mark.parametrize("takes_sealed", [True, False])
 @pytest.mark.parametrize("false", [WORD, b"#sealed", b"#sealed " + b"0" * 32 + b"\0\0\0\x04" + b"none"])
 def test_nobody_answers_without_the_secret(tmp_path: Path, false: bytes, takes_sealed: bool) -> None:
-    with served(lambda *_: false) as address:
+    with running_listener(lambda *_: false) as address:
         caller = party(tmp_path, OLD)
-        result = call(
-            address, SHORT, b"", LIMITS, LIMITS.pull_timeout_s, None, caller.tls, takes_sealed=takes_sealed
+        result = send_request(
+            address, SHORT, b"", LIMITS, LIMITS.pull_timeout_s, None, caller.tls, accepts_sealed=takes_sealed
         )
-    assert isinstance(result, Failure) and result.reason in ("tls_plain_peer", "tls_no_answer")
-    assert not caller.tls.speaks(address)
+    assert isinstance(result, RequestFailure) and result.reason in ("tls_plain_peer", "tls_no_answer")
+    assert not caller.tls.peer_uses_tls(address)
 
 
 def test_a_node_that_reads_no_lines_gets_one_now_and_then(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    caller, with_pass = party(tmp_path, OLD), party(tmp_path, pass_for([HOST], [OLD]))
+    caller, with_pass = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST], [OLD]))
     said: list[bytes] = []
     monkeypatch.setattr(with_pass.tls, "answer_sealed", lambda first, *_: said.append(first) or b"")
-    with serving(with_pass, answer) as address:
+    with running_tls_listener(with_pass, answer) as address:
         for _ in range(3):
             how = LIMITS, LIMITS.pull_timeout_s, None, caller.tls
-            assert call(address, FULL, b"", *how, takes_sealed=True) == answered(FULL)
+            assert send_request(address, FULL, b"", *how, accepts_sealed=True) == answered(FULL)
     assert [first.startswith(b"#sealed ") for first in said] == [True, False, False, False]
 
 
@@ -153,7 +153,7 @@ def test_an_answer_that_comes_a_byte_at_a_time_ends_with_the_call() -> None:
         def recv(self, _: int) -> bytes:
             return bytes([next(self.text)])
 
-    connection = sealed.seal(sealed.key_of(OLD.key), SHORT).answered_on(Drip())
+    connection = sealed.seal_request(sealed.derive_sealing_key(OLD.key), SHORT).reply_reader(Drip())
     connection.settimeout(0.05)
     with pytest.raises(TimeoutError):
         connection.recv(1)
@@ -161,19 +161,19 @@ def test_an_answer_that_comes_a_byte_at_a_time_ends_with_the_call() -> None:
 
 
 def test_only_the_caller_can_read_the_answer_and_each_is_another() -> None:
-    key = sealed.key_of(OLD.key)
-    first, second = sealed.seal(key, SHORT), sealed.seal(key, SHORT)
-    answers = [sealed.answer_to(key, first.line, lambda _: WORD) for _ in range(2)]
-    assert [first.read(each) for each in answers] == [WORD, WORD] and answers[0] != answers[1]
+    key = sealed.derive_sealing_key(OLD.key)
+    first, second = sealed.seal_request(key, SHORT), sealed.seal_request(key, SHORT)
+    answers = [sealed.answer_sealed_request(key, first.line, lambda _: WORD) for _ in range(2)]
+    assert [first.decrypt_reply(each) for each in answers] == [WORD, WORD] and answers[0] != answers[1]
     with pytest.raises(sealed.CryptoError):
-        second.read(answers[0])
+        second.decrypt_reply(answers[0])
 
 
 def test_a_node_answers_no_other_requests_and_nothing_damaged() -> None:
-    key = sealed.key_of(OLD.key)
-    line = sealed.seal(key, b"#stream of news").line
-    assert sealed.answer_to(key, line, pytest.fail) == b""
-    line = sealed.seal(key, SHORT).line
+    key = sealed.derive_sealing_key(OLD.key)
+    line = sealed.seal_request(key, b"#stream of news").line
+    assert sealed.answer_sealed_request(key, line, pytest.fail) == b""
+    line = sealed.seal_request(key, SHORT).line
     for damaged in (
         line[:-1],
         line[:20] + b"A" + line[21:],
@@ -182,23 +182,27 @@ def test_a_node_answers_no_other_requests_and_nothing_damaged() -> None:
         b"#sealed " + b"A" * 300,
     ):
         if damaged != line:
-            assert sealed.answer_to(key, damaged, pytest.fail) == b""
-    assert sealed.answer_to(b"", line, pytest.fail) == b""
-    assert sealed.answer_to(key, line, lambda _: iter(())) == b""  # it takes longer than a handshake
+            assert sealed.answer_sealed_request(key, damaged, pytest.fail) == b""
+    assert sealed.answer_sealed_request(b"", line, pytest.fail) == b""
+    assert (
+        sealed.answer_sealed_request(key, line, lambda _: iter(())) == b""
+    )  # it takes longer than a handshake
 
 
 def test_a_key_that_makes_no_secret_gets_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    key = sealed.key_of(OLD.key)
+    key = sealed.derive_sealing_key(OLD.key)
     for weak in (bytes(32), b"\1" + bytes(31)):
         with monkeypatch.context() as patch:
             patch.setattr(sealed, "crypto_scalarmult_base", lambda _, weak=weak: weak)
-            request = sealed.seal(key, SHORT)
-        assert sealed.answer_to(key, request.line, pytest.fail) == b""
+            request = sealed.seal_request(key, SHORT)
+        assert sealed.answer_sealed_request(key, request.line, pytest.fail) == b""
         with pytest.raises(sealed.CryptoError):
-            request.read(b"#sealed " + weak + bytes(36))
+            request.decrypt_reply(b"#sealed " + weak + bytes(36))
 
 
 def test_a_bug_in_an_answer_is_no_bad_request() -> None:
-    key = sealed.key_of(OLD.key)
+    key = sealed.derive_sealing_key(OLD.key)
     with pytest.raises(ValueError, match="a bug"):
-        sealed.answer_to(key, sealed.seal(key, SHORT).line, mock.Mock(side_effect=ValueError("a bug")))
+        sealed.answer_sealed_request(
+            key, sealed.seal_request(key, SHORT).line, mock.Mock(side_effect=ValueError("a bug"))
+        )

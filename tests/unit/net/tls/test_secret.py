@@ -12,48 +12,54 @@ import pytest
 from gevent import Greenlet
 from msgspec.structs import replace
 
-from gossip.agent.check_config import exposed_keys
+from gossip.agent.check_config import find_exposed_keys
 from gossip.cli.main import main
-from gossip.config.loader import ConfigError, load_rereadable, load_settings
-from gossip.config.secret_file import UNFINISHED, Secret, new_secret, read_secrets, successors
-from gossip.config.secret_file import written as secrets_text
+from gossip.config.loader import ConfigError, load_reloadable_settings, load_settings
+from gossip.config.secret_file import (
+    ROTATION_UNFINISHED_COMMENT,
+    Secret,
+    generate_secret,
+    next_rotation_step,
+    parse_secrets,
+)
+from gossip.config.secret_file import format_secrets as secrets_text
 from gossip.core.settings import StreamSettings, TlsSettings
-from gossip.core.wire.reply import End, Failure, Pulled
+from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.net.client import connect
-from gossip.net.stream import Channel, Connection
-from gossip.net.tls.certificates import secret_of
-from gossip.net.tls.der import read_certificate
+from gossip.net.stream import Connection, PeerStream
+from gossip.net.tls.certificates import parse_secret_name
+from gossip.net.tls.der import parse_certificate
 from gossip.net.tls.files import TlsFileError
-from gossip.net.tls.secret import authority, pass_for
+from gossip.net.tls.secret import derive_ca, issue_pass
 from tests.support.peers import ON_LOOPBACK, until
-from tests.support.tls import HOST, Party, serving
-from tests.support.tls import written as certificates
+from tests.support.tls import HOST, TlsParty, running_tls_listener
+from tests.support.tls import write_tls_files as certificates
 
 pytestmark = ON_LOOPBACK
 
 TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
-OLD, NEW, OTHER = Secret(1, bytes(32)), new_secret(2), new_secret()
+OLD, NEW, OTHER = Secret(1, bytes(32)), generate_secret(2), generate_secret()
 
 
-def party(folder: Path, *secrets: Secret | str, own: str = HOST) -> Party:
+def party(folder: Path, *secrets: Secret | str, own: str = HOST) -> TlsParty:
     """Start a node with a file of secrets, or with a pass."""
     file = folder / f"{len(list(folder.iterdir()))}.secret"
     file.write_text(
         "".join(each if isinstance(each, str) else secrets_text([each]) for each in secrets), "utf-8"
     )
-    return Party(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30), own)
+    return TlsParty(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30), own)
 
 
-def pulled(caller: Party, listening: Party, *, refuses: bool = False) -> Pulled | Failure:
-    with serving(listening, lambda *_: TABLE) as address:
+def pulled(caller: TlsParty, listening: TlsParty, *, refuses: bool = False) -> RawReply | RequestFailure:
+    with running_tls_listener(listening, lambda *_: TABLE) as address:
         result = caller.pull(address)
         if refuses:
-            until(listening.refused, "the refusal")
+            until(listening.refusals, "the refusal")
         return result
 
 
 def test_secrets_are_read_as_they_were_written() -> None:
-    assert read_secrets(secrets_text([NEW, OLD])) == [NEW, OLD]
+    assert parse_secrets(secrets_text([NEW, OLD])) == [NEW, OLD]
     for text, problem in (
         ("", "has no secret in it"),
         ("# a comment\n", "has no secret in it"),
@@ -61,13 +67,13 @@ def test_secrets_are_read_as_they_were_written() -> None:
         ("hello", "line 1 is no secret"),
     ):
         with pytest.raises(ValueError, match=problem):
-            read_secrets(text)
+            parse_secrets(text)
 
 
 def test_each_step_of_a_change_understands_the_one_before() -> None:
     steps = [[OLD]]
     for _ in range(3):
-        steps.append([*successors(steps[-1])])
+        steps.append([*next_rotation_step(steps[-1])])
         for one, other in (steps[-2:], steps[:-3:-1]):
             assert one[0] in other
     assert [[each.number for each in step] for step in steps] == [[1], [1, 2], [2, 1], [2]]
@@ -90,12 +96,14 @@ def test_the_timeout_for_signing_starts_when_signing_does(tmp_path, monkeypatch)
 
 
 def test_a_secret_stands_for_the_same_ca_in_every_version() -> None:
-    known = secret_of(read_certificate(authority(OLD).cert).subject)
+    known = parse_secret_name(parse_certificate(derive_ca(OLD).cert).subject)
     assert known is not None and known.text == "1 (2714fc86)"
 
 
 def test_nodes_with_the_same_secret_understand_each_other_at_any_address(tmp_path: Path) -> None:
-    assert pulled(party(tmp_path, OLD), party(tmp_path, OLD, own="10.0.0.9")) == Pulled(TABLE, End.CLOSED)
+    assert pulled(party(tmp_path, OLD), party(tmp_path, OLD, own="10.0.0.9")) == RawReply(
+        TABLE, ReplyEnd.CLOSED
+    )
 
 
 @pytest.mark.parametrize(
@@ -115,26 +123,26 @@ def test_the_first_secret_signs_and_all_are_accepted(
     listening = party(tmp_path, *theirs)
     result = pulled(party(tmp_path, *ours), listening, refuses=bool(problem))
     if not problem:
-        assert result == Pulled(TABLE, End.CLOSED)
+        assert result == RawReply(TABLE, ReplyEnd.CLOSED)
         return
-    assert isinstance(result, Failure) and result.reason == "tls_other_secret"
+    assert isinstance(result, RequestFailure) and result.reason == "tls_other_secret"
     assert re.match(problem, result.detail or "")
-    (refused,) = listening.refused()
+    (refused,) = listening.refusals()
     assert refused.reason == "tls_other_secret"
     assert refused.detail.startswith("another secret: that node doesn't know ")
 
 
 def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path) -> None:
-    holder, guest = party(tmp_path, OLD), party(tmp_path, pass_for([HOST, "web-7"], [OLD]))
-    assert pulled(guest, holder) == pulled(holder, guest) == Pulled(TABLE, End.CLOSED)
-    stolen = party(tmp_path, pass_for(["10.0.0.9"], [OLD]), own="10.0.0.9")
+    holder, guest = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST, "web-7"], [OLD]))
+    assert pulled(guest, holder) == pulled(holder, guest) == RawReply(TABLE, ReplyEnd.CLOSED)
+    stolen = party(tmp_path, issue_pass(["10.0.0.9"], [OLD]), own="10.0.0.9")
     result = pulled(stolen, holder, refuses=True)
-    assert isinstance(result, Failure) and result.reason == "tls_rejected"
+    assert isinstance(result, RequestFailure) and result.reason == "tls_rejected"
     assert result.detail.startswith("it is called from 127.0.0.1, and this node's pass isn't for that: ")
-    (refused,) = holder.refused()
+    (refused,) = holder.refusals()
     assert (refused.reason, refused.caller) == ("tls_wrong_name", HOST)
     posing = pulled(holder, stolen)
-    assert isinstance(posing, Failure) and posing.reason == "tls_wrong_name"
+    assert isinstance(posing, RequestFailure) and posing.reason == "tls_wrong_name"
 
 
 @pytest.mark.parametrize("calls", [True, False])
@@ -143,12 +151,14 @@ def test_who_gives_an_old_secret_up_ends_the_streams_by_it_and_no_others(tmp_pat
     kept: list[list[Greenlet]] = []
 
     def keep(connection: Connection) -> None:
-        kept[-1].append(gevent.spawn(Channel(connection, StreamSettings()).run, pytest.fail))
+        kept[-1].append(gevent.spawn(PeerStream(connection, StreamSettings()).run, pytest.fail))
 
     for other in (party(tmp_path, OLD, NEW), party(tmp_path, NEW, OLD)):
         kept.append([])
         caller, listening = (changing, other) if calls else (other, changing)
-        with serving(listening, lambda *_: None, on_stream=lambda ours, *_: keep(ours)) as address:
+        with running_tls_listener(
+            listening, lambda *_: None, on_stream=lambda ours, *_: keep(ours)
+        ) as address:
             keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
             until(lambda: len(kept[-1]) == 2, "the stream")
     Path(changing.tls.settings.secret[0]).write_text(secrets_text([NEW]))
@@ -162,35 +172,40 @@ def test_who_gives_an_old_secret_up_ends_the_streams_by_it_and_no_others(tmp_pat
 def test_a_pass_from_a_change_of_secrets_gives_the_old_one_up_at_the_first_sight_of_the_new_one(
     tmp_path: Path,
 ) -> None:
-    guest = party(tmp_path, pass_for([HOST], [NEW, OLD]))
+    guest = party(tmp_path, issue_pass([HOST], [NEW, OLD]))
     behind, holder = party(tmp_path, OLD, NEW), party(tmp_path, NEW)
     assert (
-        pulled(behind, guest) == pulled(guest, behind) == pulled(holder, guest) == Pulled(TABLE, End.CLOSED)
+        pulled(behind, guest)
+        == pulled(guest, behind)
+        == pulled(holder, guest)
+        == RawReply(TABLE, ReplyEnd.CLOSED)
     )
-    assert isinstance(pulled(behind, guest, refuses=True), Failure)
+    assert isinstance(pulled(behind, guest, refuses=True), RequestFailure)
     assert len(guest.tls.secrets) == 1
-    renewed = party(tmp_path, UNFINISHED, pass_for([HOST], [NEW, OLD]))  # as by `secret --replace`
+    renewed = party(
+        tmp_path, ROTATION_UNFINISHED_COMMENT, issue_pass([HOST], [NEW, OLD])
+    )  # as by `secret --replace`
     for other in (holder, behind, holder, behind):
-        assert pulled(other, renewed) == Pulled(TABLE, End.CLOSED)
+        assert pulled(other, renewed) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
 def test_a_pass_for_another_address_or_half_of_one_is_refused_at_the_start(tmp_path: Path) -> None:
     with pytest.raises(
         TlsFileError, match=r"is for 10.0.0.9, not for 127.0.0.1; expected a pass for 127.0.0.1"
     ):
-        party(tmp_path, pass_for(["10.0.0.9"], [OLD]))
+        party(tmp_path, issue_pass(["10.0.0.9"], [OLD]))
     with pytest.raises(TlsFileError, match="is no whole pass"):
-        party(tmp_path, pass_for([HOST], [OLD])[:600])
+        party(tmp_path, issue_pass([HOST], [OLD])[:600])
 
 
 def test_a_pass_or_a_key_may_be_indented_and_have_empty_lines(tmp_path: Path) -> None:
     """As after a copy from a mail, a chat or a file in YAML."""
     files = certificates(tmp_path / "n1")
-    key, own = Path(files.key).read_text(), pass_for([HOST], [OLD])
+    key, own = Path(files.key).read_text(), issue_pass([HOST], [OLD])
     for end in ("\n\n", "\n    ", "\u00a0\n"):
         Path(files.key).write_text(key.replace("\n", end), "utf-8")
-        assert Party(files).told
-        assert party(tmp_path, own.replace("\n", end)).told
+        assert TlsParty(files).events
+        assert party(tmp_path, own.replace("\n", end)).events
 
 
 def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) -> None:
@@ -201,7 +216,7 @@ def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) 
     after = replace(both, cert="", key="")
     for one, other in ((before, both), (both, after), (after, replace(after, ca=""))):
         for caller, listening in ((one, other), (other, one)):
-            assert pulled(Party(caller), Party(listening)) == Pulled(TABLE, End.CLOSED)
+            assert pulled(TlsParty(caller), TlsParty(listening)) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
 @pytest.mark.parametrize(
@@ -233,7 +248,9 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
     file.write_text(secrets_text([OLD]))
 
     def start(*sets: str) -> tuple[str, str, str]:
-        settings, reread = load_rereadable(None, sets, {}, lambda join: ("0.0.0.0:5001", "10.0.0.7:5001"))
+        settings, reread = load_reloadable_settings(
+            None, sets, {}, lambda join: ("0.0.0.0:5001", "10.0.0.7:5001")
+        )
         assert reread() == settings
         return settings.tls.mode, settings.node.listen, settings.node.advertise
 
@@ -262,22 +279,22 @@ def test_a_secret_in_the_place_of_its_path_is_refused_and_not_shown() -> None:
 def test_a_secret_that_others_can_read_comes_with_what_mends_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossip.agent.check_config._may_enter", lambda path: True)
+    monkeypatch.setattr("gossip.agent.check_config._is_world_searchable", lambda path: True)
     file = tmp_path / "cluster.secret"
     file.write_text(secrets_text([OLD]))
     file.chmod(0o644)
-    (found,) = exposed_keys(load_settings(os.devnull, [f"tls.secret={file}"]))
-    assert (found.setting, found.mend) == ("tls.secret", f"chmod o-rwx {file}")
+    (found,) = find_exposed_keys(load_settings(os.devnull, [f"tls.secret={file}"]))
+    assert (found.setting, found.remedy) == ("tls.secret", f"chmod o-rwx {file}")
 
 
 def test_a_link_in_a_private_folder_hides_no_secret_that_others_can_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     private, file = tmp_path / "private", tmp_path / "cluster.secret"
-    monkeypatch.setattr("gossip.agent.check_config._may_enter", lambda path: path != private)
+    monkeypatch.setattr("gossip.agent.check_config._is_world_searchable", lambda path: path != private)
     private.mkdir()
     (private / "link").symlink_to(file)
     file.write_text(secrets_text([OLD]))
     file.chmod(0o644)
-    (found,) = exposed_keys(load_settings(os.devnull, [f"tls.secret={private / 'link'}"]))
+    (found,) = find_exposed_keys(load_settings(os.devnull, [f"tls.secret={private / 'link'}"]))
     assert found.path == str(file)

@@ -14,8 +14,16 @@ from gossip.util import doc_tables
 from tests.support.processes import ROOT
 from tools.bench import events, fleet, library, listener, tls
 from tools.bench.__main__ import main
-from tools.bench.rows import Row, as_markdown, for_page
-from tools.bench.servers import BenchError, build, cpu_s_per_call, latencies_s, node, other, table_of
+from tools.bench.rows import BenchRow, format_manual_table, format_table
+from tools.bench.servers import (
+    BenchError,
+    compile_program,
+    cpu_s_per_request,
+    fetch_table,
+    measure_latencies_s,
+    run_c_server,
+    run_node,
+)
 
 needs_compiler = pytest.mark.skipif(
     shutil.which("cc") is None, reason="found no C compiler; on Debian: apt-get install gcc"
@@ -23,30 +31,30 @@ needs_compiler = pytest.mark.skipif(
 
 
 def test_a_row_is_judged_by_its_median_ratio() -> None:
-    row = Row("what", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.4)
+    row = BenchRow("what", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.4)
     assert (row.ratio, row.is_met) == (1.4, True)
-    assert Row("what", "3 µs", "2 µs", (1.4, 1.5, 9.0), 1.4).is_met is False
-    assert Row("what", "3 µs", "2 µs", (3.1,), 3.0, ">=").is_met is True
-    assert Row("what", "3 µs", "2 µs", (2.9,), 3.0, ">=").is_met is False
-    assert Row("what", "3 µs", "2 µs", (2.9,)).is_met is None
+    assert BenchRow("what", "3 µs", "2 µs", (1.4, 1.5, 9.0), 1.4).is_met is False
+    assert BenchRow("what", "3 µs", "2 µs", (3.1,), 3.0, ">=").is_met is True
+    assert BenchRow("what", "3 µs", "2 µs", (2.9,), 3.0, ">=").is_met is False
+    assert BenchRow("what", "3 µs", "2 µs", (2.9,)).is_met is None
 
 
 def test_the_table_shows_each_row_with_its_range_and_verdict() -> None:
-    rows = [Row("a", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.3), Row("b", "1", "2", (0.5,))]
-    lines = as_markdown(rows).split("\n")
+    rows = [BenchRow("a", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.3), BenchRow("b", "1", "2", (0.5,))]
+    lines = format_table(rows).split("\n")
     assert lines[2] == "| a | 3 µs | 2 µs | 1.4 (1.2 to 9) | <= 1.3 | **not met** |"
     assert lines[3] == "| b | 1 | 2 | 0.5 |  |  |"
 
 
 def test_a_page_has_the_figures_that_are_near_their_upper_bound() -> None:
     rows = [
-        Row("a", "3 µs", "4 µs", (0.75,), 1.0),
-        Row("b", "5 µs", "4 µs C", (1.25,), 1.2),
-        Row("c", "5 µs", "4 µs", (1.25,), 3.0, ">="),
-        Row("d", "5 µs", "4 µs", (1.25,)),
-        Row("e", "1 µs", "4 µs", (0.25,), 1.0),
+        BenchRow("a", "3 µs", "4 µs", (0.75,), 1.0),
+        BenchRow("b", "5 µs", "4 µs C", (1.25,), 1.2),
+        BenchRow("c", "5 µs", "4 µs", (1.25,), 3.0, ">="),
+        BenchRow("d", "5 µs", "4 µs", (1.25,)),
+        BenchRow("e", "1 µs", "4 µs", (0.25,), 1.0),
     ]
-    assert for_page(rows).split("\n")[2:] == [
+    assert format_manual_table(rows).split("\n")[2:] == [
         "| a | 3 µs | 4 µs |",
         "| b | **5 µs** | 1.2 x 4 µs C |",
     ]
@@ -55,23 +63,23 @@ def test_a_page_has_the_figures_that_are_near_their_upper_bound() -> None:
 @needs_compiler
 def test_what_is_compared_serves_the_same_bytes_and_costs_something(tmp_path: Path) -> None:
     table = tmp_path / "table"
-    with node(20) as ours:
-        table.write_bytes(table_of(ours))
-        with other(build("minimal", tmp_path), table) as least:
-            assert table_of(least) == table_of(ours)
+    with run_node(20) as ours:
+        table.write_bytes(fetch_table(ours))
+        with run_c_server(compile_program("minimal", tmp_path), table) as least:
+            assert fetch_table(least) == fetch_table(ours)
             for server in (ours, least):
-                size = len(table_of(server))
-                assert cpu_s_per_call(server, size, 64, 16) > 0
-                times = latencies_s(server, size, 10)
+                size = len(fetch_table(server))
+                assert cpu_s_per_request(server, size, 64, 16) > 0
+                times = measure_latencies_s(server, size, 10)
                 assert len(times) == 10
                 assert times == sorted(times)
             with pytest.raises(BenchError, match="of 3 bytes"):
-                latencies_s(ours, 3, 1)
+                measure_latencies_s(ours, 3, 1)
 
 
 @needs_compiler
 def test_load_is_measured_beside_a_client_in_c(tmp_path: Path) -> None:
-    row = listener.clients_of_load(build("client", tmp_path), rounds=1, for_s=0.1)
+    row = listener.measure_load_generator(compile_program("client", tmp_path), rounds=1, for_s=0.1)
     assert row.ratio > 0 and not row.measured.startswith("0 ")
 
 
@@ -99,7 +107,7 @@ def test_the_library_is_measured_beside_kinship(tmp_path: Path) -> None:
 
 def test_who_was_pinned_to_a_core_may_use_all_afterwards() -> None:
     before = os.sched_getaffinity(0)
-    with node(3):
+    with run_node(3):
         assert len(os.sched_getaffinity(0)) == 1
     assert os.sched_getaffinity(0) == before
 
@@ -107,7 +115,7 @@ def test_who_was_pinned_to_a_core_may_use_all_afterwards() -> None:
 def test_a_missing_compiler_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "which", lambda name: None)
     with pytest.raises(BenchError, match="apt-get install gcc"):
-        build("minimal", tmp_path)
+        compile_program("minimal", tmp_path)
 
 
 def test_a_file_without_marks_is_refused_before_anything_runs(
@@ -124,7 +132,7 @@ def test_the_table_replaces_only_what_is_between_the_marks(tmp_path: Path) -> No
     file = tmp_path / "x.md"
     file.write_text("a\n<!-- x -->\n<!-- end of x -->\nb\n")
     for table in ("one", "two"):
-        doc_tables.write(file, "x", table)
+        doc_tables.write_table(file, "x", table)
     assert file.read_text() == "a\n<!-- x -->\ntwo\n<!-- end of x -->\nb\n"
 
 
@@ -138,8 +146,10 @@ def test_what_the_log_costs_is_measured_for_what_is_written_counted_and_filtered
 
 
 def test_shipping_is_measured_once_all_was_shipped(tmp_path: Path) -> None:
-    with events.collector() as (port, _):
-        share = events.share_of(f"log.sinks=tcp://{HOST}:{port}", f"log.spool_dir={tmp_path}", for_s=0.3)
+    with events.run_collector() as (port, _):
+        share = events.measure_cpu_share(
+            f"log.sinks=tcp://{HOST}:{port}", f"log.spool_dir={tmp_path}", for_s=0.3
+        )
     assert 0 < share < 2
 
 
@@ -151,11 +161,11 @@ def test_the_documented_table_can_be_written() -> None:
 def test_a_node_tells_how_long_it_stands_still_while_it_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fleet, "_READ", 50)
     monkeypatch.setattr(fleet, "_TIMES", 1)
-    rows = fleet.standstills()
+    rows = fleet.measure_stalls()
     assert len(rows) == 7 and all(row.ratio > 0 for row in rows)
 
 
 def test_what_tls_costs_is_measured_at_both_ends(tmp_path: Path) -> None:
     rows = tls.measure(tmp_path, rounds=1, calls=3)
-    assert [row.what.partition(",")[0] for row in rows] == ["listener", "puller"]
+    assert [row.label.partition(",")[0] for row in rows] == ["listener", "puller"]
     assert all(row.ratio > 1 for row in rows)

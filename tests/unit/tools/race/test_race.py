@@ -14,22 +14,22 @@ from gossip.util import doc_tables, tables
 from tests.support.processes import ROOT
 from tools.race import runner
 from tools.race import table as race_table
-from tools.race.runner import measure_crowd, measure_lives, measure_shell_memory
+from tools.race.runner import measure_lifecycle, measure_mass_start, measure_shell_memory
 from tools.race.systems import (
-    DEAD,
-    SUSPECT,
-    Fact,
+    DEAD_EVENTS,
+    SUSPECT_EVENTS,
+    Observation,
     RaceError,
-    System,
+    SystemUnderTest,
     alive_to_all_since,
-    gossipd,
-    kinship,
-    known_to_all_at,
-    read_facts,
-    read_serf,
-    serf,
+    gossipd_system,
+    kinship_system,
+    observed_by_all_at,
+    parse_gossipd_log,
+    parse_serf_log,
+    serf_system,
 )
-from tools.race.table import Result, as_markdown, publish, summary_as_markdown
+from tools.race.table import RaceResult, format_summary, format_table, publish
 
 A, B, C = "127.0.0.1:21001", "127.0.0.1:21002", "127.0.0.1:21003"
 OURS = b"""\
@@ -62,53 +62,53 @@ LIVES = {
 }
 
 
-def system(name: str, target: int | None = None) -> System:
-    return System(name, lambda *_: (), target=target)
+def system(name: str, target: int | None = None) -> SystemUnderTest:
+    return SystemUnderTest(name, lambda *_: (), limit_index=target)
 
 
 def test_facts_are_read_from_the_logs_of_all() -> None:
     began = 1797497490.094712
-    assert list(read_facts(B, OURS.splitlines())) == [
-        Fact(began, B, "listener_started", B, None),
-        Fact(pytest.approx(began + 0.07758), B, "member_added", A, 3),
-        Fact(pytest.approx(began + 11.467183), B, "member_blacklisted", A, None),
+    assert list(parse_gossipd_log(B, OURS.splitlines())) == [
+        Observation(began, B, "listener_started", B, None),
+        Observation(pytest.approx(began + 0.07758), B, "member_added", A, 3),
+        Observation(pytest.approx(began + 11.467183), B, "member_blacklisted", A, None),
     ]
-    assert list(read_facts(C, KINSHIP.splitlines())) == [
-        Fact(1797497641.25, C, "listener_started", C, 0),
-        Fact(1797497642.5, C, "state_changed", A, 4),
+    assert list(parse_gossipd_log(C, KINSHIP.splitlines())) == [
+        Observation(1797497641.25, C, "listener_started", C, 0),
+        Observation(1797497642.5, C, "state_changed", A, 4),
     ]
-    assert list(read_serf(B, SERF.splitlines(), 7.0)) == [
-        Fact(7.0, B, "listener_started", B, None),
-        Fact(7.0, B, "member_added", A, None),
-        Fact(7.0, B, "state_changed", A, None),
-        Fact(7.0, B, "member_blacklisted", A, None),
+    assert list(parse_serf_log(B, SERF.splitlines(), 7.0)) == [
+        Observation(7.0, B, "listener_started", B, None),
+        Observation(7.0, B, "member_added", A, None),
+        Observation(7.0, B, "state_changed", A, None),
+        Observation(7.0, B, "member_blacklisted", A, None),
     ]
 
 
 def test_all_know_when_the_last_one_does() -> None:
     facts = [
-        Fact(1.0, B, "state_changed", A, 7),
-        Fact(5.0, B, "state_changed", A, 8),
-        Fact(6.0, C, "state_changed", A, 7),
-        Fact(6.5, B, "member_blacklisted", A, None),
-        Fact(7.0, C, "member_suspected", A, None),
+        Observation(1.0, B, "state_changed", A, 7),
+        Observation(5.0, B, "state_changed", A, 8),
+        Observation(6.0, C, "state_changed", A, 7),
+        Observation(6.5, B, "member_blacklisted", A, None),
+        Observation(7.0, C, "member_suspected", A, None),
     ]
-    assert known_to_all_at(facts, [B, C], ["state_changed"]) == 6.0
-    assert known_to_all_at(facts, [B, C], ["state_changed"], since=2.0, state=7) == inf
-    assert known_to_all_at(facts, [B], ["state_changed"], since=2.0, state=8) == 5.0
-    assert known_to_all_at(facts, [B, C], SUSPECT) == 7.0
-    assert known_to_all_at(facts, [B, C], DEAD) == inf
+    assert observed_by_all_at(facts, [B, C], ["state_changed"]) == 6.0
+    assert observed_by_all_at(facts, [B, C], ["state_changed"], since=2.0, state=7) == inf
+    assert observed_by_all_at(facts, [B], ["state_changed"], since=2.0, state=8) == 5.0
+    assert observed_by_all_at(facts, [B, C], SUSPECT_EVENTS) == 7.0
+    assert observed_by_all_at(facts, [B, C], DEAD_EVENTS) == inf
 
 
 def test_all_take_a_member_for_alive_since_the_last_of_them_does() -> None:
     facts = [
-        Fact(1.0, B, "member_added", A, 0),
-        Fact(2.0, C, "member_added", A, 0),
-        Fact(3.0, B, "member_blacklisted", A, None),
+        Observation(1.0, B, "member_added", A, 0),
+        Observation(2.0, C, "member_added", A, 0),
+        Observation(3.0, B, "member_blacklisted", A, None),
     ]
     assert alive_to_all_since(facts, [C]) == 2.0
     assert alive_to_all_since(facts, [B, C]) == inf
-    facts += [Fact(4.0, B, "member_forgiven", A, 0), Fact(5.0, B, "state_changed", A, 1)]
+    facts += [Observation(4.0, B, "member_forgiven", A, 0), Observation(5.0, B, "state_changed", A, 1)]
     assert alive_to_all_since(facts, [B, C]) == 4.0
 
 
@@ -117,11 +117,11 @@ def test_the_table_has_medians_and_the_worst_and_what_misses_its_target() -> Non
     late = {"changed": [], "killed": [3.0, inf, inf], "mistakes": [3]}
     late |= {"crowd_joined": [inf], "crowd_cpu": [12], "recovered": [inf]}
     results = [
-        Result(system("gossipd", 0), 20, LIVES | crowd),
-        Result(system("gossipd with a secret", 1), 20, LIVES),
-        Result(system("kinship 0.4.0"), 20, LIVES | late),
+        RaceResult(system("gossipd", 0), 20, LIVES | crowd),
+        RaceResult(system("gossipd with a secret", 1), 20, LIVES),
+        RaceResult(system("kinship 0.4.0"), 20, LIVES | late),
     ]
-    head, _, *rows = as_markdown(results, 200).split("\n")
+    head, _, *rows = format_table(results, 200).split("\n")
     assert (
         head
         == "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes | at most |"
@@ -146,12 +146,12 @@ def test_three_real_nodes_run_the_whole_race(monkeypatch: pytest.MonkeyPatch, na
     if name == "Serf" and which("serf") is None:
         pytest.skip("there is no Serf here")
     monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
-    racer = serf() if name == "Serf" else gossipd()
+    racer = serf_system() if name == "Serf" else gossipd_system()
     assert racer is not None and racer.name.startswith(name) and racer.disk_bytes > 1_000_000
-    lives = measure_lives(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
+    lives = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
     times = [time for name in ("joined", "changed", "killed", "stopped") for time in lives[name]]
     assert len(times) == 4 and min(times) > 0 and max(times) < inf
-    assert len(lives["suspected"]) == racer.tells_suspicions
+    assert len(lives["suspected"]) == racer.logs_suspicions
     assert lives["suspected"] <= lives["killed"]
     assert min(*lives["rss_mib"], *lives["disk_mb"]) > 1
     assert min(*lives["start_cpu"], *lives["wake_ups"]) > 0
@@ -160,33 +160,33 @@ def test_three_real_nodes_run_the_whole_race(monkeypatch: pytest.MonkeyPatch, na
 def test_a_crowd_starts_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("_CROWD_WITHIN_S", 1.0), ("_LATE_S", 1.0), ("_SETTLE_S", 0.0)):
         monkeypatch.setattr(runner, name, value)
-    crowd = measure_crowd(gossipd(), 3)
+    crowd = measure_mass_start(gossipd_system(), 3)
     assert 0 < crowd["crowd_joined"][0] < inf and crowd["crowd_cpu"][0] > 0.1 and crowd["recovered"][0] < inf
 
 
 def test_a_missing_rival_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(RaceError, match="`make race` installs it"):
-        kinship(tmp_path / "python")
+        kinship_system(tmp_path / "python")
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert serf() is None
+    assert serf_system() is None
 
 
 def test_a_node_that_ends_stops_the_race_with_its_reason() -> None:
-    broken = System("broken", lambda *_: ("sh", "-c", "echo no luck >&2; exit 1"))
+    broken = SystemUnderTest("broken", lambda *_: ("sh", "-c", "echo no luck >&2; exit 1"))
     with pytest.raises(RaceError, match=r"broken at .* ended: no luck"):
-        measure_lives(broken, 2, changes=0, deaths=0, rest_s=0.0, rng=Random(1))
+        measure_lifecycle(broken, 2, changes=0, deaths=0, rest_s=0.0, rng=Random(1))
 
 
 def test_the_table_has_a_place_in_the_documents() -> None:
     parser = ArgumentParser()
-    doc_tables.add_write(parser, "race")
+    doc_tables.add_write_option(parser, "race")
     page = ROOT / "docs" / "PERFORMANCE.md"
     assert parser.parse_args(["--write", str(page)]).write == page
 
 
 def test_the_memory_of_a_node_with_a_shell_is_measured(monkeypatch):
     monkeypatch.setattr(runner, "_SETTLE_S", 0.1)
-    assert measure_shell_memory(gossipd().shell_command) > 20 * 2**20
+    assert measure_shell_memory(gossipd_system().shell_command) > 20 * 2**20
 
 
 def expected_summary(report):
@@ -195,14 +195,14 @@ def expected_summary(report):
     head, _, *rows = ([cell.strip() for cell in line] for line in table)
     size = head[1].rpartition(", ")[2]
     columns = [index for index, title in enumerate(head) if title.endswith(f", {size}")]
-    omitted = {row.what for row in race_table.ROWS.values() if not row.is_in_summary}
+    omitted = {row.label for row in race_table.ROWS.values() if not row.is_in_summary}
     titles = (size, *(head[index].removesuffix(f", {size}") for index in columns))
     lines = [
         (row[0], *(row[index].partition(" (")[0].strip("*") for index in columns))
         for row in rows
         if row[0] not in omitted
     ]
-    return "\n".join(tables.markdown(titles, lines))
+    return "\n".join(tables.markdown_table(titles, lines))
 
 
 def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
@@ -214,8 +214,12 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
     monkeypatch.setattr(race_table, "README", readme)
     figures = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
     ours, rival = system("gossipd", 0), system("Serf 0.8")
-    results = [Result(ours, 20, figures), Result(rival, 20, {"cpu": [0.0005]}), Result(ours, 100, figures)]
-    report, summary = as_markdown(results, 0), summary_as_markdown(results, 0)
+    results = [
+        RaceResult(ours, 20, figures),
+        RaceResult(rival, 20, {"cpu": [0.0005]}),
+        RaceResult(ours, 100, figures),
+    ]
+    report, summary = format_table(results, 0), format_summary(results, 0)
     assert summary == expected_summary(report)
 
     publish(other, report, summary)

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import Tell
+from tests.conftest import ReportFigure
 from tests.support.config_helpers import refused_in_one_line
 from tests.support.processes import DEADLINE_S, ROOT, environment, wait_until
-from tools.soak.runner import difference, parse
-from tools.soak.verdict import Level, Story, Verdict
+from tools.soak.runner import describe_difference, parse_options
+from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 MIB = 2**20
 SHORT = ("--duration-s", "1", "--nodes", "2")  # three loads all the same
@@ -85,7 +85,7 @@ def soaking(home: Path, *args: str) -> Iterator[Running]:
 # With real nodes.
 
 
-def test_two_nodes_stand_a_short_soak(tmp_path: Path, tell_figure: Tell) -> None:
+def test_two_nodes_stand_a_short_soak(tmp_path: Path, tell_figure: ReportFigure) -> None:
     with soaking(tmp_path, *SHORT, "--json") as soak:
         status = soak.wait_exit()
     told = json.loads(soak.out)
@@ -144,16 +144,16 @@ def test_an_interruption_ends_all_with_the_figures_so_far(tmp_path: Path) -> Non
     ],
 )
 def test_refused_in_one_line(args: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert said in refused_in_one_line(parse, args, capsys)
+    assert said in refused_in_one_line(parse_options, args, capsys)
 
 
 # How it judges.
 
 
-def levels(rss_mib: Sequence[float], descriptors: Sequence[float] = ()) -> list[Level]:
+def levels(rss_mib: Sequence[float], descriptors: Sequence[float] = ()) -> list[ResourceLevel]:
     """Pair them up; without descriptors they are steady."""
     return [
-        Level(rss * MIB, count)
+        ResourceLevel(rss * MIB, count)
         for rss, count in zip(rss_mib, descriptors or [8.0] * len(rss_mib), strict=True)
     ]
 
@@ -163,7 +163,7 @@ def events(**others: int) -> Counter[tuple[str, str]]:
     return Counter({("info", "listener_started"): 1, ("warning", "pull_failed"): 4, **errors})
 
 
-WELL = Story(
+WELL = SoakNodeReport(
     address="127.0.0.1:5001",
     pulls=300,
     p99_ms=5.0,
@@ -175,8 +175,8 @@ WELL = Story(
 )
 
 
-def verdict(story: Story, *, interrupted: bool = False) -> Verdict:
-    return Verdict([story], 3, 12, 20.0, interrupted)
+def verdict(story: SoakNodeReport, *, interrupted: bool = False) -> SoakVerdict:
+    return SoakVerdict([story], 3, 12, 20.0, interrupted)
 
 
 def test_a_node_that_is_well_passes() -> None:
@@ -235,9 +235,9 @@ def test_what_is_not_well_is_one_line_and_no_pass(change: dict[str, object], sai
     ],
 )
 def test_growth_of_memory(rss_mib: list[float], is_too_much: bool) -> None:
-    growth = Story("x", levels=levels(rss_mib)).rss
+    growth = SoakNodeReport("x", levels=levels(rss_mib)).rss
     assert growth is not None
-    assert growth.is_too_much == is_too_much
+    assert growth.exceeds_limit == is_too_much
 
 
 @pytest.mark.parametrize(
@@ -251,9 +251,9 @@ def test_growth_of_memory(rss_mib: list[float], is_too_much: bool) -> None:
     ],
 )
 def test_growth_of_descriptors(descriptors: list[float], is_too_much: bool) -> None:
-    growth = Story("x", levels=levels([36] * len(descriptors), descriptors)).descriptors
+    growth = SoakNodeReport("x", levels=levels([36] * len(descriptors), descriptors)).descriptors
     assert growth is not None
-    assert growth.is_too_much == is_too_much
+    assert growth.exceeds_limit == is_too_much
 
 
 def test_too_few_rests_are_no_pass() -> None:
@@ -272,17 +272,17 @@ def test_only_what_pulls_can_lose_an_answer() -> None:
         "connections": {"honest": 8, "ask": 2, "flood": 30},
         "server": {"cpu_us_per_pull": 50.0},
     }
-    story = Story("x")
-    story.add(told)
+    story = SoakNodeReport("x")
+    story.add_load_report(told)
     lost = {"honest truncated": 2, "ask reset": 1}
-    assert story == Story("x", 7, Counter(lost), p99_ms=4.5, connections=40, cpu_us=2000.0)
-    story.add({**told, "server": None})
+    assert story == SoakNodeReport("x", 7, Counter(lost), p99_ms=4.5, connections=40, cpu_us=2000.0)
+    story.add_load_report({**told, "server": None})
     assert (story.pulls, story.cpu_us) == (14, 2000.0)
 
 
 def test_a_table_that_is_not_as_it_should_be() -> None:
-    assert difference({"a": 1, "b": 2}, {"b": 2, "a": 1}) is None
-    said = difference({"a": 1, "x": 2}, {"a": 3, "b": 2})
+    assert describe_difference({"a": 1, "b": 2}, {"b": 2, "a": 1}) is None
+    said = describe_difference({"a": 1, "x": 2}, {"a": 3, "b": 2})
     assert said == (
         "its table lacks b; lists x, which isn't one of these nodes; has state 1 for a, which was set to 3"
     )
