@@ -46,15 +46,14 @@ test: $(VENV)/.installed-dev
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder $(ARGS)
 
-# A module's tests are in tests/test_<module>.py. Both a module and its tests may have changed. Those of the core run
-# always, and without gevent: what other tests share is left out.
+# The core's tests always run, and load no gevent because the shared fixtures are left out. tools/select_tests.py
+# selects the tests of the files that changed, and names the files for which it found none.
 SINCE ?= main
-CHANGED = $(shell git diff --name-only $(SINCE); git ls-files -o --exclude-standard)
-TESTS_CHANGED = $(wildcard $(sort $(patsubst %,tests/test_%.py,$(patsubst test_%,%,$(basename $(notdir $(CHANGED)))))))
-
 test-quick: $(VENV)/.installed-dev
-	PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --confcutdir=tests/core tests/core $(ARGS)
-	$(if $(TESTS_CHANGED),PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --dist loadfile $(TESTS_CHANGED) $(ARGS))
+	PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --confcutdir=tests/unit/core tests/unit/core $(ARGS)
+	@selected=$$($(BIN)/python -m tools.select_tests $(SINCE)) && if [ -n "$$selected" ]; then \
+		echo "testing" $$selected; \
+		PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest -q -n 2 --dist loadfile $$selected $(ARGS); fi
 
 test-portable: $(VENV)/.installed-dev
 	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(CURDIR)/tests/support/portable $(BIN)/python -m pytest -q -n 4 --dist loadfile \
