@@ -1,4 +1,4 @@
-"""What test modules share: nodes that end with their test, here or in processes, and figures at the end."""
+"""Shared fixtures and pytest hooks: nodes that stop with their test, test order, and reported figures."""
 
 from __future__ import annotations
 
@@ -33,19 +33,35 @@ load_profiles()
 collect_ignore = ["outside"]  # unless it is named, as `make outside` does
 ReportFigure = Callable[[str], None]
 _FIGURE = "figure"
-# The modules that take longest come first, or the last would hold up the end while other workers idle.
-_FIRST = """
-    page outage_stories tutorial hosts_stories kubernetes soak sim_checkers kill promises_live locustfile
-    attacks_believed sim_scenarios pages load student install package farm notifier call_command moved roll
-    collectors install_ssh examples session tls_move cli cluster demo bench sim rules secret_live secret
-    sim_search scorecard live_settings_core live_settings_daemon channel shipping commands shortages events
-    prompt race world interop sim_network processes turns ship_refusals hosts daemon
+_TESTS = Path(__file__).parent
+# The slowest modules start first. Otherwise one of them would still run while the other workers idle.
+_SLOWEST = """
+    e2e/web/test_ring_page e2e/alerts/test_outage_scenarios e2e/test_tutorial e2e/hosts/test_host_scenarios
+    e2e/test_kubernetes unit/tools/soak/test_soak integration/sim/test_invariants
+    e2e/agent/test_crash_recovery compat/test_promises_live e2e/load/test_locustfile
+    integration/sim/test_attack_outcomes integration/sim/test_scenarios e2e/test_doc_commands
+    e2e/load/test_load integration/sim/test_student integration/deploy/test_install project/test_package
+    e2e/sim/test_workers e2e/alerts/test_notifier e2e/control/test_call
+    integration/agent/test_address_change e2e/deploy/test_roll e2e/monitoring/test_prometheus_grafana
+    e2e/deploy/test_ssh e2e/client/test_examples e2e/shell/test_session e2e/net/test_tls_migration
+    e2e/cli/test_command_line e2e/client/test_cluster e2e/demo/test_demo unit/tools/bench/test_bench
+    integration/sim/test_protocol_targets project/test_rules e2e/net/test_cluster_secret
+    unit/net/tls/test_secret unit/tools/test_search unit/sim/test_scorecard
+    integration/agent/test_reload_core integration/agent/test_reload_daemon unit/net/test_stream
+    unit/log/ship/test_shipper unit/commands/test_registry e2e/agent/test_resource_exhaustion
+    unit/log/test_catalogue e2e/shell/test_prompt unit/tools/race/test_race integration/testing/test_world
+    integration/core/test_interop unit/sim/test_network e2e/agent/test_node_processes
+    unit/alerts/test_scheduler unit/log/ship/test_shipper_refusals e2e/hosts/test_host_network
+    integration/agent/test_daemon
 """
-_BROWSER = "page real_lesson demo_site machines_page lesson replay talks"
+_BROWSER = """
+    e2e/web/test_ring_page e2e/web/test_real_lesson e2e/web/test_demo_site e2e/web/test_cluster_page
+    e2e/web/test_lesson e2e/web/test_replay e2e/web/test_lesson_model
+"""
 
 
 def pytest_configure() -> None:
-    # What a script's `make test &` or `nohup make test` ignores, nodes would inherit.
+    # `make test &` and `nohup make test` ignore these signals, and nodes would inherit that.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
@@ -54,13 +70,13 @@ def pytest_configure() -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    order = {f"test_{name}": place for place, name in enumerate(_FIRST.split())}
-    items.sort(key=lambda item: order.get(item.path.stem, len(order)))
+    order = {_TESTS / f"{name}.py": position for position, name in enumerate(_SLOWEST.split())}
+    items.sort(key=lambda item: order.get(item.path, len(order)))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection(session: pytest.Session) -> Iterator[Any]:
-    """Look for no garbage among what is imported: that takes 1 s here, and 0.2 s whenever a test looks."""
+    """Exempt imported modules from garbage collection, which saves 1 s now and 0.2 s per later collection."""
     gc.disable()
     if session.config.args == session.config.getini("testpaths"):
         _import_own_share()
@@ -71,11 +87,12 @@ def pytest_collection(session: pytest.Session) -> Iterator[Any]:
 
 
 def _import_own_share() -> None:
-    """Begin with other modules than the other workers, so that each module is compiled by one of them."""
+    """Import this worker's share of the test modules first, so that each module is compiled only once."""
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    for path in sorted(Path(__file__).parent.rglob("test_*.py"))[worker::workers]:
-        with suppress(Exception):  # which pytest tells of
+    paths = [path for path in sorted(_TESTS.rglob("test_*.py")) if path.parent.name not in collect_ignore]
+    for path in paths[worker::workers]:
+        with suppress(Exception):  # pytest reports the error when it collects the module
             import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
 
 
@@ -85,23 +102,23 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> LoadFileSche
 
 
 class _OneBrowser(LoadFileScheduling):
-    """Has all files that use a browser run in one process, because each browser costs seconds."""
+    """Runs all browser tests in one worker, because starting a browser takes seconds."""
 
     def _split_scope(self, nodeid: str) -> str:
         file = super()._split_scope(nodeid)
-        return "browser" if Path(file).stem.removeprefix("test_") in _BROWSER.split() else file
+        return "browser" if file.removeprefix("tests/").removesuffix(".py") in _BROWSER.split() else file
 
 
 @pytest.fixture(autouse=True)
 def lines_keep_to_the_schema() -> Iterator[None]:
-    """Fail when a test made a log write what its schema does not know."""
+    """Fail if the test logged a line that does not match the event schema."""
     yield
     assert not line_schema.take_problems()
 
 
 @pytest.fixture(autouse=True, scope="module")
-def children_stay_their_own() -> Iterator[None]:
-    """Have gevent's loop take no exit status from the next module, which Python's own `subprocess` needs."""
+def reset_sigchld_after_module() -> Iterator[None]:
+    """Stop gevent from reaping the next module's children, whose exit status `subprocess` needs."""
     yield
     get_hub().loop.reset_sigchld()
 
@@ -131,16 +148,16 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def tell_figure(record_property: Callable[[str, object], None]) -> ReportFigure:
-    """Print a line in the summary; tests run in several processes, and their reports come together there."""
+    """Return a function that adds a line to the summary, where the reports of all workers are combined."""
     return lambda line: record_property(_FIGURE, line)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reports = [*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")]
-    told = [value for report in reports for name, value in report.user_properties if name == _FIGURE]
-    if told:
+    figures = [value for report in reports for name, value in report.user_properties if name == _FIGURE]
+    if figures:
         terminalreporter.section("figures")
-        for line in dict.fromkeys(map(str, told)):
+        for line in dict.fromkeys(map(str, figures)):
             terminalreporter.write_line(line)
 
 
@@ -167,7 +184,7 @@ def spawn(tmp_path: Path) -> Iterator[Spawn]:
 
 @pytest.fixture
 def silent() -> Iterator[Peer]:
-    """Give a peer that takes calls and never says a word."""
+    """Provide a peer that accepts connections and never sends anything."""
     peer = Peer(silent=True)
     yield peer
     peer.close()
@@ -175,26 +192,26 @@ def silent() -> Iterator[Peer]:
 
 @pytest.fixture
 def socket_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Give a path for a control socket that is short enough, whatever the temporary folder's name."""
+    """Provide a control socket path that is short enough, however long the temporary directory's name is."""
     monkeypatch.chdir(tmp_path)
     return Path("c.sock")
 
 
 @pytest.fixture
 def serve(socket_path: Path) -> Iterator[ControlFactory]:
-    """Serve consoles at that path until the test ends."""
+    """Provide a function that serves a node's API at `socket_path` until the test ends."""
     with control_sockets(socket_path) as start_one:
         yield start_one
 
 
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
-    """Give a small disk of our own."""
-    folder = tmp_path / "disk"
-    folder.mkdir()
+    """Provide a private file system of 256 KiB. Skips the test if the user cannot mount one."""
+    directory = tmp_path / "disk"
+    directory.mkdir()
     if subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=256k", "test", folder], capture_output=True
+        ["mount", "-t", "tmpfs", "-o", "size=256k", "test", directory], capture_output=True
     ).returncode:
         pytest.skip("this user can't mount a disk")
-    yield folder
-    subprocess.run(["umount", "--lazy", folder], check=True)
+    yield directory
+    subprocess.run(["umount", "--lazy", directory], check=True)

@@ -1,7 +1,7 @@
-"""`make fuzz`: searches for inputs that break our own parsers, guided by the code that they reach.
+"""`make fuzz`: coverage-guided fuzzing of our own parsers, with Atheris.
 
-Each parser of `tests/support/parsers.py` has a process of its own. Inputs that reach new code stay in `.fuzz/`, and
-the next search goes on from them. Put what it finds into FOUND in `tests/support/parsers.py`.
+Each parser in `tests/support/parsers.py` runs in its own process. Inputs that reach new code are stored in
+`.fuzz/`, and seed the next run. Add every failing input to `FOUND` in that file.
 """
 
 from __future__ import annotations
@@ -12,29 +12,34 @@ import subprocess
 import sys
 from pathlib import Path
 
+from gossip.util import terminal
+
 CORPUS_DIR = Path(__file__).parents[1] / ".fuzz"
-MEMORY_MB, ONE_INPUT_S, INPUT_BYTES = 2048, 5, 4096
+MEMORY_MB = 2048
+ONE_INPUT_S = 5
+INPUT_BYTES = 4096
 
 
 def fuzz_parser(name: str, seconds: int) -> None:
-    """Try inputs on one parser; end the process when one breaks it, or when the time is up."""
+    """Fuzz one parser. Exits the process when an input breaks the parser, or after `seconds`."""
     import atheris
 
     with atheris.instrument_imports(include=["gossip"], enable_loader_override=False):
         from tests.support.parsers import PARSERS
 
-    parser, corpus = PARSERS[name], CORPUS_DIR / name
+    parser = PARSERS[name]
+    corpus = CORPUS_DIR / name
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(parser.seeds):
         (corpus / f"seed-{number}").write_bytes(seed)
     limits = (f"-max_total_time={seconds}", f"-timeout={ONE_INPUT_S}", f"-rss_limit_mb={MEMORY_MB}")
-    how = (f"-max_len={INPUT_BYTES}", f"-artifact_prefix={CORPUS_DIR}/{name}-", "-print_final_stats=1")
-    atheris.Setup([sys.argv[0], *limits, *how, str(corpus)], parser.check)
+    options = (f"-max_len={INPUT_BYTES}", f"-artifact_prefix={CORPUS_DIR}/{name}-", "-print_final_stats=1")
+    atheris.Setup([sys.argv[0], *limits, *options, str(corpus)], parser.check)
     atheris.Fuzz()
 
 
 def main() -> int:
-    """Search in all parsers, one after the other; return 1 if an input broke one."""
+    """Fuzz the selected parsers one at a time. Return 1 if an input broke any of them."""
     from tests.support.parsers import PARSERS
 
     parser = argparse.ArgumentParser(prog="make fuzz", description="Search for inputs that break a parser.")
@@ -46,14 +51,15 @@ def main() -> int:
         before = set(CORPUS_DIR.glob(f"{name}-*"))
         command = [sys.executable, "-m", "tools.fuzz", "--one", name, str(args.seconds)]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-        said = done.stdout.decode("utf-8", "replace").splitlines()
-        tries = next((line.split()[-1] for line in said if "number_of_executed_units" in line), "?")
-        print(f"{name}: {tries} inputs, {'broken' if done.returncode else 'fine'}", flush=True)
+        output = done.stdout.decode("utf-8", "replace").splitlines()
+        tries = next((line.split()[-1] for line in output if "number_of_executed_units" in line), "?")
+        terminal.print_lines([f"{name}: {tries} inputs, {'broken' if done.returncode else 'fine'}"])
         if done.returncode:
             broken.append(name)
-            print("\n".join(line for line in said if not line.startswith(("INFO", "#")))[-4000:])
+            report = "\n".join(line for line in output if not line.startswith(("INFO", "#")))
+            terminal.print_lines(report[-4000:].splitlines())
             for found in set(CORPUS_DIR.glob(f"{name}-*")) - before:
-                print(f"    ({name!r}, {found.read_bytes()!r}),")
+                terminal.print_lines([f"    ({name!r}, {found.read_bytes()!r}),"])
     return 1 if broken else 0
 
 

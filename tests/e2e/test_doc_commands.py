@@ -1,4 +1,4 @@
-"""What README.md and docs/ say to type: the program takes every command, and prints what a page shows."""
+"""The commands in README.md and docs/: the program accepts each, and prints what the page shows."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Parsed(Exception):
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_every_command_is_taken(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_command_is_accepted(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def parse(parser: CommandLineParser, argv: Any) -> None:
         parse_args(parser, argv)
         raise Parsed
@@ -132,7 +132,7 @@ def test_a_lie_as_pygossips_nodes_believe_it(tmp_path: Path) -> None:
 
 
 @needs("curl", "dig")
-def test_programs_that_follow_the_members(tmp_path: Path) -> None:
+def test_service_discovery(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "DISCOVERY.md").read_text("utf-8")
     follow_in(tmp_path, [step for step in typed_steps(text) if "/etc/" not in step.commands])
 

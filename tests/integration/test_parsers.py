@@ -1,4 +1,4 @@
-"""No input breaks a parser: some hundred damaged ones for each, the same every time."""
+"""No input breaks a parser: each gets a few hundred mutated inputs, the same on every run."""
 
 from __future__ import annotations
 
@@ -39,5 +39,5 @@ def test_damaged_input_breaks_no_parser(name: str) -> None:
 
 
 @pytest.mark.parametrize(("name", "data"), FOUND)
-def test_what_broke_one_once(name: str, data: bytes) -> None:
+def test_inputs_that_the_fuzzer_found(name: str, data: bytes) -> None:
     PARSERS[name].check(data)

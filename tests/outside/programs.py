@@ -1,4 +1,4 @@
-"""The real programs around a node, for `make outside`. A test without its program says why it is skipped."""
+"""Third-party programs for `make outside`. A test whose program is missing is skipped, with the reason."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def conda(package: str, program: str) -> Path:
 
 
 def fetch_once(path: Path, *commands: Sequence[str | Path]) -> Path:
-    """Return a path that is kept for later runs; if it isn't there yet, these commands make it."""
+    """Return `path`, which is cached between runs. If it does not exist, run `commands` to create it."""
     CACHE_DIR.mkdir(parents=True, exist_ok=True)
     with (CACHE_DIR / f"{path.relative_to(CACHE_DIR).parts[0]}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # another run may be at it

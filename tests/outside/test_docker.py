@@ -150,7 +150,7 @@ def expect_all(docker: Docker) -> None:
     )
 
 
-def test_five_nodes_become_a_closed_cluster_by_the_commands_in_the_file(compose: Docker) -> None:
+def test_the_commands_in_compose_yaml_start_a_secured_cluster(compose: Docker) -> None:
     for line in documented(compose, "gossipd.py secret"):
         compose.do(line)
     compose.do("docker compose up --detach --wait")

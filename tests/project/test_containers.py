@@ -1,4 +1,4 @@
-"""The Dockerfile and compose.yaml, as far as they can be read. `tests/outside/test_docker.py` runs them."""
+"""Static checks of the Dockerfile and compose.yaml. `tests/outside/test_docker.py` runs them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/OPERATIONS.md: what it names is there, and what it says to type is taken."""
+"""docs/OPERATIONS.md: every name in it exists, and every command in it is accepted."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_every_setting_that_is_named_exists(file: str) -> None:
     assert named <= SETTINGS.keys()
 
 
-def test_every_command_for_a_node_is_taken(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_every_node_command_is_accepted(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     commands = of_node()
     assert commands
     for args in commands:
@@ -60,7 +60,7 @@ def test_every_command_for_a_node_is_taken(capsys: pytest.CaptureFixture[str], t
         assert main(["--check-config", *own]) == 0, capsys.readouterr().err
 
 
-def test_every_command_that_installs_here_is_taken(tmp_path: Path) -> None:
+def test_every_local_install_command_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "cluster.secret").write_text(format_secrets([generate_secret()]))
     (tmp_path / "usr" / "bin").mkdir(parents=True)
     (tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}").touch()
@@ -78,7 +78,7 @@ def test_every_command_of_the_shell_exists() -> None:
 
 
 @pytest.mark.parametrize(
-    ("door", "size"),
+    ("interface", "size"),
     [
         ("`node.listen`", messages.MAX_REQUEST_BYTES),
         ("`node.listen`", connection.HANDSHAKE_BYTES_MAX),
@@ -92,12 +92,12 @@ def test_every_command_of_the_shell_exists() -> None:
         ("files", text_file.SECRET_MAX),
     ],
 )
-def test_the_limits_are_as_in_the_table(door: str, size: int) -> None:
-    (row,) = re.findall(rf"^- {door}: .*$", TEXT.partition("## Limits")[2], re.MULTILINE)
+def test_the_limits_are_as_in_the_table(interface: str, size: int) -> None:
+    (row,) = re.findall(rf"^- {interface}: .*$", TEXT.partition("## Limits")[2], re.MULTILINE)
     assert format_size(size) in row
 
 
-def test_every_alert_has_something_to_do() -> None:
+def test_every_alert_has_a_runbook_entry() -> None:
     rules = (ROOT / "config" / "collectors" / "gossipd.rules.yml").read_text()
     alerts = rules.split("- alert: ")[1:]
     assert len(alerts) >= 16

@@ -1,4 +1,4 @@
-"""The rules that matter: who imports whom, what the core may use, how long things get."""
+"""Architecture rules: the import layers, what the core may use, and that the manual matches the tree."""
 
 from __future__ import annotations
 
@@ -9,51 +9,68 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-SOURCES = sorted([*(ROOT / "gossip").rglob("*.py"), ROOT / "gossipd.py"])
+PACKAGE = sorted((ROOT / "gossip").rglob("*.py"))
+SOURCES = [*PACKAGE, ROOT / "gossipd.py", *sorted((ROOT / "tools").rglob("*.py"))]
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
 FUNCTION_LINES_MAX = 70
 
-# The rooms of gossip/, from the bottom up, and which others each may import.
+# The layers of gossip/ from the bottom up, and the layers that each may import.
 MAY_IMPORT = {
     "core": "",
-    "config": "core",
-    "net": "core config",
-    "log": "core config net",
-    "shell": "core config",
-    "monitoring": "core net log shell",
-    "discovery": "core config net log shell",
-    "outages": "core config net log discovery",
-    "page": "core config log shell monitoring",
-    "runtime": "core config net log shell monitoring discovery outages page",
-    "install": "core config net shell discovery",
-    "client": "config shell",
+    "util": "core",
+    "config": "core util",
+    "net": "core util config",
+    "log": "core util config net",
+    "api": "core",
+    "commands": "core util config api",
+    "control": "core util config api commands",
+    "shell": "core util config api commands control",
+    "monitoring": "core util net log api commands",
+    "discovery": "core util config net api commands control",
+    "health": "core util config net",
+    "alerts": "core util config net",
+    "web": "core util config log api commands monitoring",
+    "agent": "core util config net log api commands control shell monitoring discovery health alerts web",
+    "deploy": "core util config net control discovery",
+    "client": "util config control",
     "aio": "client",
-    "lab": "core config net log monitoring page runtime client",
-    "testing": "core config shell lab client",
-    "cli": "core config shell discovery outages page runtime install lab",
+    "sim": "core util config net log",
+    "load": "core util config net agent client",
+    "demo": "core util config net log web agent sim",
+    "testing": "core util config api commands client sim",
+    "cli": "core util config net log commands control shell discovery alerts web agent deploy sim load demo",
 }
-MAY_IMPORT_NODE = {"gossip.agent.daemon", "gossip.sim", "tools.bench"}
+MAY_IMPORT_NODE = {"gossip.agent.daemon", "gossip.sim", "tools"}
 
-# The same for the rooms and files of gossip/core/. All of them may use the ground.
-GROUND = {"lines": "", "settings": "", "events": "lines settings", "effects": "lines events"}
-CORE_ROOMS = GROUND | {
-    "belief": "",
-    "contact": "belief",
-    "attacks": "",
-    "adversary": "belief attacks",
-    "shown": "belief contact adversary",
-    "user_messages": "belief",
-    "snapshot": "belief shown user_messages",
-    "merge": "belief contact shown user_messages",
-    "node": "belief contact adversary shown user_messages snapshot merge",
+# The same for gossip/core/. Every layer above the foundation may import all of the foundation.
+FOUNDATION = {
+    "text": "",
+    "redaction": "text",
+    "wire": "text redaction",
+    "settings": "",
+    "events": "text wire settings",
+    "effects": "wire events",
+}
+CORE_LAYERS = FOUNDATION | {
+    "detection": "",
+    "membership": "detection",
+    "dissemination": "membership",
+    "probing": "membership dissemination",
+    "adversary": "membership",
+    "views": "membership dissemination probing adversary",
+    "user_messages": "membership",
+    "snapshot": "membership views user_messages",
+    "handlers": "membership dissemination probing views user_messages",
+    "node": "membership dissemination probing adversary views user_messages snapshot handlers",
 }
 CORE_MAY_IMPORT = {
-    "msgspec",  # quick classes; it does no input or output
+    "msgspec",  # for fast value classes; it does no I/O
     "__future__",
     "base64",
     "collections",
@@ -110,8 +127,8 @@ def is_within(name: str, package: str) -> bool:
 
 
 @pytest.fixture(autouse=True, scope="module")
-def trees_are_no_garbage() -> Iterator[None]:
-    """Look for none among a million nodes of source: half the time."""
+def no_garbage_collection() -> Iterator[None]:
+    """Disable the collector while a million AST nodes are alive, which halves the run time."""
     gc.disable()
     yield
     tree_of.cache_clear()
@@ -122,48 +139,60 @@ def trees_are_no_garbage() -> Iterator[None]:
 CORE = [path for path in SOURCES if is_within(module_name(path), "gossip.core")]
 
 
-def test_no_room_may_import_one_above_it() -> None:
-    below: set[str] = set()
-    for room, others in MAY_IMPORT.items():
-        assert set(others.split()) <= below, f"{room} may import {others}, but only {below} are below it"
-        below.add(room)
+def test_no_layer_may_import_one_above_it() -> None:
+    for layers in (MAY_IMPORT, CORE_LAYERS):
+        below: set[str] = set()
+        for layer, others in layers.items():
+            assert set(others.split()) <= below, f"{layer} may import {others}, but only {below} are below it"
+            below.add(layer)
 
 
 def test_imports_point_downwards() -> None:
-    for path in SOURCES:
-        if path in (ROOT / "gossipd.py", ROOT / "gossip" / "__init__.py"):
+    for path in PACKAGE:
+        if path == ROOT / "gossip" / "__init__.py":
             continue
-        room = module_name(path).split(".")[1]
-        assert room in MAY_IMPORT, (
-            f"{path}: {room} is a new room: add a row to MAY_IMPORT, or use an old room"
-        )
-        allowed = {room, *MAY_IMPORT[room].split()}
+        layer = module_name(path).split(".")[1]
+        assert layer in MAY_IMPORT, f"{path}: {layer} is a new layer: add a row to MAY_IMPORT"
+        allowed = {layer, *MAY_IMPORT[layer].split()}
         for name in imports_of(path):
             if is_within(name, "gossip") and name != "gossip.__version__":
                 assert name.split(".")[1] in allowed, (
-                    f"{module_name(path)} imports {name}, but {room} may import only {sorted(allowed)}: "
+                    f"{module_name(path)} imports {name}, but {layer} may import only {sorted(allowed)}: "
                     "pass a value or a callable in, or move the code down"
                 )
 
 
-def test_the_core_is_read_from_the_ground_up() -> None:
-    below: set[str] = set()
-    for room, others in CORE_ROOMS.items():
-        assert set(others.split()) <= below, f"core/{room} may import {others}, but only {below} are below it"
-        below.add(room)
-    used: dict[str, set[str]] = {room: set() for room in CORE_ROOMS}
+def test_imports_inside_the_core_point_downwards() -> None:
+    used: dict[str, set[str]] = {layer: set() for layer in CORE_LAYERS}
     for path in CORE:
         importer = module_name(path).split(".")[2:]
         for name in imports_of(path):
             if importer and is_within(name, "gossip.core") and name.split(".")[2] != importer[0]:
                 used[importer[0]].add(name.split(".")[2])
-    for room, others in CORE_ROOMS.items():
-        wrong = used[room] - {*others.split(), *(GROUND if room not in GROUND else ())}
-        assert not wrong, f"core/{room} imports {wrong}: pass a value in, or move the code up"
-        assert used[room] >= set(others.split()), f"core/{room} no longer imports all of {others}"
+    for layer, others in CORE_LAYERS.items():
+        wrong = used[layer] - {*others.split(), *(FOUNDATION if layer not in FOUNDATION else ())}
+        assert not wrong, f"core/{layer} imports {wrong}: pass a value in, or move the code up"
+        assert used[layer] >= set(others.split()), f"core/{layer} no longer imports all of {others}"
 
 
-def test_only_the_interpreters_import_the_node() -> None:
+def test_no_modules_import_each_other() -> None:
+    """Imports inside functions and under TYPE_CHECKING count too."""
+    modules = {module_name(path): path for path in SOURCES}
+    graph = {
+        module: {name if name in modules else name.rpartition(".")[0] for name in imports_of(path)}
+        for module, path in modules.items()
+        if module != "gossip"  # holds the version, and loads the library on first use
+    }
+    assert set(TopologicalSorter(graph).static_order()) >= set(graph)  # a CycleError names the cycle
+
+
+def test_the_package_imports_neither_tools_nor_tests() -> None:
+    """They are not installed."""
+    for path in [*PACKAGE, ROOT / "gossipd.py"]:
+        assert not {name.split(".")[0] for name in imports_of(path)} & {"tools", "tests"}, path
+
+
+def test_only_the_daemon_and_the_simulator_import_the_node() -> None:
     for path in SOURCES:
         importer = module_name(path)
         for name in imports_of(path):
@@ -191,13 +220,19 @@ def test_the_core_is_pure() -> None:
 
 
 def test_the_tests_of_the_core_do_without_gevent() -> None:
-    modules = [f"tests.core.{path.stem}" for path in sorted((ROOT / "tests" / "core").glob("*.py"))]
+    modules = [module_name(path) for path in TESTS if path.is_relative_to(ROOT / "tests" / "unit" / "core")]
     command = [sys.executable, "-c", f"import sys, {', '.join(modules)}; print(*sys.modules)"]
     imported = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
     assert modules[0] in imported and "gevent" not in imported
 
 
-SIM = [path for path in SOURCES if is_within(module_name(path), "gossip.sim")]
+# A student's program runs in a real process, with a time limit.
+SIM = [
+    path
+    for path in SOURCES
+    if module_name(path).startswith(("gossip.sim.", "tools.search", "tools.figures"))
+    and not is_within(module_name(path), "gossip.sim.student")
+]
 
 
 def test_the_simulator_reads_no_clock_and_draws_from_its_seed() -> None:
@@ -223,8 +258,8 @@ def test_only_the_entry_point_patches() -> None:
                 )
 
 
-def test_nothing_that_waits_is_imported_before_the_patch() -> None:
-    """It could keep a function that holds up all greenlets."""
+def test_no_blocking_module_is_imported_before_the_patch() -> None:
+    """Its importer could keep a reference to an unpatched function, which would block all greenlets."""
     command = [sys.executable, "-S", "-c", "import gossip.cli.main, sys; print(*sys.modules)"]
     imported = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
     waiting = {"select", "selectors", "socket", "ssl", "subprocess", "threading", "queue"}
@@ -237,7 +272,7 @@ def test_the_patch_looks_through_no_installed_packages() -> None:
     assert "gevent.monkey" in imported and "importlib.metadata" not in imported
 
 
-def test_a_plain_node_imports_nothing_of_what_is_off() -> None:
+def test_a_plain_node_imports_no_disabled_feature() -> None:
     program = (
         "import gossipd, sys; gossipd.patch(); import gossip.agent.process; "
         "print(*(name for name, module in sys.modules.items() if module))"
@@ -252,12 +287,15 @@ def test_a_plain_node_imports_nothing_of_what_is_off() -> None:
     imported = run.stdout.decode().split()
     ours = (
         "discovery",
-        "lab",
+        "sim",
+        "load",
+        "demo",
         "log.ship.shipper",
         "monitoring.http_server",
-        "page",
+        "web",
         "net.tls.policy",
-        "outages",
+        "alerts",
+        "health",
     )
     others = ("cryptography", "dns", "http.client", "jinja2", "prometheus_client", "prompt_toolkit")
     python = ("asyncio", "dataclasses", "json.decoder", "ssl")
@@ -265,26 +303,29 @@ def test_a_plain_node_imports_nothing_of_what_is_off() -> None:
     assert not [name for name in imported if any(is_within(name, one) for one in off)]
 
 
-# Where files are opened that no user has written, and why not by `util/text_file.py`.
+# The modules that may open files without `util/text_file.py`, each with the reason.
 OPENS_OTHER_FILES = {
     "gossip.util.program": "comes with gossipd",
     "gossip.config.reference": "comes with gossipd",
-    "gossip.util.text_file": "is the door",
+    "gossip.util.text_file": "is the reader for text from users",
     "gossip.deploy.bootstrap": "runs alone, on another machine",
     "gossip.deploy.program_files": "comes with gossipd, or was installed for it",
     "gossip.deploy.ssh": "comes with gossipd, or was packed",
-    "gossip.lab": "what its own processes write, and the system's figures",
+    "gossip.load": "the output of its own processes, and the system's statistics",
+    "gossip.demo": "reads the recordings that it has just made",
+    "gossip.sim": "writes results and recordings",
+    "tools": "the output of their own processes, and the system's statistics",
     "gossip.log": "the log files and the spool of a node",
     "gossip.web.standalone": "comes with gossipd",
     "gossip.web.site": "comes with gossipd",
-    "gossip.agent.snapshot_store": "a node's data folder",
+    "gossip.agent.snapshot_store": "a node's data directory",
     "gossip.shell.output": "writes what a command shows, and reads nothing",
     "gossipd": "comes with gossipd",
 }
 
 
-def test_text_from_people_comes_through_one_door() -> None:
-    """It knows how editors, spreadsheets and other systems save a text."""
+def test_text_from_users_is_read_by_one_module() -> None:
+    """That module handles the encodings and line endings of editors, spreadsheets and other systems."""
     used = set()
     for path in SOURCES:
         module = module_name(path)
@@ -293,24 +334,24 @@ def test_text_from_people_comes_through_one_door() -> None:
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
             opens = called == "open" or re.search(r"(?<!\bos)\.(open|read_text|read_bytes)$", called)
             if opens and not is_within(module, "gossip.core"):  # which can't open files
-                assert allowed, f"{path}:{node.lineno}: read what people bring by gossip/util/text_file.py"
+                assert allowed, f"{path}:{node.lineno}: read text from users with gossip/util/text_file.py"
                 used.add(allowed)
     assert used == set(OPENS_OTHER_FILES), "one of them opens no file any more"
 
 
-# They read it through a pipe.
-PRINTS_FOR_PROGRAMS = ("gossip.deploy.bootstrap", "tools.bench")
+# Their output goes through a pipe to another program.
+PRINTS_FOR_PROGRAMS = ("gossip.deploy.bootstrap", "tools.bench", "tools.race.kinship_programs")
 
 
-def test_all_commands_write_for_the_screen_in_one_way() -> None:
-    """There, no locale and no closed pipe can make them fail."""
+def test_all_commands_print_through_one_module() -> None:
+    """That module copes with any locale, and with a closed pipe."""
     for path in SOURCES:
         module = module_name(path)
         if any(is_within(module, each) for each in ("gossip.util.terminal", *PRINTS_FOR_PROGRAMS)):
             continue
         for node in nodes_of(path):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
-            is_progress = module == "gossip.util.progress"  # which has no line's end
+            is_progress = module == "gossip.util.progress"  # a progress bar has no newline
             assert called != "print" and (is_progress or not re.fullmatch(r"sys\.std\w+\.write", called)), (
                 f"{path}:{node.lineno}: write by gossip/util/terminal.py"
             )
@@ -345,15 +386,15 @@ def test_no_handler_swallows_our_own_bugs() -> None:
                 assert not broad, f"{path}:{node.lineno}: name the exceptions that are the other side's fault"
 
 
-def test_contributing_names_each_room() -> None:
+def test_contributing_names_each_layer() -> None:
     text = (ROOT / "docs" / "CONTRIBUTING.md").read_text()
-    for room in MAY_IMPORT:
-        name = f"{room}/" if (ROOT / "gossip" / room).is_dir() else f"{room}.py"
+    for layer in MAY_IMPORT:
+        name = f"{layer}/" if (ROOT / "gossip" / layer).is_dir() else f"{layer}.py"
         assert f"\n      {name} " in text, f"CONTRIBUTING.md: give {name} a line in the list of files"
 
 
 def anchors_of(page: Path) -> list[str]:
-    """Return what links can name in a page: its headings, in small letters and with dashes."""
+    """Return a page's link anchors: its headings in lower case, with dashes for spaces."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
     return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
@@ -365,7 +406,7 @@ def test_links_lead_to_files_and_each_page_is_in_the_index() -> None:
             target = page.parent / link if link else page
             assert target.exists(), f"{page.name}: there is no {link}"
             assert not anchor or anchor in anchors_of(target), f"{page.name}: {link} has no #{anchor}"
-        for path in re.findall(r"`((?:gossip|config|docs|tests)/[\w./-]+)`", page.read_text()):
+        for path in re.findall(r"`((?:gossip|config|docs|tests|tools)/[\w./-]+)`", page.read_text()):
             assert (ROOT / path).exists(), f"{page.name} names {path}, which is not there"
     index = pages[0].read_text()
     for page in pages[1:]:
@@ -377,12 +418,17 @@ def test_the_paths_in_recipes_exist() -> None:
     recipes = text.partition("## Eight recipes")[2].split("\n\n")[1:]
     assert len(recipes) == 8
     for recipe in recipes:
-        paths = re.findall(r"`((?:gossip|config|docs|tests)/[^`]+)`", recipe)
+        paths = re.findall(r"`((?:gossip|config|docs|tests|tools)/[^`]+)`", recipe)
         assert paths, f"no path in: {recipe[:60]}"
         for path in paths:
             assert (ROOT / path).is_file(), f"docs/CONTRIBUTING.md names {path}, which is not there"
 
 
-def test_every_module_says_what_it_is() -> None:
+def test_every_module_has_a_docstring() -> None:
     for path in SOURCES:
         assert ast.get_docstring(tree_of(path)), f"{path}: begin it with a docstring"
+
+
+def test_the_lists_in_conftest_name_existing_tests() -> None:
+    names = re.findall(r"\b\w+/[\w/]*test_\w+", (ROOT / "tests" / "conftest.py").read_text())
+    assert names and [name for name in names if not (ROOT / "tests" / f"{name}.py").exists()] == []

@@ -1,4 +1,4 @@
-"""The samples of the documents, so that tests run what users copy."""
+"""Code samples from the manual, so that the tests run exactly what users copy."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Runs the commands of a page in `docs/` as a reader would, and compares what they print with what it shows.
+"""Run the commands of a manual page as a reader would, and compare their output with what the page shows.
 
-A box marked `sh` is pasted into a terminal. The box marked `text` after it has the lines that must come, in
-any order; without one, nothing may come. Times may differ. `...` is any text in a line, and alone any lines.
+An `sh` block is pasted into a terminal. The `text` block after it lists the expected lines, in any order.
+Without such a block, no output is expected. Times may differ. `...` matches any text within a line, and any
+number of lines when it stands alone.
 
-Other pages show what is typed after `$` and a node's prompt, such as `web-1>`, and below it what
-comes, if that is worth showing.
+Other pages show input after `$` or a node's prompt, such as `web-1>`, with any expected output below it.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def with_free_ports(text: str) -> str:
 
 
 def is_as_shown(printed: list[str], shown: list[str]) -> bool:
-    """Tell whether these lines are those that a page shows."""
+    """Return whether the printed lines match those that a page shows."""
     rest = list(printed)
     for line in shown:
         if line != "...":
@@ -104,7 +104,7 @@ def _pattern(line: str) -> str:
 
 
 class Reader:
-    """Somebody with a terminal in a folder."""
+    """A user with a terminal in a directory."""
 
     def __init__(self, terminal: Terminal, folder: Path) -> None:
         self._terminal = terminal
@@ -184,7 +184,9 @@ def follow_in(folder: Path, steps: Iterable[Step]) -> None:
 
 
 def running_in(folder: Path) -> list[int]:
-    """Return the processes that work in a folder: the shell of its reader, and all that this has started."""
+    """Return the pids of the processes whose working directory is `folder`: the reader's shell and its
+    children.
+    """
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or is another user's

@@ -1,7 +1,7 @@
-"""Starts nodes from a process that has gossipd's modules in memory: 30 ms of work each instead of 300.
+"""Start nodes by forking a process that has already imported gossipd: 30 ms each instead of 300.
 
-`fork_server_main.py` is that process. What it forks runs its file, such as `gossipd.py`, from the first line on.
-Tests of the start itself, as those of the command line, run `GOSSIPD` by themselves: that is a new Python.
+`fork_server_main.py` is that process. Each child runs its script, such as `gossipd.py`, from the first line.
+Tests of startup itself run `GOSSIPD` directly, so that they get a fresh interpreter.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from typing import Any
 
 _SERVER_SCRIPT = Path(__file__).with_name("fork_server_main.py")
 _PR_SET_CHILD_SUBREAPER = 36
-# These patch nothing or more than the nursery has.
+# These patch nothing or more than the fork server does.
 _PATCHED_OTHERWISE = {"load", "sim", "secret", "install", "uninstall", "roll", "inventory"}
-# `make test-portable` has all Pythons import portable/sitecustomize.py.
+# `make test-portable` has all Pythons import support/portable/sitecustomize.py.
 PORTABLE = {name: path for name, path in os.environ.items() if name == "PYTHONPATH" and "portable" in path}
 
 
 def start(command: Sequence[str], *, owns_terminal: bool = False, **popen: Any) -> subprocess.Popen[bytes]:
-    """Start a command, in the nursery if it is Python with a file that patches.
+    """Start a command, through the fork server if it is a Python script that monkey-patches.
 
-    Its standard input may be its terminal.
+    With `owns_terminal`, the child's standard input becomes its controlling terminal.
     """
     is_file = command[0] == sys.executable and command[1].endswith(".py")
     if is_file and not _PATCHED_OTHERWISE.intersection(command[2:3]):
@@ -50,7 +50,7 @@ def run(command: Sequence[str], typed: str | None = None, **popen: Any) -> subpr
 
 
 class Forked(subprocess.Popen[bytes]):
-    """A child that was forked in the nursery, with all that `Popen` can do."""
+    """A `Popen` whose child was forked by the fork server."""
 
     def _execute_child(  # type: ignore[override]
         self,
@@ -97,7 +97,7 @@ class _ForkServer:
         self._theirs.close()
 
     def fork(self, request: Mapping[str, object], descriptors: Sequence[int]) -> int:
-        """Return the new child's pid. Its parent has ended by then, and this process took it over."""
+        """Fork a child and return its pid. This process adopts the child, and so can wait for it."""
         prctl = ctypes.CDLL(None).prctl
         with self._lock:
             if self._popen is None:
@@ -105,7 +105,7 @@ class _ForkServer:
             prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             socket.send_fds(self._sock, [json.dumps(request).encode()], descriptors)
             pid = self._sock.recv(100)
-            assert self._sock.recv(100) == b"yours", "the nursery has ended; its standard error says why"
+            assert self._sock.recv(100) == b"yours", "the fork server has exited; its standard error says why"
             prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
         return int(pid)
 

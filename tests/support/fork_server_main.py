@@ -1,4 +1,4 @@
-"""The process that `nursery.py` lets fork: it has patched and imported, but no greenlet has run in it."""
+"""The fork server's process. It has monkey-patched and imported gossipd, but has run no greenlet."""
 
 import array
 import fcntl
@@ -30,9 +30,9 @@ REQUEST_BYTES = 1 << 17
 
 
 def serve() -> tuple[dict[str, Any], Sequence[int]]:
-    """Fork for each request on standard input until it ends; return in each child with what it is to become.
+    """Fork once per request on standard input, and exit at its end. Returns the request in each child.
 
-    The parent of that child ends at once, and the process that asked takes the orphan over.
+    The fork is a double fork, so that the requesting process can adopt the orphan.
     """
     from gevent.monkey import get_original
 

@@ -1,4 +1,4 @@
-"""How many examples property tests try, and which."""
+"""Hypothesis profiles: how many examples the property tests try, and which."""
 
 from __future__ import annotations
 

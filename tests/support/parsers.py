@@ -1,7 +1,7 @@
-"""Every parser that we wrote for what others send or type, with what must hold for any input.
+"""Every parser that we wrote for network or user input, with the properties that hold for any input.
 
-Besides that, no input may raise anything but the parser's stated error, or take long. `tests/integration/test_parsers.py`
-tries a few inputs each time, `make fuzz` searches for new ones.
+In addition, no input may raise anything but the parser's documented error, or take long.
+`tests/integration/test_parsers.py` tries a fixed set of inputs, and `make fuzz` searches for new ones.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Pods of config/kubernetes.yaml as processes: each with an IP, a read-only file system and no rights.
+"""Run the pods of config/kubernetes.yaml as unprivileged processes, each with an IP and a read-only root.
 
-A name server of their own knows the service's name, as a cluster's does: late, and with the old addresses for
-a while. What only Kubernetes does (images, volumes, the order of things) isn't there.
+A private name server resolves the service's name as a real cluster's does: late, and with stale addresses for
+a while. Images, volumes and scheduling are not imitated.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def container() -> dict[str, Any]:
 
 
 class Pod:
-    """One life of a pod: Kubernetes gives the next one another address, and the same volume."""
+    """One run of a pod. Its replacement gets a new address and the same volume."""
 
     def __init__(self, cluster: Pods, name: str, host: Host) -> None:
         self.name, self.host = name, host
@@ -99,7 +99,7 @@ class Pod:
 
 
 class Pods:
-    """A cluster of Kubernetes with a name server. Its first host is none of the pods."""
+    """An imitated Kubernetes cluster with a name server. Its first host is not a pod."""
 
     def __init__(self, lan: HostNetwork) -> None:
         self.lan = lan

@@ -1,8 +1,7 @@
-"""The ports that this process may listen on. Other test processes have their own.
+"""The ports that this test process may listen on. Each pytest worker has its own range.
 
-They are below the ephemeral ones. An outgoing connection could take one of those before a node listens
-there, or while a node that was killed is away. For the same reason none comes twice until all
-others had their turn.
+The ranges lie below the ephemeral ports, which an outgoing connection could take before a node listens or
+while a killed node is down. For the same reason, a port is reused only after all others.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import os
 import random
 
-_FIRST, _LAST = 18_000, 32_000  # the laboratory takes those from 10,000 on
+_FIRST, _LAST = 18_000, 32_000  # the benchmarks use ports from 10,000 up
 _WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 _EACH = (_LAST - _FIRST) // _WORKERS
 _BEGIN = _FIRST + _EACH * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
@@ -20,7 +19,7 @@ _next = random.choice(_PORTS)  # a test may start a process that has the same on
 
 
 def reserve_ports(count: int = 1) -> range:
-    """Return the next ports in a row, which somebody may use all the same."""
+    """Return the next `count` consecutive ports. Does not check whether they are free."""
     global _next
     first = _next if _next + count <= _PORTS.stop else _PORTS.start
     _next = first + max(count, _APART)

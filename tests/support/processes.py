@@ -1,6 +1,6 @@
-"""Real processes of `gossipd.py` and plain-socket peers, for the tests that run all of it.
+"""Real `gossipd.py` processes and plain-socket peers, for end-to-end tests.
 
-Nothing here waits for a fixed time: `wait_until` polls, and what it waited for is in its message.
+Nothing here sleeps for a fixed time. `wait_until` polls, and its failure message names the condition.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def wait_until(
 ) -> None:
     deadline = time.monotonic() + deadline_s
     while not condition():
-        assert time.monotonic() < deadline, f"waited in vain: {what if isinstance(what, str) else what()}"
+        assert time.monotonic() < deadline, f"timed out: {what if isinstance(what, str) else what()}"
         time.sleep(0.02)
 
 
@@ -83,7 +83,7 @@ def environment(home: Path) -> dict[str, str]:
 
 
 class Process:
-    """A running gossipd; what it writes is in files, so that no test has to drain a pipe."""
+    """A running gossipd. Its output goes to files, so that no test has to drain a pipe."""
 
     program: Sequence[str] = GOSSIPD
 
@@ -133,7 +133,7 @@ class Process:
         return self.wait_exit()
 
     def kill(self) -> None:
-        """End it at once, whatever it does; more than once is no error."""
+        """Kill the process at once. Safe to call more than once."""
         if self.popen.poll() is None:
             self.popen.kill()
         self.popen.wait()
@@ -143,7 +143,7 @@ class Process:
 
 
 class Node(Process):
-    """A quick node with its shell on a pipe and its events on standard error."""
+    """A node with short intervals. Its shell reads a pipe, and its events go to standard error."""
 
     def __init__(self, home: Path, port: int, *args: str, state: int = 0, **popen: Any) -> None:
         self.port, self.address = port, f"{HOST}:{port}"
@@ -159,7 +159,7 @@ class Node(Process):
         return self.log_file.read_text(encoding="utf-8")
 
     def kill(self) -> None:
-        """End it, and hold what it wrote against the schema."""
+        """Kill the node, and check its log against the event schema."""
         super().kill()
         lines = self.log_file.read_bytes().split(b"\n")[:-1]
         assert not [
@@ -193,7 +193,7 @@ def _event(line: bytes) -> Event:
 
 
 class HeadlessNode(Node):
-    """A quick node without a shell: its events are on standard output."""
+    """A `Node` without a shell. Its events go to standard output."""
 
     def __init__(self, home: Path, port: int, *args: str, **popen: Any) -> None:
         super().__init__(home, port, "--no-shell", *args, **{"stdin": subprocess.DEVNULL, **popen})
@@ -205,7 +205,7 @@ class HeadlessNode(Node):
 
 @contextlib.contextmanager
 def starting(home: Path) -> Iterator[Spawn]:
-    """Give a function that starts processes, `start(kind, *args)`, and end them all."""
+    """Yield a `Spawn` function, and kill all processes that it started when the block ends."""
     started: list[Process] = []
 
     def start(kind: type[Process], *args: Any, **popen: Any) -> Process:
@@ -236,9 +236,9 @@ def answers(port: int) -> bool:
 
 
 class Peer:
-    """A plain-socket node in a thread, that lists itself and counts its callers.
+    """A legacy peer on a plain socket in a thread. It lists only itself, and counts connections.
 
-    A `silent` one takes connections and never says a word; a `rude` one resets every second of them.
+    A `silent` peer accepts connections and never sends. A `rude` peer resets every second connection.
     """
 
     def __init__(self, *, silent: bool = False, rude: bool = False) -> None:
@@ -256,7 +256,7 @@ class Peer:
         self._thread = threading.Thread(target=self._hold if silent else self._serve, daemon=True)
         self._thread.start()
 
-    def _calls(self) -> Iterator[socket.socket]:
+    def _accept_connections(self) -> Iterator[socket.socket]:
         while True:
             try:
                 sock, _ = self._sock.accept()
@@ -269,7 +269,7 @@ class Peer:
 
     def _serve(self) -> None:
         line = f"{self.address},{int(time.time())},4\n".encode()
-        for sock in self._calls():
+        for sock in self._accept_connections():
             with contextlib.suppress(OSError), sock:
                 if self._rude and self.connection_count % 2 == 0:
                     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -277,10 +277,10 @@ class Peer:
                 sock.sendall(line)
 
     def _hold(self) -> None:
-        self._held.extend(self._calls())
+        self._held.extend(self._accept_connections())
 
     def close(self) -> None:
-        """Take the callers that still wait, and end."""
+        """Accept the connections that are still queued, then stop."""
         self._is_closing = True
         self._thread.join()
         for sock in [*self._held, self._sock]:

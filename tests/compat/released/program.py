@@ -4,11 +4,11 @@ import json
 import sys
 
 import msgspec
+
+from gossip import Cluster, MemberUpdated, UserEvent
 from gossip.shell.control import protocol
 from gossip.shell.control.protocol import Complete, Follow, Happened, Look, Run, Trace, Traced, Untrace
 from gossip.shell.control.sockets import reach
-
-from gossip import Cluster, MemberUpdated, UserEvent
 
 (address,) = sys.argv[1:]
 told = {}

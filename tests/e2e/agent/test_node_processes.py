@@ -122,7 +122,7 @@ def test_only_results_are_on_stdout_of_a_piped_shell(ring: list[Node]) -> None:
         assert node.ask("state") == [f"{node.address} --> {ring.index(node)}"]
 
 
-def test_a_killed_node_is_blacklisted_and_forgiven_when_it_is_back(ring: list[Node]) -> None:
+def test_a_killed_node_is_blacklisted_and_rejoins(ring: list[Node]) -> None:
     first, lost, others = ring[0], ring[3], [*ring[:3], *ring[4:]]
     lost.kill()
     for node in others:
@@ -145,7 +145,7 @@ def test_a_killed_node_is_blacklisted_and_forgiven_when_it_is_back(ring: list[No
 # The log.
 
 
-def test_each_pull_is_told_of_exactly_once(spawn: Spawn, peer: Peer) -> None:
+def test_each_pull_is_logged_exactly_once(spawn: Spawn, peer: Peer) -> None:
     node = spawn(Node, free_ports(1)[0], "--join", peer.address)
     node.wait_event("pull_finished", 4, peer=peer.address)
     node.wait_event("pull_failed", 4, peer=peer.address)
@@ -196,7 +196,7 @@ def test_log_file_dash_is_stdout_beside_the_results(spawn: Spawn) -> None:
 # The seed's commands, on a pipe.
 
 
-def test_the_seeds_commands_have_its_output(node: Node) -> None:
+def test_pygossips_commands_have_the_same_output(node: Node) -> None:
     own = node.address
     [line] = node.ask("!")
     assert re.fullmatch(rf"{re.escape(own)},1\d{{9}},3", line)
@@ -214,7 +214,7 @@ def test_the_seeds_commands_have_its_output(node: Node) -> None:
     assert fetch(node.port) == table
 
 
-def test_plus_says_what_it_found(node: Node) -> None:
+def test_plus_reports_its_result(node: Node) -> None:
     peer = Peer()
     try:
         node.type(f"+{peer.address}\n".encode())
@@ -231,7 +231,7 @@ def test_plus_says_what_it_found(node: Node) -> None:
     ]
 
 
-def test_bytes_that_are_no_text_are_told_as_such(node: Node) -> None:
+def test_undecodable_input_is_reported(node: Node) -> None:
     node.type(b"\xff\x1b[31m\n\xc3\n")
     node.wait_stdout("line 1 isn't valid UTF-8\nline 2 isn't valid UTF-8\n")
     assert node.ask("?") == [f"{node.address} --> 3"]

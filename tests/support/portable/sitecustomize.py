@@ -1,6 +1,6 @@
-"""The portable mode: Python on Linux without what only Linux has, and with the ways of macOS and FreeBSD.
+"""Portable mode: hide Linux-only features from Python, and imitate the behaviour of macOS and FreeBSD.
 
-`make test-portable` puts this folder on the path of the tests, and Python imports this file at its start.
+`make test-portable` puts this directory on PYTHONPATH, so Python imports this file at startup.
 """
 
 import _socket

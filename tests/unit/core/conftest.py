@@ -1,4 +1,4 @@
-"""The tests of the core need neither gevent nor a socket, so `make test-quick` leaves the rest out."""
+"""Setup for the core's tests, which `make test-quick` runs without gevent and the shared fixtures."""
 
 from __future__ import annotations
 
