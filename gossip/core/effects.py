@@ -1,4 +1,8 @@
-"""Orders: what the core asks its interpreter (the daemon, the simulator) to do."""
+"""Effects: the I/O that the core asks its interpreter (the daemon or the simulator) to perform.
+
+Every handler of `Node` returns an `Output`. The interpreter performs the effects in order, and reports their
+results through the handlers that each effect names.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from gossip.core.events import Event, PullFailed, PullFinished
 from gossip.core.events import RequestPurpose as RequestPurpose
 from gossip.core.wire.address import Address
 
-ReplyStep = bytes | float  # a part of a long answer: bytes to send, or seconds to wait
+ReplyStep = bytes | float  # one step of a long reply: bytes to send, or seconds to wait
 
 
 class BufferedReply(Iterator[bytes]):
@@ -29,21 +33,22 @@ class BufferedReply(Iterator[bytes]):
 class Instant(NamedTuple):
     """The moment at which a handler runs: both clocks, read once."""
 
-    wall: float  # Unix seconds; it may jump when the machine's clock is set
+    wall: float  # Unix seconds; jumps when the host's clock is set
     mono: float  # seconds from an arbitrary start; it never goes back
 
 
 class Timer(StrEnum):
-    """The timers of a node; setting one again replaces it."""
+    """A node's timers. Scheduling a timer replaces its previous deadline."""
 
     ROUND = "round"
-    WAKE = "wake"  # something in between is due
+    WAKE = "wake"  # a probe, retry, dial or deferred broadcast is due between rounds
 
 
 class SendRequest(Struct, frozen=True):
-    """Call `peer`, say `request` first (b"": nothing), and read its answer within `timeout_s`.
+    """Connect to `peer`, send `payload` unless it is empty, and read the reply within `timeout_s`.
 
-    Then call `handle_answer` or `handle_failure`, exactly once. One connection at a time to any one peer.
+    The interpreter must then call `Node.handle_reply` or `Node.handle_request_failure`, exactly once. It must
+    keep at most one request open to each peer.
     """
 
     peer: Address
@@ -51,20 +56,24 @@ class SendRequest(Struct, frozen=True):
     payload: bytes
     timeout_s: float
     accepts_sealed: bool = (
-        False  # its word says that with the cluster's secret it answers without a handshake
+        False  # the peer's record says that it accepts encrypted requests without a TLS handshake
     )
 
     @property
     def stop_prefix(self) -> bytes:
-        """How the line begins that makes the rest of the answer superfluous; b"" if all of it is wanted."""
-        is_only_asked = not self.payload and self.purpose in (RequestPurpose.PROBE, RequestPurpose.RETRY)
-        return f"#word {self.peer} ".encode("ascii") if is_only_asked else b""
+        """The prefix of the line after which reading may stop, or b"" to read the whole reply.
+
+        A probe without a payload gets the whole legacy table, but needs only the peer's own record.
+        """
+        is_silent_probe = not self.payload and self.purpose in (RequestPurpose.PROBE, RequestPurpose.RETRY)
+        return f"#word {self.peer} ".encode("ascii") if is_silent_probe else b""
 
 
 class OpenStream(Struct, frozen=True):
-    """Call `peer`, say `hello` first, and keep the connection open.
+    """Connect to `peer`, send `hello`, and keep the connection open.
 
-    Then call `handle_stream` as soon as a line came that begins with `#`, or `handle_no_stream`.
+    The interpreter must call `Node.handle_outbound_stream` as soon as a line that begins with `#` arrives,
+    and `Node.handle_dial_failure` otherwise.
     """
 
     peer: Address
@@ -72,35 +81,35 @@ class OpenStream(Struct, frozen=True):
 
 
 class SendLines(Struct, frozen=True):
-    """Send lines on an open stream. It is closed if the other end reads too slowly."""
+    """Send whole lines on an open stream. The interpreter closes a stream whose peer reads too slowly."""
 
     stream_id: int
     data: bytes
 
 
 class CloseStream(Struct, frozen=True):
-    """Close a stream; `handle_stream_end` is not called for it."""
+    """Close a stream. The interpreter must not call `Node.handle_stream_end` for it."""
 
     stream_id: int
 
 
 class Schedule(Struct, frozen=True):
-    """Call `handle_timer(timer)` at `at`, in seconds of the monotonic clock."""
+    """Call `Node.handle_timer(timer)` at the monotonic time `at`."""
 
     timer: Timer
     at: float
 
 
 class ResolveJoinNames(Struct, frozen=True):
-    """Resolve the names of `node.join` and call `handle_join` with what they stand for now."""
+    """Resolve the names in `node.join`, and pass their addresses to `Node.handle_join`."""
 
 
 class SaveSnapshot(Struct, frozen=True):
-    """Ask `Node.snapshot` and keep it soon."""
+    """Call `Node.snapshot` soon and persist the result. The effect is not repeated before that call."""
 
 
 class ListenOnAliases(Struct, frozen=True):
-    """Answer callers at these further addresses from now on, and at no others: an adversary's aliases."""
+    """Also listen on these addresses, replacing any earlier aliases. Only an adversary uses this."""
 
     addresses: tuple[Address, ...]
 
@@ -118,8 +127,8 @@ Effect = (
 
 
 class Output(Struct):
-    """What a handler returns: orders to carry out and facts to tell, each in order."""
+    """The result of a handler: effects to perform and events to publish, each in order."""
 
     effects: list[Effect] = []
     events: list[Event] = []
-    finished: PullFinished | PullFailed | None = None  # the event that tells how the handled call ended
+    finished: PullFinished | PullFailed | None = None  # the outcome of the request that was handled, if any

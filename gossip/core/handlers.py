@@ -1,7 +1,11 @@
-"""What this node answers to others, and what their answers and news do here.
+"""Message handlers: build replies to requests, and merge peers' replies and stream lines.
 
-Every answer has the same form, lines (PROTOCOL.md): the peer's own entry or word is what it says in person,
-the rest is what others said. An answer to `#pull` may be one line, `#same`.
+Every reply is a sequence of lines (PROTOCOL.md). The peer's own entry or record is first-hand, and all other
+lines are relayed. This module parses the lines and routes each one: records and entries to `RecordMerger`,
+suspicions to `Membership`, and user events to `UserMessages`. It also serves anti-entropy pulls, and refutes
+false data about this node.
+
+The handlers return a `MergeResult`, from which `Node` derives the effects.
 """
 
 from __future__ import annotations
@@ -21,7 +25,6 @@ from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.merge import RecordMerger, RecordOutcome
-from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.settings import LiveSettings
 from gossip.core.user_messages import EVENT_PREFIX, UserMessage, UserMessages
@@ -47,8 +50,8 @@ from gossip.core.wire.reply import TRUNCATING_ENDS, RawReply, ReplyEnd, RequestF
 _MAX_SUSPECTS_PER_REPLY = 64
 _MAX_JOINED_REPLY_BYTES = 65_536
 _MISMATCH_REPORT_INTERVAL_S = 60.0
-_REFUTATIONS_PER_PEER = 3  # in `attention.distrust_s`
-_MESSAGES_PER_ENTRY = 2  # that are read of one answer: a newcomer learns of all members by their words
+_REFUTATIONS_PER_PEER = 3  # within `attention.distrust_s`
+_MESSAGES_PER_ENTRY = 2  # multiplies `pull.max_new_lines`: a new node learns all members from their records
 _ACCEPTANCE_EVENTS = (
     ev.MemberAdded,
     ev.MemberRejoined,
@@ -59,75 +62,94 @@ _ACCEPTANCE_EVENTS = (
 
 
 class MergeResult(Struct):
-    """What came of an answer or of news, and what follows."""
+    """The outcome of handling a reply, a failed request or a batch of stream lines."""
 
     events: list[ev.Event] = []
-    updates: list[Record] = []  # to be passed on, as are `messages`
-    messages: list[UserMessage] = []
-    new_key_record: Record | None = None  # a word of the peer under a key that is new here
-    has_forgery: bool = False  # the peer delivered something that nobody signed
-    # Of a call:
+    updates: list[Record] = []  # records to broadcast
+    messages: list[UserMessage] = []  # user events to broadcast
+    new_key_record: Record | None = None  # the peer's own record, if its key is new to this node
+    has_forgery: bool = False  # the peer delivered a line with an invalid signature
+    # For requests only:
     finished: ev.PullFinished | ev.PullFailed | None = None
-    answered: bool | None = None  # None if the peer is not to blame
-    rejection: str | None = None  # why the peer is no member,
-    detail: str | None = None  # and what explains that
-    is_first_contact: bool = (
-        False  # the peer is one of ours, as the first call to it has shown, which said nothing
-    )
-    needs_stream: bool = False  # that would tell it who there is, or why it is refused
+    answered: bool | None = None  # None for an inconclusive result
+    rejection: str | None = None  # why the reply does not qualify the peer as a member
+    detail: str | None = None  # an explanation of `rejection`
+    is_first_contact: bool = False  # a join or `connect` without a payload found a native peer
+    needs_stream: bool = False  # dial the peer, so that it learns of the cluster or of why it is refused
 
-    def add(self, heard: RecordOutcome, word: Record | None) -> None:
-        self.events += heard.events
-        self.has_forgery = self.has_forgery or heard.is_forged
-        if heard.has_new_key:
-            self.new_key_record = word
-        elif heard.should_forward and word is not None:
-            self.updates.append(word)
+    def add(self, outcome: RecordOutcome, record: Record | None) -> None:
+        """Add the outcome of merging `record`."""
+        self.events += outcome.events
+        self.has_forgery = self.has_forgery or outcome.is_forged
+        if outcome.has_new_key:
+            self.new_key_record = record
+        elif outcome.should_forward and record is not None:
+            self.updates.append(record)
 
 
-class MessageHandlers(Struct, eq=False):
-    """Answers from what the node believes, and holds what is heard against that."""
+class MessageHandlers:
+    """Serve requests from the member table, and merge incoming lines into it."""
 
-    _settings: LiveSettings
-    _rng: Random
-    _membership: Membership
-    _table: MemberTable
-    _merger: RecordMerger
-    _hearsay: HearsayVerifier
-    _local: LocalNode
-    _messages: UserMessages
-    _streams: StreamOverlay
-    _indirect_probes: IndirectProbes
-    convergence: ConvergenceTracker
-    # A peer that knows more than was read of its answer, and how many members there were then.
-    truncated_peer: tuple[Address, int] | None = None
-    _refuted_this_round: bool = False
-    _refutation_times: dict[Address, list[float]] = {}  # when, by who held what was refuted
-    _mismatch_muted_until: dict[Address, float] = {}
+    def __init__(
+        self,
+        *,
+        settings: LiveSettings,
+        rng: Random,
+        membership: Membership,
+        merger: RecordMerger,
+        hearsay: HearsayVerifier,
+        local: LocalNode,
+        messages: UserMessages,
+        streams: StreamOverlay,
+        indirect_probes: IndirectProbes,
+        convergence: ConvergenceTracker,
+    ) -> None:
+        self._settings = settings
+        self._rng = rng
+        self._membership = membership
+        self._table = membership.table
+        self._merger = merger
+        self._hearsay = hearsay
+        self._local = local
+        self._messages = messages
+        self._streams = streams
+        self._indirect_probes = indirect_probes
+        self.convergence = convergence
+        # A peer whose reply was not read in full, and the size of the table after that reply.
+        self.truncated_peer: tuple[Address, int] | None = None
+        self._refuted_this_round = False
+        self._refutation_times: dict[Address, list[float]] = {}  # by the peer that served the false entry
+        self._mismatch_muted_until: dict[Address, float] = {}
 
-    # What callers get.
+    # Serving requests.
 
     def build_pull(self, now: Instant) -> bytes:
+        """Return the anti-entropy `#pull` line with this node's current digests."""
         return encode_pull(self._table.digests, self._messages.bucket_digests(now))
 
-    def reply_to(self, caller: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
-        """Return what a caller (its IP) gets for its first line, b"" if it said nothing."""
-        if request.split(b" ")[0] == ASK:  # somebody doubts that this node lives
+    def reply_to(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
+        """Return the reply to a direct probe or a pull. Any other request, or b"", gets the legacy table."""
+        if request.split(b" ")[0] == ASK:  # a direct probe
             return self._table.encode_local_record() + self._indirect_probes.ack_for_request(request, now)
         theirs = parse_pull(request)
-        return self._table.serve(caller, now.mono) if theirs is None else self._reply_to_pull(theirs, now)
+        return (
+            self._table.serve(client_host, now.mono) if theirs is None else self._reply_to_pull(theirs, now)
+        )
 
     def is_in_sync(self, request: bytes, now: Instant) -> bool:
+        """Return whether `request` is a valid `#pull` for which this node has nothing to send."""
         theirs = parse_pull(request)
         return theirs is not None and not any(self._find_differences(theirs, now))
 
     def _find_differences(self, theirs: Digest, now: Instant) -> tuple[set[int], Sequence[bytes]]:
+        """Return the member buckets that differ from a peer's digests, and the user events it may lack."""
         events = self._messages.events_in_buckets(
             _differing_buckets(self._messages.bucket_digests(now), theirs.events), now
         )
         return _differing_buckets(self._table.digests, theirs.members), events
 
     def _reply_to_pull(self, theirs: Digest, now: Instant) -> bytes | Iterator[ReplyStep]:
+        """Return `#same`, or this node's record, the differing buckets, recent suspects and user events."""
         table, membership = self._table, self._membership
         differing, events = self._find_differences(theirs, now)
         if not differing and not events:
@@ -135,15 +157,16 @@ class MessageHandlers(Struct, eq=False):
         suspects = [*membership.detector.suspects(), *membership.tombstones.former_members()][
             -_MAX_SUSPECTS_PER_REPLY:
         ]
-        said = [table.encode_local_record(), *table.encode_buckets(differing)]
-        said += [encode_suspect(suspect) + b"\n" for suspect in suspects]
-        said += events
-        # Callers that read slowly hold a long answer for a while. They share its pieces.
-        return b"".join(said) if sum(map(len, said)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(said)
+        pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
+        pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]
+        pieces += events
+        # A slow client holds a long reply for a while, so long replies share the cached buckets.
+        return b"".join(pieces) if sum(map(len, pieces)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(pieces)
 
-    # What is heard.
+    # Incoming replies and stream lines.
 
     def begin_round(self, now: Instant) -> None:
+        """Allow one more refutation, and expire the limits on refutations and mismatch reports."""
         self._refuted_this_round = False
         since = now.mono - self._settings.current.attention.distrust_s
         self._refutation_times = {
@@ -153,291 +176,334 @@ class MessageHandlers(Struct, eq=False):
             peer: until for peer, until in self._mismatch_muted_until.items() if until > now.mono
         }
 
-    def handle_reply(self, peer: Address, call: OpenRequest, pulled: RawReply, now: Instant) -> MergeResult:
-        decoded, judged = self._decode(peer, pulled, now), MergeResult()
-        theirs = parse_cluster_name(pulled.data)
-        if self._is_late(peer, call):
+    def handle_reply(self, peer: Address, request: OpenRequest, reply: RawReply, now: Instant) -> MergeResult:
+        """Merge a peer's reply, unless it is obsolete or from another cluster. Always set `finished`."""
+        decoded, result = self._decode(peer, reply, now), MergeResult()
+        theirs = parse_cluster_name(reply.data)
+        if self._is_late(peer, request):
             pass
-        elif pulled.data and theirs != self._settings.current.node.cluster:
-            self._refuse_cluster(peer, call, pulled, theirs, judged, now)
+        elif reply.data and theirs != self._settings.current.node.cluster:
+            self._refuse_cluster(peer, request, reply, theirs, result, now)
         else:
-            self._merge_reply(peer, call, pulled, decoded, judged, now)
-        if (
-            pulled.end is ReplyEnd.MAX_BYTES or decoded.skipped_messages
-        ) and peer in self._table.native_peers:
+            self._merge_reply(peer, request, reply, decoded, result, now)
+        if (reply.end is ReplyEnd.MAX_BYTES or decoded.skipped_messages) and peer in self._table.native_peers:
             self.truncated_peer = (peer, len(self._table))
-        directives = pulled.data.count(b"\n#") + pulled.data.startswith(b"#")
-        judged.answered = judged.rejection is None
-        judged.finished = ev.PullFinished(
+        message_count = reply.data.count(b"\n#") + reply.data.startswith(b"#")
+        result.answered = result.rejection is None
+        result.finished = ev.PullFinished(
             peer=peer,
-            purpose=call.purpose,
-            duration_ms=round(1000 * (now.mono - call.began), 3),
-            bytes=len(pulled.data),
+            purpose=request.purpose,
+            duration_ms=round(1000 * (now.mono - request.began), 3),
+            bytes=len(reply.data),
             lines=decoded.lines,
-            taken=sum(isinstance(event, _ACCEPTANCE_EVENTS) for event in judged.events),
+            taken=sum(isinstance(event, _ACCEPTANCE_EVENTS) for event in result.events),
             rejected=decoded.rejected,
-            end=pulled.end,
+            end=reply.end,
             sample=decoded.sample,
-            entries=max(0, decoded.lines - sum(decoded.rejected.values()) - directives),
-            against=judged.rejection,
-            detail=judged.detail,
+            entries=max(0, decoded.lines - sum(decoded.rejected.values()) - message_count),
+            against=result.rejection,
+            detail=result.detail,
         )
-        return judged
+        return result
 
     def handle_failure(
-        self, peer: Address, call: OpenRequest, failure: RequestFailure, now: Instant
+        self, peer: Address, request: OpenRequest, failure: RequestFailure, now: Instant
     ) -> MergeResult:
-        membership, reason, judged = self._membership, failure.reason, MergeResult()
-        took_s = now.mono - call.began
-        # A time-out that comes late says that this process stood still, not its peer.
-        is_ours = failure.is_local or (
-            reason == "timeout" and membership.detector.observe_timer_lag(took_s - call.timeout_s, now.mono)
-        )
-        if not is_ours and not self._is_late(peer, call):
-            judged.answered = False
-            is_new = peer not in membership.tombstones and membership.allows(peer)
-            if call.purpose is RequestPurpose.USER and is_new:
-                judged.events = membership.add_tombstone(peer, reason, now)
-            elif call.purpose is not RequestPurpose.JOIN or peer in self._table:
-                judged.events = membership.handle_probe_failure(peer, reason, now, call.probes, call.began)
-        ended = call.purpose, round(1000 * took_s, 3), failure.received, reason
-        tries = membership.detector.failed_probes(peer)
-        judged.finished = ev.PullFailed(peer, *ended, tries, failure.detail)
-        return judged
+        """Count a failed request against the peer, unless the fault was local. Always set `finished`.
 
-    def _is_late(self, peer: Address, call: OpenRequest) -> bool:
-        """Tell whether a peer was taken off the table while this call was open: only a retry counts now."""
-        gone, may_be_gone = (
-            self._membership.tombstones,
-            call.purpose.is_operator_requested or call.purpose is RequestPurpose.RETRY,
+        A failed `connect` creates a tombstone at once. A failed join counts only against a member.
+        """
+        membership = self._membership
+        reason = failure.reason
+        result = MergeResult()
+        took_s = now.mono - request.began
+        # A timeout that fires late means that this process stalled, not the peer.
+        is_local = failure.is_local or (
+            reason == "timeout"
+            and membership.detector.observe_timer_lag(took_s - request.timeout_s, now.mono)
         )
-        return gone.is_blocked(peer) or (peer in gone and not may_be_gone)
+        if not is_local and not self._is_late(peer, request):
+            result.answered = False
+            is_new = peer not in membership.tombstones and membership.allows(peer)
+            if request.purpose is RequestPurpose.USER and is_new:
+                result.events = membership.add_tombstone(peer, reason, now)
+            elif request.purpose is not RequestPurpose.JOIN or peer in self._table:
+                result.events = membership.handle_probe_failure(
+                    peer, reason, now, request.probes, request.began
+                )
+        result.finished = ev.PullFailed(
+            peer=peer,
+            purpose=request.purpose,
+            duration_ms=round(1000 * took_s, 3),
+            bytes=failure.received,
+            reason=reason,
+            failures=membership.detector.failed_probes(peer),
+            detail=failure.detail,
+        )
+        return result
+
+    def _is_late(self, peer: Address, request: OpenRequest) -> bool:
+        """Return whether the result is obsolete, because the peer got a tombstone during the request.
+
+        Retries, joins and `connect` still count, unless the peer is blocked.
+        """
+        tombstones, expects_tombstone = (
+            self._membership.tombstones,
+            request.purpose.is_operator_requested or request.purpose is RequestPurpose.RETRY,
+        )
+        return tombstones.is_blocked(peer) or (peer in tombstones and not expects_tombstone)
 
     def handle_stream_lines(self, stream: Stream, lines: Sequence[bytes], now: Instant) -> MergeResult:
-        """Judge lines that came on a stream: of each member the newest word, up to a forged one.
+        """Merge the newest record per node and key, user events and suspicions. Stop at a forgery.
 
-        Only a peer that this node dialled leads to calls, by suspicions and by words under unknown keys.
-        Else a liar that dials everybody could make all call one address. Others bring words that keys prove.
+        Suspicions and records with unknown keys cause probes, so they count only on outbound streams.
+        Otherwise an attacker could dial every node and aim them all at one address.
         """
-        judged, source = MergeResult(), stream.peer
-        newest: dict[tuple[Address, bytes], Record] = {}  # the others are not worth the check of a signature
+        result, source = MergeResult(), stream.peer
+        newest: dict[tuple[Address, bytes], Record] = {}  # older records are not worth verifying
         for line in lines:
             if line in self._table.lines:
                 self.convergence.observe_line(source, line, now)
             elif line.startswith(RECORD_PREFIX):
-                word = parse_record(line)
-                if word is not None and (
-                    stream.is_outbound or self._merger.is_trusted_key(word.address, word.key)
+                record = parse_record(line)
+                if record is not None and (
+                    stream.is_outbound or self._merger.is_trusted_key(record.address, record.key)
                 ):
-                    before = newest.get((word.address, word.key))
-                    if before is None or word.supersedes(before):
-                        newest[word.address, word.key] = word
+                    before = newest.get((record.address, record.key))
+                    if before is None or record.supersedes(before):
+                        newest[record.address, record.key] = record
             elif line.startswith(EVENT_PREFIX) or stream.is_outbound:
-                self._handle_event_or_suspicion(line, source, judged, now)
-        for word in newest.values():
-            self._merge_record(word, source, judged, now)
-        self.convergence.observe_events(judged.events, now)
-        for word in judged.updates:
-            self.convergence.observe_line(source, word.line, now)
-        return judged
+                self._handle_event_or_suspicion(line, source, result, now)
+        for record in newest.values():
+            self._merge_record(record, source, result, now)
+        self.convergence.observe_events(result.events, now)
+        for record in result.updates:
+            self.convergence.observe_line(source, record.line, now)
+        return result
 
     def inspect(
-        self, peer: Address, pulled: RawReply, now: Instant, each: LineIterator = iter
+        self, peer: Address, reply: RawReply, now: Instant, each: LineIterator = iter
     ) -> TableInspection:
-        """Tell line by line what this node makes of a peer's table. `each` yields the lines, with pauses."""
+        """Classify each line of a peer's table without merging it. The iterator may pause between lines."""
         own, known, rules = self._table.local_record.address, self._table.lines, self._rules(peer, now)
         max_lines, cluster = self._settings.current.pull.max_lines, self._settings.current.node.cluster
-        return inspect_table(pulled, peer, own, known, rules, max_lines, self._verify, cluster, each)
+        return inspect_table(reply, peer, own, known, rules, max_lines, self._verify, cluster, each)
 
-    # What a peer answers.
+    # The peer's own part of a reply.
 
-    def _decode(self, peer: Address, pulled: RawReply, now: Instant) -> DecodedReply:
+    def _decode(self, peer: Address, reply: RawReply, now: Instant) -> DecodedReply:
+        """Decode a reply within the `pull.*` limits, keeping a random sample of excess messages."""
         limits, rules = self._settings.current.pull, self._rules(peer, now)
-        decoded = decode_reply(pulled, self._table.lines, rules, limits.max_lines, limits.max_new_lines, peer)
-        first, rest = decoded.messages[:2], decoded.messages[2:]  # its cluster and own word come first
-        most = _MESSAGES_PER_ENTRY * limits.max_new_lines
-        if len(rest) > most:
-            # Any of them, as a peer may know many that never answer this node. The others come again.
-            decoded.messages = first + self._rng.sample(rest, most)
-            decoded.skipped_messages = len(rest) - most
+        decoded = decode_reply(reply, self._table.lines, rules, limits.max_lines, limits.max_new_lines, peer)
+        # the cluster header and the peer's own record come first
+        first, rest = decoded.messages[:2], decoded.messages[2:]
+        limit = _MESSAGES_PER_ENTRY * limits.max_new_lines
+        if len(rest) > limit:
+            # Sample at random: the first ones may all be unreachable from here. The rest arrive in later
+            # pulls.
+            decoded.messages = first + self._rng.sample(rest, limit)
+            decoded.skipped_messages = len(rest) - limit
         return decoded
 
     def _rules(self, peer: Address, now: Instant) -> EntryRules:
+        """Return the rules for validating the entries that `peer` sends."""
         latest = now.wall + self._settings.current.gossip.max_clock_skew_s
         return EntryRules(self._settings.current.pull.max_line_bytes, latest, peer.is_loopback)
 
     def _refuse_cluster(
         self,
         peer: Address,
-        call: OpenRequest,
-        pulled: RawReply,
+        request: OpenRequest,
+        reply: RawReply,
         theirs: str,
-        judged: MergeResult,
+        result: MergeResult,
         now: Instant,
     ) -> None:
+        """Treat a reply from the cluster `theirs` as a failed probe. Report it once a minute per peer."""
         ours = self._settings.current.node.cluster
-        judged.rejection, judged.detail = "cluster_mismatch", f"it {describe_cluster_mismatch(theirs, ours)}"
-        # Beyond the bound nothing is told: somebody makes up addresses.
+        result.rejection, result.detail = "cluster_mismatch", f"it {describe_cluster_mismatch(theirs, ours)}"
+        # Stop reporting at the limit, which only invented addresses would reach.
         is_full = len(self._mismatch_muted_until) >= self._settings.current.gossip.max_members
         if peer not in self._mismatch_muted_until and not is_full:
             self._mismatch_muted_until[peer] = now.mono + _MISMATCH_REPORT_INTERVAL_S
-            judged.events.append(ev.ClusterMismatch(peer, theirs, ours))
-            # It refuses the stream, but then asks this node, and can tell its own user what is wrong.
-            is_ours = RECORD_PREFIX + str(peer).encode("ascii") + b" " in pulled.data
-            judged.needs_stream = call.purpose.is_operator_requested and is_ours
-        judged.events += self._membership.handle_probe_failure(
-            peer, judged.rejection, now, call.probes, call.began
+            result.events.append(ev.ClusterMismatch(peer, theirs, ours))
+            # The peer will refuse the stream, but then probes this node and can report the mismatch too.
+            is_native = RECORD_PREFIX + str(peer).encode("ascii") + b" " in reply.data
+            result.needs_stream = request.purpose.is_operator_requested and is_native
+        result.events += self._membership.handle_probe_failure(
+            peer, result.rejection, now, request.probes, request.began
         )
 
     def _merge_reply(
         self,
         peer: Address,
-        call: OpenRequest,
-        pulled: RawReply,
+        request: OpenRequest,
+        reply: RawReply,
         decoded: DecodedReply,
-        judged: MergeResult,
+        result: MergeResult,
         now: Instant,
     ) -> None:
-        membership, reunites = self._membership, self._membership.is_partition_healing(now.mono)
-        self._merge_first_hand(peer, call, decoded, judged, now)
-        if peer in self._table or (call.purpose.is_operator_requested and membership.allows(peer)):
-            self._merge_third_party(peer, decoded, judged, now)
+        """Merge a reply from this cluster, and record the RTT and the peer's key.
+
+        Relayed lines count only if the peer is a member, a seed or the target of `connect`.
+        """
+        membership, is_healing = self._membership, self._membership.is_partition_healing(now.mono)
+        self._merge_first_hand(peer, request, decoded, result, now)
+        if peer in self._table or (request.purpose.is_operator_requested and membership.allows(peer)):
+            self._merge_third_party(peer, decoded, result, now)
         if decoded.mostly_rejected:
-            judged.events += self._hearsay.strike(peer, "rejected_lines", now)
-        if judged.rejection is not None and peer in self._table:  # something else answered in its place
-            judged.events += membership.handle_probe_failure(
-                peer, judged.rejection, now, call.probes, call.began
+            result.events += self._hearsay.strike(peer, "rejected_lines", now)
+        if result.rejection is not None and peer in self._table:  # another program replied at its address
+            result.events += membership.handle_probe_failure(
+                peer, result.rejection, now, request.probes, request.began
             )
-        self.convergence.observe_events(judged.events, now)
-        is_whole, is_same = not call.payload and pulled.end not in TRUNCATING_ENDS, SAME in decoded.messages
+        self.convergence.observe_events(result.events, now)
+        is_whole, is_same = not request.payload and reply.end not in TRUNCATING_ENDS, SAME in decoded.messages
         self.convergence.observe_reply(peer, decoded.seen, now, is_full_table=is_whole, is_same=is_same)
         member = self._table.get(peer)
         if member is None:
             return
-        member.last_rtt_s = now.mono - call.began
-        if member.record is not None:  # others make a caller wait for the end of their table
-            membership.detector.timeouts.observe_rtt(peer, call.began, now.mono)
+        member.last_rtt_s = now.mono - request.began
+        if member.record is not None:  # a legacy peer's RTT includes waiting for the end of its table
+            membership.detector.timeouts.observe_rtt(peer, request.began, now.mono)
             self._streams.authenticate(peer, member.record.key)
-            judged.is_first_contact = (
-                call.purpose.is_operator_requested and judged.rejection is None and not call.payload
+            result.is_first_contact = (
+                request.purpose.is_operator_requested and result.rejection is None and not request.payload
             )
-            # It has restarted, and may know nobody. This node found that out, as few others do.
-            is_back = any(isinstance(each, ev.MemberRejoined | ev.KeyChanged) for each in judged.events)
-            is_found = is_back and all(claim.source is None for claim in call.probes)
-            judged.needs_stream = is_found and not reunites
+            # The peer restarted and may know no members. Dial it if this node found that out by itself, as
+            # few nodes do.
+            is_back = any(isinstance(each, ev.MemberRejoined | ev.KeyChanged) for each in result.events)
+            is_found = is_back and all(probe.source is None for probe in request.probes)
+            result.needs_stream = is_found and not is_healing
 
     def _merge_first_hand(
-        self, peer: Address, call: OpenRequest, decoded: DecodedReply, judged: MergeResult, now: Instant
+        self, peer: Address, request: OpenRequest, decoded: DecodedReply, result: MergeResult, now: Instant
     ) -> None:
-        """Take what a peer says of itself, or note why it is no member."""
+        """Merge the peer's own entry or record, or set `result.rejection` to why it is not a member."""
         membership, member = self._membership, self._table.get(peer)
-        word = self._find_own_record(peer, decoded, now)
-        entry = word.entry if word else decoded.newest_entry(peer, member.entry if member else None)
-        is_rubbish = decoded.mostly_rejected  # which earns it a strike: it lives
-        if member is not None and entry is None and not (is_rubbish or _names_itself(peer, decoded)):
-            judged.rejection = "no_own_entry"
+        record = self._find_own_record(peer, decoded, now)
+        entry = record.entry if record else decoded.newest_entry(peer, member.entry if member else None)
+        is_garbage = decoded.mostly_rejected  # this earns a strike, but proves that the peer is alive
+        if member is not None and entry is None and not (is_garbage or _names_itself(peer, decoded)):
+            result.rejection = "no_own_entry"
             return
-        judged.events += membership.handle_probe_success(peer, now)
-        if entry is None or (member is None and is_rubbish):
+        result.events += membership.handle_probe_success(peer, now)
+        if entry is None or (member is None and is_garbage):
             if member is None:
-                judged.rejection = "no_own_entry" if entry is None else "rejected_lines"
-                begin = f"{peer},".encode("ascii")
-                refused = [line for line in decoded.seen if line.startswith(begin)]
+                result.rejection = "no_own_entry" if entry is None else "rejected_lines"
+                prefix = f"{peer},".encode("ascii")
+                refused = [line for line in decoded.seen if line.startswith(prefix)]
                 if refused and entry is None:
                     why = parse_entry(refused[0], self._rules(peer, now))
-                    judged.detail = f"its own entry is refused: {why}"
-                words = map(parse_record, decoded.messages)
+                    result.detail = f"its own entry is refused: {why}"
+                records = map(parse_record, decoded.messages)
                 if any(
-                    said and said.address == peer and self._merger.is_from_future(said, now) for said in words
+                    candidate and candidate.address == peer and self._merger.is_from_future(candidate, now)
+                    for candidate in records
                 ):
-                    judged.detail = "its clock is ahead of this one"
-                judged.events += membership.handle_probe_failure(peer, judged.rejection, now, call.probes)
+                    result.detail = "its clock is ahead of this one"
+                result.events += membership.handle_probe_failure(peer, result.rejection, now, request.probes)
             return
-        if word is None and member is not None and member.record is not None and member.line in decoded.seen:
-            word = member.record  # a line that was cut off or dropped: the peer is still one of ours
-        source = next((claim.learned_from for claim in call.probes if claim.learned_from), str(call.purpose))
-        judged.add(self._merger.merge_first_hand(entry, word, source, now), word)
-        judged.events += self._hearsay.check_claims(call.probes, entry, word, now)
-        if word is not None and word.is_leaving:
-            judged.rejection = LEFT
+        if (
+            record is None
+            and member is not None
+            and member.record is not None
+            and member.line in decoded.seen
+        ):
+            record = member.record  # the record line was truncated or dropped; the peer is still native
+        source = next(
+            (probe.learned_from for probe in request.probes if probe.learned_from), str(request.purpose)
+        )
+        result.add(self._merger.merge_first_hand(entry, record, source, now), record)
+        result.events += self._hearsay.check_claims(request.probes, entry, record, now)
+        if record is not None and record.is_leaving:
+            result.rejection = LEFT
         elif peer not in self._table:
-            judged.rejection = membership.admission_problem(peer)
+            result.rejection = membership.admission_problem(peer)
 
     def _find_own_record(self, peer: Address, decoded: DecodedReply, now: Instant) -> Record | None:
-        """Return the word of a peer in its own answer, if it signed it and its clock is not too far ahead."""
+        """Return the peer's own record in its reply, if validly signed and not from the future."""
         member = self._table.get(peer)
         if member is not None and member.record is not None and member.record.line in decoded.seen:
             return member.record
-        words = (parse_record(line) for line in decoded.messages)
-        said = next((word for word in words if word is not None and word.address == peer), None)
-        return said if said and not self._merger.is_from_future(said, now) and self._verify(said) else None
+        records = (parse_record(line) for line in decoded.messages)
+        found = next((record for record in records if record is not None and record.address == peer), None)
+        return (
+            found if found and not self._merger.is_from_future(found, now) and self._verify(found) else None
+        )
 
-    def _verify(self, word: Record) -> bool:
-        return self._local.verify(word.line, word.key)
+    def _verify(self, record: Record) -> bool:
+        return self._local.verify(record.line, record.key)
 
-    # What it says of others.
+    # Relayed lines.
 
     def _merge_third_party(
-        self, peer: Address, decoded: DecodedReply, judged: MergeResult, now: Instant
+        self, peer: Address, decoded: DecodedReply, result: MergeResult, now: Instant
     ) -> None:
-        heard = {peer}  # an honest peer has one word of each member
+        """Merge the lines of a reply that are about other nodes, and strike the peer for a forgery."""
+        merged = {peer}  # an honest peer sends one record per member
         for line in decoded.messages:
-            word = parse_record(line)
-            if word is None:
-                self._handle_event_or_suspicion(line, peer, judged, now)
-            elif word.address not in heard:
-                heard.add(word.address)
-                self._merge_record(word, peer, judged, now)
+            record = parse_record(line)
+            if record is None:
+                self._handle_event_or_suspicion(line, peer, result, now)
+            elif record.address not in merged:
+                merged.add(record.address)
+                self._merge_record(record, peer, result, now)
         for entry in decoded.entries:
             if entry.address == self._table.local_record.address:
-                self._refute_entry(entry, peer, judged, now)
+                self._refute_entry(entry, peer, result, now)
             elif entry.address != peer:
-                judged.events += self._merger.merge_relayed_entry(entry, peer, now)
-        if judged.has_forgery:
-            judged.events += self._hearsay.strike(peer, "forged_word", now)
+                result.events += self._merger.merge_relayed_entry(entry, peer, now)
+        if result.has_forgery:
+            result.events += self._hearsay.strike(peer, "forged_word", now)
 
-    def _merge_record(self, word: Record, source: Address, judged: MergeResult, now: Instant) -> None:
+    def _merge_record(self, record: Record, source: Address, result: MergeResult, now: Instant) -> None:
+        """Merge a relayed record, or refute it if it is a newer record of this node.
+
+        Skip it if the source has sent a forgery, or if a remote source names a loopback address.
+        """
         own = self._local.record
-        means_another_machine = word.address.is_loopback and not source.is_loopback
-        if judged.has_forgery or means_another_machine:
+        is_foreign_loopback = record.address.is_loopback and not source.is_loopback
+        if result.has_forgery or is_foreign_loopback:
             return
-        if word.address != own.address:
-            judged.add(self._merger.merge_relayed_record(word, source, now), word)
-        elif word.key == own.key and word.supersedes(own) and self._verify(word):
-            # This node has forgotten what it said: its data folder is a restored backup.
-            judged.updates.append(self._announce_after(word.incarnation_ms, now))
+        if record.address != own.address:
+            result.add(self._merger.merge_relayed_record(record, source, now), record)
+        elif record.key == own.key and record.supersedes(own) and self._verify(record):
+            # This node has lost its latest incarnation, as happens when the data directory is restored from a
+            # backup.
+            result.updates.append(self._announce_after(record.incarnation_ms, now))
 
     def _handle_event_or_suspicion(
-        self, line: bytes, source: Address, judged: MergeResult, now: Instant
+        self, line: bytes, source: Address, result: MergeResult, now: Instant
     ) -> None:
-        """Take a user event or a suspicion, unless the peer has shown that it lies."""
-        if judged.has_forgery:
+        """Handle a user event or a suspicion, unless the source has sent a forgery. Ignore other lines."""
+        if result.has_forgery:
             return
         if not line.startswith(EVENT_PREFIX):
             suspect = parse_suspect(line)
             if suspect is not None and suspect != source:
-                judged.events += self._membership.handle_peer_suspicion(suspect, source, now)
+                result.events += self._membership.handle_peer_suspicion(suspect, source, now)
             return
         message = self._messages.receive(line, now)
         if message == "forged":
-            judged.has_forgery = True
+            result.has_forgery = True
         elif isinstance(message, UserMessage):
-            judged.messages.append(message)
+            result.messages.append(message)
             if self._messages.should_deliver(message, now):
-                kind = ev.AlertNoticeReceived if message.is_internal else ev.UserEventReceived
-                judged.events.append(kind(message.sender, message.name, message.text))
+                event_type = ev.AlertNoticeReceived if message.is_internal else ev.UserEventReceived
+                result.events.append(event_type(message.sender, message.name, message.text))
 
-    def _refute_entry(self, seen: Entry, peer: Address, judged: MergeResult, now: Instant) -> None:
-        """Say a word that beats what a peer holds for this node, at most once a round.
+    def _refute_entry(self, seen: Entry, peer: Address, result: MergeResult, now: Instant) -> None:
+        """If a peer's entry for this node supersedes the true one, refute it with a higher incarnation.
 
-        A liar must not drive this node's time on, where others reject it as of the future: it stays within
-        half the skew that they allow, and no one peer leads to it more than a few times in a while.
+        An attacker must not push the incarnation so far ahead that peers reject it. So refutation happens at
+        most once per round, only a few times per peer, and never beyond `LocalNode.max_incarnation_ms`.
         """
         own, member = self._local, self._table.get(peer)
         if not seen.supersedes(own.record.entry):
             return
         if member is not None and member.record is not None:
-            # Pygossip's nodes only pass such lines on.
+            # Only native peers are blamed. Legacy peers pass on whatever they receive.
             self._hearsay.reputation.note_contradiction(peer, now.mono)
         times = self._refutation_times.get(peer, [])
         too_far = 1000 * (seen.timestamp + 1) > own.max_incarnation_ms(now)
@@ -445,23 +511,27 @@ class MessageHandlers(Struct, eq=False):
             return
         self._refutation_times[peer] = [*times, now.mono]
         self._refuted_this_round = True
-        word = self._announce_after(1000 * (seen.timestamp + 1), now)
-        judged.updates.append(word)
-        judged.events.append(ev.OwnEntryRefuted(peer, seen.timestamp, seen.state, word.entry.timestamp))
+        record = self._announce_after(1000 * (seen.timestamp + 1), now)
+        result.updates.append(record)
+        result.events.append(ev.OwnEntryRefuted(peer, seen.timestamp, seen.state, record.entry.timestamp))
 
     def _announce_after(self, seen_ms: int, now: Instant) -> Record:
-        word = self._local.refute(seen_ms, now)
-        self._table.set_local_record(word)
-        return word
+        """Sign and store a local record with an incarnation above `seen_ms`. The caller broadcasts it."""
+        record = self._local.refute(seen_ms, now)
+        self._table.set_local_record(record)
+        return record
 
 
 def _names_itself(peer: Address, decoded: DecodedReply) -> bool:
-    """Tell whether an answer is the peer's own, though its clock may be wrong, and not that of a proxy."""
-    own = (f"{peer},".encode("ascii"), b"%s%s " % (RECORD_PREFIX, str(peer).encode("ascii")))
-    return SAME in decoded.messages or any(line.startswith(own) for line in decoded.seen)
+    """Return whether a reply is `#same` or has a line about the peer, even a rejected one.
+
+    This distinguishes a peer with a wrong clock from another program, such as a proxy, at its address.
+    """
+    prefixes = (f"{peer},".encode("ascii"), b"%s%s " % (RECORD_PREFIX, str(peer).encode("ascii")))
+    return SAME in decoded.messages or any(line.startswith(prefixes) for line in decoded.seen)
 
 
 def _differing_buckets(ours: Sequence[int], theirs: Sequence[int]) -> set[int]:
-    """Return the parts whose digests differ; no digests stand for nothing in any part."""
+    """Return the indexes of the buckets whose digests differ. Missing digests count as empty buckets."""
     pairs = zip_longest(ours, theirs, fillvalue=0)
     return {at for at, (one, other) in enumerate(pairs) if one != other}

@@ -1,7 +1,17 @@
-"""The story of a node: a round, a piece of news, a death.
+"""The node: the protocol's state machine, and the interface that the daemon and the simulator drive.
 
-Every handler takes the time and returns orders and facts; it never calls out. The daemon and the simulator
-carry out the orders. They differ only in who delivers bytes and time.
+Each handler takes the current time and returns an `Output` of effects and events (`effects.py`). It performs
+no I/O and never blocks. The main paths are:
+
+- A round: `handle_timer` expires old state, queues retries, and runs anti-entropy with one peer.
+- An update: `set_state` announces a record with a higher incarnation. Peers merge and forward it in
+  `handle_stream_lines`.
+- A failure: `handle_missed_heartbeat` or `handle_stream_end` opens a suspicion, and a direct probe follows.
+  `handle_request_failure` triggers an indirect probe, and finally creates a tombstone.
+- A join: `handle_join` pulls from the seeds, and `handle_reply` admits them and queues probes of the nodes
+  that they list.
+
+Most handlers end in `_finish`, which starts whatever has become due and sets the wake-up timer.
 """
 
 from __future__ import annotations
@@ -11,7 +21,6 @@ from math import inf
 from random import Random
 
 from gossip.core import events as ev
-from gossip.core import snapshot
 from gossip.core.adversary.controller import Adversary
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.self_check import SelfCheck
@@ -42,7 +51,7 @@ from gossip.core.membership.merge import RecordMerger
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.redaction import redact_setting
 from gossip.core.settings import LiveSettings, Settings, diff_settings
-from gossip.core.snapshot import Snapshot
+from gossip.core.snapshot import Snapshot, restore_snapshot, take_snapshot
 from gossip.core.user_messages import (
     INTERNAL_NAME_PREFIX,
     QUERY_PREFIX,
@@ -60,16 +69,17 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
-_QUEUE_NEARLY_EMPTY = 32  # nodes that wait to be asked
-_MIN_MEMBERS_GAINED = 100  # members that an answer has to bring before this node asks for more at once
-_MIN_REPROBE_S = 0.25  # a newcomer; each wait is about twice the last, up to a round
+_QUEUE_NEARLY_EMPTY = 32  # pending probes
+_MIN_MEMBERS_GAINED = 100  # a truncated pull is resumed only if it led to this many new members
+_MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a round
 
 
 class Node:
-    """One gossip node, with what it `kept` from before, if anything. Between two calls nothing changes.
+    """One gossip node, optionally restored from the snapshot `saved`.
 
-    `shown` is what people see of it, `membership` who is known, and `table` who is a member. `messages` signs
-    questions, and `adversary` sets what this node lies.
+    State changes only inside method calls, which must not overlap. `views` offers read-only views, `table`
+    holds the members, `membership` adds suspicions and tombstones, `messages` signs user queries, and
+    `adversary` controls deliberate misbehaviour.
     """
 
     def __init__(
@@ -81,63 +91,88 @@ class Node:
         now: Instant,
         saved: Snapshot | None = None,
     ) -> None:
-        self._settings = live = LiveSettings(settings)
+        live = LiveSettings(settings)
+        self._settings = live
         self._rng = rng
-        self._next_round_at = now.mono  # the next round
-        self._wake_at = inf  # and what is due before it
-        self._saved_version: int | None = -1  # None: this node has asked to keep what is new
+        self._next_round_at = now.mono
+        self._wake_at = inf
+        self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
-        # The other nodes, and what is believed of them.
-        self._local = own = LocalNode(live, address, signatures, now, saved.identity if saved else None)
-        self.membership = membership = Membership(live, own.record, rng)
-        self.table = table = membership.table
-        self._hearsay = hearsay = HearsayVerifier(live, membership, own, rng)
-        self._merger = beliefs = RecordMerger(live, membership, table, hearsay, own)
+        self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None)
+        self.membership = Membership(live, self._local.record, rng)
+        self.table = self.membership.table
+        self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
+        self._merger = RecordMerger(live, self.membership, self.table, self._hearsay, self._local)
+        self._leave_line = b""  # a leave record for the former address, if the node has moved
         if saved is not None:
-            snapshot.restore_snapshot(membership, saved, now, own)
-            membership.exclude_disallowed()
+            restore_snapshot(self.membership, saved, now, self._local)
+            self.membership.exclude_disallowed()
+            if saved.address != address:
+                self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
-        # Whom to call, and what to say.
-        self._streams = streams = StreamOverlay(live, rng)
-        self._anti_entropy = StreamComparisons(live, streams, table, rng)
-        self._indirect_probes = IndirectProbes(live, own, membership, streams, signatures)
-        self._requests = RequestScheduler(live, address, membership, hearsay, self._indirect_probes)
-        self._join_schedule = JoinSchedule(live, membership, now)
-        self._self_check = SelfCheck(live, address, membership, is_known=saved is not None)
-        self.adversary = Adversary(live, membership, own, signatures, rng)
-        self._broadcaster = Broadcaster(live, own, table, streams, signatures, self.adversary.should_withhold)
-        has_moved = saved is not None and saved.address != address
-        self._leave_line = own.sign_leave_record(saved.address).line + b"\n" if saved and has_moved else b""
+        self._streams = StreamOverlay(live, rng)
+        self._anti_entropy = StreamComparisons(live, self._streams, self.table, rng)
+        self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
+        self._requests = RequestScheduler(
+            live, address, self.membership, self._hearsay, self._indirect_probes
+        )
+        self._join_schedule = JoinSchedule(live, self.membership, now)
+        self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
+        self.adversary = Adversary(live, self.membership, self._local, signatures, rng)
+        self._broadcaster = Broadcaster(
+            settings=live,
+            local=self._local,
+            table=self.table,
+            streams=self._streams,
+            signatures=signatures,
+            should_withhold=self.adversary.should_withhold,
+        )
 
-        # What comes of the answers and news of others.
-        self.messages = messages = UserMessages(live, own, beliefs, now, saved.messages if saved else ())
-        self._convergence = ConvergenceTracker(table)
-        heard = live, rng, membership, table, beliefs, hearsay, own, messages, streams, self._indirect_probes
-        self.handlers = MessageHandlers(*heard, self._convergence)
+        self.messages = UserMessages(live, self._local, self._merger, now, saved.messages if saved else ())
+        self._convergence = ConvergenceTracker(self.table)
+        self.handlers = MessageHandlers(
+            settings=live,
+            rng=rng,
+            membership=self.membership,
+            merger=self._merger,
+            hearsay=self._hearsay,
+            local=self._local,
+            messages=self.messages,
+            streams=self._streams,
+            indirect_probes=self._indirect_probes,
+            convergence=self._convergence,
+        )
         self._provenance = Provenance(settings.explain.history, 2 * settings.gossip.max_members)
-        seen = (
-            live,
-            membership,
-            hearsay.reputation,
+        self.views = self._build_views()
+
+    def _build_views(self) -> NodeViews:
+        """Return the read-only views of this node's components."""
+        return NodeViews(
+            self._settings,
+            self.membership,
+            self._hearsay.reputation,
             self._requests,
-            streams,
+            self._streams,
             self._self_check,
             self._join_schedule,
+            self.adversary,
+            self._convergence,
+            self._provenance,
         )
-        self.views = NodeViews(*seen, self.adversary, self._convergence, self._provenance)
 
     @property
     def local_record(self) -> Record:
         return self.table.local_record
 
     def is_stream_authenticated(self, stream_id: int) -> bool:
-        """Tell whether it is certain who the peer of an open stream is. If not, read little of it."""
+        """Return whether an open stream's peer is authenticated. If not, little should be read from it."""
         stream = self._streams.get(stream_id)
         return stream is not None and stream.is_authenticated
 
-    # A round.
+    # Rounds.
 
     def handle_start(self, now: Instant) -> Output:
+        """Start the node: join immediately, and schedule the first round at a random phase."""
         self._next_round_at = now.mono + self._rng.uniform(0, self._settings.current.gossip.interval_s)
         out = Output([Schedule(Timer.ROUND, self._next_round_at)])
         if self._join_schedule.begin_round(now.mono):
@@ -147,29 +182,30 @@ class Node:
         return self._finish(out, now)
 
     def handle_timer(self, timer: Timer, now: Instant) -> Output:
+        """Handle a timer from a `Schedule` effect. Its lateness feeds the adaptive timeouts."""
         out = Output()
         late_s = now.mono - (self._next_round_at if timer is Timer.ROUND else self._wake_at)
         self.membership.detector.observe_timer_lag(late_s, now.mono)
         if late_s > self._settings.current.streams.silent_s:
             self._broadcaster.announce(
                 out, now
-            )  # others may have lost this node, and call it when they hear this
+            )  # peers may have declared this node dead; a new incarnation makes them retry
         if timer is Timer.ROUND:
             return self._begin_round(out, now)
         self._wake_at = inf
         return self._finish(out, now)
 
     def _begin_round(self, out: Output, now: Instant) -> Output:
-        """Begin with what is due, then ask one member what is new. Each member has its turn."""
+        """Schedule the next round, expire old state, queue retries, and run anti-entropy with one peer."""
         interval_s = self._settings.current.gossip.interval_s
         self._next_round_at += interval_s
-        if self._next_round_at <= now.mono:  # the machine was suspended: no round is made up for
+        if self._next_round_at <= now.mono:  # the host was suspended; skip the missed rounds
             self._next_round_at = now.mono + interval_s
         out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
         self._hearsay.expire(now)
         self.handlers.begin_round(now)
         self.messages.expire(now)
-        self._streams.expire(now.mono)
+        self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
         out.events += self.membership.expire(now)
         if self._local.needs_refresh or self.local_record.incarnation_ms > self._local.max_incarnation_ms(
@@ -187,25 +223,28 @@ class Node:
             out.effects.append(SendLines(stream, self.handlers.build_pull(now) + b"\n"))
         elif (peer := self.membership.pull_order.select(self.table.members, self._may_pull)) is not None:
             out.effects.append(self._pull(peer, now))
-        besieged, lies = self.adversary.eclipse_target(), self.adversary.build_updates(now)
-        if besieged is not None and not self._streams.has_peer(besieged):
-            self._broadcaster.dial(besieged, out, now)
-        out.effects += [SendLines(number, lies) for number in self._streams if lies]
+        eclipse_target = self.adversary.eclipse_target()
+        lies = self.adversary.build_updates(now)
+        if eclipse_target is not None and not self._streams.has_peer(eclipse_target):
+            self._broadcaster.dial(eclipse_target, out, now)
+        out.effects += [SendLines(stream_id, lies) for stream_id in self._streams if lies]
         return self._finish(out, now)
 
     def _may_pull(self, peer: Address) -> bool:
+        """Return whether `peer` is directly reachable and a request to it may be opened."""
         return self.membership.detector.is_reachable(peer) and self._requests.may_open(peer)
 
     def _pull(self, peer: Address, now: Instant) -> SendRequest:
-        """Ask a member what is new: one of ours for what this node lacks, others for their whole table."""
+        """Open an anti-entropy pull: by digests from a native peer, or the whole table from any other."""
         if peer not in self.table.native_peers:
             return self._requests.open(peer, RequestPurpose.ROUND, now)
         timeout_s = self.membership.detector.timeouts.pull_timeout_s(peer, now.mono)
         return self._requests.open(peer, RequestPurpose.ROUND, now, self.handlers.build_pull(now), timeout_s)
 
-    # A piece of news: said here, heard on a stream, or found in the answer to a call.
+    # Updates: made locally, received on a stream, or found in a reply.
 
     def set_state(self, state: int, now: Instant) -> Output:
+        """Set and announce this node's state. Raise ValueError unless it is a digit from 0 to 9."""
         if not 0 <= state <= 9:
             raise ValueError(f"the state is one digit, 0 to 9, not {state}")
         previous = self.local_record.state
@@ -216,19 +255,19 @@ class Node:
         return self._finish(out, now)
 
     def handle_stream_lines(self, stream_id: int, lines: Sequence[bytes], now: Instant) -> Output:
-        """Take whole lines, without their newlines, that came on a stream."""
+        """Handle whole lines, without newlines, from a stream. A forged line closes the stream."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return Output()
-        if self.table.lines >= set(lines):  # mostly news comes from several sides
+        if self.table.lines >= set(lines):  # fast path: most updates arrive from several peers
             for line in lines:
                 self._convergence.observe_line(stream.peer, line, now)
             return Output()
         self._self_check.observe_traffic(now.mono)
-        judged = self.handlers.handle_stream_lines(stream, lines, now)
-        out = Output(events=judged.events)
+        result = self.handlers.handle_stream_lines(stream, lines, now)
+        out = Output(events=result.events)
         for line in lines:
-            if line.startswith(RECORD_PREFIX):  # as most do
+            if line.startswith(RECORD_PREFIX):  # already merged above
                 continue
             if line.startswith(ALIVE):
                 self._indirect_probes.handle_ack(line, stream.peer, out, now)
@@ -238,93 +277,99 @@ class Node:
                 self._handle_comparison(line, stream_id, stream, out, now)
             elif line.split(b" ")[0] == END:
                 stream.is_replaced = True
-        self._forward(judged, out, now, but=stream_id)
-        if judged.has_forgery:
-            # An IP alone proves nothing: any program on a machine has it.
+        self._forward(result, out, now, skip=stream_id)
+        if result.has_forgery:
+            # An IP alone identifies no member, because every program on the host shares it.
             if stream.is_authenticated:
                 out.events += self._hearsay.strike(stream.peer, "forged_word", now)
             self._broadcaster.close_stream(stream_id, out, now)
         return self._finish(out, now)
 
-    def _handle_comparison(self, line: bytes, number: int, stream: Stream, out: Output, now: Instant) -> None:
-        """Tell a peer whether both hold the same, or call one that has said that they don't."""
+    def _handle_comparison(
+        self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
+    ) -> None:
+        """Answer a `#pull` on an authenticated stream, or pull from a peer whose `#compared` differs."""
         if line.startswith(PULL):
             if stream.is_authenticated:
                 out.effects.append(
-                    SendLines(number, encode_compared(is_same=self.handlers.is_in_sync(line, now)))
+                    SendLines(stream_id, encode_compared(is_same=self.handlers.is_in_sync(line, now)))
                 )
             return
-        differs = self._anti_entropy.handle_compared(line, number)
+        differs = self._anti_entropy.handle_compared(line, stream_id)
         if differs and self._may_pull(stream.peer):
             out.effects.append(self._pull(stream.peer, now))
         elif differs is False:
             self._convergence.observe_reply(stream.peer, frozenset(), now, is_full_table=False, is_same=True)
 
     def handle_reply(self, peer: Address, reply: RawReply, now: Instant) -> Output:
-        call = self._requests.require(peer)
+        """Handle the reply to an open `SendRequest`, including the ack in the reply to a direct probe."""
+        request = self._requests.require(peer)
         self._self_check.observe_traffic(now.mono)
-        out = self._finish_request(peer, self.handlers.handle_reply(peer, call, reply, now), now)
-        for line in reply.data.splitlines() if call.payload.startswith(ASK) else ():
-            sign = parse_ack(line)
-            if sign is not None and sign.address == peer:
-                self._self_check.observe_peer_clock(peer, sign.time_ms / 1000, now)
+        out = self._finish_request(peer, self.handlers.handle_reply(peer, request, reply, now), now)
+        for line in reply.data.splitlines() if request.payload.startswith(ASK) else ():
+            ack = parse_ack(line)
+            if ack is not None and ack.address == peer:
+                self._self_check.observe_peer_clock(peer, ack.time_ms / 1000, now)
                 self._indirect_probes.handle_ack(line, peer, out, now)
         return self._finish(out, now)
 
-    def _finish_request(self, peer: Address, judged: MergeResult, now: Instant) -> Output:
-        """Do what follows from the answer to a call, or from its failure."""
-        finished = judged.finished
+    def _finish_request(self, peer: Address, result: MergeResult, now: Instant) -> Output:
+        """Close the request, broadcast what it yielded, and start any follow-up pull, stream or probe."""
+        finished = result.finished
         assert finished is not None
-        self._requests.close(peer, now, answered=judged.answered)
+        self._requests.close(peer, now, answered=result.answered)
         out = Output(
-            events=[finished, *judged.events, *self._join_schedule.handle_pull_result(finished)],
+            events=[finished, *result.events, *self._join_schedule.handle_pull_result(finished)],
             finished=finished,
         )
-        self._forward(judged, out, now)
-        if judged.is_first_contact and not self._streams.awaits_first_outbound:
-            # It is one of ours, so what it holds can be had with its signatures.
+        self._forward(result, out, now)
+        if result.is_first_contact and not self._streams.awaits_first_outbound:
+            # The peer is native, so pull the signed records that the legacy table lacks.
             out.effects.append(
                 self._requests.open(peer, RequestPurpose.PROBE, now, self.handlers.build_pull(now))
             )
-        if judged.needs_stream and not self._streams.has_peer(peer):
+        if result.needs_stream and not self._streams.has_peer(peer):
             self._broadcaster.dial(peer, out, now)
         since = self._streams.inbound_since(peer)
         if since is not None and self.membership.lookup(peer) is None:
-            # A newcomer that keeps a stream open: its port may be opened soon.
+            # Keep probing an unverified node while its stream is open: its port may become reachable soon.
             wait_s = min(self._settings.current.gossip.interval_s, max(_MIN_REPROBE_S, now.mono - since))
             self.membership.probe_queue.add(PendingProbe(peer, None, ProbeReason.INBOUND, now.mono + wait_s))
         return out
 
-    def _forward(self, judged: MergeResult, out: Output, now: Instant, but: int | None = None) -> None:
-        if judged.new_key_record is not None:
-            self._broadcaster.introduce(judged.new_key_record, out, now)
+    def _forward(self, result: MergeResult, out: Output, now: Instant, skip: int | None = None) -> None:
+        """Broadcast the records and user events in `result`, except on the stream `skip`."""
+        if result.new_key_record is not None:
+            self._broadcaster.introduce(result.new_key_record, out, now)
         self._broadcaster.forward(
-            judged.updates, (message.line for message in judged.messages), out, now, but
+            result.updates, (message.line for message in result.messages), out, now, skip
         )
 
     def _resume_truncated_pull(self, out: Output, now: Instant) -> None:
-        """Ask a member again that knew more than this node reads at once, when the others have been asked.
+        """Pull again from a peer whose reply was truncated, once the probe queue is nearly empty.
 
-        Only if that has brought members. Else a liar that makes up nodes could keep this one busy.
+        The first reply must have led to many new members. Otherwise a peer that invents nodes could keep this
+        node busy.
         """
         if self.handlers.truncated_peer is None or len(self.membership.probe_queue) > _QUEUE_NEARLY_EMPTY:
             return
-        (peer, before), self.handlers.truncated_peer = self.handlers.truncated_peer, None
-        if len(self.table) >= before + _MIN_MEMBERS_GAINED and self._requests.may_open(peer):
+        peer, members_before = self.handlers.truncated_peer
+        self.handlers.truncated_peer = None
+        if len(self.table) >= members_before + _MIN_MEMBERS_GAINED and self._requests.may_open(peer):
             out.effects.append(self._pull(peer, now))
 
-    # A death begins with silence: of a stream, then of a call. `_finish` calls those in doubt, and
-    # `belief/failure_detector.py` decides who is dead.
+    # Failure detection. These handlers raise suspicions, `_finish` starts the probes, and
+    # `detection/failure_detector.py` decides who is dead.
 
     def handle_missed_heartbeat(self, stream_id: int, now: Instant) -> Output:
-        """Take the news that not even a sign of life has come on a stream for a while."""
+        """Suspect the peer of a stream on which nothing, not even a heartbeat, has arrived for a while."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             self._suspect(stream.peer, now)
         return self._finish(Output(), now)
 
     def handle_stream_end(self, stream_id: int, now: Instant) -> Output:
-        """Take the news that a stream ended: closed by the other end, broken or silent."""
+        """Handle a stream that closed, broke or timed out. Suspect the peer unless it sent `#end`."""
         stream = self._streams.remove(stream_id, now.mono)
         if stream is None:
             return Output()
@@ -333,21 +378,22 @@ class Node:
         return self._finish(Output(events=[ev.StreamEnded(stream.peer, stream.is_outbound)]), now)
 
     def handle_dial_failure(self, peer: Address, now: Instant) -> Output:
-        """Take the news that a peer could not be dialled for a stream, or did not take it."""
+        """Handle an `OpenStream` that failed or was refused, and suspect the peer."""
         self._streams.handle_dial_failure(peer, now.mono)
         self._suspect(peer, now)
         return self._finish(Output(), now)
 
     def _suspect(self, peer: Address, now: Instant) -> None:
+        """Schedule an immediate probe of `peer`, if it is a member."""
         if peer in self.table:
             self.membership.detector.suspect(peer, now.mono)
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
-        """Take the news that a call failed before a line was read."""
+        """Handle a `SendRequest` that failed before a whole line was read."""
         if failure.reason in ("refused", "reset"):
             self._self_check.observe_traffic(now.mono)
-        judged = self.handlers.handle_failure(peer, self._requests.require(peer), failure, now)
-        return self._finish(self._finish_request(peer, judged, now), now)
+        result = self.handlers.handle_failure(peer, self._requests.require(peer), failure, now)
+        return self._finish(self._finish_request(peer, result, now), now)
 
     # Joining.
 
@@ -357,9 +403,9 @@ class Node:
         now: Instant,
         found: Mapping[str, Sequence[Address] | str] | None = None,
     ) -> Output:
-        """Call what the names of `node.join` stand for; once one has answered, only those yet unknown.
+        """Pull from the resolved seeds of `node.join`; after joining, only from the unknown ones.
 
-        `found` has the addresses of each name, or why it has none; without it the names are addresses.
+        `found` maps each name to its addresses or its lookup error. By default each address is its own name.
         """
         names = {str(address): [address] for address in addresses} if found is None else found
         out = Output(events=self._join_schedule.handle_lookup(names))
@@ -369,17 +415,17 @@ class Node:
         return self._finish(out, now)
 
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
-        """Call a node that may be unknown: in silence, unless only nodes of ours can answer."""
+        """Open a request to a possibly unknown node. Send no payload unless TLS rules out legacy peers."""
         request = self.handlers.build_pull(now) if self._requests.is_tls_required else b""
         return self._requests.open(peer, purpose, now, request)
 
-    # Callers and streams.
+    # Inbound requests and streams.
 
     def reply_to(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
-        """Return what a caller (its IP) gets for its first line, b"" if it said nothing.
+        """Return the reply to a client's first line, which is b"" if the client sent nothing.
 
-        None: the caller asks for a stream, and `handle_caller` takes it from there, or the caller asks a
-        question for `handle_question`.
+        Return None for a stream hello or a user query. The interpreter must pass those to
+        `handle_inbound_stream` or `handle_query`.
         """
         self._self_check.observe_inbound(client_host, is_native=bool(request))
         if request.startswith((b"#stream ", QUERY_PREFIX)):
@@ -396,7 +442,11 @@ class Node:
         now: Instant,
         certificate_ips: frozenset[str] | None = None,
     ) -> Output:
-        """Take a caller from `host` (its IP) that asks for a stream; `vouched` as in `problem_at`."""
+        """Accept or refuse a stream whose hello, `request`, came from the IP `host`.
+
+        An accepted client with an unknown key is probed before it is trusted. `certificate_ips` is as in
+        `Membership.client_problem`.
+        """
         hello = parse_hello(request)
         problem: ev.ClientRejection | None = "bad_hello"
         if hello is not None and hello.client != self.local_record.address:
@@ -406,43 +456,51 @@ class Node:
             named = hello.client if hello is not None else None
             out = Output([CloseStream(stream_id)], [ev.ClientRefused(host, problem or "bad_hello", named)])
             if hello is not None and problem == "bad_signature":
-                # It may have signed for another cluster. Its own answer tells.
+                # The client may be in another cluster, which a probe will reveal.
                 out.events += self._merger.handle_inbound_contact(hello.client, now)
             return self._finish(out, now)
-        caller = hello.client
-        member = self.table.get(caller)
-        is_proven = member is not None and member.record is not None and member.record.key == hello.key
+        client = hello.client
+        member = self.table.get(client)
+        is_authenticated = member is not None and member.record is not None and member.record.key == hello.key
         stream = Stream(
-            caller, host, is_outbound=False, is_authenticated=is_proven, opened_at=now.mono, key=hello.key
+            client,
+            host,
+            is_outbound=False,
+            is_authenticated=is_authenticated,
+            opened_at=now.mono,
+            key=hello.key,
         )
-        over = self._streams.add_inbound(stream_id, stream)
-        out = Output(events=[ev.StreamOpened(caller, dialled=False)])
-        if over is not None:
-            self._broadcaster.close_stream(over, out, now)
-        if over != stream_id:
+        evicted = self._streams.add_inbound(stream_id, stream)
+        out = Output(events=[ev.StreamOpened(client, dialled=False)])
+        if evicted is not None:
+            self._broadcaster.close_stream(evicted, out, now)
+        if evicted != stream_id:
             out.effects.append(SendLines(stream_id, self.table.encode_local_record() + self._leave_line))
-        if not self.membership.detector.is_reachable(caller):  # perhaps what was between them is mended
-            self.membership.detector.suspect(caller, now.mono)
-        if not is_proven:
-            out.events += self._merger.handle_inbound_contact(caller, now, hello.key)
-            if member is None and caller in self.table:  # it was lost
-                self._streams.authenticate(caller, hello.key)
+        if not self.membership.detector.is_reachable(client):  # the link may have recovered
+            self.membership.detector.suspect(client, now.mono)
+        if not is_authenticated:
+            out.events += self._merger.handle_inbound_contact(client, now, hello.key)
+            if member is None and client in self.table:  # the hello revived a lost member
+                self._streams.authenticate(client, hello.key)
         return self._finish(out, now)
 
     def handle_outbound_stream(self, stream_id: int, peer: Address, now: Instant) -> Output:
-        """Take a stream that this node dialled; the interpreter names it by a number."""
-        if self.membership.is_unwelcome(peer) or peer not in self.table:  # since it was dialled
+        """Register a stream that `OpenStream` established, send this node's record, and synchronise.
+
+        The interpreter chooses `stream_id`. The stream is closed if the peer is no longer a welcome member.
+        """
+        if self.membership.is_unwelcome(peer) or peer not in self.table:  # this changed while dialling
             self._streams.handle_dial_failure(peer, now.mono)
             return self._finish(Output([CloseStream(stream_id)]), now)
         out = Output(events=[ev.StreamOpened(peer, dialled=True)])
         replaced = self._streams.add_outbound(stream_id, peer, now.mono)
-        for over in replaced:
-            out.effects.append(SendLines(over, END + b"\n"))
-            self._broadcaster.close_stream(over, out, now)
+        for evicted in replaced:
+            out.effects.append(SendLines(evicted, END + b"\n"))
+            self._broadcaster.close_stream(evicted, out, now)
         out.effects.append(SendLines(stream_id, self.local_record.line + b"\n" + self._leave_line))
-        if replaced:  # nothing was missed
+        if replaced:  # the old stream was open until now, so no update was missed
             return self._finish(out, now)
-        # Later news comes on the stream. Pulled any earlier, what came in between would be missed.
+        # Pull only now that the stream is open, or updates in between would be missed.
         if self._anti_entropy.begin_stream(stream_id):
             out.effects.append(SendLines(stream_id, self.handlers.build_pull(now) + b"\n"))
         elif self._requests.may_open(peer):
@@ -454,35 +512,40 @@ class Node:
     def handle_query(
         self, host: str, request: bytes, now: Instant, certificate_ips: frozenset[str] | None = None
     ) -> Output:
-        """Take a question from `host`, as in `handle_caller`. The event tells whether to answer it."""
-        question = parse_user_message(request)
-        if question is None or not question.is_query:
+        """Validate a user query from the IP `host`; `certificate_ips` is as in `handle_inbound_stream`.
+
+        The output has QueryReceived if the query should be answered, and ClientRefused if not.
+        """
+        query = parse_user_message(request)
+        if query is None or not query.is_query:
             return Output(events=[ev.ClientRefused(host, "bad_line")])
-        problem = self.membership.client_problem(question.sender, host, certificate_ips)
-        if problem is None and question.to != str(self.local_record.address):
+        problem = self.membership.client_problem(query.sender, host, certificate_ips)
+        if problem is None and query.to != str(self.local_record.address):
             problem = "not_for_this_node"
         if problem is None:
-            heard = self.messages.receive(request, now)
-            problem = None if isinstance(heard, UserMessage) else heard
+            received = self.messages.receive(request, now)
+            problem = None if isinstance(received, UserMessage) else received
         if problem is not None:
             return Output(events=[ev.ClientRefused(host, problem)])
-        return self._finish(
-            Output(events=[ev.QueryReceived(question.sender, question.name, question.text)]), now
-        )
+        return self._finish(Output(events=[ev.QueryReceived(query.sender, query.name, query.text)]), now)
 
-    # What the user asks.
+    # Operator commands.
 
     def connect(self, address: Address, now: Instant) -> Output:
-        """Call an address now, not this node's own or a blocked one. Should that fail, it is blacklisted."""
+        """Contact an address now, regardless of limits. If the request fails, the address gets a tombstone.
+
+        Raise ValueError for this node's own address or a blocked one.
+        """
         if address == self.local_record.address or self.membership.tombstones.is_blocked(address):
             raise ValueError(f"{address} is this node itself or blocked by hand")
-        call = self._requests.get(address)
-        if call is not None:
-            call.purpose = RequestPurpose.USER
+        request = self._requests.get(address)
+        if request is not None:
+            request.purpose = RequestPurpose.USER
             return Output()
         return Output([self._first_request(address, RequestPurpose.USER, now)])
 
     def set_tags(self, changes: Mapping[str, str], now: Instant) -> Output:
+        """Change and announce tags; an empty value removes a tag. Raise ValueError if they do not fit."""
         before = self.local_record.tags
         tags = merge_tags(before, changes)
         if problem := check_tags_size(tags, self.local_record.name):
@@ -496,32 +559,39 @@ class Node:
         return self._finish(out, now)
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> Output:
-        """Take why a check of this machine fails, or None if it doesn't, and tell all streams."""
+        """Store why a health check fails, or None if it passes, and announce any change."""
         return self._announce_health(self._local.set_health_check_result(name, why, now), now)
 
     def drain(self, why: str | None, now: Instant) -> Output:
-        """Keep this machine out of use for a reason, or use it again for None, and tell all streams."""
+        """Drain this host for the given reason, or undrain it for None, and announce the change."""
         return self._announce_health(self._local.drain(why, now), now)
 
-    def _announce_health(self, is_news: bool, now: Instant) -> Output:
+    def _announce_health(self, has_changed: bool, now: Instant) -> Output:
+        """If the host's health has changed, announce a new record and emit the health event."""
         out, before = Output(), self.local_record
-        if is_news:
+        if has_changed:
             self._broadcaster.announce(out, now)
             out.events += health_events(before, self.local_record)
         return self._finish(out, now)
 
     def send_event(self, name: str, text: str, tags: Mapping[str, str], now: Instant) -> Output:
-        """Send an event to all members with these tags, perhaps this node; ValueError if it can't be."""
+        """Broadcast a user event to all nodes with `tags`, which may include this node.
+
+        Raise ValueError, with a message for the user, if the event is invalid or over the rate limit.
+        """
         if name.startswith(INTERNAL_NAME_PREFIX):
             raise ValueError(f"names that begin with {INTERNAL_NAME_PREFIX} are for gossipd itself")
         message = self.messages.create_event(name, text, tags, now)
-        heard = ev.UserEventReceived(self.local_record.address, name, text)
-        out = Output(events=[heard] if tags.items() <= self.local_record.tags.items() else [])
+        received = ev.UserEventReceived(self.local_record.address, name, text)
+        out = Output(events=[received] if tags.items() <= self.local_record.tags.items() else [])
         self._broadcaster.broadcast(out, message.line)
         return self._finish(out, now)
 
     def send_notifier_event(self, name: str, text: str, now: Instant) -> Output:
-        """Send an event to the programs of all nodes with `notify.urls`; ValueError if it is too many."""
+        """Broadcast an internal event to the nodes that send alerts. Raise ValueError over the rate limit.
+
+        Versions that do not know these events only forward them.
+        """
         out = Output()
         self._broadcaster.broadcast(
             out,
@@ -530,24 +600,28 @@ class Node:
         return self._finish(out, now)
 
     def block(self, address: Address, now: Instant) -> Output:
-        """Blacklist an address for good; no event means that it was already. Not for this node itself."""
+        """Block an address until `unblock`. Emit no event if it was already blocked.
+
+        Raise ValueError for this node's own address.
+        """
         if address == self.local_record.address:
             raise ValueError(f"{address} is this node itself")
         return self._finish(Output(events=self.membership.block(address, now)), now)
 
     def unblock(self, address: Address, now: Instant) -> Output:
-        """Take an address off the blacklist; no event means that it was not on it."""
+        """Remove an address's tombstone and probe it. Emit no event if it had no tombstone."""
         return self._finish(Output(events=self.membership.unblock(address, now)), now)
 
     def apply_settings(self, settings: Settings, now: Instant) -> Output:
-        """Take other settings; budgets follow with the next round.
+        """Switch to new settings. Budgets change with the next round.
 
-        A round of another length begins at a random phase: all nodes of a cluster may be told at once.
+        A new round interval starts at a random phase, because a whole cluster may be reconfigured at once.
         """
-        before, self._settings.current = self._settings.current, settings
+        before = self._settings.current
+        self._settings.current = settings
         out = Output()
-        for key, *both in diff_settings(before, settings):
-            out.events.append(ev.SettingChanged(key, *map(redact_setting, both)))
+        for key, previous, value in diff_settings(before, settings):
+            out.events.append(ev.SettingChanged(key, redact_setting(previous), redact_setting(value)))
         if settings.gossip.interval_s != before.gossip.interval_s:
             self._next_round_at = now.mono + self._rng.uniform(0, settings.gossip.interval_s)
             out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
@@ -561,48 +635,54 @@ class Node:
             out.events += self.membership.report_name_conflict(self.local_record)
         return self._finish(out, now)
 
-    # Leaving, and calls that end otherwise.
+    # Leaving, snapshots, and interrupted requests.
 
     def handle_stop(self, now: Instant) -> Output:
+        """Broadcast a leave record, so that peers remove this node without suspecting it."""
         out = Output()
         self._broadcaster.announce(out, now, is_leaving=True)
         return out
 
     def snapshot(self, now: Instant) -> Snapshot:
-        """Return what is to be kept across a restart; the caller keeps it."""
+        """Return the state to persist across a restart. The caller must write it."""
         self._saved_version = self._version
-        return snapshot.take_snapshot(self.membership, self._local, self.messages, now)
+        return take_snapshot(self.membership, self._local, self.messages, now)
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:
-        """Note that a call begins only now: a user was reading that peer's table."""
+        """Restart the clock of an open request that had to wait for another connection to the peer."""
         self._requests.require(peer).began = now.mono
 
     def abandon_request(self, peer: Address, now: Instant) -> None:
-        """Forget an open call that will have no result: the node is stopping, or its caller crashed."""
+        """Close an open request that will have no result, without blaming the peer."""
         self._requests.close(peer, now, answered=None)
 
     # After every handler.
 
     def _finish(self, out: Output, now: Instant) -> Output:
-        """Add what is due: calls and streams, the record for `explain`, the snapshot to be kept."""
+        """Add the work that is now due to `out`: probes, dials, deferred broadcasts, a snapshot, the timer.
+
+        Also close streams to peers that were just banned, and record the events for `explain`.
+        """
         self._requests.launch(out, now)
         self._resume_truncated_pull(out, now)
         if any(isinstance(event, ev.MemberBlacklisted) for event in out.events):
-            # First, as it says what to make of these deaths.
+            # A partition event goes first, because it explains the deaths that follow.
             out.events[:0] = self._self_check.check_partition(now.mono, has_streams=len(self._streams) > 0)
-        ends = (ev.MemberBlacklisted, ev.MemberBlocked, ev.MemberExcluded)
-        for peer in [event.member for event in out.events if isinstance(event, ends)]:
-            for number in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
-                self._broadcaster.close_stream(number, out, now)
+        removals = (ev.MemberBlacklisted, ev.MemberBlocked, ev.MemberExcluded)
+        for peer in [event.member for event in out.events if isinstance(event, removals)]:
+            for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
+                self._broadcaster.close_stream(stream_id, out, now)
         detector = self.membership.detector
         for suspect in detector.take_indirect_probe_targets():
             self._broadcaster.broadcast(out, self._indirect_probes.build_indirect_probe(suspect, now))
         self._broadcaster.flush(out, now, detector.is_reachable)
         self._provenance.observe_events(out.events, now.wall, self.table)
         if self._settings.current.node.data_dir and self._saved_version not in (None, self._version):
-            self._saved_version = None  # until that has been done
+            self._saved_version = None  # until `snapshot` is called
             out.effects.insert(0, SaveSnapshot())
-        due = min(self._requests.next_due(now), self._streams.next_due())
+        due = min(
+            self._requests.next_due(now), self._streams.next_due(), self._broadcaster.limiter.next_due()
+        )
         if due < self._wake_at:
             self._wake_at = max(due, now.mono + _MIN_WAKE_DELAY_S)
             out.effects.append(Schedule(Timer.WAKE, self._wake_at))
@@ -610,5 +690,5 @@ class Node:
 
     @property
     def _version(self) -> int:
-        """Another number whenever there is something new to be kept."""
+        """A number that changes whenever the state to persist does."""
         return self.table.version + self.membership.tombstones.version + self.messages.version

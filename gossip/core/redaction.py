@@ -1,4 +1,7 @@
-"""TODO: split from gossip/core/text.py."""
+"""Replace secrets in settings, URLs and command lines with `…` before they are displayed or logged.
+
+Redaction is heuristic: it recognises the usual places for credentials, and can miss others.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,15 @@ import re
 
 from gossip.core.text import printable
 
-_URL = re.compile(  # some forget to write the / in a password as %2F
+_URL = re.compile(  # also matches a password with an unescaped /
     r"""(?<![\w+])([\w+]{1,20}://)([^\s/?#"']*@|[^\s/?#"':@[]+:(?!\d+[/?#])[^\s"'@]*@)?([^\s?#"']*)(\?[^\s#"']*)?"""
 )
-_KEY = re.compile(r"(?<=/)(?=[^/]{32}|[^/]*?[A-Za-z0-9]{16})(?=[^/]*(?:\d|[a-z][A-Z]))[^/]+")  # in a path
+# a token in a path
+_KEY = re.compile(r"(?<=/)(?=[^/]{32}|[^/]*?[A-Za-z0-9]{16})(?=[^/]*(?:\d|[a-z][A-Z]))[^/]+")
 _PATH = re.compile(
     r"""([\w+]{1,20}://)(?:[^\s/?#"]*@)?([^\s/?#"',]*)[/?#](?:[^\s",]|,(?![\w+]+://))*(?<!')"""
 )
-_BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")  # it lacks the scheme
+_BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")  # a URL without a scheme
 _QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
 _HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
 _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a))[^&\s"']+""")
@@ -28,13 +32,13 @@ _CLUSTER_SECRET = re.compile(r"(gossipd-secret-)[\w-]+", re.ASCII)
 
 
 class SecretUrls(str):
-    """A setting's text whose URLs are keys: people see only their hosts."""
+    """A setting whose URLs are credentials, such as webhooks. Only their hosts are displayed."""
 
     __slots__ = ()
 
 
 def redact_setting(value: object) -> object:
-    """Return a setting's value to be shown, with `…` for what may be secret in its URLs and commands."""
+    """Redact a setting's string, or each string in a tuple. Other values are returned unchanged."""
     if isinstance(value, tuple):
         return tuple(map(redact_setting, value))
     if isinstance(value, SecretUrls):
@@ -43,26 +47,28 @@ def redact_setting(value: object) -> object:
 
 
 def redact_to_hosts(text: str) -> str:
-    """Leave out all of a URL but its host, and what else may be secret."""
+    """Reduce each URL in `text` to its scheme and host, then apply `redact_secrets`."""
     return redact_secrets(_BARE.sub(r"\1/…", _PATH.sub(r"\1\2/…", text)))
 
 
 def redact_secrets(text: str) -> str:
-    """Leave out what may be secret: users, passwords, keys in a URL's path or query, headers and options."""
+    """Redact cluster secrets, URL credentials and tokens, and secret headers, options and variables."""
     text = _CLUSTER_SECRET.sub(r"\1…", text)
     text = _SINK_HEADER.sub(r"\1…", _URL.sub(_redact_url, text))
     return _VARIABLE.sub(r"\1…", _OPTION.sub(r"\1…", _HEADER.sub(r"\1…", text)))
 
 
 def _redact_url(url: re.Match[str]) -> str:
+    """Return a matched URL without its user info, query values and token-like path segments."""
     scheme, user, rest, query = url.groups("")
-    if not scheme.startswith(("tcp:", "syslog+", "loki+")):  # in those the query has our own options
+    if not scheme.startswith(("tcp:", "syslog+", "loki+")):  # their queries hold gossipd's own options
         query = query[:1] + _QUERY_VALUE.sub("…", query[1:])
-        rest = _KEY.sub("…", rest)  # the webhooks of chats are secret
+        rest = _KEY.sub("…", rest)  # chat webhooks have their token in the path
     return f"{scheme}{user and '…@'}{rest}{query}"
 
 
 def format_setting(value: object) -> str:
+    """Format a setting's value as the `set` command accepts it, with secrets redacted."""
     value = redact_setting(value)
     if isinstance(value, bool):
         return "true" if value else "false"

@@ -1,43 +1,47 @@
-"""Small functions that turn values into printable text."""
+"""Normalise text that users type, and format untrusted text so that it is safe to print."""
 
 from __future__ import annotations
 
 import re
 from unicodedata import normalize
 
-# Spaces of all kinds, and what web pages and word processors leave beside a text that was copied from them.
+# Whitespace, and the zero-width characters that come along with text copied from a web page.
 _STRIPPED_CHARACTERS = "".join(
     map(chr, (*range(9, 14), *range(28, 33), 0x85, 0xA0, 0x1680, *range(0x2000, 0x200C)))
 )
 _STRIPPED_CHARACTERS += "\u200e\u200f\u2028\u2029\u202f\u205f\u2060\u3000\ufeff"
-# These three are compiled when a text needs them, as few do.
-# What nobody sees though Python calls it printable. The last one belongs to emoji.
+# The patterns below are rarely needed, so they are compiled on first use. `_INVISIBLE` matches characters
+# that have no glyph although Python calls them printable. U+FE0F is left alone after an emoji.
 _INVISIBLE = (
     r"[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0e\uffa0\U000e0100-\U000e01ef]"
     r"|(?<![\u203c-\u3299\U0001f000-\U0001faff])\ufe0f"
 )
 _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
-_SURROGATE = r"[\ud800-\udfff]"  # Python has them in place of bytes that aren't UTF-8
+_SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
 _WORD_START = re.compile(r"(?<!^)(?=[A-Z])")
 _SECOND_TAG = re.compile(r"(?:[,;&]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
 
 def normalize_text(text: str) -> str:
-    """Return a text that people typed or saved: in Unicode's usual form, without spaces at its ends."""
+    """Return `text` in Unicode NFC, without leading or trailing whitespace and zero-width characters."""
     return text.strip() if text.isascii() else normalize("NFC", text).strip(_STRIPPED_CHARACTERS)
 
 
 def split_key_value(text: str) -> tuple[str, str] | None:
+    """Split `KEY=VALUE` or `KEY=` into normalised parts. Return None without a key or `=`."""
     key, equals, value = map(normalize_text, text.partition("="))
     return (key, value) if key and equals else None
 
 
 def printable(text: str, limit: int | None = None) -> str:
-    """Escape characters that could break a line or control a terminal, and cut the text to `limit`."""
+    """Escape characters that could break a line or control a terminal.
+
+    A result longer than `limit` is truncated to that length and ends with `...`.
+    """
     head = text if limit is None else text[: limit + 1]
-    shown = head if head.isprintable() else "".join(map(_escape_character, head))
-    return shown if limit is None or len(shown) <= limit else shown[: limit - 3] + "..."
+    escaped = head if head.isprintable() else "".join(map(_escape_character, head))
+    return escaped if limit is None or len(escaped) <= limit else escaped[: limit - 3] + "..."
 
 
 def _escape_character(character: str) -> str:
@@ -45,11 +49,12 @@ def _escape_character(character: str) -> str:
 
 
 def is_encodable(text: str) -> bool:
+    """Return whether `text` can be encoded as UTF-8, that is, has no surrogates."""
     return re.search(_SURROGATE, text) is None
 
 
 def replace_surrogates(value: object, replacement: str) -> object:
-    """Return a value for JSON with `instead` for each character that UTF-8 lacks."""
+    """Return a copy of a JSON-like value with each surrogate in its strings replaced."""
     if isinstance(value, str):
         return re.sub(_SURROGATE, replacement, value)
     if isinstance(value, dict):
@@ -63,29 +68,32 @@ def replace_surrogates(value: object, replacement: str) -> object:
 
 
 def escape_invisible(text: str) -> str:
-    """Escape what nobody sees, so that two names that differ look different."""
+    """Escape invisible characters, so that different names also look different."""
     return text if text.isascii() else re.sub(_INVISIBLE, lambda found: ascii(found[0])[1:-1], text)
 
 
 def isolate_rtl(line: str) -> str:
-    """Keep terminals from moving what follows a name that is read from right to left."""
+    """Add a left-to-right mark after right-to-left text, so that terminals keep columns in order."""
     return line if line.isascii() else re.sub(_RTL_RUN, "\\g<0>\u200e", line)
 
 
 def describe_error(error: Exception) -> str:
+    """Return an error's message; for an OSError, without the errno and path."""
     return getattr(error, "strerror", None) or str(error)
 
 
 def snake_case(name: str) -> str:
+    """Convert a class name to snake_case: `PullFailed` becomes `pull_failed`."""
     return _WORD_START.sub("_", name).lower()
 
 
 def format_count(number: int, singular: str, plural: str) -> str:
+    """Return a number with its noun, such as `1 member` or `2 members`."""
     return f"{number} {singular if number == 1 else plural}"
 
 
 def format_size(size: int) -> str:
-    """Return a number of bytes in the largest unit that leaves no rest, such as `4 MiB`."""
+    """Format a number of bytes in the largest unit that divides it exactly, such as `4 MiB`."""
     for unit, power in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
         if size and not size % (1 << power):
             return f"{size >> power} {unit}"
@@ -93,6 +101,6 @@ def format_size(size: int) -> str:
 
 
 def split_at_second_tag(value: str) -> tuple[str, str] | None:
-    """Cut a tag's value where another tag seems to begin, as in `web,http=8080`."""
+    """Split a tag's value where a second tag seems to begin, as in `web,http=8080`, or return None."""
     second = _SECOND_TAG.search(value)
     return None if second is None else (value[: second.start()], value[second.end() :])

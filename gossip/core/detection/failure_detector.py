@@ -1,22 +1,30 @@
-"""Decides who is suspect, who is unreachable and who is dead. Everything that decides it is here.
+"""The failure detector: decides which members are suspect, unreachable or dead.
 
-A node is judged by this node's own tries to reach it, and by its signs of life; what others say only leads to
-a try. A member that was never reached in vain is alive. The first try in vain makes it suspect, and others
-are asked for a sign of life: a line that only the member itself can have signed. Then:
+As in SWIM, a member goes through a period of suspicion before it is declared dead. Unlike in SWIM, only this
+node's own probes and signed acks count. A peer's suspicion merely triggers a probe.
 
-- A sign comes that answers a question asked since: the member lives, but this node can't call it. It is
-  *unreachable*, stays a member, and is tried again after waits that double up to a minute.
-- The machine refuses connections: the process is gone. If it still refuses them after `suspicion.refused_s`,
-  the member is dead. A shorter restart is no death.
-- There is no answer: the machine may be busy. After `suspicion.silent_s`, counted from the doubt that led to
-  the first try, the member is dead; later where answers take long (see `Patience`), and if lately it lived
-  but couldn't be called: a weak link loses most signs, too.
-- Connections break: something is there, and its silence begins anew. If nothing else comes for twice as long,
-  the member is dead all the same.
-- The member speaks the classic table only: callers could stop it for good, so it is asked half a round later,
-  and is dead after `blacklist.failures_to_blacklist` tries in a row.
+    ok ---- probe fails ----> suspect ---- suspicion times out ----> dead
+    ^                          |   |
+    +----- probe succeeds -----+   +---- ack, twice ----> unreachable
 
-A node that was frozen itself sees all others silent. It doubts itself first: its tries begin anew.
+A missed heartbeat, a broken stream or a peer's suspicion opens a `Suspicion` and schedules a direct probe.
+Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
+
+- An ack arrives for a nonce drawn since the failure: the member is alive, but this node cannot connect to it.
+  It stays a member and is probed with exponential back-off, up to a minute. After the second such ack it is
+  *unreachable*.
+- Connections are refused: the process has stopped. The member is dead if they are still refused after
+  `suspicion.refused_s`, so a quick restart is not a death.
+- Probes time out: the host may be busy. The member is dead after `suspicion.silent_s`, counted from the start
+  of the suspicion. The timeout grows when replies are slow (`timeouts.py`), and triples if the member was
+  recently unreachable, because a lossy link drops acks too.
+- Connections are reset: something is listening, so the silence timer restarts. The member is still dead after
+  twice the timeout.
+- A legacy peer cannot ack, and frequent connections can crash it. It is probed again after
+  `attention.recheck_rounds`, and is dead after `blacklist.failures_to_blacklist` consecutive failures.
+
+To a node that was paused, every peer looks silent. Like Lifeguard, the detector blames itself first: after a
+local stall, all suspicions restart.
 """
 
 from __future__ import annotations
@@ -34,25 +42,25 @@ from gossip.core.wire.address import Address
 Liveness = Literal["ok", "suspect", "unreachable"]
 _REFUSED, _TIMEOUT, _RESET = "refused", "timeout", "reset"
 _REFUSALS_UNTIL_DEAD = 2
-_UNREACHABLE_AFTER = 2  # tries in vain, each followed by a sign of life
-_RETRY_S, _RETRY_MAX_S = 1.0, 60.0  # of a member that lives but can't be called; each wait is twice the last
-_ACK_GRACE_S = 20.0  # so long after a sign of life, suspicions of others don't hasten that
-_MAX_REPORTS_PER_PEER = 8  # of one peer, until they prove right
-_REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # each wait is twice the last
-_ACK_WAIT_S = 1.0  # so long a sign of life may take before such a member is tried for others' suspicions
-_MAX_BACKDATE_S = 1.0  # so long before its first try a member may have been silent: others had doubted it
+_UNREACHABLE_AFTER = 2  # failed probes, each followed by an ack
+_RETRY_S, _RETRY_MAX_S = 1.0, 60.0  # exponential back-off for probing an unreachable member
+_ACK_GRACE_S = 20.0  # for this long after an ack, peers' suspicions do not shorten that back-off
+_MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
+_REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
+_ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
+_MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
 _WEAK_LINK_FACTOR, _WEAK_LINK_MEMORY_S = (
     3,
     100.0,
-)  # times as long may a member be silent whose link was broken or weak lately
+)
 
 
 class _Unreachability(Struct):
-    """That a member lives, but this node can't call it."""
+    """Evidence that a member is alive although this node's direct probes fail."""
 
     since: float
-    confirmations: int = 0  # it was tried in a row
-    retry_at: float = inf  # if nobody has doubts about it before
+    confirmations: int = 0  # consecutive failed probes that were followed by an ack
+    retry_at: float = inf  # the next probe, unless a new suspicion comes first
 
     @property
     def is_confirmed(self) -> bool:
@@ -60,13 +68,13 @@ class _Unreachability(Struct):
 
 
 class Suspicion(Struct):
-    """A member that may be dead, and when to try it again."""
+    """The probing state of a member that may be dead. Times are monotonic seconds."""
 
-    next_probe_at: float
-    raised_at: float  # when the doubt arose. A sign of life that was asked for later ends it
-    failing_since: float | None = None  # when the first try in vain began
-    silent_since: float | None = None  # the same, or since a connection last broke: something was there then
-    last_ack_at: float = -inf  # when the last sign of life came
+    next_probe_at: float  # infinity while a probe is in flight
+    raised_at: float  # when the suspicion arose
+    failing_since: float | None = None  # when the first failed probe began
+    silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
+    last_ack_at: float = -inf
     failed_probes: int = 0
     refusals: int = 0
     unreachability: _Unreachability | None = None
@@ -76,14 +84,18 @@ _NO_SUSPICION = Suspicion(inf, -inf)
 
 
 class _PeerReport(NamedTuple):
-    """A suspicion of a peer: when it was heeded last, and for how long the same one isn't from then on."""
+    """When a peer's suspicion of a member was last accepted, and how long repeats are ignored."""
 
     at: float
     wait_s: float
 
 
 class FailureDetector:
-    """Keeps the members in doubt. Times are monotonic seconds."""
+    """Track suspicions, schedule probes and judge their results. Times are monotonic seconds.
+
+    `member in detector` is true for any open suspicion, even before a probe has failed. `len(detector)`
+    counts only members whose last probe failed.
+    """
 
     def __init__(self, settings: LiveSettings, rng: Random) -> None:
         self.timeouts = AdaptiveTimeouts(settings)
@@ -92,244 +104,288 @@ class FailureDetector:
         self._suspicions: dict[Address, Suspicion] = {}
         self._peer_reports: dict[
             Address, dict[Address, _PeerReport]
-        ] = {}  # by peer, those not yet proved right
-        self._weak_links: dict[Address, float] = {}  # when a member lived that could not be called
+        ] = {}  # unconfirmed suspicions, by reporting peer and member
+        self._weak_links: dict[Address, float] = {}  # when each member was last alive but unreachable
         self._indirect_probe_targets: list[Address] = []
-        self.version = 0  # counts who becomes unreachable or can be called again
+        self.version = 0  # changes when a member becomes unreachable or reachable
 
     def __contains__(self, member: object) -> bool:
         return member in self._suspicions
 
     def __len__(self) -> int:
-        return sum(doubt.failed_probes > 0 for doubt in self._suspicions.values())
+        return sum(suspicion.failed_probes > 0 for suspicion in self._suspicions.values())
 
     @property
     def unreachable_count(self) -> int:
         return sum(self.unreachable_since(member) is not None for member in self._suspicions)
 
     def failed_probes(self, member: Address) -> int:
-        """Return how many tries in a row a member did not answer; above 0 it is suspect."""
+        """Return the number of consecutive failed probes since the last reply or ack."""
         return self._suspicions.get(member, _NO_SUSPICION).failed_probes
 
     def suspects(self) -> list[Address]:
-        return [member for member, doubt in self._suspicions.items() if doubt.failed_probes]
+        """Return the members whose last probe failed and that have not acked since."""
+        return [member for member, suspicion in self._suspicions.items() if suspicion.failed_probes]
 
     def liveness(self, member: Address) -> Liveness:
+        """Return this node's view of a member. An address without a suspicion is "ok"."""
         if self.unreachable_since(member) is not None:
             return "unreachable"
         return "suspect" if self.failed_probes(member) else "ok"
 
     def unreachable_since(self, member: Address) -> float | None:
-        """Return since when a member lives but can't be called from here; None if it can."""
-        uncalled = self._suspicions.get(member, _NO_SUSPICION).unreachability
-        return uncalled.since if uncalled is not None and uncalled.is_confirmed else None
+        """Return when a member that is confirmed unreachable became so, or None."""
+        unreachability = self._suspicions.get(member, _NO_SUSPICION).unreachability
+        return unreachability.since if unreachability is not None and unreachability.is_confirmed else None
 
     def is_reachable(self, member: Address) -> bool:
-        """Tell whether the last try of a member wasn't followed by a sign that it lives all the same."""
+        """Return False if the member is known to be alive only by an ack, even if just once."""
         return self._suspicions.get(member, _NO_SUSPICION).unreachability is None
 
-    # What leads to tries.
+    # Scheduling probes.
 
     def suspect(self, member: Address, now: float, within_s: float = 0.0) -> None:
-        """Have a member tried soon: its stream ended, or a peer suspects it."""
+        """Open a suspicion, and schedule a probe at a random time within `within_s` seconds.
+
+        If probes are already failing, their schedule is not brought forward.
+        """
         at = now + (self._rng.uniform(0, within_s) if within_s else 0.0)
-        doubt = self._suspicions.setdefault(member, Suspicion(at, now))
-        if not doubt.failed_probes or doubt.next_probe_at == inf:  # or its last try told nothing
-            doubt.next_probe_at = min(doubt.next_probe_at, at)
+        suspicion = self._suspicions.setdefault(member, Suspicion(at, now))
+        # or the last probe was inconclusive
+        if not suspicion.failed_probes or suspicion.next_probe_at == inf:
+            suspicion.next_probe_at = min(suspicion.next_probe_at, at)
 
     def handle_peer_suspicion(self, member: Address, source: Address, now: float) -> bool:
-        """Have a member tried soon that a peer suspects; return False if that isn't worth it.
+        """Schedule a probe of a member that `source` suspects. Return False if the report is ignored.
 
-        A false suspicion is no lie, because connections fail. So it brings no strike, but each peer has few,
-        and the same one is heeded ever more rarely. If the member can't be called, a sign of life may do.
+        Honest peers raise false suspicions too, so these earn no strike. Instead, each peer may have only a
+        few unconfirmed reports, and repeats are subject to exponential back-off. For an unreachable member,
+        an indirect probe goes first.
         """
-        doubt, heeded = self._suspicions.get(member, _NO_SUSPICION), self._peer_reports.setdefault(source, {})
-        before = heeded.get(member)
-        if doubt.failed_probes or (
-            doubt.unreachability is not None and now - doubt.last_ack_at < _ACK_GRACE_S
-        ):
+        suspicion = self._suspicions.get(member, _NO_SUSPICION)
+        reports = self._peer_reports.setdefault(source, {})
+        has_recent_ack = suspicion.unreachability is not None and now - suspicion.last_ack_at < _ACK_GRACE_S
+        if suspicion.failed_probes or has_recent_ack:
             return False
-        if len(heeded) >= _MAX_REPORTS_PER_PEER if before is None else now < before.at + before.wait_s:
-            return False
-        wait_s = _REPORT_BACKOFF_S if before is None else min(_REPORT_BACKOFF_MAX_S, 2 * before.wait_s)
-        heeded[member] = _PeerReport(now, wait_s)
-        if doubt.unreachability is None:
+        previous = reports.get(member)
+        if previous is None:
+            if len(reports) >= _MAX_REPORTS_PER_PEER:
+                return False
+            wait_s = _REPORT_BACKOFF_S
+        else:
+            if now < previous.at + previous.wait_s:
+                return False
+            wait_s = min(_REPORT_BACKOFF_MAX_S, 2 * previous.wait_s)
+        reports[member] = _PeerReport(now, wait_s)
+        if suspicion.unreachability is None:
             self.suspect(member, now, within_s=self.timeouts.probe_jitter_s(now))
-        elif doubt.next_probe_at > now + _ACK_WAIT_S:
-            doubt.next_probe_at = now + _ACK_WAIT_S
+        elif suspicion.next_probe_at > now + _ACK_WAIT_S:
+            suspicion.next_probe_at = now + _ACK_WAIT_S
             self.request_indirect_probe(member)
         return True
 
     def due_probes(self, now: float) -> list[Address]:
-        return [member for member, doubt in self._suspicions.items() if doubt.next_probe_at <= now]
+        """Return the members whose next probe is due."""
+        return [member for member, suspicion in self._suspicions.items() if suspicion.next_probe_at <= now]
 
     def next_due(self, after: float = -inf) -> float:
+        """Return the earliest probe time later than `after`, or infinity."""
         return min(
-            (doubt.next_probe_at for doubt in self._suspicions.values() if doubt.next_probe_at > after),
+            (
+                suspicion.next_probe_at
+                for suspicion in self._suspicions.values()
+                if suspicion.next_probe_at > after
+            ),
             default=inf,
         )
 
     def mark_probe_started(self, member: Address) -> None:
-        """Note that a member is being tried: the next try waits for the result."""
-        doubt = self._suspicions.get(member)
-        if doubt is not None:
-            doubt.next_probe_at = inf
+        """Schedule no further probe of `member` until the one in flight has a result."""
+        suspicion = self._suspicions.get(member)
+        if suspicion is not None:
+            suspicion.next_probe_at = inf
 
     def probe_timeout_s(self, member: Address, now: float) -> float:
-        """Return how long to wait for an answer. The first try is short, so that others hear of it soon."""
-        doubt, answer_s = self._suspicions.get(member), self.timeouts.probe_timeout_s(member, now)
-        first_s = self._settings.current.suspicion.first_answer_s
-        if doubt is None or doubt.failing_since is None:
-            # One that has shown that it lives may have answered too late.
-            return answer_s if self.is_reachable(member) else 4 * max(first_s, answer_s)
-        # The last try ends when the member counts as dead.
-        silent_since = now if doubt.silent_since is None else doubt.silent_since
-        left_s = silent_since + self._suspicion_timeout_s(member, now) - now
-        return min(4 * max(first_s, answer_s), max(first_s, left_s))
+        """Return the timeout for a member's next probe.
 
-    # What comes of them.
+        The first probe is short, so that the indirect probe follows soon. Later probes wait longer.
+        """
+        suspicion, timeout_s = self._suspicions.get(member), self.timeouts.probe_timeout_s(member, now)
+        first_s = self._settings.current.suspicion.first_answer_s
+        if suspicion is None or suspicion.failing_since is None:
+            # An unreachable member may only have been slow to reply.
+            return timeout_s if self.is_reachable(member) else 4 * max(first_s, timeout_s)
+        # The last probe ends when the suspicion times out.
+        silent_since = now if suspicion.silent_since is None else suspicion.silent_since
+        left_s = silent_since + self._suspicion_timeout_s(member, now) - now
+        return min(4 * max(first_s, timeout_s), max(first_s, left_s))
+
+    # Probe results.
 
     def clear_suspicion(self, member: Address) -> None:
-        doubt = self._suspicions.pop(member, None)
-        self.version += doubt is not None and doubt.unreachability is not None
+        """Drop any suspicion of a member that has replied or was removed."""
+        suspicion = self._suspicions.pop(member, None)
+        if suspicion is not None and suspicion.unreachability is not None:
+            self.version += 1
 
     def suspected_since(self, member: Address) -> float:
-        """Return since when only a sign of life tells that a member lives."""
-        doubt = self._suspicions.get(member, _NO_SUSPICION)
-        return doubt.raised_at if doubt.failing_since is None else doubt.failing_since
+        """Return when the first failed probe began, or else when the suspicion arose.
+
+        An ack counts only if its nonce was drawn at or after this time. Without a suspicion, return -inf.
+        """
+        suspicion = self._suspicions.get(member, _NO_SUSPICION)
+        return suspicion.raised_at if suspicion.failing_since is None else suspicion.failing_since
 
     def handle_ack(self, member: Address, nonce_drawn_at: float, now: float) -> None:
-        """Take a sign of life of a member, and when this node asked for it.
+        """Apply a verified ack, unless its nonce is older than the suspicion.
 
-        If this node has not tried it in vain yet, the sign answers the question. If it has, the member can't
-        be called from here.
+        Before any probe has failed, the ack cancels the scheduled probe. After a failure, it shows that the
+        member is alive but cannot be reached directly.
         """
-        doubt = self._suspicions.get(member)
-        if doubt is None or nonce_drawn_at < self.suspected_since(member):
+        suspicion = self._suspicions.get(member)
+        if suspicion is None or nonce_drawn_at < self.suspected_since(member):
             return
-        doubt.last_ack_at = now
-        if doubt.failing_since is not None:
-            self._mark_unreachable(member, doubt, now)
-        elif doubt.next_probe_at < inf and doubt.unreachability is None:
+        suspicion.last_ack_at = now
+        if suspicion.failing_since is not None:
+            self._mark_unreachable(member, suspicion, now)
+        elif suspicion.next_probe_at < inf and suspicion.unreachability is None:
             del self._suspicions[member]
-        elif doubt.next_probe_at < inf and doubt.unreachability is not None:
-            doubt.next_probe_at = doubt.unreachability.retry_at
+        elif suspicion.next_probe_at < inf and suspicion.unreachability is not None:
+            suspicion.next_probe_at = suspicion.unreachability.retry_at
 
     def handle_rejoin_by_ack(self, member: Address, now: float) -> None:
-        """Take a member back after a sign of life, and try it now: it may have been away, or out of reach."""
+        """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
         self._mark_weak_link(member, now)
-        uncalled = _Unreachability(now, _UNREACHABLE_AFTER - 1)
-        self._suspicions[member] = Suspicion(now, now, last_ack_at=now, unreachability=uncalled)
+        unreachability = _Unreachability(now, _UNREACHABLE_AFTER - 1)
+        self._suspicions[member] = Suspicion(
+            next_probe_at=now, raised_at=now, last_ack_at=now, unreachability=unreachability
+        )
 
     def handle_probe_failure(
         self, member: Address, reason: str, began: float, now: float, *, is_legacy: bool
     ) -> bool:
-        """Judge a member that a try did not reach; return whether it is dead."""
-        for heeded in self._peer_reports.values():  # all that suspected it were right
-            heeded.pop(member, None)
-        doubt = self._suspicions.setdefault(member, Suspicion(inf, began))
-        if began < doubt.last_ack_at:  # it has shown since that it lives
-            if doubt.next_probe_at == inf:
-                self._mark_unreachable(member, doubt, now)
+        """Apply a failed probe that started at `began`, and return whether the member is now dead.
+
+        Otherwise, schedule the next probe and, for a native peer, request an indirect probe. A failure does
+        not count if an ack arrived after the probe began.
+        """
+        for reports in self._peer_reports.values():  # every peer that suspected the member was right
+            reports.pop(member, None)
+        suspicion = self._suspicions.setdefault(member, Suspicion(next_probe_at=inf, raised_at=began))
+        if began < suspicion.last_ack_at:
+            if suspicion.next_probe_at == inf:
+                self._mark_unreachable(member, suspicion, now)
             return False
-        if doubt.failing_since is None:
-            doubt.failing_since = began
+        if suspicion.failing_since is None:
+            suspicion.failing_since = began
         if reason == _RESET:
-            doubt.silent_since = None
-        elif doubt.silent_since is None:
-            is_first = not doubt.failed_probes and doubt.unreachability is None
-            silent_since = (
-                max(doubt.raised_at, doubt.last_ack_at, began - _MAX_BACKDATE_S) if is_first else began
-            )
-            doubt.silent_since = min(began, silent_since)
-        doubt.failed_probes += 1
-        doubt.refusals = doubt.refusals + 1 if reason == _REFUSED else 0
-        lasted_s = now - doubt.failing_since
+            suspicion.silent_since = None
+        elif suspicion.silent_since is None:
+            suspicion.silent_since = began
+            if not suspicion.failed_probes and suspicion.unreachability is None:
+                backdated = max(suspicion.raised_at, suspicion.last_ack_at, began - _MAX_BACKDATE_S)
+                suspicion.silent_since = min(began, backdated)
+        suspicion.failed_probes += 1
+        suspicion.refusals = suspicion.refusals + 1 if reason == _REFUSED else 0
+        suspicion.next_probe_at = now + self._reprobe_delay_s(reason, now, is_legacy=is_legacy)
+
+        settings = self._settings.current
         if is_legacy:
-            recheck_s = (
-                self._settings.current.attention.recheck_rounds * self._settings.current.gossip.interval_s
-            )
-            doubt.next_probe_at = now + recheck_s * self._rng.uniform(0.75, 1.25)
-            is_dead = doubt.failed_probes >= self._settings.current.blacklist.failures_to_blacklist
+            is_dead = suspicion.failed_probes >= settings.blacklist.failures_to_blacklist
         else:
-            suspicion = self._settings.current.suspicion
-            if reason == _TIMEOUT:  # a sign of life may come first
-                doubt.next_probe_at = now + self.timeouts.probe_jitter_s(now)
-            else:
-                is_refused = reason == _REFUSED
-                pause_s = (
-                    suspicion.refused_s / (_REFUSALS_UNTIL_DEAD - 1)
-                    if is_refused
-                    else suspicion.first_answer_s
-                )
-                doubt.next_probe_at = now + pause_s * self._rng.uniform(1.0, 1.15)
-            silence_s = self._suspicion_timeout_s(member, now)
-            is_gone = doubt.refusals >= _REFUSALS_UNTIL_DEAD and lasted_s >= suspicion.refused_s
-            is_silent = doubt.silent_since is not None and now - doubt.silent_since >= silence_s
-            is_dead = is_gone or (doubt.failed_probes > 1 and (is_silent or lasted_s >= 2 * silence_s))
+            failing_s = now - suspicion.failing_since
+            timeout_s = self._suspicion_timeout_s(member, now)
+            is_stopped = (
+                suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= settings.suspicion.refused_s
+            )
+            is_silent = suspicion.silent_since is not None and now - suspicion.silent_since >= timeout_s
+            has_timed_out = is_silent or failing_s >= 2 * timeout_s
+            is_dead = is_stopped or (suspicion.failed_probes > 1 and has_timed_out)
         if is_dead:
             self.clear_suspicion(member)
         elif not is_legacy:
             self.request_indirect_probe(member)
         return is_dead
 
+    def _reprobe_delay_s(self, reason: str, now: float, *, is_legacy: bool) -> float:
+        """Return how long to wait before the next probe, after one that failed for `reason`."""
+        settings = self._settings.current
+        if is_legacy:
+            recheck_s = settings.attention.recheck_rounds * settings.gossip.interval_s
+            return recheck_s * self._rng.uniform(0.75, 1.25)
+        if reason == _TIMEOUT:  # leave time for an ack to arrive first
+            return self.timeouts.probe_jitter_s(now)
+        if reason == _REFUSED:
+            pause_s = settings.suspicion.refused_s / (_REFUSALS_UNTIL_DEAD - 1)
+        else:
+            pause_s = settings.suspicion.first_answer_s
+        return pause_s * self._rng.uniform(1.0, 1.15)
+
     def request_indirect_probe(self, node: Address) -> None:
-        """Have others asked for a sign of life of a node that a try did not reach."""
+        """Queue an indirect probe of `node`, which is sent when the current handler finishes."""
         self._indirect_probe_targets.append(node)
 
     def take_indirect_probe_targets(self) -> list[Address]:
-        unanswered, self._indirect_probe_targets = self._indirect_probe_targets, []
-        return unanswered
+        """Return and clear the queue of nodes that need an indirect probe."""
+        targets = self._indirect_probe_targets
+        self._indirect_probe_targets = []
+        return targets
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
-        """Note how late a timer fired, and return whether this process stood still.
+        """Record how late a timer fired, and return whether this process had stalled.
 
-        Then all tries begin anew: others were not silent, this process was deaf. Who is suspect stays so
-        until it answers.
+        After a stall all suspicions restart, because the silence was local. A suspect stays suspect until it
+        replies.
         """
         if not self.timeouts.observe_timer_lag(late_s, now):
             return False
-        for member, doubt in self._suspicions.items():
+        for member, suspicion in self._suspicions.items():
             at = now + self._rng.uniform(0, self._settings.current.suspicion.first_answer_s)
             self._suspicions[member] = Suspicion(
-                at, now, failed_probes=min(doubt.failed_probes, 1), unreachability=doubt.unreachability
+                at,
+                now,
+                failed_probes=min(suspicion.failed_probes, 1),
+                unreachability=suspicion.unreachability,
             )
         return True
 
     def expire(self, now: float) -> None:
+        """Forget peers' suspicion reports that are older than `attention.distrust_s`."""
         since = now - self._settings.current.attention.distrust_s
-        for source, heeded in list(self._peer_reports.items()):
+        for source, reports in list(self._peer_reports.items()):
             self._peer_reports[source] = {
-                suspect: each for suspect, each in heeded.items() if each.at > since
+                suspect: value for suspect, value in reports.items() if value.at > since
             }
             if not self._peer_reports[source]:
                 del self._peer_reports[source]
 
-    # Inside.
+    # Helpers.
 
-    def _mark_unreachable(self, member: Address, doubt: Suspicion, now: float) -> None:
-        """Note that this node can't call a member that lives, and try it again after a while."""
-        uncalled = doubt.unreachability or _Unreachability(now)
-        uncalled.confirmations += 1
-        if uncalled.is_confirmed:
+    def _mark_unreachable(self, member: Address, suspicion: Suspicion, now: float) -> None:
+        """Count an ack that followed a failed probe, and restart the suspicion with a longer back-off."""
+        unreachability = suspicion.unreachability or _Unreachability(now)
+        unreachability.confirmations += 1
+        if unreachability.is_confirmed:
             self._mark_weak_link(member, now)
-        self.version += uncalled.confirmations == _UNREACHABLE_AFTER
-        wait_s = min(_RETRY_MAX_S, _RETRY_S * 2.0 ** min(uncalled.confirmations, 60))
-        uncalled.retry_at = now + wait_s * self._rng.uniform(0.8, 1.2)
+        if unreachability.confirmations == _UNREACHABLE_AFTER:
+            self.version += 1
+        wait_s = min(_RETRY_MAX_S, _RETRY_S * 2.0 ** min(unreachability.confirmations, 60))
+        unreachability.retry_at = now + wait_s * self._rng.uniform(0.8, 1.2)
         self._suspicions[member] = Suspicion(
-            uncalled.retry_at, now, last_ack_at=doubt.last_ack_at, unreachability=uncalled
+            unreachability.retry_at, now, last_ack_at=suspicion.last_ack_at, unreachability=unreachability
         )
 
     def _mark_weak_link(self, member: Address, now: float) -> None:
-        """Note that a member lives whose link is broken or weak. One call that gets through mends no link."""
+        """Remember that the link to `member` is unreliable. One successful probe does not clear this."""
         self._weak_links = {
-            each: at for each, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
+            value: at for value, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
         } | {member: now}
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:
-        silence_s = self.timeouts.suspicion_timeout_s(now)
+        """Return how long `member` may be silent before it is dead: longer over a weak link."""
+        limit_s = self.timeouts.suspicion_timeout_s(now)
         return (
-            _WEAK_LINK_FACTOR * silence_s
+            _WEAK_LINK_FACTOR * limit_s
             if now - self._weak_links.get(member, -inf) < _WEAK_LINK_MEMORY_S
-            else silence_s
+            else limit_s
         )

@@ -1,4 +1,10 @@
-"""TODO: split from gossip/core/membership/tombstones.py."""
+"""Flap detection: find members that die and rejoin repeatedly.
+
+Typical causes are a crash loop, a bad cable or an overloaded host. Three transitions (deaths or rejoins)
+within five minutes mark a member as flapping. The mark is cleared after a minute without a transition. Each
+relapse doubles that period, up to ten minutes. The mark does not affect membership; it lets consumers damp
+their reactions.
+"""
 
 from __future__ import annotations
 
@@ -11,28 +17,31 @@ _STABLE_S, _STABLE_MAX_S = 60.0, 600.0
 
 
 class _FlapHistory(Struct):
+    """The times of a member's recent transitions, and its flapping state."""
+
     changes: list[float] = []
     flapping_since: float | None = None
-    required_stable_s: float = _STABLE_S  # for so long nothing must change
+    required_stable_s: float = _STABLE_S  # how long without a transition until flapping ends
 
 
 class FlapDetector:
-    """Times are monotonic seconds."""
+    """Track which members are flapping. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self._histories: dict[Address, _FlapHistory] = {}
-        self.version = 0  # counts who becomes unsteady or steady
+        self.version = 0  # changes when a member starts or stops flapping
 
     @property
     def flapping_count(self) -> int:
         return sum(history.flapping_since is not None for history in self._histories.values())
 
     def flapping_since(self, member: Address) -> float | None:
+        """Return when `member` began flapping, or None if it is stable."""
         history = self._histories.get(member)
         return history.flapping_since if history is not None else None
 
     def observe_transition(self, member: Address, now: float) -> int:
-        """Note that a member died or came back; return how often it did so lately if it is unsteady now."""
+        """Record a death or rejoin. If flapping starts now, return the recent transition count, else 0."""
         history = self._histories.setdefault(member, _FlapHistory())
         history.changes = [*(at for at in history.changes if at > now - _FLAP_WINDOW_S), now]
         if history.flapping_since is not None or len(history.changes) < _FLAP_THRESHOLD:
@@ -42,16 +51,16 @@ class FlapDetector:
         return len(history.changes)
 
     def expire(self, now: float) -> list[tuple[Address, float]]:
-        """Return those that are steady again, each after so many seconds, and forget what is long ago."""
+        """Return each member that stops flapping now, with how long it flapped. Drop old histories."""
         settled = []
         for member, history in list(self._histories.items()):
-            calm_s = now - history.changes[-1]
-            if history.flapping_since is not None and calm_s >= history.required_stable_s:
+            stable_s = now - history.changes[-1]
+            if history.flapping_since is not None and stable_s >= history.required_stable_s:
                 settled.append((member, now - history.flapping_since))
                 self.version += 1
                 history.flapping_since = None
                 history.changes = history.changes[-1:]
                 history.required_stable_s = min(_STABLE_MAX_S, 2 * history.required_stable_s)
-            elif history.flapping_since is None and calm_s >= _FLAP_WINDOW_S + history.required_stable_s:
+            elif history.flapping_since is None and stable_s >= _FLAP_WINDOW_S + history.required_stable_s:
                 del self._histories[member]
         return settled

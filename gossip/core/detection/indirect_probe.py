@@ -1,28 +1,28 @@
-"""Signs of life: short signed lines with which a suspected node ends the doubts of others.
+"""Indirect probes (SWIM's ping-req) with signed acks. `wire/messages.py` draws the message flow.
 
-    #suspect 10.0.0.7:5001 8124309511                         does it live? Then it repeats this number
-    #alive 10.0.0.7:5001 1795400821123 8124309511 SIGNATURE   it does
+    #suspect 10.0.0.7:5001 8124309511                         indirect probe, with a nonce
+    #alive 10.0.0.7:5001 1795400821123 8124309511 SIGNATURE   ack, which repeats the nonce
 
-Only that node can sign this, and not before the number was drawn. So a sign tells as much as an answer to a
-call, also if a liar brings it, and nobody can play back an old one.
+Only the target can sign the ack, and only after the nonce was drawn. An ack therefore proves liveness as well
+as a direct reply does, even if a malicious peer relays it, and it cannot be replayed.
 
-A node that can't reach a member asks on all streams, again after each try in vain. A peer that has a stream
-with the member, or calls it, asks it for all that want to know, and brings them what it says. So a sign
-travels two steps at most.
+A node plays three roles:
+
+- The *prober* sends an indirect probe on all its streams after each failed direct probe.
+- A *relay* remembers who asked, and passes their nonces to the target on a stream or in its own direct probe.
+  It relays only acks received from the target itself, so an ack travels at most two hops.
+- The *target* signs an ack for the nonces that it receives.
 """
 
 from __future__ import annotations
 
 from hashlib import blake2b
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from msgspec import Struct
-
-from gossip.core.dissemination.streams import StreamOverlay
+from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.effects import Instant, Output, SendLines
-from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.local_node import LocalNode
+from gossip.core.events import Event
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
@@ -34,164 +34,210 @@ from gossip.core.wire.messages import (
     parse_nonces,
     parse_suspect,
 )
+from gossip.core.wire.record import Record
 from gossip.core.wire.signing import SignatureScheme, verify_line
 
-_ACK_CACHE_S = 0.02  # one signature serves all that call meanwhile
-_MIN_SEND_INTERVAL_S = (
-    0.2  # between two signs on a stream, and between two questions to a member on its streams
-)
+_ACK_CACHE_S = 0.02  # one signature serves all direct probes within this time
+_MIN_SEND_INTERVAL_S = 0.2  # between two acks on a stream, and between two relayed probes to a member
 _RELAY_TTL_S = 10.0
 
 
 class _Challenge(NamedTuple):
-    """The number that a sign of life has to repeat, b"" if any will do, and when it was asked."""
+    """The nonce that an ack must repeat (b"" if any ack will do), and when it was drawn or received."""
 
     nonce: bytes
     at: float
 
 
-class IndirectProbes(Struct, eq=False):
-    """This node's own signs, its questions, and those that it hands on. Times are monotonic seconds."""
+class LocalIdentity(Protocol):
+    """This node's current record and secret key. `LocalNode` implements this."""
 
-    _settings: LiveSettings
-    _local: LocalNode
-    _membership: Membership
-    _streams: StreamOverlay
-    _signatures: SignatureScheme
-    _nonce_key: bytes = b""  # nobody can guess the numbers that come of it
-    _nonces_drawn: int = 0
-    _cached_ack_at: float = -inf
-    _cached_ack: bytes = b""
-    _cached_nonces: frozenset[bytes] = frozenset()
-    _challenges: dict[Address, _Challenge] = {}  # what this node wants to know
-    _relays: dict[Address, dict[int, _Challenge]] = {}  # what others do: by member, then by stream
-    _last_sent_at: dict[int | Address, float] = {}  # when a stream had its last sign, a member its question
+    record: Record
+    secret: bytes
 
-    def __post_init__(self) -> None:
-        self._nonce_key = self._signatures.new_secret()
+
+class ProbedMembers(Protocol):
+    """What `IndirectProbes` needs from the membership layer. `Membership` implements this."""
+
+    detector: FailureDetector
+
+    def is_member(self, node: Address) -> bool: ...
+
+    def has_tombstone(self, node: Address) -> bool: ...
+
+    def ack_key(self, node: Address) -> bytes | None: ...
+
+    def suspected_since(self, node: Address) -> float: ...
+
+    def handle_ack(
+        self, node: Address, nonce_drawn_at: float, source: Address, now: Instant
+    ) -> list[Event]: ...
+
+
+class OpenStreams(Protocol):
+    """The open streams, by id. `StreamOverlay` implements this."""
+
+    def is_open(self, stream_id: int) -> bool: ...
+
+    def ids_for_peer(self, peer: Address) -> list[int]: ...
+
+
+class IndirectProbes:
+    """Send, relay and acknowledge indirect probes. Times are monotonic seconds."""
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        local: LocalIdentity,
+        membership: ProbedMembers,
+        streams: OpenStreams,
+        signatures: SignatureScheme,
+    ) -> None:
+        self._settings = settings
+        self._local = local
+        self._membership = membership
+        self._streams = streams
+        self._signatures = signatures
+        self._nonce_key = signatures.new_secret()  # makes the nonces unpredictable
+        self._nonces_drawn = 0
+        self._cached_ack = b""
+        self._cached_ack_at = -inf
+        self._cached_nonces: frozenset[bytes] = frozenset()
+        self._challenges: dict[Address, _Challenge] = {}  # this node's own probes, by target
+        self._relays: dict[Address, dict[int, _Challenge]] = {}  # peers' probes, by target and stream
+        self._last_sent_at: dict[int | Address, float] = {}  # acks by stream, relayed probes by target
 
     def ack_for_request(self, request: bytes, now: Instant) -> bytes:
-        """Return the sign for a caller, with its newline. Those that call at the same time get the same.
+        """Return the ack, with its newline, for an `#ask` request.
 
-        But it repeats what they want: else somebody who calls all the time could void all others' questions.
+        A very recent ack is reused, but only if it repeats all requested nonces. Otherwise a client that
+        probes constantly could deprive all other clients of a valid ack.
         """
-        numbers = parse_nonces(request)
-        if not (
-            0 <= now.mono - self._cached_ack_at < _ACK_CACHE_S and self._cached_nonces.issuperset(numbers)
-        ):
-            self._cached_ack, self._cached_nonces, self._cached_ack_at = (
-                self._sign_ack(numbers, now),
-                frozenset(numbers),
-                now.mono,
-            )
+        nonces = parse_nonces(request)
+        is_fresh = 0 <= now.mono - self._cached_ack_at < _ACK_CACHE_S
+        if not (is_fresh and self._cached_nonces.issuperset(nonces)):
+            self._cached_ack = self._sign_ack(nonces, now)
+            self._cached_nonces = frozenset(nonces)
+            self._cached_ack_at = now.mono
         return self._cached_ack
 
     def build_direct_probe(self, peer: Address) -> bytes:
-        """Return how to call a peer of ours for its word, and for a sign that others want."""
+        """Return the `#ask` line for a native peer, with the nonces that this node relays to it."""
         return encode_ask(self._relayed_nonces(peer))
 
     def build_indirect_probe(self, suspect: Address, now: Instant) -> bytes:
-        """Return the line that asks for a sign of a node which a try did not reach."""
+        """Return the `#suspect` line for a node that failed a direct probe, drawing a nonce if needed."""
         return encode_suspect(suspect, [self._nonce_for(suspect, now)])
 
-    def handle_indirect_probe(self, line: bytes, stream: int, out: Output, now: Instant) -> None:
-        """Show a peer that this node lives, or ask the member that it suspects, in time for its next try."""
-        suspect, numbers = parse_suspect(line), parse_nonces(line)
+    def handle_indirect_probe(self, line: bytes, stream_id: int, out: Output, now: Instant) -> None:
+        """Handle a `#suspect` line: ack if this node is the target, or relay the probe to a member.
+
+        Both are rate-limited. Without a stream to the target, the nonce waits for the next direct probe.
+        """
+        suspect = parse_suspect(line)
+        nonces = parse_nonces(line)
         if suspect == self._local.record.address:
-            if self._try_send(stream, now.mono):
-                out.effects.append(SendLines(stream, self._sign_ack(numbers, now)))
-        elif suspect is not None and suspect in self._membership.table:
-            question = _Challenge(numbers[0] if numbers else b"", now.mono)
+            if self._try_send(stream_id, now.mono):
+                out.effects.append(SendLines(stream_id, self._sign_ack(nonces, now)))
+        elif suspect is not None and self._membership.is_member(suspect):
+            challenge = _Challenge(nonces[0] if nonces else b"", now.mono)
             # Drop the requests of closed streams, or a peer could add an entry with every reconnect.
             earlier = self._relays.get(suspect, {})
-            still_open = {each: earlier[each] for each in earlier if self._streams.get(each) is not None}
-            self._relays[suspect] = {**still_open, stream: question}
-            streams = self._streams.ids_for_peer(suspect)
-            if streams and self._try_send(suspect, now.mono):
-                own = [self._nonce_for(suspect, now)] if suspect in self._membership.detector else []
-                asked = encode_suspect(suspect, [*self._relayed_nonces(suspect), *own]) + b"\n"
-                out.effects += [SendLines(each, asked) for each in streams]
+            still_open = {each: earlier[each] for each in earlier if self._streams.is_open(each)}
+            self._relays[suspect] = {**still_open, stream_id: challenge}
+            target_streams = self._streams.ids_for_peer(suspect)
+            if target_streams and self._try_send(suspect, now.mono):
+                own_nonce = [self._nonce_for(suspect, now)] if suspect in self._membership.detector else []
+                probe = encode_suspect(suspect, [*self._relayed_nonces(suspect), *own_nonce]) + b"\n"
+                out.effects += [SendLines(each, probe) for each in target_streams]
 
     def handle_ack(self, line: bytes, source: Address, out: Output, now: Instant) -> None:
-        """Take a sign of life, and hand it on to those that asked. It costs a check only if it answers."""
-        sign = parse_ack(line)
-        if sign is None:
+        """Apply an `#alive` line from `source` to this node's own probe, and relay it to waiting peers.
+
+        The signature is verified only if the ack matches an open probe. Invalid acks are ignored.
+        """
+        ack = parse_ack(line)
+        if ack is None:
             return
-        asked = self._challenges.get(sign.address)
-        # Only those that have it from the member itself hand it on: so it doesn't go round and round.
-        wanted = self._relays.get(sign.address, {}) if source == sign.address else {}
-        answered = [stream for stream, question in wanted.items() if self._matches(sign, question, now)]
-        is_answer = asked is not None and self._matches(sign, asked, now)
-        if not (is_answer or answered) or not self._verify(sign):
+        challenge = self._challenges.get(ack.address)
+        # Only first-hand acks are relayed, so an ack cannot circulate.
+        relays = self._relays.get(ack.address, {}) if source == ack.address else {}
+        waiting = [stream_id for stream_id, relayed in relays.items() if self._matches(ack, relayed, now)]
+        matches_own = challenge is not None and self._matches(ack, challenge, now)
+        if not (matches_own or waiting) or not self._verify(ack):
             return
-        for stream in answered:
-            del wanted[stream]
-            if self._streams.get(stream) is not None:
-                out.effects.append(SendLines(stream, line + b"\n"))
-        if answered and not wanted:
-            del self._relays[sign.address]
-        if asked is not None and is_answer:
-            del self._challenges[sign.address]
-            out.events += self._membership.handle_ack(sign.address, asked.at, source, now)
+        for stream_id in waiting:
+            del relays[stream_id]
+            if self._streams.is_open(stream_id):
+                out.effects.append(SendLines(stream_id, line + b"\n"))
+        if waiting and not relays:
+            del self._relays[ack.address]
+        if challenge is not None and matches_own:
+            del self._challenges[ack.address]
+            out.events += self._membership.handle_ack(ack.address, challenge.at, source, now)
 
     def expire(self, now: float) -> None:
-        detector, gone = self._membership.detector, self._membership.tombstones
+        """Drop the nonces of resolved suspicions, and expired relay and rate-limit state."""
         self._challenges = {
-            each: asked for each, asked in self._challenges.items() if each in detector or each in gone
+            target: challenge
+            for target, challenge in self._challenges.items()
+            if target in self._membership.detector or self._membership.has_tombstone(target)
         }
-        for member, wanted in list(self._relays.items()):
-            kept = {stream: each for stream, each in wanted.items() if each.at > now - _RELAY_TTL_S}
-            self._relays[member] = kept
-            if not kept:
-                del self._relays[member]
+        for target, relays in list(self._relays.items()):
+            recent = {stream_id: each for stream_id, each in relays.items() if each.at > now - _RELAY_TTL_S}
+            self._relays[target] = recent
+            if not recent:
+                del self._relays[target]
         self._last_sent_at = {
-            each: at for each, at in self._last_sent_at.items() if at > now - _MIN_SEND_INTERVAL_S
+            key: at for key, at in self._last_sent_at.items() if at > now - _MIN_SEND_INTERVAL_S
         }
 
     def _relayed_nonces(self, member: Address) -> list[bytes]:
-        """Return what others want a member to repeat. One of them may have several streams."""
+        """Return the distinct nonces that peers want `member` to ack. A peer may ask on several streams."""
         return [*dict.fromkeys(each.nonce for each in self._relays.get(member, {}).values() if each.nonce)]
 
-    def _sign_ack(self, numbers: tuple[bytes, ...], now: Instant) -> bytes:
-        own, cluster, time_ms = self._local, self._settings.current.node.cluster, int(1000 * now.wall)
-        return encode_ack(own.record.address, time_ms, cluster, own.secret, self._signatures, numbers) + b"\n"
+    def _sign_ack(self, nonces: tuple[bytes, ...], now: Instant) -> bytes:
+        """Return this node's signed ack of `nonces`, with its newline."""
+        ack = encode_ack(
+            address=self._local.record.address,
+            time_ms=int(1000 * now.wall),
+            cluster=self._settings.current.node.cluster,
+            secret=self._local.secret,
+            signatures=self._signatures,
+            nonces=nonces,
+        )
+        return ack + b"\n"
 
     def _nonce_for(self, member: Address, now: Instant) -> bytes:
-        """Return the number that a member has to repeat. It stays the same until that helps no more."""
-        asked = self._challenges.get(member)
-        if asked is None or asked.at < self._membership.suspected_since(member):
+        """Return the nonce that `member` must ack. Draw a new one if the last predates the suspicion."""
+        challenge = self._challenges.get(member)
+        if challenge is None or challenge.at < self._membership.suspected_since(member):
             self._nonces_drawn += 1
             drawn = blake2b(
                 self._nonces_drawn.to_bytes(8, "big"), key=self._nonce_key, digest_size=8
             ).digest()
-            asked = self._challenges[member] = _Challenge(b"%d" % int.from_bytes(drawn, "big"), now.mono)
-        return asked.nonce
+            challenge = _Challenge(b"%d" % int.from_bytes(drawn, "big"), now.mono)
+            self._challenges[member] = challenge
+        return challenge.nonce
 
-    def _matches(self, sign: Ack, question: _Challenge, now: Instant) -> bool:
-        """Tell whether a sign was made after a question.
+    def _matches(self, ack: Ack, challenge: _Challenge, now: Instant) -> bool:
+        """Return whether an ack repeats the challenge's nonce. The signature is not verified here.
 
-        Those of release 478c47e repeat nothing. They count for as long as a clock may be wrong.
+        An ack from a release without nonces matches if its time is within `gossip.max_clock_skew_s`.
         """
-        if sign.nonces is None:
-            return abs(now.wall - sign.time_ms / 1000) <= self._settings.current.gossip.max_clock_skew_s
-        return not question.nonce or question.nonce in sign.nonces
+        if ack.nonces is None:
+            return abs(now.wall - ack.time_ms / 1000) <= self._settings.current.gossip.max_clock_skew_s
+        return not challenge.nonce or challenge.nonce in ack.nonces
 
-    def _verify(self, sign: Ack) -> bool:
-        """Tell whether a member or a lost one has signed this with the key that it showed."""
-        lost, member = self._membership.tombstones.get(sign.address), self._membership.table.get(sign.address)
-        word = (
-            lost.record
-            if lost is not None and lost.is_lost
-            else member.record
-            if member is not None
-            else None
-        )
+    def _verify(self, ack: Ack) -> bool:
+        """Return whether the ack is signed with the trusted key of a current or lost member."""
+        key = self._membership.ack_key(ack.address)
         cluster = self._settings.current.node.cluster
-        return word is not None and verify_line(sign.line, word.key, cluster, self._signatures)
+        return key is not None and verify_line(ack.line, key, cluster, self._signatures)
 
-    def _try_send(self, whom: int | Address, now: float) -> bool:
-        """Tell whether a stream may have a sign now, or a member a question, and count it."""
-        is_due = now - self._last_sent_at.get(whom, -inf) >= _MIN_SEND_INTERVAL_S
-        if is_due:
-            self._last_sent_at[whom] = now
-        return is_due
+    def _try_send(self, destination: int | Address, now: float) -> bool:
+        """Return whether the rate limit of a stream or target allows a message now, and count it if so."""
+        is_allowed = now - self._last_sent_at.get(destination, -inf) >= _MIN_SEND_INTERVAL_S
+        if is_allowed:
+            self._last_sent_at[destination] = now
+        return is_allowed

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/core/membership/probe_queue.py."""
+"""Share probe slots fairly between networks when many members are suspect at once."""
 
 from __future__ import annotations
 
@@ -11,22 +11,23 @@ from gossip.core.wire.address import Address
 def select_probe_targets(
     due: Sequence[Address], probing: Sequence[Address], open_requests: int, slots: int
 ) -> Iterator[Address]:
-    """Yield the members to try, those first whose network is asked least; `tried` are being tried already.
+    """Yield the members in `due` to probe now. `probing` lists those with a probe in flight.
 
-    One network gets at most half of the places, and all tries together leave a quarter to other calls. So no
-    silent crowd hides a death or keeps a newcomer out.
+    One network gets at most half of the `slots`, and all probes together at most three quarters. When slots
+    are scarce, networks take turns. So one host with many silent members can neither hide another member's
+    death nor keep a new node out.
     """
-    asked = Counter(peer.network for peer in probing)
+    per_network = Counter(peer.network for peer in probing)
     if len(due) + open_requests > slots // 2:  # one member of each network first, then the second ones
-        place = Counter[str]()
-        places_of = {}
+        seen = Counter[str]()
+        rank = {}
         for peer in due:
-            place[peer.network] += 1
-            places_of[peer] = place[peer.network]
-        due = sorted(due, key=places_of.__getitem__)
+            seen[peer.network] += 1
+            rank[peer] = seen[peer.network]
+        due = sorted(due, key=rank.__getitem__)
     for peer in due:
-        if asked.total() >= slots - slots // 4:
+        if per_network.total() >= slots - slots // 4:
             break
-        if asked[peer.network] < max(1, slots // 2):
-            asked[peer.network] += 1
+        if per_network[peer.network] < max(1, slots // 2):
+            per_network[peer.network] += 1
             yield peer

@@ -1,4 +1,15 @@
-"""TODO: split from gossip/core/detection/failure_detector.py."""
+"""Adaptive timeouts that follow round-trip times (RTT) and local lag, in the spirit of Lifeguard.
+
+A busy or distant host replies late. With fixed timeouts it would be suspected, be probed by every peer, and
+reply later still. So timeouts scale with:
+
+- the median RTT of recent replies, which a few slow peers cannot raise;
+- how late this node's own timers fire, the counterpart of Lifeguard's local health;
+- for a first probe, the target's own recent RTTs, and its minimum RTT, which reflects its distance.
+
+On a quiet network all three are small, and failures are detected as fast as the settings allow. Slow samples
+age out quickly, because nodes that start together are slow for only a few seconds.
+"""
 
 from __future__ import annotations
 
@@ -9,26 +20,13 @@ from typing import NamedTuple
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-# How long this node waits for others: as long as answers take these days.
-#
-# A busy machine answers late, and a distant one always does. If it were given no more time for that, it would
-# be suspected, be called by all others, and answer later still. So time-outs follow what was measured:
-#
-# - how long the latest answers took, in the middle: a few slow ones make nobody patient with the rest,
-# - how late this node's own timers fire,
-# - before a peer is suspect, also how long its own answers took: those among the latest, and the quickest
-#   ever, which tells how far away it is.
-#
-# On a quiet network all of that is short, and deaths are found as fast as the settings allow. Slowness is
-# forgotten soon: nodes that start together answer late for a few seconds only.
-
-_STALL_S = 1.0  # a timer that fires this late means that this process stood still
-_TYPICAL_RTT_FACTOR = 4  # so much longer than usual may an answer take
-_MIN_RTT_FACTOR = 2  # the same for the quickest answer that a peer ever gave
-_MIN_TIMEOUT_FACTOR, _MAX_TIMEOUT_FACTOR = 0.3, 8  # parts of `suspicion.first_answer_s`
-_LAG_DECAY = 0.7  # of how late a timer fired, with each that is less late
-_MAX_SAMPLES = 10  # answers are remembered: at rest, those of half a minute
-_RECENT_S, _MIN_SAMPLES = 5.0, 3  # which of them tell how long answers usually take now
+_STALL_S = 1.0  # a timer that fires this late means that the process stalled
+_TYPICAL_RTT_FACTOR = 4  # a reply may take this many times the typical RTT
+_MIN_RTT_FACTOR = 2  # or this many times the peer's minimum RTT
+_MIN_TIMEOUT_FACTOR, _MAX_TIMEOUT_FACTOR = 0.3, 8  # multiples of `suspicion.first_answer_s`
+_LAG_DECAY = 0.7  # the lag estimate decays by this factor with each timer
+_MAX_SAMPLES = 10  # about half a minute of replies on an idle node
+_RECENT_S, _MIN_SAMPLES = 5.0, 3  # the median uses the samples of this period, but at least this many
 
 
 class _RttSample(NamedTuple):
@@ -38,7 +36,7 @@ class _RttSample(NamedTuple):
 
 
 class AdaptiveTimeouts:
-    """Knows how long answers take. Times are monotonic seconds."""
+    """Derive probe, pull and suspicion timeouts from measurements. Times are monotonic seconds."""
 
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
@@ -48,13 +46,14 @@ class AdaptiveTimeouts:
         self._last_stall_at = -inf
 
     def observe_rtt(self, peer: Address, began: float, now: float) -> None:
-        """Note how long a call took. One during which this process stood still tells nothing."""
+        """Record the RTT of a request, unless the process stalled while it was open."""
         if began >= self._last_stall_at:
-            answer = _RttSample(peer, now, now - began)
-            self._min_rtt_s[peer] = min(answer.took_s, self._min_rtt_s.get(peer, inf))
-            self._samples.append(answer)
+            sample = _RttSample(peer, now, now - began)
+            self._min_rtt_s[peer] = min(sample.took_s, self._min_rtt_s.get(peer, inf))
+            self._samples.append(sample)
 
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
+        """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
         if late_s >= _STALL_S:
             self._local_lag_s, self._last_stall_at = 0.0, now
             return True
@@ -62,38 +61,44 @@ class AdaptiveTimeouts:
         return False
 
     def forget(self, peer: Address) -> None:
+        """Drop the minimum RTT of a peer that is no longer a member."""
         self._min_rtt_s.pop(peer, None)
 
     def probe_timeout_s(self, peer: Address, now: float) -> float:
+        """Return how long to wait for a reply from `peer` before it becomes suspect."""
         slow_s = max(
-            [self._typical_rtt_s(now), *(each.took_s for each in self._samples if each.peer == peer)]
+            [self._typical_rtt_s(now), *(sample.took_s for sample in self._samples if sample.peer == peer)]
         )
         return self._clamp(
             max(_TYPICAL_RTT_FACTOR * slow_s, _MIN_RTT_FACTOR * self._min_rtt_s.get(peer, 0.0))
         )
 
     def pull_timeout_s(self, peer: Address, now: float) -> float:
-        """Return how long to wait for all that is new to a peer: longer, as a part of it is of use, too."""
+        """Return the timeout for an anti-entropy pull, whose reply can be much longer than a probe's."""
         return max(self.probe_timeout_s(peer, now), 4 * self._base_timeout_s(now))
 
     def suspicion_timeout_s(self, now: float) -> float:
+        """Return how long a suspect may be silent: `suspicion.silent_s`, or more while replies are slow."""
         suspicion = self._settings.current.suspicion
         return suspicion.silent_s + 2 * (self._base_timeout_s(now) - suspicion.first_answer_s)
 
     def probe_jitter_s(self, now: float) -> float:
-        """Return over how long nodes that hear of the same suspicion spread their calls."""
+        """Return the period over which nodes that receive the same suspicion spread their probes."""
         first_s = self._settings.current.suspicion.first_answer_s
         return min(1.0, max(first_s / 10, _TYPICAL_RTT_FACTOR * self._typical_rtt_s(now)))
 
     def _base_timeout_s(self, now: float) -> float:
+        """Return `suspicion.first_answer_s`, or more while replies are slow."""
         first_s = self._settings.current.suspicion.first_answer_s
         return max(first_s, self._clamp(_TYPICAL_RTT_FACTOR * self._typical_rtt_s(now)))
 
     def _typical_rtt_s(self, now: float) -> float:
-        lately = sum(each.at > now - _RECENT_S for each in self._samples)
-        took = sorted(each.took_s for each in [*self._samples][-max(_MIN_SAMPLES, lately) :])
-        return max(self._local_lag_s, took[(len(took) - 1) // 2] if took else 0.0)
+        """Return the median of recent RTTs, or the local timer lag if that is greater."""
+        recent = sum(sample.at > now - _RECENT_S for sample in self._samples)
+        rtts = sorted(sample.took_s for sample in [*self._samples][-max(_MIN_SAMPLES, recent) :])
+        return max(self._local_lag_s, rtts[(len(rtts) - 1) // 2] if rtts else 0.0)
 
     def _clamp(self, wait_s: float) -> float:
+        """Limit a timeout to the allowed multiples of `suspicion.first_answer_s`."""
         first_s = self._settings.current.suspicion.first_answer_s
         return min(_MAX_TIMEOUT_FACTOR * first_s, max(_MIN_TIMEOUT_FACTOR * first_s, wait_s))

@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""Dissemination: the stream overlay, broadcast, anti-entropy, outbound requests and joining."""

@@ -1,10 +1,16 @@
-"""TODO: split from gossip/core/dissemination/streams.py."""
+"""Broadcast: flood accepted records and user events over the stream overlay.
+
+A node sends each update on all streams except the one it arrived on. Flooding terminates because only newly
+accepted updates are forwarded. There are no retransmissions; anti-entropy repairs losses.
+
+At most five records per second are sent for any one member. Further records are coalesced, and the newest is
+sent when the limit allows. Leave records are never delayed.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-
-from msgspec import Struct
+from math import inf
 
 from gossip.core import events as ev
 from gossip.core.dissemination.streams import StreamOverlay
@@ -17,18 +23,64 @@ from gossip.core.wire.messages import encode_hello
 from gossip.core.wire.record import Record
 from gossip.core.wire.signing import SignatureScheme
 
-# What this node says on its streams, and how it opens and ends them.
+_RECORDS_PER_SECOND = 5  # per member
 
 
-class Broadcaster(Struct, eq=False):
-    """Adds to the output of a handler what is to be said. A line that it `withholds` stays unsaid."""
+class RecordRateLimiter:
+    """Limit how often each member's records are broadcast, using a one-second sliding window."""
 
-    _settings: LiveSettings
-    _local: LocalNode
-    _table: MemberTable
-    _streams: StreamOverlay
-    _signatures: SignatureScheme
-    _withholds: Callable[[bytes], bool]
+    def __init__(self) -> None:
+        self._sent_times: dict[Address, list[float]] = {}
+        self._deferred: dict[Address, float] = {}  # when each delayed member's record may be sent
+
+    def try_broadcast(self, member: Address, now: float) -> bool:
+        """Return whether a record of `member` may be sent now. Count it if so, and defer it if not."""
+        recent = [at for at in self._sent_times.get(member, ()) if at > now - 1.0]
+        if len(recent) >= _RECORDS_PER_SECOND:
+            self._deferred.setdefault(member, recent[0] + 1.0)
+            self._sent_times[member] = recent
+            return False
+        self._sent_times[member] = [*recent, now]
+        self._deferred.pop(member, None)
+        return True
+
+    def due_broadcasts(self, now: float) -> list[Address]:
+        """Return the members whose deferred record may be sent now."""
+        return [member for member, until in self._deferred.items() if until <= now]
+
+    def next_due(self) -> float:
+        """Return when the next deferred record may be sent, or infinity."""
+        return min(self._deferred.values(), default=inf)
+
+    def expire(self, now: float) -> None:
+        """Forget the members for which nothing was sent in the last second."""
+        self._sent_times = {
+            member: times for member, times in self._sent_times.items() if times[-1] > now - 1.0
+        }
+
+
+class Broadcaster:
+    """Add the effects that open, write to and close streams to a handler's `Output`.
+
+    `should_withhold` lets an adversary suppress lines.
+    """
+
+    def __init__(
+        self,
+        settings: LiveSettings,
+        local: LocalNode,
+        table: MemberTable,
+        streams: StreamOverlay,
+        signatures: SignatureScheme,
+        should_withhold: Callable[[bytes], bool],
+    ) -> None:
+        self._settings = settings
+        self._local = local
+        self._table = table
+        self._streams = streams
+        self._signatures = signatures
+        self._should_withhold = should_withhold
+        self.limiter = RecordRateLimiter()
 
     def announce(
         self,
@@ -39,59 +91,80 @@ class Broadcaster(Struct, eq=False):
         tags: Mapping[str, str] | None = None,
         is_leaving: bool | None = None,
     ) -> None:
-        """Say this node's word anew, and tell all streams."""
-        before = self._local.record
-        word = self._local.announce(now, state=state, tags=tags, is_leaving=is_leaving)
-        self._table.set_local_record(word)
-        if word.incarnation_ms < before.incarnation_ms:
-            ahead_s = round((before.incarnation_ms - word.incarnation_ms) / 1000, 3)
-            out.events.append(ev.ClockJumped(ahead_s, word.entry.timestamp))
-        if is_leaving or self._streams.try_broadcast(word.address, now.mono):
-            self.broadcast(out, word.line)
+        """Sign a new local record with the given changes, store it in the table, and broadcast it."""
+        previous = self._local.record
+        record = self._local.announce(now, state=state, tags=tags, is_leaving=is_leaving)
+        self._table.set_local_record(record)
+        if record.incarnation_ms < previous.incarnation_ms:
+            ahead_s = round((previous.incarnation_ms - record.incarnation_ms) / 1000, 3)
+            out.events.append(ev.ClockJumped(ahead_s, record.entry.timestamp))
+        if is_leaving or self.limiter.try_broadcast(record.address, now.mono):
+            self.broadcast(out, record.line)
 
-    def introduce(self, word: Record, out: Output, now: Instant) -> None:
-        """Send a word under a new key to those who dialled a stream to this node; others would ignore it."""
-        if self._streams.try_broadcast(word.address, now.mono) and not self._withholds(word.line):
-            out.effects += [SendLines(number, word.line + b"\n") for number in self._streams.inbound_ids()]
+    def introduce(self, record: Record, out: Output, now: Instant) -> None:
+        """Send a record with a new key on inbound streams only: peers ignore new keys from their clients."""
+        if self.limiter.try_broadcast(record.address, now.mono) and not self._should_withhold(record.line):
+            out.effects += [
+                SendLines(stream_id, record.line + b"\n") for stream_id in self._streams.inbound_ids()
+            ]
 
     def forward(
-        self, words: Sequence[Record], messages: Iterable[bytes], out: Output, now: Instant, skip: int | None
+        self,
+        records: Sequence[Record],
+        messages: Iterable[bytes],
+        out: Output,
+        now: Instant,
+        skip: int | None,
     ) -> None:
-        """Send what is news to all streams but the one it came from."""
-        may_pass, own = self._streams.try_broadcast, self._local.record.address
-        news = [word for word in words if word.is_leaving or may_pass(word.address, now.mono)]
-        self.broadcast(out, *(word.line for word in news if word.address != own), skip=skip)
+        """Broadcast accepted records, within the rate limit, and user events on all streams but `skip`."""
+        local_address = self._local.record.address
+        allowed = [
+            record
+            for record in records
+            if record.is_leaving or self.limiter.try_broadcast(record.address, now.mono)
+        ]
+        self.broadcast(
+            out, *(record.line for record in allowed if record.address != local_address), skip=skip
+        )
         self.broadcast(out, *messages, skip=skip)
-        # This node's own word is an answer to the peer that held a newer one.
-        self.broadcast(out, *(word.line for word in news if word.address == own))
+        # A local record here is a refutation, which the peer that prompted it needs too.
+        self.broadcast(out, *(record.line for record in allowed if record.address == local_address))
 
     def broadcast(self, out: Output, *lines: bytes, skip: int | None = None) -> None:
-        data = b"".join(line + b"\n" for line in lines if not self._withholds(line))
+        """Send lines, adding newlines, on all streams but `skip`. No rate limit applies."""
+        data = b"".join(line + b"\n" for line in lines if not self._should_withhold(line))
         if data:
-            out.effects += [SendLines(number, data) for number in self._streams if number != skip]
+            out.effects += [SendLines(stream_id, data) for stream_id in self._streams if stream_id != skip]
 
-    def flush(self, out: Output, now: Instant, is_callable: Callable[[Address], bool]) -> None:
-        """Dial the streams that this node lacks, and say the words that had to wait."""
-        for peer in self._streams.choose_peers_to_dial(self._table, now.mono, is_callable):
+    def flush(self, out: Output, now: Instant, is_reachable: Callable[[Address], bool]) -> None:
+        """Dial missing outbound streams, and send the deferred records that are now due."""
+        for peer in self._streams.choose_peers_to_dial(self._table, now.mono, is_reachable):
             out.effects.append(self._open_stream_effect(peer, now))
-        for subject in self._streams.due_broadcasts(now.mono):
-            member, own = self._table.get(subject), self._local.record
-            word = own if subject == own.address else member.record if member is not None else None
-            if self._streams.try_broadcast(subject, now.mono) and word is not None:
-                self.broadcast(out, word.line)
+        for subject in self.limiter.due_broadcasts(now.mono):
+            record = self._table.record_of(subject)
+            if self.limiter.try_broadcast(subject, now.mono) and record is not None:
+                self.broadcast(out, record.line)
 
     def dial(self, peer: Address, out: Output, now: Instant) -> None:
-        """Dial a stream to a peer that was not chosen at random."""
+        """Dial a stream to a specific peer, outside the random selection."""
         self._streams.mark_dialling(peer)
         out.effects.append(self._open_stream_effect(peer, now))
 
-    def close_stream(self, number: int, out: Output, now: Instant) -> None:
-        stream = self._streams.remove(number, now.mono)
+    def close_stream(self, stream_id: int, out: Output, now: Instant) -> None:
+        """Close a stream and emit StreamEnded, if the stream is still open."""
+        stream = self._streams.remove(stream_id, now.mono)
         if stream is not None:
-            out.effects.append(CloseStream(number))
+            out.effects.append(CloseStream(stream_id))
             out.events.append(ev.StreamEnded(stream.peer, stream.is_outbound))
 
     def _open_stream_effect(self, peer: Address, now: Instant) -> OpenStream:
-        cluster, secret = self._settings.current.node.cluster, self._local.secret
-        own, time_ms = self._local.record.address, int(1000 * now.wall)
-        return OpenStream(peer, encode_hello(own, peer, time_ms, cluster, secret, self._signatures))
+        """Return the effect that dials `peer` with a freshly signed hello."""
+        hello = encode_hello(
+            client=self._local.record.address,
+            server=peer,
+            time_ms=int(1000 * now.wall),
+            cluster=self._settings.current.node.cluster,
+            secret=self._local.secret,
+            signatures=self._signatures,
+        )
+        return OpenStream(peer, hello)

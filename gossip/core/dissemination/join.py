@@ -1,8 +1,7 @@
-"""Joining: when to look up the names in `node.join`, which of their addresses to pull from, what to report.
+"""Joining: when to resolve the seed names in `node.join`, and which of their addresses to pull from.
 
-The node tries every round until one of them answers. After that, it tries the addresses that it still doesn't
-know, with growing pauses: the first to answer may be a liar, or in a small part of the cluster that has lost
-touch with the rest.
+The node tries the seeds every round until one replies. After that it keeps trying the seeds that it does not
+know, with exponential back-off, because the first to reply may be malicious or in a small partition.
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from gossip.core.wire.address import Address
 
 
 class JoinSchedule:
-    """Knows whether this node has joined, and when to try the names in `node.join` again."""
+    """Track whether this node has joined, when to try the seeds again, and which failures to report."""
 
     def __init__(self, settings: LiveSettings, membership: Membership, now: Instant) -> None:
         self._names: tuple[str, ...] = ()
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
-        self._failed: set[Address] = set()  # addresses that led to no member at the last try
+        self._failed: set[Address] = set()  # addresses whose last pull yielded no member
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
         self._settings = settings
         self.apply_settings()
@@ -32,7 +31,7 @@ class JoinSchedule:
         self._schedule_lookup(self._interval_s, now.mono)
 
     def apply_settings(self) -> None:
-        """Take a change of the settings. Changed names are looked up in the next round."""
+        """Apply a change to `node.join`. New names are resolved in the next round."""
         names = self._settings.current.node.join
         if names != self._names:
             self._names = names
@@ -40,46 +39,45 @@ class JoinSchedule:
             self._schedule_lookup(self._interval_s / 2, -inf)
 
     def begin_round(self, mono: float) -> bool:
-        """Tell whether to look up the names in this round. Once the node has joined, the pauses double."""
+        """Return whether to resolve the seeds in this round, and if so schedule the next lookup."""
         if not self._names:
             return False
         if not self._has_joined():
             self._schedule_lookup(self._interval_s, mono)
             return True
-        is_over = mono >= self._next_lookup_at
-        if is_over:
+        is_due = mono >= self._next_lookup_at
+        if is_due:
             longest_s = max(self._settings.current.blacklist.blacklist_max_s, self._interval_s)
             self._schedule_lookup(min(2 * self._wait_s, longest_s), mono)
-        return is_over
+        return is_due
 
     @property
     def leads_to_itself(self) -> bool:
-        """Whether all names in `node.join` lead only to this node, as for the first one of a cluster."""
+        """Whether all seeds resolve only to this node, as for the first node of a cluster."""
         return 0 < len(self._names) == len(self._addresses) and not any(self._addresses.values())
 
     def addresses_to_pull(self, addresses: Sequence[Address]) -> list[Address]:
-        """Return which of the names' addresses to pull from.
+        """Return the seed addresses to pull from: all before joining, and afterwards only unknown ones.
 
-        Those are all of them at first, and only the unknown ones once this node has joined. `gone`
-        decides when to retry those that are.
+        Seeds with a tombstone then follow the tombstone's retry schedule.
         """
-        table, gone = self._membership.table, self._membership.tombstones
+        table, tombstones = self._membership.table, self._membership.tombstones
         if not self._has_joined():
-            # A node that is told to join only itself needs no answer.
+            # A node whose only seed is itself needs no reply.
             self._answered = set(addresses) == {table.local_record.address}
             return list(dict.fromkeys(addresses))
-        return [each for each in dict.fromkeys(addresses) if each not in table and each not in gone]
+        return [each for each in dict.fromkeys(addresses) if each not in table and each not in tombstones]
 
     def handle_lookup(self, found: Mapping[str, Sequence[Address] | str]) -> list[ev.Event]:
-        """Note the addresses of each name, or the reason why it has none. Report new reasons."""
+        """Store each name's addresses or lookup error. Return JoinFailed for errors not yet reported."""
         own = self._membership.table.local_record.address
         self._addresses = {name: {*each} - {own} for name, each in found.items() if not isinstance(each, str)}
         self._failed.intersection_update(set[Address]().union(*self._addresses.values()))
-        unknown = ((name, why) for name, why in found.items() if isinstance(why, str))
-        return [event for name, why in unknown for event in self._report(name, why, None)]
+        unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
+        return [event for name, reason in unknown for event in self._report(name, reason, None)]
 
     def handle_pull_result(self, finished: ev.Event) -> list[ev.Event]:
-        """Take the result of any pull. Report a name that leads to no member, and one that does so again.
+        """Apply the outcome of any request. Return events for seed names that fail or recover.
 
         A name with several addresses fails only when all of them do.
         """
@@ -89,7 +87,7 @@ class JoinSchedule:
             case ev.PullFailed(peer=peer, purpose=RequestPurpose.JOIN, reason=reason, detail=detail):
                 self._failed.add(peer)
             case ev.PullFinished(against="no_own_entry", detail=None, entries=entries) if entries:
-                return []  # the node uses another address, and its table has that one
+                return []  # the seed advertises another address, which its table contains
             case ev.PullFinished(peer=peer, purpose=RequestPurpose.JOIN, against=str(reason), detail=detail):
                 self._failed.add(peer)
             case ev.PullFinished(peer=peer, against=None) if peer in self._membership.table:
@@ -100,10 +98,15 @@ class JoinSchedule:
                 return [ev.JoinRecovered(name) for name in names]
             case _:
                 return []
-        names = [name for name, addresses in self._addresses.items() if peer in addresses <= self._failed]
+        names = [
+            name
+            for name, addresses in self._addresses.items()
+            if peer in addresses and addresses <= self._failed
+        ]
         return [event for name in names for event in self._report(name, reason, detail)]
 
     def _report(self, name: str, reason: str, detail: str | None) -> Iterator[ev.Event]:
+        """Yield JoinFailed, unless this reason was already reported for the name."""
         reported = self._reported.setdefault(name, set())
         if reason not in reported:
             reported.add(reason)
@@ -114,11 +117,12 @@ class JoinSchedule:
         return self._settings.current.gossip.interval_s
 
     def _has_joined(self) -> bool:
-        """Tell whether an address from `node.join` has answered and there are members.
+        """Return whether a seed has replied and there are members.
 
-        Members that called this node are not enough, or two halves of a cluster might never meet.
+        Members that connected by themselves are not enough, or two halves of a cluster might never meet.
         """
         return self._answered and len(self._membership.table) > 0
 
     def _schedule_lookup(self, wait_s: float, mono: float) -> None:
-        self._wait_s, self._next_lookup_at = wait_s, mono + wait_s
+        self._wait_s = wait_s
+        self._next_lookup_at = mono + wait_s

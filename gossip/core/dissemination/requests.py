@@ -1,4 +1,11 @@
-"""The calls under way, and how many a round may still make to nodes that callers could stop."""
+"""Schedule outbound requests (probes, pulls and retries) within concurrency limits.
+
+A request is one short TCP exchange. At most one is open to each peer, and `attention.max_open_pulls` in
+total. Probes of suspects and probes from the queue each leave a quarter of those slots to the other kind.
+
+Legacy peers can crash under load or if a client sends first. So probes that may reach one have a budget per
+round, and carry no payload.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +23,15 @@ from gossip.core.membership.probe_queue import PendingProbe
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-_PARTITION_REASONS = ("timeout", "unreachable")  # why those were lost that haven't stopped
+# failures that suggest a partition rather than a stopped process
+_PARTITION_REASONS = ("timeout", "unreachable")
 
 
 class OpenRequest(Struct):
-    """What a call is for, what this node said first (b"": nothing), and what peers had said of its peer.
+    """A request in flight.
 
-    `is_try`: the peer may be dead.
+    `payload` is the line sent, or b"" for none. `probes` are the queued reports that the reply will settle.
+    `is_liveness_probe` is true if the failure detector asked for the request.
     """
 
     purpose: RequestPurpose
@@ -33,26 +42,28 @@ class OpenRequest(Struct):
     is_liveness_probe: bool = False
 
 
-class RequestScheduler(Struct, eq=False):
-    """At most one call to any one peer, and `attention.max_open_pulls` in all.
+class RequestScheduler:
+    """Track open requests, and start the probes that are due. Times are monotonic seconds."""
 
-    Members that may be dead and nodes that others speak of leave a quarter of these places to each other.
-    """
-
-    _settings: LiveSettings
-    _local_address: Address
-    _membership: Membership
-    _hearsay: HearsayVerifier
-    _indirect_probes: IndirectProbes
-    _open: dict[Address, OpenRequest] = {}
-    _liveness_probes: int = 0  # how many are open to members that may be dead
-    _legacy_budget: int = 0
-    _joining_since: int = 0
-    _is_full: bool = False
-    rounds: int = 0  # that have begun
-
-    def __post_init__(self) -> None:
-        self._legacy_budget = self._settings.current.attention.checks_per_round_joining
+    def __init__(
+        self,
+        settings: LiveSettings,
+        local_address: Address,
+        membership: Membership,
+        hearsay: HearsayVerifier,
+        indirect_probes: IndirectProbes,
+    ) -> None:
+        self._settings = settings
+        self._local_address = local_address
+        self._membership = membership
+        self._hearsay = hearsay
+        self._indirect_probes = indirect_probes
+        self._open: dict[Address, OpenRequest] = {}
+        self._liveness_probes = 0  # open probes of suspects
+        self._legacy_budget = settings.current.attention.checks_per_round_joining
+        self._joining_since = 0  # the last round that began without members
+        self._is_full = False  # queued probes are waiting for a slot
+        self.rounds = 0  # the number of rounds begun
 
     def __len__(self) -> int:
         return len(self._open)
@@ -64,12 +75,13 @@ class RequestScheduler(Struct, eq=False):
         return self._open.get(peer)
 
     def require(self, peer: Address) -> OpenRequest:
-        """Return the open call to a peer, whose result has come."""
-        call = self._open.get(peer)
-        assert call is not None, f"no call to {peer} is open"
-        return call
+        """Return the request to `peer`, which must be open."""
+        request = self._open.get(peer)
+        assert request is not None, f"no call to {peer} is open"
+        return request
 
     def may_open(self, peer: Address) -> bool:
+        """Return whether a slot is free, and `peer` is not busy, blocked or this node itself."""
         return (
             peer != self._local_address
             and peer not in self._open
@@ -86,24 +98,31 @@ class RequestScheduler(Struct, eq=False):
         timeout_s: float = 0.0,
         probes: list[PendingProbe] | None = None,
     ) -> SendRequest:
-        """Open a call because of these claims, or else of all that wait: it answers them."""
+        """Register a request to `peer` and return its effect. No limit is checked; see `may_open`.
+
+        The reply settles `probes`, which defaults to all probes queued for that peer. A `timeout_s` of 0
+        means `pull.pull_timeout_s`.
+        """
         probes = self._membership.probe_queue.take_for(peer) if probes is None else probes
         timeout_s = timeout_s or self._settings.current.pull.pull_timeout_s
         self._open[peer] = OpenRequest(purpose, payload, now.mono, timeout_s, probes)
         return SendRequest(peer, purpose, payload, timeout_s, self._accepts_sealed(peer, probes))
 
     def close(self, peer: Address, now: Instant, *, answered: bool | None) -> OpenRequest:
-        """End a call; a KeyError means that none was open. `answered` is None if the peer is not to blame."""
-        call = self._open.pop(peer)
-        self._liveness_probes -= call.is_liveness_probe
-        self._hearsay.complete(call.probes, now, answered=answered)
+        """Unregister and return the request to `peer`. Raise KeyError if none is open.
+
+        `answered` is None for an inconclusive result, such as a local error.
+        """
+        request = self._open.pop(peer)
+        self._liveness_probes -= request.is_liveness_probe
+        self._hearsay.complete(request.probes, now, answered=answered)
         if answered is None and peer in self._membership.detector:
-            # This call told nothing, so the member has to be tried again.
+            # The result was inconclusive, so probe the suspect again.
             self._membership.detector.suspect(peer, now.mono, self._settings.current.suspicion.first_answer_s)
-        return call
+        return request
 
     def begin_round(self) -> None:
-        """Renew the budget: it is larger while a node that has just come learns who there is."""
+        """Renew the budget for legacy probes, which is larger while this node is joining."""
         attention, queue = self._settings.current.attention, self._membership.probe_queue
         self.rounds += 1
         if not self._membership.table.members:
@@ -113,84 +132,90 @@ class RequestScheduler(Struct, eq=False):
         queue.wake()
 
     def launch(self, out: Output, now: Instant) -> None:
-        """Open the calls that are due and allowed."""
+        """Add the due probes and retries to `out`, suspects first, as far as the limits allow."""
         self._probe_suspects(out, now)
         if self._membership.tombstones.next_due() <= now.mono:
             self._membership.queue_due_retries(now, self)
         self._probe_queued(out, now)
 
     def next_due(self, now: Instant) -> float:
-        """Return when there is something to launch. What waits for a place needs no timer."""
+        """Return when to call `launch` again. Probes that are waiting for a slot need no timer."""
         queue = inf if self._is_full else self._membership.probe_queue.next_due()
         return min(
             queue, self._membership.detector.next_due(now.mono), self._membership.tombstones.next_due()
         )
 
     def _probe_suspects(self, out: Output, now: Instant) -> None:
+        """Start the direct probes that the failure detector has scheduled."""
         detector, table = self._membership.detector, self._membership.table
         if detector.next_due() > now.mono:
             return
         due = []
         for member in detector.due_probes(now.mono):
             if member in self._open:
-                detector.mark_probe_started(member)  # the open call will tell
+                detector.mark_probe_started(member)  # the open request serves as the probe
             elif member in table:
                 due.append(member)
         if not due:
             return
-        places = self._settings.current.attention.max_open_pulls
-        tried = [peer for peer, call in self._open.items() if call.is_liveness_probe]
-        for peer in select_probe_targets(due, tried, len(self._open), places):
+        slots = self._settings.current.attention.max_open_pulls
+        probing = [peer for peer, request in self._open.items() if request.is_liveness_probe]
+        for peer in select_probe_targets(due, probing, len(self._open), slots):
             if not self.may_open(peer):
                 break
             known = table.get(peer)
-            is_ours = known is not None and known.record is not None
-            timeout_s = detector.probe_timeout_s(peer, now.mono) if is_ours else 0.0
-            call = self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
-            out.effects.append(call)
+            is_native = known is not None and known.record is not None
+            timeout_s = detector.probe_timeout_s(peer, now.mono) if is_native else 0.0
+            request = self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
+            out.effects.append(request)
             self._open[peer].is_liveness_probe = True
             self._liveness_probes += 1
             detector.mark_probe_started(peer)
 
     def _probe_queued(self, out: Output, now: Instant) -> None:
-        places = self._settings.current.attention.max_open_pulls
+        """Start probes from the probe queue until the slots or the due probes run out."""
+        slots = self._settings.current.attention.max_open_pulls
         if self._membership.probe_queue.next_due() > now.mono:
             self._is_full = False
             return
         self._is_full = True
-        while len(self._open) < min(places, places - places // 4 + self._liveness_probes):
-            mentions, events = self._hearsay.take_next(now, self._open, allow_legacy=self._legacy_budget > 0)
+        while len(self._open) < min(slots, slots - slots // 4 + self._liveness_probes):
+            probes, events = self._hearsay.take_next(now, self._open, allow_legacy=self._legacy_budget > 0)
             out.events += events
-            if not mentions:
+            if not probes:
                 self._is_full = False
                 break
-            self._legacy_budget -= all(mention.may_be_legacy for mention in mentions)
-            out.effects.append(self._open_queued_probe(mentions[0].subject, mentions, now))
+            if all(probe.may_be_legacy for probe in probes):
+                self._legacy_budget -= 1
+            out.effects.append(self._open_queued_probe(probes[0].subject, probes, now))
 
-    def _open_queued_probe(self, subject: Address, mentions: list[PendingProbe], now: Instant) -> SendRequest:
-        membership, request = self._membership, self._probe_payload(subject)
+    def _open_queued_probe(self, subject: Address, probes: list[PendingProbe], now: Instant) -> SendRequest:
+        """Open the request for `probes`: a retry if `subject` has a tombstone, or else a probe."""
+        membership, payload = self._membership, self._probe_payload(subject)
         if subject not in membership.tombstones:
-            return self.open(subject, RequestPurpose.PROBE, now, request, probes=mentions)
+            return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
         membership.tombstones.mark_retry_started(subject, now.mono)
-        # It is tried often.
+        # Retries are frequent, so they get a shorter timeout than other requests.
         timeout_s = 4 * membership.detector.probe_timeout_s(subject, now.mono)
         timeout_s = min(timeout_s, self._settings.current.pull.pull_timeout_s)
-        return self.open(subject, RequestPurpose.RETRY, now, request, timeout_s, mentions)
+        return self.open(subject, RequestPurpose.RETRY, now, payload, timeout_s, probes)
 
     def _probe_payload(self, peer: Address) -> bytes:
-        """Return how to ask a node for its word: in silence if it may be of Pygossip's family."""
-        record = self._membership.tombstones.get(peer)
-        is_cut_off = record is not None and record.is_lost and record.reason in _PARTITION_REASONS
-        is_ours = is_cut_off or peer in self._membership.table.native_peers or self.is_tls_required
-        return self._indirect_probes.build_direct_probe(peer) if is_ours else b""
+        """Return an `#ask` line for a peer known to be native, or b"" if it may be a legacy peer."""
+        tombstone = self._membership.tombstones.get(peer)
+        is_partitioned = (
+            tombstone is not None and tombstone.is_lost and tombstone.reason in _PARTITION_REASONS
+        )
+        is_native = is_partitioned or peer in self._membership.table.native_peers or self.is_tls_required
+        return self._indirect_probes.build_direct_probe(peer) if is_native else b""
 
     @property
     def is_tls_required(self) -> bool:
-        """Whether only nodes of ours can answer."""
+        """Whether TLS is required, in which case only native peers can reply."""
         return self._settings.current.tls.mode == "require"
 
-    def _accepts_sealed(self, peer: Address, mentions: Sequence[PendingProbe]) -> bool:
-        """Return whether a peer says so of itself, or others bring such a word of it."""
+    def _accepts_sealed(self, peer: Address, probes: Sequence[PendingProbe]) -> bool:
+        """Return whether the peer's stored record, or a reported one, advertises sealed requests."""
         known = self._membership.table.get(peer) or self._membership.tombstones.get(peer)
-        words = [mention.record for mention in mentions] + [known.record if known is not None else None]
-        return any(word is not None and word.accepts_sealed for word in words)
+        records = [probe.record for probe in probes] + [known.record if known is not None else None]
+        return any(record is not None and record.accepts_sealed for record in records)

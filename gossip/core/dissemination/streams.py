@@ -1,8 +1,11 @@
-"""The open connections on which news travels: whom to keep one with, and how much goes out on them.
+"""The stream overlay: a random graph of long-lived TCP connections that carries broadcasts.
 
-A node dials a few random members, and takes part in the streams that others dial. What it believes goes out
-on all of them at once. It replaces a stream that it dialled now and then, so that nobody can surround it for
+Each node dials `streams.dialled` random native members, and accepts up to `streams.accepted_max` inbound
+streams. Outbound streams are replaced about every `streams.renew_s`, so an attacker cannot eclipse a node for
 long.
+
+Streams also carry heartbeats. The interpreter sends an empty line on an idle stream, and calls
+`Node.handle_missed_heartbeat` when the peer is silent, which triggers a probe.
 """
 
 from __future__ import annotations
@@ -19,7 +22,6 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-_RECORDS_PER_SECOND = 5  # of any one member
 _REDIAL_S = 1.0
 MAX_EXTRA_OUTBOUND = 32  # outbound streams beyond `streams.dialled`, such as those to restarted members
 
@@ -27,9 +29,9 @@ MAX_EXTRA_OUTBOUND = 32  # outbound streams beyond `streams.dialled`, such as th
 class Stream(Struct):
     """An open stream.
 
-    `is_proven` if it is certain who the peer is: this node dialled it, or it signed its first line with the
-    key that it has shown in person. `since`: when it was opened.
-    `is_replaced`: the peer said that it ends this stream because it has another one.
+    `is_authenticated`: the peer's identity is certain, because this node dialled it, or it signed its hello
+    with the key that it presented first-hand. `is_replaced`: the peer sent `#end`, so the stream's closing is
+    no reason for suspicion.
     """
 
     peer: Address
@@ -37,9 +39,9 @@ class Stream(Struct):
     is_outbound: bool
     is_authenticated: bool
     opened_at: float
-    key: bytes = b""  # that the peer named when it called
+    key: bytes = b""  # the key in the hello of an inbound stream
     renew_at: float = inf
-    network: str = ""  # the addresses that the host at the other end can use freely
+    network: str = ""  # `Address.network` of `host`
     is_replaced: bool = False
 
     def __post_init__(self) -> None:
@@ -47,7 +49,10 @@ class Stream(Struct):
 
 
 class StreamOverlay:
-    """The open streams, by the numbers that the interpreter gives them. Times are monotonic seconds."""
+    """Track open streams by the ids that the interpreter assigns, and choose whom to dial.
+
+    Methods only update state; `Broadcaster` emits the effects. Times are monotonic seconds.
+    """
 
     def __init__(self, settings: LiveSettings, rng: Random) -> None:
         self._settings = settings
@@ -56,9 +61,7 @@ class StreamOverlay:
         self._open: dict[int, Stream] = {}
         self._dialling: set[Address] = set()
         self._dial_at = 0.0
-        self._exhausted_at_count = inf  # so many speakers there were when none was left to dial
-        self._sent_times: dict[Address, list[float]] = {}  # when words of a member were passed on lately
-        self._deferred: dict[Address, float] = {}  # members with a word that waits, and until when
+        self._exhausted_at_count = inf  # the number of native peers when none was left to dial
 
     def __len__(self) -> int:
         return len(self._open)
@@ -66,34 +69,37 @@ class StreamOverlay:
     def __iter__(self) -> Iterator[int]:
         return iter(self._open)
 
-    def get(self, number: int) -> Stream | None:
-        return self._open.get(number)
+    def is_open(self, stream_id: int) -> bool:
+        return stream_id in self._open
+
+    def get(self, stream_id: int) -> Stream | None:
+        return self._open.get(stream_id)
 
     @property
     def awaits_first_outbound(self) -> bool:
-        """Whether this node is to dial streams, and none is open yet."""
-        is_to_dial = self._settings.current.streams.dialled > 0
-        return is_to_dial and not any(each.is_outbound for each in self._open.values())
+        """Whether this node is configured to dial streams, but has no outbound stream yet."""
+        wants_outbound = self._settings.current.streams.dialled > 0
+        return wants_outbound and not any(each.is_outbound for each in self._open.values())
 
     @property
     def has_inbound(self) -> bool:
-        """Whether a stream is open that somebody else dialled."""
+        """Whether any inbound stream is open."""
         return any(not each.is_outbound for each in self._open.values())
 
     def inbound_ids(self) -> Iterator[int]:
-        """Yield the streams that others dialled."""
-        return (number for number, stream in self._open.items() if not stream.is_outbound)
+        """Yield the ids of the inbound streams."""
+        return (stream_id for stream_id, stream in self._open.items() if not stream.is_outbound)
 
     def has_peer(self, peer: Address) -> bool:
-        """Tell whether there is a stream with a peer, or one is being dialled."""
+        """Return whether a stream with `peer` is open or being dialled."""
         return peer in self._dialling or any(stream.peer == peer for stream in self._open.values())
 
-    # Whom to keep one with.
+    # Opening and closing.
 
     def choose_peers_to_dial(
-        self, table: MemberTable, now: float, is_callable: Callable[[Address], bool]
+        self, table: MemberTable, now: float, is_reachable: Callable[[Address], bool]
     ) -> list[Address]:
-        """Choose whom to dial now; the choice counts as being dialled until `opened` or `not_opened`."""
+        """Return the peers to dial for missing or expiring outbound streams, and mark them as dialling."""
         if now < self._dial_at and len(table.native_peers) <= self._exhausted_at_count:
             return []
         taken = {stream.peer for stream in self._open.values()} | self._dialling
@@ -104,7 +110,7 @@ class StreamOverlay:
         self._exhausted_at_count = inf
         while lasting + len(self._dialling) < self._settings.current.streams.dialled:
             peer = self._selector.select(
-                table.native_peers, lambda address: address not in taken and is_callable(address)
+                table.native_peers, lambda address: address not in taken and is_reachable(address)
             )
             if peer is None:
                 self._exhausted_at_count = len(table.native_peers)
@@ -117,32 +123,33 @@ class StreamOverlay:
         return chosen
 
     def mark_dialling(self, peer: Address) -> None:
-        """Count a peer as being dialled, too, until `opened` or `not_opened`."""
+        """Mark `peer` as being dialled, until `add_outbound` or `handle_dial_failure`."""
         self._dialling.add(peer)
 
-    def add_outbound(self, number: int, peer: Address, now: float) -> list[int]:
-        """Note that a dialled stream is open; return the ones to end, because this one replaces them."""
+    def add_outbound(self, stream_id: int, peer: Address, now: float) -> list[int]:
+        """Register an outbound stream. Return at most one stream to close: expired, or over the limit."""
         self._dialling.discard(peer)
         renew_at = now + self._settings.current.streams.renew_s * self._rng.uniform(0.5, 1.5)
-        dialled = {other: stream for other, stream in self._open.items() if stream.is_outbound}
-        over = [other for other, stream in dialled.items() if stream.renew_at <= now]
-        if not over and len(dialled) >= self._settings.current.streams.dialled + MAX_EXTRA_OUTBOUND:
-            over = [_choose_eviction(dialled)]
-        self._open[number] = Stream(peer, peer.host, True, True, now, renew_at=renew_at)
+        outbound = {other: stream for other, stream in self._open.items() if stream.is_outbound}
+        replaced = [other for other, stream in outbound.items() if stream.renew_at <= now]
+        if not replaced and len(outbound) >= self._settings.current.streams.dialled + MAX_EXTRA_OUTBOUND:
+            replaced = [_choose_eviction(outbound)]
+        self._open[stream_id] = Stream(
+            peer, peer.host, is_outbound=True, is_authenticated=True, opened_at=now, renew_at=renew_at
+        )
         self._dial_at = min(self._dial_at, renew_at)
-        return over[:1]
+        return replaced[:1]
 
     def handle_dial_failure(self, peer: Address, now: float) -> None:
-        """Note that a peer could not be dialled, or didn't take the stream."""
+        """Record that dialling `peer` failed, and delay the next dial by about a second."""
         self._dialling.discard(peer)
         self._dial_at = now + _REDIAL_S * self._rng.uniform(0.5, 1.5)
 
-    def add_inbound(self, number: int, stream: Stream) -> int | None:
-        """Take a stream that a peer dialled.
+    def add_inbound(self, stream_id: int, stream: Stream) -> int | None:
+        """Register an inbound stream. Return the id of a stream to close, possibly the new one, or None.
 
-        Return the one to end for it, which is the new one where it has no place.
-
-        A peer has one place. Once all are taken, the most dispensable stream ends.
+        A peer's new stream replaces its old one, unless only the old one is authenticated. Beyond
+        `streams.accepted_max`, one stream is evicted.
         """
         for other, known in self._open.items():
             if (
@@ -150,78 +157,53 @@ class StreamOverlay:
                 and known.peer == stream.peer
                 and known.is_authenticated <= stream.is_authenticated
             ):
-                self._open[number] = stream
+                self._open[stream_id] = stream
                 return other
-        self._open[number] = stream
-        accepted = {other: known for other, known in self._open.items() if not known.is_outbound}
-        if len(accepted) <= self._settings.current.streams.accepted_max:
+        self._open[stream_id] = stream
+        inbound = {other: known for other, known in self._open.items() if not known.is_outbound}
+        if len(inbound) <= self._settings.current.streams.accepted_max:
             return None
-        return _choose_eviction(accepted)
+        return _choose_eviction(inbound)
 
     def authenticate(self, peer: Address, key: bytes) -> None:
-        """Note the key that a peer showed in person: the streams that it signed with that one are its own."""
+        """Mark the peer's inbound streams as authenticated exactly if their hello used its trusted `key`."""
         for stream in self._open.values():
             if stream.peer == peer and not stream.is_outbound:
                 stream.is_authenticated = stream.key == key
 
     def inbound_since(self, peer: Address) -> float | None:
-        """Return since when a peer keeps a stream open that it dialled, or None."""
-        called = (
+        """Return when the peer's inbound stream was opened, or None if it has none."""
+        opened_times = (
             each.opened_at for each in self._open.values() if each.peer == peer and not each.is_outbound
         )
-        return next(called, None)
+        return next(opened_times, None)
 
     def ids_for_peer(self, peer: Address) -> list[int]:
-        return [number for number, stream in self._open.items() if stream.peer == peer]
+        """Return the ids of all open streams with `peer`."""
+        return [stream_id for stream_id, stream in self._open.items() if stream.peer == peer]
 
-    def remove(self, number: int, now: float) -> Stream | None:
-        """Forget a stream and return it. Another one is dialled soon, if this node had dialled it."""
-        stream = self._open.pop(number, None)
+    def remove(self, stream_id: int, now: float) -> Stream | None:
+        """Unregister and return a stream, or return None. An outbound stream is replaced soon."""
+        stream = self._open.pop(stream_id, None)
         if stream is not None and stream.is_outbound:
-            # Not at once: a peer that ends each stream would be dialled all the time.
+            # Wait briefly, or a peer that closes every stream would cause a tight dial loop.
             self._dial_at = min(self._dial_at, now + _REDIAL_S * self._rng.uniform(0.1, 0.5))
         return stream
 
-    # How much goes out.
-
-    def try_broadcast(self, member: Address, now: float) -> bool:
-        """Tell whether a new word of a member may go out now.
-
-        If not, its newest one is `ripe` a little later.
-        """
-        lately = [at for at in self._sent_times.get(member, ()) if at > now - 1.0]
-        if len(lately) >= _RECORDS_PER_SECOND:
-            self._deferred.setdefault(member, lately[0] + 1.0)
-            self._sent_times[member] = lately
-            return False
-        self._sent_times[member] = [*lately, now]
-        self._deferred.pop(member, None)
-        return True
-
-    def due_broadcasts(self, now: float) -> list[Address]:
-        """Return the members whose newest word may go out now, after it had to wait."""
-        return [member for member, until in self._deferred.items() if until <= now]
-
     def next_due(self) -> float:
-        """Return when a word is ripe or a stream to be dialled; infinity for neither."""
-        return min(min(self._deferred.values(), default=inf), self._dial_at)
-
-    def expire(self, now: float) -> None:
-        self._sent_times = {
-            member: times for member, times in self._sent_times.items() if times[-1] > now - 1.0
-        }
+        """Return when to call `choose_peers_to_dial` again, or infinity."""
+        return self._dial_at
 
 
 def _choose_eviction(streams: Mapping[int, Stream]) -> int:
-    """Return which of these streams to end when there are too many.
+    """Return the stream to close when there are too many.
 
-    A stranger gives its place up, the newest on the network with the most streams. Without strangers a member
-    does.
+    Unauthenticated streams go first. Among equals, choose the newest on the network with the most streams.
     """
-    near = Counter((known.is_authenticated, known.network) for known in streams.values())
+    per_network = Counter((known.is_authenticated, known.network) for known in streams.values())
 
-    def is_dispensable(number: int) -> tuple[bool, int, int]:
-        known = streams[number]
-        return not known.is_authenticated, near[known.is_authenticated, known.network], number
+    def is_dispensable(stream_id: int) -> tuple[bool, int, int]:
+        known = streams[stream_id]
+        return not known.is_authenticated, per_network[known.is_authenticated, known.network], stream_id
 
     return max(streams, key=is_dispensable)

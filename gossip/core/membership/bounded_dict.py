@@ -1,4 +1,4 @@
-"""TODO: split from gossip/core/membership/probe_queue.py."""
+"""A size limit for dicts whose keys remote peers can choose."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _V = TypeVar("_V")
 
 
 def put_bounded(table: dict[_K, _V], key: _K, value: _V, max_size: int) -> bool:
-    """Put a value last, and forget the first beyond a number; return whether the key is new."""
+    """Insert `key` as the newest item, evicting the oldest beyond `max_size`. Return whether it is new."""
     is_new = table.pop(key, None) is None
     table[key] = value
     if len(table) > max_size:

@@ -1,11 +1,11 @@
-"""What others say of third nodes: whom it is worth asking, and what it costs those that are wrong.
+"""Verify hearsay: turn peers' reports about third nodes into probes, and penalise false reports.
 
-Nothing of it is believed, but it leads to calls. So a liar could aim this node's calls at a victim, keep
-newcomers waiting behind a crowd that it made up, or just keep this node busy. Therefore
+Hearsay is never accepted, but it causes probes. A malicious peer could use them to aim this node at a victim,
+to delay real candidates behind invented ones, or to waste its time. The defences are:
 
-- the lanes of `fair_shares.py` give every peer its turn,
-- a network where strangers turned out not to exist is asked ever more rarely, until it calls itself,
-- a peer whose hints are wrong is ignored, and one that delivers forged words is struck.
+- fair queuing gives every reporting peer an equal share (`probe_queue.py`);
+- a network whose candidates do not exist is probed ever more rarely, until a host there connects;
+- a peer whose hints are false is ignored, and a forged record earns a strike (`reputation.py`).
 """
 
 from __future__ import annotations
@@ -29,183 +29,196 @@ from gossip.core.wire.record import Record
 
 
 class HearsayVerifier:
-    """Leads from what peers say to calls, and judges the peers by what comes of it."""
+    """Decide which reports deserve a probe, and check each report against the probe's reply."""
 
-    def __init__(self, settings: LiveSettings, membership: Membership, own: LocalNode, rng: Random) -> None:
+    def __init__(self, settings: LiveSettings, membership: Membership, local: LocalNode, rng: Random) -> None:
         self._settings = settings
         self._membership = membership
-        self._local = own
+        self._local = local
         self._rng = rng
-        self._key_changes: dict[Address, tuple[float, float]] = {}  # how long others wait, and since when
-        self._probing: set[Address] = set()  # strangers that are being asked because of hearsay
-        self._probing_by_network: Counter[str] = Counter()  # by network
+        # by member: the current cooldown, and when its key last changed
+        self._key_changes: dict[Address, tuple[float, float]] = {}
+        self._probing: set[Address] = set()  # candidates with a probe in flight that only hearsay caused
+        self._probing_by_network: Counter[str] = Counter()
         self.queue = membership.probe_queue
         self.reputation = Reputation(settings)
 
-    # What is said.
+    # Incoming reports.
 
     def queue_probe(
-        self, said: Entry | Record, source: Address, kind: ProbeReason, now: Instant, after: float = -inf
+        self, report: Entry | Record, source: Address, reason: ProbeReason, now: Instant, after: float = -inf
     ) -> list[ev.Event]:
-        """Have its subject asked `after` a time, unless what the source says of it isn't worth that."""
-        subject, membership = said.address, self._membership
+        """Queue a probe of the node that `source` reported, due no earlier than `after`.
+
+        The report is dropped if the node is not allowed, its network is in back-off, or the source is
+        distrusted. A record's signature is not verified until the probe is taken.
+        """
+        subject, membership = report.address, self._membership
         if not membership.allows(subject):
             return []
-        if kind is ProbeReason.CANDIDATE and not self.queue.may_probe_candidate(subject, now.mono):
+        if reason is ProbeReason.CANDIDATE and not self.queue.may_probe_candidate(subject, now.mono):
             return []
-        reason = self.reputation.reason_to_ignore(source, subject, now.mono)
-        if reason is not None:
-            return [ev.HintIgnored(subject, source, reason)] if kind is ProbeReason.HINT else []
+        distrust = self.reputation.reason_to_ignore(source, subject, now.mono)
+        if distrust is not None:
+            return [ev.HintIgnored(subject, source, distrust)] if reason is ProbeReason.HINT else []
         known = membership.lookup(subject)
-        is_classic = known is not None and known.record is None
-        entry, word = (None, said) if isinstance(said, Record) else (said, None)
-        mention = PendingProbe(subject, source, kind, max(now.mono, after), entry, word, is_classic)
-        if mention.may_be_legacy:  # it can't bear that many call at once
+        is_known_legacy = known is not None and known.record is None
+        entry, record = (None, report) if isinstance(report, Record) else (report, None)
+        probe = PendingProbe(subject, source, reason, max(now.mono, after), entry, record, is_known_legacy)
+        if probe.may_be_legacy:  # a legacy peer can crash if many nodes connect at once
             settings = self._settings.current
-            mention.due += self._rng.uniform(0, settings.attention.jitter_rounds * settings.gossip.interval_s)
-        if not self.queue.add(mention):
+            probe.due += self._rng.uniform(0, settings.attention.jitter_rounds * settings.gossip.interval_s)
+        if not self.queue.add(probe):
             return []
-        if kind is ProbeReason.CANDIDATE:
+        if reason is ProbeReason.CANDIDATE:
             return [ev.CandidateDiscovered(subject, str(source))]
-        if kind is ProbeReason.RETRY:
+        if reason is ProbeReason.RETRY:
             return []
-        shown = said.entry if isinstance(said, Record) else said
-        return [ev.HintReceived(subject, str(source), shown.timestamp, shown.state)]
+        reported_entry = report.entry if isinstance(report, Record) else report
+        return [ev.HintReceived(subject, str(source), reported_entry.timestamp, reported_entry.state)]
 
     def handle_inbound_connection(self, host: str, now: Instant) -> None:
-        """Note that a machine calls this node: what was not there may have come back.
+        """If `host` has no members, retry its lost members soon and end its back-off: it may be back.
 
-        Only the machine itself can do that, so liars can't make this node call a victim again.
+        Only the host itself can trigger this, so a malicious peer cannot renew probes of a victim.
         """
         membership = self._membership
         if not (
             membership.tombstones or self.queue.network_misses
-        ):  # the most frequent call of all: 2 µs count
+        ):  # fast path: this runs for every inbound request
             return
-        caller = Address(host, 1)
-        if not membership.table.count_on_network(caller):
-            membership.retry_soon(membership.tombstones.lost_on_network(caller), now)
-            self.queue.clear_network_backoff(caller.network)
+        client = Address(host, 1)
+        if not membership.table.count_on_network(client):
+            membership.retry_soon(membership.tombstones.lost_on_network(client), now)
+            self.queue.clear_network_backoff(client.network)
 
     def throttle_key_changes(self, member: Address, now: Instant) -> None:
-        """Let new keys of a member lead to fewer and fewer calls, if it changes them all the time."""
+        """Record a key change. If a member keeps changing keys, double the cooldown on reports about it."""
         longest_s = self._settings.current.attention.distrust_s
         waited_s, since = self._key_changes.get(member, (0.0, -inf))
-        is_calm = now.mono - since >= longest_s
+        is_stable = now.mono - since >= longest_s
         wait_s = (
-            0.0 if is_calm else min(longest_s, max(2 * waited_s, self._settings.current.gossip.interval_s))
+            0.0 if is_stable else min(longest_s, max(2 * waited_s, self._settings.current.gossip.interval_s))
         )
         self._key_changes[member] = (wait_s, now.mono)
         self.queue.start_cooldown(member, now.mono + wait_s)
 
     def handle_admission(self, member: Address, now: Instant) -> None:
-        """Ask a new member again if peers said something else of it while it was being asked."""
-        for said in self.queue.clear_backoff(member):
-            if said.source is not None and self._is_worth_probing([said], now.mono):
-                self.queue.add(said)
+        """Clear a new member's back-off, and requeue the reports that its reply did not settle."""
+        for probe in self.queue.clear_backoff(member):
+            if probe.source is not None and self._is_worth_probing([probe], now.mono):
+                self.queue.add(probe)
 
     def expire(self, now: Instant) -> None:
+        """Expire old state here, in the probe queue and in the reputation table."""
         self.queue.expire(now.mono)
         self.reputation.expire(now.mono)
-        self._probing_by_network = +self._probing_by_network
-        calm = now.mono - self._settings.current.attention.distrust_s
-        self._key_changes = {subject: each for subject, each in self._key_changes.items() if each[1] > calm}
+        self._probing_by_network = +self._probing_by_network  # drops zero counts
+        cutoff = now.mono - self._settings.current.attention.distrust_s
+        self._key_changes = {subject: each for subject, each in self._key_changes.items() if each[1] > cutoff}
 
-    # Whom to ask.
+    # Choosing the next probe.
 
     def take_next(
         self, now: Instant, busy: Container[Address], *, allow_legacy: bool
     ) -> tuple[list[PendingProbe], list[ev.Event]]:
-        """Take all mentions of the next node that is worth a call; `fragile` as in `CheckQueue.take`."""
+        """Take the probes of the next node that is worth a request and not `busy`; none if there is none.
+
+        Also return the events of any strikes for forged records. The caller must pass the probes to
+        `complete`. `allow_legacy` is as in `ProbeQueue.take_next`.
+        """
         events: list[ev.Event] = []
 
         def is_free(subject: Address) -> bool:
             return subject not in busy and not self._is_network_saturated(subject)
 
-        while mentions := self.queue.take_next(now.mono, is_free, allow_legacy=allow_legacy):
-            if self._is_worth_probing(mentions, now.mono):
-                genuine = self._drop_forged(mentions, now, events)
-                if genuine == mentions or (genuine and self._is_worth_probing(genuine, now.mono)):
+        while probes := self.queue.take_next(now.mono, is_free, allow_legacy=allow_legacy):
+            if self._is_worth_probing(probes, now.mono):
+                genuine = self._drop_forged(probes, now, events)
+                if genuine == probes or (genuine and self._is_worth_probing(genuine, now.mono)):
                     break
-            self.queue.complete(mentions, now.mono, answered=None)
-        if mentions:
-            subject, settings = mentions[0].subject, self._settings.current
+            self.queue.complete(probes, now.mono, answered=None)
+        if probes:
+            subject, settings = probes[0].subject, self._settings.current
             cooldown_s = settings.attention.cooldown_rounds * settings.gossip.interval_s
             self.queue.start_cooldown(subject, now.mono + cooldown_s)
-            is_hearsay = all(mention.source is not None for mention in mentions)
+            is_hearsay = all(probe.source is not None for probe in probes)
             if is_hearsay and not self._membership.lookup(subject):
                 self._probing.add(subject)
                 self._probing_by_network[subject.network] += 1
-        return mentions, events
+        return probes, events
 
-    def complete(self, mentions: Sequence[PendingProbe], now: Instant, *, answered: bool | None) -> None:
-        """Note how the call ended that answered these mentions. `answered` is None if nobody is to blame."""
-        if mentions and mentions[0].subject in self._probing:
-            self._probing.remove(mentions[0].subject)
-            self._probing_by_network[mentions[0].subject.network] -= 1
-        self.queue.complete(mentions, now.mono, answered=answered)
+    def complete(self, probes: Sequence[PendingProbe], now: Instant, *, answered: bool | None) -> None:
+        """Release the probes of a finished request. `answered` is None for an inconclusive result."""
+        if probes and probes[0].subject in self._probing:
+            self._probing.remove(probes[0].subject)
+            self._probing_by_network[probes[0].subject.network] -= 1
+        self.queue.complete(probes, now.mono, answered=answered)
 
     def _is_network_saturated(self, subject: Address) -> bool:
-        asked = self._probing_by_network.get(subject.network, 0)
+        """Return whether an unknown `subject` must wait because open probes use its network's allowance."""
+        in_flight = self._probing_by_network.get(subject.network, 0)
         return (
-            asked > 0 and not self._membership.lookup(subject) and asked > self.queue.miss_allowance(subject)
+            in_flight > 0
+            and not self._membership.lookup(subject)
+            and in_flight > self.queue.miss_allowance(subject)
         )
 
-    def _is_worth_probing(self, mentions: Sequence[PendingProbe], mono: float) -> bool:
-        """Tell whether a call would still answer a question that these mentions of one node raise."""
-        subject, membership = mentions[0].subject, self._membership
-        if not membership.allows(subject):  # since it was mentioned
+    def _is_worth_probing(self, probes: Sequence[PendingProbe], mono: float) -> bool:
+        """Return whether these probes of one node could still reveal something new."""
+        subject, membership = probes[0].subject, self._membership
+        if not membership.allows(subject):  # the setting may have changed since the report
             return False
         if subject in membership.tombstones:
             return not membership.tombstones.is_blocked(subject)
         member = membership.table.get(subject)
         if member is None:
-            return any(mention.source is None for mention in mentions) or self.queue.may_probe_candidate(
+            return any(probe.source is None for probe in probes) or self.queue.may_probe_candidate(
                 subject, mono
             )
-        for mention in mentions:
-            word = mention.record
-            if word is not None and member.record is None and word.entry.supersedes(member.entry):
+        for probe in probes:
+            record = probe.record
+            if record is not None and member.record is None and record.entry.supersedes(member.entry):
                 return True
-            if word is not None and member.record is not None and word.key != member.record.key:
+            if record is not None and member.record is not None and record.key != member.record.key:
                 return True
-            if mention.entry is not None and mention.entry.supersedes(member.entry):
+            if probe.entry is not None and probe.entry.supersedes(member.entry):
                 return True
-        return any(mention.reason is ProbeReason.INBOUND for mention in mentions)
+        return any(probe.reason is ProbeReason.INBOUND for probe in probes)
 
     def _drop_forged(
-        self, mentions: Sequence[PendingProbe], now: Instant, events: list[ev.Event]
+        self, probes: Sequence[PendingProbe], now: Instant, events: list[ev.Event]
     ) -> list[PendingProbe]:
-        """Leave out mentions with a word that nobody signed, and strike the peers that delivered them.
+        """Return the probes without a forged record. Strike the sources of the others, adding to `events`.
 
-        That is checked only now, because most words are never worth a call.
+        Signatures are verified this late because most reported records never lead to a request.
         """
-        worded = [(each, each.record) for each in mentions if each.record is not None]
-        forged = [each for each, word in worded if not self._local.verify(word.line, word.key)]
-        for mention in forged:
-            if mention.source is not None:
-                events += self.strike(mention.source, "forged_word", now)
-                self.queue.drop_flow(mention.source, mention.reason)  # the others are not worth a check each
-        return [mention for mention in mentions if mention not in forged]
+        with_record = [(each, each.record) for each in probes if each.record is not None]
+        forged = [each for each, record in with_record if not self._local.verify(record.line, record.key)]
+        for probe in forged:
+            if probe.source is not None:
+                events += self.strike(probe.source, "forged_word", now)
+                self.queue.drop_flow(probe.source, probe.reason)  # its other reports are not worth verifying
+        return [probe for probe in probes if probe not in forged]
 
-    # What came of it.
+    # Judging the sources.
 
     def check_claims(
-        self, claims: Sequence[PendingProbe], entry: Entry, word: Record | None, now: Instant
+        self, probes: Sequence[PendingProbe], entry: Entry, record: Record | None, now: Instant
     ) -> list[ev.Event]:
-        """Hold what peers had said of a node, before it was asked, against what it says itself."""
+        """Compare peers' reports with the node's first-hand `entry` and `record`, and penalise false ones."""
         events: list[ev.Event] = []
-        for claim in claims:
-            source, said = claim.source, claim.entry
+        for probe in probes:
+            source, claimed = probe.source, probe.entry
             if source is None:
                 continue
-            if claim.record is not None:
-                # Whether the source lied, or the subject under another key, nobody can tell.
-                if word is None or claim.record.key != word.key:
-                    claim.is_disproved = True
+            if probe.record is not None:
+                # No strike: either the source lied, or the subject did sign with another key.
+                if record is None or probe.record.key != record.key:
+                    probe.is_disproved = True
                     self.reputation.note_unconfirmed_hint(source, entry.address, now.mono)
-            elif said is not None and said.supersedes(entry):
-                events.append(ev.HintDisproved(entry.address, source, said.timestamp, said.state))
+            elif claimed is not None and claimed.supersedes(entry):
+                events.append(ev.HintDisproved(entry.address, source, claimed.timestamp, claimed.state))
                 if self.reputation.note_false_hint(source, entry.address, now.mono):
                     self.queue.drop_flow(source)
                     events.append(ev.PeerDistrusted(source, self._settings.current.attention.distrust_s))
@@ -213,7 +226,7 @@ class HearsayVerifier:
         return events
 
     def strike(self, peer: Address, reason: ev.StrikeReason, now: Instant) -> list[ev.Event]:
-        """Give a strike to a member; the last one blacklists it as misbehaving."""
+        """Give a member a strike, and ban it at `blacklist.strikes_to_blacklist`. Ignore non-members."""
         if peer not in self._membership.table:
             return []
         strikes = self.reputation.strike(peer, now.mono)

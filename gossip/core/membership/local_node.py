@@ -1,7 +1,11 @@
-"""This node's word about itself, and the key that signs it.
+"""This node's own record, its incarnation, and the key that signs it.
 
-Others believe the newest word of a key, no matter who brings it. So a recorded word must never beat a
-later one: time only grows under one key, and a node that has to go back in time makes a new key first.
+Peers accept the highest incarnation of a key, whoever delivers it. So an old record must never supersede a
+later one, and under one key the incarnation only grows: it is the wall clock in milliseconds, or the previous
+incarnation plus one. As in SWIM, a node refutes false data about itself by announcing a higher incarnation.
+
+Peers reject incarnations too far in the future. If the clock was ahead and is then corrected, the node
+generates a new key, under which the incarnation can start lower.
 """
 
 from __future__ import annotations
@@ -25,23 +29,23 @@ _STATE, _TAG, _DRAINED = "node.state", "tags.", "drained"
 
 
 class ManualOverride(Struct, frozen=True):
-    """A value that the user gave the running node. It holds until the settings say something else."""
+    """A value that the operator set at run time. It lasts until the configured value changes."""
 
     value: str
-    instead_of: str  # what they said then
+    instead_of: str  # the configured value at that time
 
 
 class Identity(Struct, frozen=True):
-    """What a node keeps of itself across a restart."""
+    """The state of the local node that survives a restart."""
 
     secret: bytes
-    latest_ms: int  # none of its words is later
+    latest_ms: int  # the highest incarnation used with this key
     overrides: Mapping[str, ManualOverride] = field(default_factory=dict, name="by_hand")  # by setting
-    failing: tuple[FailingCheck, ...] = ()  # until they are checked again, nobody should think that they work
+    failing: tuple[FailingCheck, ...] = ()  # these checks count as failing until they run again
 
 
 class LocalNode:
-    """Holds the node's latest word, `word`, and says new ones."""
+    """Hold this node's latest `record`, and sign new ones. Storing and broadcasting them is up to callers."""
 
     def __init__(
         self,
@@ -62,25 +66,25 @@ class LocalNode:
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
         self._is_leaving = False
         self._started_at = int(now.wall)
-        # The classic table shows seconds: of two states shown in one second, its readers keep the greater
-        # digit.
+        # Legacy entries have whole seconds. Of two states within one second, legacy peers keep the greater.
         self._highest_entry = Entry(address, 0, 0)
         self.record = self._next_record(now)
 
     def apply_settings(self) -> bool:
-        """Take a change of the settings; return whether the node has something new to say about itself."""
+        """Drop overrides that new settings replace. Return whether a new record must be announced."""
         self._drop_stale_overrides()
-        said, notifies = self.record, fingerprint_receivers(self._settings.current.notify.urls)
-        own = (self._settings.current.node.name, self._state, self._tags, notifies)
-        return (said.name, said.state, said.tags, said.receivers) != own
+        record, receivers = self.record, fingerprint_receivers(self._settings.current.notify.urls)
+        configured = (self._settings.current.node.name, self._state, self._tags, receivers)
+        return (record.name, record.state, record.tags, record.receivers) != configured
 
     @property
     def identity(self) -> Identity:
+        """The state to persist across a restart, including the secret key."""
         return Identity(self.secret, self._incarnation_ms, dict(self._overrides), (*self._failing.values(),))
 
     @property
     def needs_refresh(self) -> bool:
-        """Whether a reader of the classic table may hold an older state, and would keep it."""
+        """Whether legacy peers may hold an earlier entry that supersedes the current one."""
         return self._highest_entry.supersedes(self.record.entry)
 
     def announce(
@@ -91,7 +95,10 @@ class LocalNode:
         tags: Mapping[str, str] | None = None,
         is_leaving: bool | None = None,
     ) -> Record:
-        """Say a word that beats all earlier ones, with another state, other tags, or that the node leaves."""
+        """Apply the given changes, and return a new signed record with the next incarnation.
+
+        `tags` holds only the changed tags; an empty value removes a tag. The values are not validated.
+        """
         if state is not None:
             self._set_override(_STATE, str(state))
         for name, value in (tags or {}).items():
@@ -102,7 +109,7 @@ class LocalNode:
         return self.record
 
     def set_health_check_result(self, name: str, why: str | None, now: Instant) -> bool:
-        """Note why a check of this machine fails, or None if it doesn't; return whether that is news."""
+        """Store why a health check fails, or None if it passes. Return whether that is a change."""
         before = self._failing.get(name)
         if why is None:
             return self._failing.pop(name, None) is not None
@@ -111,49 +118,54 @@ class LocalNode:
         return self._failing[name] != before
 
     def drain(self, why: str | None, now: Instant) -> bool:
-        """Note why the user keeps this machine out of use; None: no longer. Return whether that is news."""
+        """Store the reason for draining this host, or undrain it for None. Return whether to announce."""
         was_drained = _DRAINED in self._overrides
         self._set_override(_DRAINED, "" if why is None else f"{int(now.wall)} {why}")
         return was_drained or why is not None
 
     def refute(self, seen_ms: int, now: Instant) -> Record:
-        """Say a newer word than one that others hold: a restored backup may have made this node forget it."""
+        """Return a new record with an incarnation above `seen_ms`, which a peer holds for this node."""
         self._incarnation_ms = max(self._incarnation_ms, seen_ms)
         return self.announce(now)
 
     def sign(self, unsigned: bytes) -> bytes:
+        """Return the line with this node's signature appended."""
         return sign_line(unsigned, self._settings.current.node.cluster, self.secret, self._signatures)
 
     def verify(self, line: bytes, key: bytes) -> bool:
+        """Return whether a parsed line is validly signed by `key` for this node's cluster."""
         return verify_line(line, key, self._settings.current.node.cluster, self._signatures)
 
     def hello_problem(self, hello: StreamHello, now: Instant) -> ClientRejection | None:
-        """Return why a node can't dial a stream with this first line now, or None."""
+        """Return why a stream hello is invalid (signature, time or recipient), or None.
+
+        This does not check that the key belongs to the client.
+        """
         settings = self._settings.current
         if not hello.verify(settings.node.cluster, self._signatures):
             return "bad_signature"
-        # The line may have been on its way for as long as a call may take.
-        latest_s = settings.gossip.max_clock_skew_s + settings.pull.pull_timeout_s
-        is_now = abs(hello.time_ms / 1000 - now.wall) <= latest_s
-        return None if is_now and hello.server == self._address else "not_for_this_node"
+        # The hello may have been in transit for as long as a request may take.
+        tolerance_s = settings.gossip.max_clock_skew_s + settings.pull.pull_timeout_s
+        is_fresh = abs(hello.time_ms / 1000 - now.wall) <= tolerance_s
+        return None if is_fresh and hello.server == self._address else "not_for_this_node"
 
     def sign_leave_record(self, former: Address) -> Record:
-        """Say that this node has left the address that it had before. Its key proves that to others."""
+        """Return a leave record for this node's former address. The unchanged key authenticates it."""
         return self._sign_record(former, self.record.incarnation_ms, is_leaving=True)
 
     @property
     def _state(self) -> int:
-        by_hand = self._overrides.get(_STATE)
-        return int(by_hand.value) if by_hand is not None else self._settings.current.node.state
+        override = self._overrides.get(_STATE)
+        return int(override.value) if override is not None else self._settings.current.node.state
 
     @property
     def _tags(self) -> dict[str, str]:
-        by_hand = {
+        overrides = {
             key.removeprefix(_TAG): each.value
             for key, each in self._overrides.items()
             if key.startswith(_TAG)
         }
-        return merge_tags(self._settings.current.tags, by_hand)
+        return merge_tags(self._settings.current.tags, overrides)
 
     @property
     def _health_failure(self) -> HealthFailure | None:
@@ -164,59 +176,63 @@ class LocalNode:
         return build_health_failure([*self._failing.values()], drained)
 
     def _set_override(self, key: str, value: str) -> None:
+        """Override a setting, or drop the override if `value` equals the configured value."""
         self._overrides.pop(key, None)
         configured = self._configured(key)
         if value != configured:
             self._overrides[key] = ManualOverride(value, configured)
 
     def _configured(self, key: str) -> str:
-        """Return what the settings say: a tag that isn't there is an empty text."""
+        """Return the configured value for an override key, or "" if there is none."""
         if key == _STATE:
             return str(self._settings.current.node.state)
         return self._settings.current.tags.get(key.removeprefix(_TAG), "") if key.startswith(_TAG) else ""
 
     def _drop_stale_overrides(self) -> None:
-        """Forget what was set by hand if the settings have changed since, or tags don't fit any more."""
-        kept = {
+        """Drop overrides whose configured value changed, and all tag overrides if the tags no longer fit."""
+        valid = {
             key: each for key, each in self._overrides.items() if each.instead_of == self._configured(key)
         }
-        self._overrides = kept
+        self._overrides = valid
         if check_tags_size(self._tags, self._settings.current.node.name):
-            self._overrides = {key: each for key, each in kept.items() if not key.startswith(_TAG)}
+            self._overrides = {key: each for key, each in valid.items() if not key.startswith(_TAG)}
 
     def _next_record(self, now: Instant) -> Record:
-        time_ms = max(int(1000 * now.wall), self._incarnation_ms + 1)
-        if time_ms > self.max_incarnation_ms(now):
-            # The clock was ahead and is right again. Nobody holds the new key, so nothing old can beat this
-            # word.
+        """Advance the incarnation and sign a record, with a new key if the incarnation must go back."""
+        incarnation_ms = max(int(1000 * now.wall), self._incarnation_ms + 1)
+        if incarnation_ms > self.max_incarnation_ms(now):
+            # The clock was ahead and has been corrected. No old record exists under a new key.
             self.secret = self._signatures.new_secret()
-            time_ms = int(1000 * now.wall)
-        self._incarnation_ms = time_ms
-        word = self._sign_record(
+            incarnation_ms = int(1000 * now.wall)
+        self._incarnation_ms = incarnation_ms
+        record = self._sign_record(
             self._address,
-            time_ms,
+            incarnation_ms,
             is_leaving=self._is_leaving,
             since=self._started_at,
-            ill=self._health_failure,
+            health_failure=self._health_failure,
         )
-        if word.entry.supersedes(self._highest_entry) or time_ms < 1000 * self._highest_entry.timestamp:
-            self._highest_entry = word.entry
-        return word
+        if (
+            record.entry.supersedes(self._highest_entry)
+            or incarnation_ms < 1000 * self._highest_entry.timestamp
+        ):
+            self._highest_entry = record.entry
+        return record
 
     def _sign_record(
         self,
         address: Address,
-        time_ms: int,
+        incarnation_ms: int,
         *,
         is_leaving: bool,
         since: int | None = None,
-        ill: HealthFailure | None = None,
+        health_failure: HealthFailure | None = None,
     ) -> Record:
-        """Sign a word with the state, name and tags that this node has now."""
+        """Sign a record for `address` with this node's current state, name and tags."""
         settings = self._settings.current
         return sign_record(
             address=address,
-            incarnation_ms=time_ms,
+            incarnation_ms=incarnation_ms,
             state=self._state,
             name=settings.node.name,
             tags=self._tags,
@@ -225,11 +241,11 @@ class LocalNode:
             signatures=self._signatures,
             is_leaving=is_leaving,
             started_at=since,
-            health_failure=ill,
+            health_failure=health_failure,
             receivers=fingerprint_receivers(settings.notify.urls),
             accepts_sealed=settings.tls.mode != "off" and bool(settings.tls.secret) and not settings.tls.cert,
         )
 
     def max_incarnation_ms(self, now: Instant) -> int:
-        """Return the latest time that this node may use. Others refuse words that are further ahead."""
+        """Return the highest incarnation that this node may use: half the skew that peers tolerate."""
         return ceil(1000 * (now.wall + self._settings.current.gossip.max_clock_skew_s / 2))

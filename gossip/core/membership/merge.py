@@ -1,10 +1,11 @@
-"""What a node believes of others, and what may change it.
+"""The merge rules: which records and entries may change the member table.
 
-A node believes about another only what that node said itself: in person, or signed with the key it showed in
-person (PROTOCOL.md). What else is said of somebody leads to a call at most. With `trust = "hearsay"` the
-newest entry wins, no matter who says it, as in Pygossip.
+The trust rule (PROTOCOL.md, section 3): a fact about a node is accepted only from that node, either
+first-hand (in a reply from its own address) or signed with the key that it presented first-hand. Among the
+records of one key, the highest incarnation wins, so the order of arrival does not matter. Any other report at
+most triggers a probe (`hearsay.py`).
 
-Methods return the facts that came of it. Times are an Instant or monotonic seconds.
+With `gossip.trust = "hearsay"`, the newest entry for a member wins whoever sends it, as in Pygossip.
 """
 
 from __future__ import annotations
@@ -26,69 +27,82 @@ from gossip.core.wire.record import Record
 
 
 class RecordOutcome(Struct):
-    """What came of a word."""
+    """The result of merging one record."""
 
     events: list[ev.Event] = []
-    should_forward: bool = False  # it is believed now, and worth passing on
-    has_new_key: bool = False  # its key is new here
-    is_forged: bool = False  # nobody signed it
+    should_forward: bool = False  # the record was accepted and should be broadcast
+    has_new_key: bool = False  # its key was not trusted before
+    is_forged: bool = False  # its signature is invalid
 
 
-class RecordMerger(Struct, eq=False):
-    """Decides what of all that is said about the members is believed."""
+class RecordMerger:
+    """Apply the trust rule to incoming records and entries, and return the resulting events."""
 
-    _settings: LiveSettings
-    _membership: Membership
-    _table: MemberTable
-    _hearsay: HearsayVerifier
-    _local: LocalNode
+    def __init__(
+        self,
+        settings: LiveSettings,
+        membership: Membership,
+        table: MemberTable,
+        hearsay: HearsayVerifier,
+        local: LocalNode,
+    ) -> None:
+        self._settings = settings
+        self._membership = membership
+        self._table = table
+        self._hearsay = hearsay
+        self._local = local
 
-    # What others say.
+    # Second-hand reports.
 
-    def merge_relayed_record(self, word: Record, source: Address, now: Instant) -> RecordOutcome:
-        """Take a word that somebody else delivered.
+    def merge_relayed_record(self, record: Record, source: Address, now: Instant) -> RecordOutcome:
+        """Merge an unverified record about another node that `source` delivered.
 
-        Mostly it is a member's, under the key that it showed: if it is newer, it is believed and passed on. A
-        word under another key leads to a call at most.
+        A newer record under a member's trusted key is verified and accepted. A record with an unknown address
+        or key at most triggers a probe.
         """
-        subject = word.address
-        if self.is_from_future(word, now) or (subject.is_loopback and not source.is_loopback):
+        subject = record.address
+        if self.is_from_future(record, now) or (subject.is_loopback and not source.is_loopback):
             return RecordOutcome()
-        record = self._membership.tombstones.get(subject)
-        if record is not None:
-            return self._merge_into_tombstone(word, record, source, now)
+        tombstone = self._membership.tombstones.get(subject)
+        if tombstone is not None:
+            return self._merge_into_tombstone(record, tombstone, source, now)
         member = self._table.get(subject)
-        held = member.record if member else None
-        is_known = held is not None and (
-            held.key == word.key or self._settings.current.gossip.trust == "hearsay"
+        current = member.record if member else None
+        is_known = current is not None and (
+            current.key == record.key or self._settings.current.gossip.trust == "hearsay"
         )
-        if held is not None and is_known and not word.supersedes(held):
+        if current is not None and is_known and not record.supersedes(current):
             return RecordOutcome()
         if member is not None and is_known:
-            if not self._local.verify(word.line, word.key):
+            if not self._local.verify(record.line, record.key):
                 return RecordOutcome(is_forged=True)
-            if word.is_leaving:
+            if record.is_leaving:
                 return RecordOutcome(
-                    self._membership.add_tombstone(subject, LEFT, now, word), should_forward=True
+                    self._membership.add_tombstone(subject, LEFT, now, record), should_forward=True
                 )
             return RecordOutcome(
-                self._update_member(member, word.entry, word, source, now), should_forward=True
+                self._update_member(member, record.entry, record, source, now), should_forward=True
             )
-        if word.is_leaving:
+        if record.is_leaving:
             return RecordOutcome()
-        # Somebody unknown, or a member under another key: it may have restarted. Only itself can tell.
-        kind = ProbeReason.HINT if member else ProbeReason.CANDIDATE
-        return RecordOutcome(self._hearsay.queue_probe(word, source, kind, now))
+        # An unknown node, or a member that may have restarted with a new key. Only a probe can confirm it.
+        reason = ProbeReason.HINT if member else ProbeReason.CANDIDATE
+        return RecordOutcome(self._hearsay.queue_probe(record, source, reason, now))
 
     def merge_relayed_entry(self, entry: Entry, source: Address, now: Instant) -> list[ev.Event]:
+        """Handle an unsigned entry about another node. A new or newer entry at most triggers a probe.
+
+        Entries about a member that has a record are ignored. With `gossip.trust = "hearsay"`, a newer entry
+        about any member is accepted.
+        """
         subject, hearsay = entry.address, self._hearsay
         member = self._table.get(subject)
         if member is None:
-            record = self._membership.tombstones.get(subject)
-            if record is None:
+            tombstone = self._membership.tombstones.get(subject)
+            if tombstone is None:
                 return hearsay.queue_probe(entry, source, ProbeReason.CANDIDATE, now)
-            if record.entry is not None and entry.supersedes(record.entry) and not record.is_banned:
-                hearsay.queue_probe(entry, source, ProbeReason.RETRY, now, record.early_retry_from)
+            if tombstone.entry is not None and entry.supersedes(tombstone.entry) and not tombstone.is_banned:
+                hearsay.queue_probe(entry, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
             return []
         if not entry.supersedes(member.entry):
             return []
@@ -96,100 +110,132 @@ class RecordMerger(Struct, eq=False):
             return self._update_member(member, entry, None, source, now)
         return [] if member.record is not None else hearsay.queue_probe(entry, source, ProbeReason.HINT, now)
 
-    def handle_inbound_contact(self, caller: Address, now: Instant, key: bytes = b"") -> list[ev.Event]:
-        """Take the news that a node called from its own IP. It is asked before it is believed."""
-        record, queue = self._membership.tombstones.get(caller), self._membership.probe_queue
-        if record is None:
-            is_new = queue.add(PendingProbe(caller, None, ProbeReason.INBOUND, now.mono))
-            return [ev.CandidateDiscovered(caller, "caller")] if is_new else []
-        if record.is_lost and record.record is not None and record.record.key == key:
-            return self._membership.revive(record.record, now)
-        if not record.is_banned:
-            queue.add(PendingProbe(caller, None, ProbeReason.RETRY, now.mono))
+    def handle_inbound_contact(self, client: Address, now: Instant, key: bytes = b"") -> list[ev.Event]:
+        """Queue a probe of a node that opened a stream from its own IP, unless it is banned.
+
+        A lost member whose hello was signed with its trusted `key` rejoins immediately. The caller must have
+        verified that signature.
+        """
+        tombstone, queue = self._membership.tombstones.get(client), self._membership.probe_queue
+        if tombstone is None:
+            is_new = queue.add(PendingProbe(client, None, ProbeReason.INBOUND, now.mono))
+            return [ev.CandidateDiscovered(client, "caller")] if is_new else []
+        if tombstone.is_lost and tombstone.record is not None and tombstone.record.key == key:
+            return self._membership.revive(tombstone.record, now)
+        if not tombstone.is_banned:
+            queue.add(PendingProbe(client, None, ProbeReason.RETRY, now.mono))
         return []
 
-    def is_from_future(self, word: Record, now: Instant) -> bool:
-        return word.incarnation_ms > 1000 * (now.wall + self._settings.current.gossip.max_clock_skew_s)
+    def is_from_future(self, record: Record, now: Instant) -> bool:
+        """Return whether the incarnation is more than `gossip.max_clock_skew_s` ahead of this clock."""
+        return record.incarnation_ms > 1000 * (now.wall + self._settings.current.gossip.max_clock_skew_s)
 
     def is_trusted_key(self, address: Address, key: bytes) -> bool:
-        """Tell whether a node showed this key in person; not if this node wants nothing to do with it."""
-        held = self._membership.last_record_of(address)
-        return held is not None and held.key == key and not self._membership.tombstones.is_banned(address)
+        """Return whether `key` is the accepted key of `address`, and the node is not banned."""
+        current = self._membership.last_record_of(address)
+        return (
+            current is not None and current.key == key and not self._membership.tombstones.is_banned(address)
+        )
 
-    # What a node says itself.
+    # First-hand reports.
 
-    def merge_first_hand(self, entry: Entry, word: Record | None, source: str, now: Instant) -> RecordOutcome:
-        """Take what a node said in person; `source` is where it was learned."""
+    def merge_first_hand(
+        self, entry: Entry, record: Record | None, source: str, now: Instant
+    ) -> RecordOutcome:
+        """Merge a node's own description from a reply at its address, admitting it if there is room.
+
+        The caller must have verified `record`, which is None for a legacy peer. `source` says how the node
+        was discovered.
+        """
         subject, membership = entry.address, self._membership
         member = self._table.get(subject)
-        is_first = word is not None and not self.is_trusted_key(subject, word.key)
-        if word is not None and word.is_leaving:
+        has_new_key = record is not None and not self.is_trusted_key(subject, record.key)
+        if record is not None and record.is_leaving:
             if member is None:
                 return RecordOutcome(membership.handle_probe_failure(subject, LEFT, now))
-            return RecordOutcome(membership.add_tombstone(subject, LEFT, now, word), should_forward=True)
+            return RecordOutcome(membership.add_tombstone(subject, LEFT, now, record), should_forward=True)
         if member is None:
-            full = membership.admission_problem(subject)
-            if full is not None:
-                return RecordOutcome(membership.handle_probe_failure(subject, full, now))
-            events = membership.admit(entry, word, source, now, contacted=now.mono)
+            problem = membership.admission_problem(subject)
+            if problem is not None:
+                return RecordOutcome(membership.handle_probe_failure(subject, problem, now))
+            events = membership.admit(entry, record, source, now, contacted=now.mono)
             self._hearsay.handle_admission(subject, now)
-            return RecordOutcome(events, should_forward=word is not None, has_new_key=is_first)
-        self._table.set_native(subject, is_native=word is not None)
-        held = member.record
-        if word is not None and held is not None and held.key == word.key and held.supersedes(word):
-            return RecordOutcome()  # it has forgotten what it said; its next pull from here reminds it
-        if (entry, word) == (member.entry, held):
+            return RecordOutcome(events, should_forward=record is not None, has_new_key=has_new_key)
+        self._table.set_native(subject, is_native=record is not None)
+        current = member.record
+        if (
+            record is not None
+            and current is not None
+            and current.key == record.key
+            and current.supersedes(record)
+        ):
+            # the node lost its latest incarnation; its next pull from here will correct that
+            return RecordOutcome()
+        if (entry, record) == (member.entry, current):
             return RecordOutcome()
         events = []
-        if held is not None and word is not None and held.key != word.key:
+        if current is not None and record is not None and current.key != record.key:
             events.append(ev.KeyChanged(subject))
             self._hearsay.throttle_key_changes(subject, now)
-        events += self._update_member(member, entry, word, None, now)
-        return RecordOutcome(events, should_forward=word is not None, has_new_key=is_first)
+        events += self._update_member(member, entry, record, None, now)
+        return RecordOutcome(events, should_forward=record is not None, has_new_key=has_new_key)
 
-    # Inside.
+    # Helpers.
 
     def _merge_into_tombstone(
-        self, word: Record, record: Tombstone, source: Address, now: Instant
+        self, record: Record, tombstone: Tombstone, source: Address, now: Instant
     ) -> RecordOutcome:
-        """Believe a newer word of a node that is no member, and ask it: only its answer brings it back."""
-        if record.is_banned or (word.is_leaving and record.reason == LEFT):
+        """Update a tombstone with a newer record, and queue a retry. A record alone never revives a node."""
+        if tombstone.is_banned or (record.is_leaving and tombstone.reason == LEFT):
             return RecordOutcome()
-        heard, membership = RecordOutcome(), self._membership
-        if record.record is not None and record.record.key == word.key:
-            if not word.supersedes(record.record):
+        outcome, membership = RecordOutcome(), self._membership
+        if tombstone.record is not None and tombstone.record.key == record.key:
+            if not record.supersedes(tombstone.record):
                 if (
-                    record.is_lost
-                    and word.line == record.record.line
-                    and now.mono >= record.indirect_probe_from
+                    tombstone.is_lost
+                    and record.line == tombstone.record.line
+                    and now.mono >= tombstone.indirect_probe_from
                 ):
-                    # To this peer it is a member still, or again.
-                    record.indirect_probe_from = now.mono + self._settings.current.blacklist.blacklist_base_s
-                    membership.detector.request_indirect_probe(word.address)
-                return heard
-            if not self._local.verify(word.line, word.key):
+                    # The peer still lists the node as a member, so it may be able to relay an ack.
+                    tombstone.indirect_probe_from = (
+                        now.mono + self._settings.current.blacklist.blacklist_base_s
+                    )
+                    membership.detector.request_indirect_probe(record.address)
+                return outcome
+            if not self._local.verify(record.line, record.key):
                 return RecordOutcome(is_forged=True)
-            if word.is_leaving:  # it has moved
+            if record.is_leaving:  # it has moved to another address
                 return RecordOutcome(
-                    membership.add_tombstone(word.address, LEFT, now, word), should_forward=True
+                    membership.add_tombstone(record.address, LEFT, now, record), should_forward=True
                 )
-            record.record, record.entry, heard.should_forward = word, word.entry, True
-        if not word.is_leaving:
-            self._hearsay.queue_probe(word, source, ProbeReason.RETRY, now, record.early_retry_from)
-        return heard
+            tombstone.record = record
+            tombstone.entry = record.entry
+            outcome.should_forward = True
+        if not record.is_leaving:
+            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.early_retry_from)
+        return outcome
 
     def _update_member(
-        self, member: Member, entry: Entry, word: Record | None, via: Address | None, now: Instant
+        self, member: Member, entry: Entry, record: Record | None, via: Address | None, now: Instant
     ) -> list[ev.Event]:
-        """Take what a member said last, in person (`via` is None) or through a peer."""
-        before, said = member.entry, member.record
-        self._table.put(entry, word, member.source)
+        """Store a member's accepted entry and record. `via` is the relaying peer, or None if first-hand."""
+        previous_entry = member.entry
+        previous_record = member.record
+        self._table.put(entry, record, member.source)
         member.via = via
         source = member.update_source
         events: list[ev.Event] = []
-        if before.state != entry.state:
-            states = before.state, entry.state
-            events.append(ev.StateChanged(entry.address, *states, entry.timestamp, source, record_name(word)))
-        elif before != entry:
+        if previous_entry.state != entry.state:
+            events.append(
+                ev.StateChanged(
+                    member=entry.address,
+                    previous=previous_entry.state,
+                    state=entry.state,
+                    timestamp=entry.timestamp,
+                    source=source,
+                    name=record_name(record),
+                )
+            )
+        elif previous_entry != entry:
             events.append(ev.EntryRefreshed(entry.address, entry.state, entry.timestamp, source))
-        return events + self._membership.description_events(said, word, source)
+        return events + self._membership.description_events(previous_record, record, source)

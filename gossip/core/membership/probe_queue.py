@@ -1,7 +1,18 @@
-"""Fair shares: one machine can run a thousand members, and gets no more of this node than others do.
+"""The probe queue: which node to contact next, with fair queuing between the sources of reports.
 
-That holds for the nodes to ask because somebody spoke of them, for the turns in each round, and for the tries
-of members that may be dead.
+An unverified report about a node never changes the member table. It becomes a `PendingProbe` here, and the
+node's own reply decides. Probes of suspects do not pass through this queue; the failure detector schedules
+those.
+
+Probes are grouped into flows: one per reason and reporting peer, or per reason and target network if this
+node is the source. Flows are served round-robin, new flows first, so a flood from one source does not delay
+the others. An attacker can create many flows, so only flows with waiting probes are scanned.
+
+Each flow has a congestion window (additive increase, multiplicative decrease). A successful probe allows one
+more in flight. A failed probe halves the window and pauses the flow, with exponential back-off.
+
+Back-off also applies to candidates that fail verification, and to their networks, so that a malicious peer
+cannot aim this node's probes at a victim.
 """
 
 from __future__ import annotations
@@ -23,16 +34,19 @@ from gossip.core.wire.record import Record
 
 
 class ProbeReason(StrEnum):
-    """Why a node deserves to be asked. Kinds take turns in this order."""
+    """Why a node should be probed. The queue serves the reasons round-robin, in this order."""
 
-    RETRY = "retry"  # gone, and its back-off is over, or there is news of it
-    HINT = "hint"  # a member that said something new, so a peer says
-    INBOUND = "caller"  # unknown, and it called this node itself
-    CANDIDATE = "stranger"  # unknown, and a peer speaks of it
+    RETRY = "retry"  # it has a tombstone, and its retry is due or there is a sign that it is back
+    HINT = "hint"  # a peer reports newer data or another key for a member
+    INBOUND = "caller"  # an unverified node connected to this node
+    CANDIDATE = "stranger"  # a peer reports an unknown node
 
 
 class PendingProbe(Struct):
-    """`source` (None: this node itself) said this of `subject`, which may be asked from `due` on."""
+    """A queued reason to probe `subject`, not before the monotonic time `due`.
+
+    `source` is the reporting peer, or None for this node. `entry` or `record` is the unverified report.
+    """
 
     subject: Address
     source: Address | None
@@ -41,229 +55,238 @@ class PendingProbe(Struct):
     entry: Entry | None = None
     record: Record | None = None
     is_known_legacy: bool = (
-        False  # the subject has shown no word: what others deliver, anybody can have signed
+        False  # the subject has presented no record; anyone could have signed the reported one
     )
-    is_disproved: bool = False  # the subject answered, but denied it
+    is_disproved: bool = False  # the subject replied, and did not confirm the reported key
 
     @property
     def may_be_legacy(self) -> bool:
-        """Whether the subject may be of Pygossip's family. Only so many of those are asked in a round."""
+        """Whether the subject may be a legacy peer. Such probes have a budget per round."""
         return (self.record is None or self.is_known_legacy) and self.reason is not ProbeReason.INBOUND
 
     @property
     def learned_from(self) -> str:
-        """How a member that this mention led to was learned: the peer's address, or that it called."""
+        """The source to report if the subject becomes a member: a peer's address, "caller", or ""."""
         return "caller" if self.reason is ProbeReason.INBOUND else str(self.source or "")
 
     @property
     def flow(self) -> FlowKey:
-        """Whose turn it takes up. Strangers that call share one with their network: anybody can be many."""
+        """The probe's flow. Inbound nodes share a flow per network, because one host can pose as many."""
         return self.reason, self.subject.network if self.source is None else self.source
 
 
-# The queue of whom to ask next. What others say lands here and nowhere else. Every peer that speaks of third
-# nodes has a lane for members and one for strangers, and every network from which strangers call has one. The
-# lanes are served in turn, a new one first, so nobody's crowd delays others. Anybody can make many lanes, so
-# no step looks at all of them unless something waits there. A lane goes as fast as those that it names
-# answer: each answer lets it have one more call open, and each call in vain makes it rest, longer and longer.
-
-_INITIAL_WINDOW, _MAX_WINDOW = 16, 64  # calls of one lane
+_INITIAL_WINDOW, _MAX_WINDOW = 16, 64  # probes in flight per flow
 _PAUSE_S, _PAUSE_MAX_S = 0.1, 3.0
-# So many wrong strangers for each member on a network before hearsay leads there less often.
+# Failed candidates allowed per member on a network before that network goes into back-off.
 _MISSES_PER_MEMBER = 8
 _NO_MISSES = (0, -inf)
-_BACKOFF_DIVISOR = (
-    900  # the first wait is this part of `attention.candidate_retry_s`, and each is four times the last
-)
+_BACKOFF_DIVISOR = 900  # back-off starts at `attention.candidate_retry_s` divided by this, and quadruples
 FlowKey = tuple[ProbeReason, Address | str | None]
 
 
 class _Flow(Struct):
+    """The waiting probes of one flow, and its congestion state."""
+
     waiting: OrderedDict[Address, PendingProbe] = field(default_factory=OrderedDict)
-    in_flight: int = 0  # calls
+    in_flight: int = 0
     window: float = _INITIAL_WINDOW
     pause_s: float = 0.0
     paused_until: float = -inf
 
 
 class ProbeQueue:
-    """The mentions that wait, and whom not to ask for a while. Times are monotonic seconds."""
+    """Pending probes, and the back-off state of their targets. Times are monotonic seconds."""
 
     def __init__(self, settings: LiveSettings, table: MemberTable) -> None:
         self._settings = settings
         self._table = table
         self._flows: dict[FlowKey, _Flow] = {}
         self._service_order: dict[ProbeReason, OrderedDict[FlowKey, None]] = {
-            kind: OrderedDict() for kind in ProbeReason
+            reason: OrderedDict() for reason in ProbeReason
         }
         self._flows_of: dict[Address, list[FlowKey]] = {}
         self._size = 0
         self._turn = 0
-        self._idle_until = inf  # nothing can be taken before
-        self._backoffs: dict[Address, tuple[float, int]] = {}  # until when, and the time of the refused word
-        self._timeout_counts: dict[Address, int] = {}  # how often strangers didn't answer that others know
-        # By network: how many strangers there were none, and from when on hearsay leads there again.
+        self._idle_until = inf  # no probe can be taken before this time
+        # by candidate: the end of its back-off, and the highest incarnation reported
+        self._backoffs: dict[Address, tuple[float, int]] = {}
+        self._timeout_counts: dict[Address, int] = {}  # by candidate: how many probes timed out
+        # By network: the number of failed candidates, and when reports about it are accepted again.
         self.network_misses: dict[str, tuple[int, float]] = {}
         self._cooldowns: dict[Address, float] = {}
 
     def __len__(self) -> int:
         return self._size
 
-    def add(self, mention: PendingProbe) -> bool:
-        """Queue a mention, or renew the one that waits in the same lane; return whether it is new there.
+    def add(self, probe: PendingProbe) -> bool:
+        """Queue a probe, or merge it with the flow's probe of the same subject. Return whether it was added.
 
-        A stranger that was refused is not queued for a while, unless it said something since. What others say
-        about a subject that was just asked waits until that has cooled down.
+        A peer's report about a candidate in back-off is dropped unless it has a newer incarnation, and one
+        about a recently probed subject waits for the cooldown. A full flow drops the probe, except that an
+        inbound flow evicts its oldest.
         """
-        if mention.source is not None:
-            until, time_ms = self._backoffs.get(mention.subject, (-inf, 0))
-            if until > mention.due and (mention.record is None or mention.record.incarnation_ms <= time_ms):
+        if probe.source is not None:
+            until, incarnation_ms = self._backoffs.get(probe.subject, (-inf, 0))
+            if until > probe.due and (probe.record is None or probe.record.incarnation_ms <= incarnation_ms):
                 return False
-            mention.due = max(mention.due, self._cooldowns.get(mention.subject, -inf))
-        key = mention.flow
-        lane = self._flows.get(key) or _Flow()
-        self._idle_until = min(self._idle_until, max(mention.due, lane.paused_until))
-        waiting = lane.waiting.get(mention.subject)
+            probe.due = max(probe.due, self._cooldowns.get(probe.subject, -inf))
+        key = probe.flow
+        flow = self._flows.get(key) or _Flow()
+        self._idle_until = min(self._idle_until, max(probe.due, flow.paused_until))
+        waiting = flow.waiting.get(probe.subject)
         if waiting is not None:
-            _merge_probes(waiting, mention)
-            if mention.reason is ProbeReason.INBOUND:
-                lane.waiting.move_to_end(mention.subject, last=False)
+            _merge_probes(waiting, probe)
+            if probe.reason is ProbeReason.INBOUND:
+                flow.waiting.move_to_end(probe.subject, last=False)
             return False
-        if len(lane.waiting) >= self._settings.current.attention.queue_max_per_source:
-            if mention.reason is not ProbeReason.INBOUND:
+        if len(flow.waiting) >= self._settings.current.attention.queue_max_per_source:
+            if probe.reason is not ProbeReason.INBOUND:
                 return False
-            self._remove(next(reversed(lane.waiting)), key)
+            self._remove(next(reversed(flow.waiting)), key)
         if self._size >= self._settings.current.attention.queue_max and not self._make_room(key):
             return False
-        if key not in self._service_order[mention.reason]:
-            self._service_order[mention.reason][key] = None
+        if key not in self._service_order[probe.reason]:
+            self._service_order[probe.reason][key] = None
             if key not in self._flows:
-                # A new lane comes first: one that speaks up for the first time need not wait for a crowd.
-                self._flows[key] = lane
-                self._service_order[mention.reason].move_to_end(key, last=False)
-        lane.waiting[mention.subject] = mention
-        if mention.reason is ProbeReason.INBOUND:
-            # The newest first: addresses that somebody made up before can't delay one that calls now.
-            lane.waiting.move_to_end(mention.subject, last=False)
-        self._flows_of.setdefault(mention.subject, []).append(key)
+                # A new flow goes first, so that a peer's first report does not wait behind a backlog.
+                self._flows[key] = flow
+                self._service_order[probe.reason].move_to_end(key, last=False)
+        flow.waiting[probe.subject] = probe
+        if probe.reason is ProbeReason.INBOUND:
+            # Newest first, so that earlier fake addresses cannot delay a node that connects now.
+            flow.waiting.move_to_end(probe.subject, last=False)
+        self._flows_of.setdefault(probe.subject, []).append(key)
         self._size += 1
         return True
 
     def take_next(
         self, now: float, is_free: Callable[[Address], bool], *, allow_legacy: bool
     ) -> list[PendingProbe]:
-        """Take all mentions of the next subject that `is_free`. Without `fragile`, only ours are taken."""
+        """Take all probes of the next due subject for which `is_free` is true, or return an empty list.
+
+        Without `allow_legacy`, probes that may reach a legacy peer are passed over. The caller must pass the
+        result to `complete`.
+        """
         if now < self._idle_until:
             return []
         idle_until = inf
         for key in self._flows_in_order():
-            lane = self._flows[key]
-            if lane.in_flight >= lane.window:
+            flow = self._flows[key]
+            if flow.in_flight >= flow.window:
                 continue
-            if lane.paused_until > now:
-                idle_until = min(idle_until, lane.paused_until)
+            if flow.paused_until > now:
+                idle_until = min(idle_until, flow.paused_until)
                 continue
-            for mention in lane.waiting.values():
-                if mention.due > now:
-                    idle_until = min(idle_until, mention.due)
-                elif is_free(mention.subject) and (allow_legacy or not mention.may_be_legacy):
+            for probe in flow.waiting.values():
+                if probe.due > now:
+                    idle_until = min(idle_until, probe.due)
+                elif is_free(probe.subject) and (allow_legacy or not probe.may_be_legacy):
                     self._turn += 1
-                    self._service_order[mention.reason].move_to_end(key)
-                    return self.take_for(mention.subject)
+                    self._service_order[probe.reason].move_to_end(key)
+                    return self.take_for(probe.subject)
         self._idle_until = idle_until
         return []
 
     def take_for(self, subject: Address) -> list[PendingProbe]:
-        """Take all mentions of a subject, due or not. Each counts as a call of its lane until `done`."""
-        mentions = self.discard(subject)
-        for mention in mentions:
-            self._flows[mention.flow].in_flight += 1
-        return mentions
+        """Take all probes of `subject`, due or not. Each counts as in flight until `complete`."""
+        probes = self.discard(subject)
+        for probe in probes:
+            self._flows[probe.flow].in_flight += 1
+        return probes
 
     def discard(self, subject: Address) -> list[PendingProbe]:
-        """Take all mentions of a subject, which will not lead to a call."""
+        """Remove and return all probes of `subject`, without counting them as in flight."""
         return [self._remove(subject, key) for key in self._flows_of.get(subject, [])[:]]
 
-    def complete(self, mentions: Iterable[PendingProbe], now: float, *, answered: bool | None) -> None:
-        """Record the result of a call for these mentions. `answered` is None if nobody is to blame."""
+    def complete(self, probes: Iterable[PendingProbe], now: float, *, answered: bool | None) -> None:
+        """Adjust the flows' windows after a request. `answered` is None for an inconclusive result."""
         self._idle_until = -inf
-        for mention in mentions:
-            lane = self._flows.get(mention.flow)
-            if lane is None:
+        for probe in probes:
+            flow = self._flows.get(probe.flow)
+            if flow is None:
                 continue
-            lane.in_flight -= 1
-            if answered and not mention.is_disproved:
-                lane.window, lane.pause_s = min(_MAX_WINDOW, lane.window + 1), 0.0
-            elif answered is not None and mention.reason is not ProbeReason.RETRY:
-                lane.window = max(1.0, lane.window / 2)
-                lane.pause_s = min(_PAUSE_MAX_S, 2 * lane.pause_s or _PAUSE_S)
-                lane.paused_until = now + lane.pause_s
+            flow.in_flight -= 1
+            if answered and not probe.is_disproved:
+                flow.window = min(_MAX_WINDOW, flow.window + 1)
+                flow.pause_s = 0.0
+            elif answered is not None and probe.reason is not ProbeReason.RETRY:
+                flow.window = max(1.0, flow.window / 2)
+                flow.pause_s = min(_PAUSE_MAX_S, 2 * flow.pause_s or _PAUSE_S)
+                flow.paused_until = now + flow.pause_s
 
     def wake(self) -> None:
-        """Look again at what waits for something else than time: a round began, or a call ended."""
+        """Make the next `take_next` scan the queue, because a budget or slot may have become available."""
         self._idle_until = -inf
 
     def next_due(self) -> float:
-        """Return when to look at the queue again; infinity if only something else than time can change it."""
+        """Return when to call `take_next` again, or infinity if no probe is waiting for a time."""
         return self._idle_until if self._size else inf
 
-    def drop_flow(self, source: Address, kind: ProbeReason = ProbeReason.HINT) -> None:
-        lane = self._flows.get((kind, source))
-        for subject in list(lane.waiting) if lane else ():
-            self._remove(subject, (kind, source))
+    def drop_flow(self, source: Address, reason: ProbeReason = ProbeReason.HINT) -> None:
+        """Discard all probes that `source` caused for `reason`."""
+        flow = self._flows.get((reason, source))
+        for subject in list(flow.waiting) if flow else ():
+            self._remove(subject, (reason, source))
 
-    # Whom not to ask for a while.
+    # Back-off.
 
-    def may_probe_candidate(self, stranger: Address, now: float) -> bool:
-        _, again_at = self.network_misses.get(stranger.network, _NO_MISSES)
-        return now >= again_at or self.miss_allowance(stranger) >= 0
+    def may_probe_candidate(self, candidate: Address, now: float) -> bool:
+        """Return whether a peer's report may trigger a probe: the candidate's network is not in back-off."""
+        _, again_at = self.network_misses.get(candidate.network, _NO_MISSES)
+        return now >= again_at or self.miss_allowance(candidate) >= 0
 
-    def miss_allowance(self, stranger: Address) -> int:
-        """Return how many more strangers may be wrong near one before hearsay leads there less often.
+    def miss_allowance(self, candidate: Address) -> int:
+        """Return how many more candidates may fail on this network before back-off; negative once exceeded.
 
-        A liar can name any port of a victim. Where members are, a stranger is likelier to be one, too.
+        A malicious peer can name any port of a victim. The allowance grows with the number of members on the
+        network, because a candidate there is more likely to be real.
         """
-        wrong, _ = self.network_misses.get(stranger.network, _NO_MISSES)
-        return _MISSES_PER_MEMBER * self._table.count_on_network(stranger) - wrong
+        misses, _ = self.network_misses.get(candidate.network, _NO_MISSES)
+        return _MISSES_PER_MEMBER * self._table.count_on_network(candidate) - misses
 
     def back_off(
-        self, stranger: Address, now: Instant, claims: Sequence[PendingProbe], *, timed_out: bool
+        self, candidate: Address, now: Instant, probes: Sequence[PendingProbe], *, timed_out: bool
     ) -> bool:
-        """Ask a stranger less often that did not answer as a member must, and others on its network, too."""
+        """Back off from a candidate that failed verification. Return True if it was not already in back-off.
+
+        If only third parties named it, the failure also counts against its whole network.
+        """
         attention = self._settings.current.attention
         retry_s = attention.candidate_retry_s
-        if all(claim.source is not None for claim in claims):  # a caller that isn't there misled nobody
-            longer = 4.0 ** min(-self.miss_allowance(stranger), 60)
-            wrong, _ = self.network_misses.get(stranger.network, _NO_MISSES)
-            again_at = now.mono + retry_s * min(1.0, longer / _BACKOFF_DIVISOR)
-            put_bounded(self.network_misses, stranger.network, (wrong + 1, again_at), attention.queue_max)
-        if timed_out:  # it may only be busy: it starts together with all others
-            times = self._timeout_counts.get(stranger, 0)
-            put_bounded(self._timeout_counts, stranger, times + 1, attention.queue_max)
+        # a node that connected by itself was not a false report
+        if all(probe.source is not None for probe in probes):
+            growth = 4.0 ** min(-self.miss_allowance(candidate), 60)
+            misses, _ = self.network_misses.get(candidate.network, _NO_MISSES)
+            again_at = now.mono + retry_s * min(1.0, growth / _BACKOFF_DIVISOR)
+            put_bounded(self.network_misses, candidate.network, (misses + 1, again_at), attention.queue_max)
+        if timed_out:  # it may just be busy, as when a whole cluster starts at once
+            times = self._timeout_counts.get(candidate, 0)
+            put_bounded(self._timeout_counts, candidate, times + 1, attention.queue_max)
             retry_s *= min(1.0, 4.0 ** min(times, 60) / _BACKOFF_DIVISOR)
-        said = [*claims, *self.discard(stranger)]
-        latest_ms = max((mention.record.incarnation_ms for mention in said if mention.record), default=0)
-        refusal = now.mono + retry_s, min(latest_ms, int(1000 * now.wall))
-        return put_bounded(self._backoffs, stranger, refusal, attention.queue_max)
+        reports = [*probes, *self.discard(candidate)]
+        latest_ms = max((probe.record.incarnation_ms for probe in reports if probe.record), default=0)
+        backoff = now.mono + retry_s, min(latest_ms, int(1000 * now.wall))
+        return put_bounded(self._backoffs, candidate, backoff, attention.queue_max)
 
-    def clear_backoff(self, stranger: Address) -> list[PendingProbe]:
-        """Start afresh with a stranger that is wanted now. Return what was said of it meanwhile."""
-        self._backoffs.pop(stranger, None)
-        self._timeout_counts.pop(stranger, None)
-        self._cooldowns.pop(stranger, None)
-        return self.discard(stranger)
+    def clear_backoff(self, candidate: Address) -> list[PendingProbe]:
+        """End a candidate's back-off and cooldown. Remove and return its waiting probes."""
+        self._backoffs.pop(candidate, None)
+        self._timeout_counts.pop(candidate, None)
+        self._cooldowns.pop(candidate, None)
+        return self.discard(candidate)
 
     def clear_network_backoff(self, network: str) -> None:
-        """End the refusals on a network that has called: what was not there may have come."""
+        """End the back-off of a network and its candidates, because a host there has connected."""
         if self.network_misses.pop(network, None) is not None:
             refused = self._backoffs.items()
-            self._backoffs = {each: refusal for each, refusal in refused if each.network != network}
+            self._backoffs = {each: backoff for each, backoff in refused if each.network != network}
 
     def start_cooldown(self, subject: Address, until: float) -> None:
-        """Let what others say cause no call to a subject before `until`."""
+        """Delay probes of `subject` that peers report from now on until `until`."""
         self._cooldowns[subject] = max(until, self._cooldowns.get(subject, until))
 
     def expire(self, now: float) -> None:
+        """Drop expired back-offs and cooldowns, and idle flows."""
         self._backoffs = {subject: each for subject, each in self._backoffs.items() if each[0] > now}
         self._cooldowns = {subject: until for subject, until in self._cooldowns.items() if until > now}
         long_ago = now - self._settings.current.attention.candidate_retry_s
@@ -271,25 +294,29 @@ class ProbeQueue:
             network: each for network, each in self.network_misses.items() if each[1] > long_ago
         }
         self._flows = {
-            key: lane
-            for key, lane in self._flows.items()
-            if lane.waiting or lane.in_flight or lane.paused_until + _PAUSE_MAX_S > now
+            key: flow
+            for key, flow in self._flows.items()
+            if flow.waiting or flow.in_flight or flow.paused_until + _PAUSE_MAX_S > now
         }
 
-    # Inside.
+    # Helpers.
 
     def _flows_in_order(self) -> Iterator[FlowKey]:
-        kinds = list(ProbeReason)
-        for step in range(len(kinds)):
-            yield from self._service_order[kinds[(self._turn + step) % len(kinds)]]
+        """Yield the flows with waiting probes in service order, starting with the reason whose turn it is."""
+        reasons = list(ProbeReason)
+        for step in range(len(reasons)):
+            yield from self._service_order[reasons[(self._turn + step) % len(reasons)]]
 
     def _make_room(self, key: FlowKey) -> bool:
-        """Drop the last mention of the fullest lane. Return False if that is the lane to be added to."""
-        callers = self._service_order[ProbeReason.INBOUND]
-        if key[0] is ProbeReason.INBOUND and callers:  # it takes the place of another caller
-            fullest = next(reversed(callers))
+        """Evict the last probe of the longest flow. Return False, evicting nothing, if that flow is `key`.
+
+        An inbound probe instead evicts from the inbound flow that is last in the service order.
+        """
+        inbound_flows = self._service_order[ProbeReason.INBOUND]
+        if key[0] is ProbeReason.INBOUND and inbound_flows:
+            fullest = next(reversed(inbound_flows))
         else:
-            waiting = (each for turns in self._service_order.values() for each in turns)
+            waiting = (each for flows in self._service_order.values() for each in flows)
             fullest = max(waiting, key=lambda each: len(self._flows[each].waiting))
             if fullest == key:
                 return False
@@ -297,22 +324,24 @@ class ProbeQueue:
         return True
 
     def _remove(self, subject: Address, key: FlowKey) -> PendingProbe:
-        lane = self._flows[key]
-        mention = lane.waiting.pop(subject)
-        if not lane.waiting:
+        """Remove and return the waiting probe of `subject` in the flow `key`."""
+        flow = self._flows[key]
+        probe = flow.waiting.pop(subject)
+        if not flow.waiting:
             del self._service_order[key[0]][key]
         self._flows_of[subject].remove(key)
         if not self._flows_of[subject]:
             del self._flows_of[subject]
         self._size -= 1
-        return mention
+        return probe
 
 
-def _merge_probes(waiting: PendingProbe, mention: PendingProbe) -> None:
-    waiting.due = min(waiting.due, mention.due)
-    if mention.record is not None and (
-        waiting.record is None or mention.record.incarnation_ms > waiting.record.incarnation_ms
+def _merge_probes(waiting: PendingProbe, probe: PendingProbe) -> None:
+    """Update `waiting` with the earlier due time, and the newer record and entry, of the two probes."""
+    waiting.due = min(waiting.due, probe.due)
+    if probe.record is not None and (
+        waiting.record is None or probe.record.incarnation_ms > waiting.record.incarnation_ms
     ):
-        waiting.record = mention.record
-    if mention.entry is not None and (waiting.entry is None or mention.entry.supersedes(waiting.entry)):
-        waiting.entry = mention.entry
+        waiting.record = probe.record
+    if probe.entry is not None and (waiting.entry is None or probe.entry.supersedes(waiting.entry)):
+        waiting.entry = probe.entry

@@ -1,4 +1,9 @@
-"""TODO: split from gossip/core/membership/hearsay.py."""
+"""Peer reputation: strikes for misbehaviour, and distrust after false hints. Both decay with time.
+
+A hint is an unverified report about a member. One disproved hint only mutes its source on that subject,
+because an honest peer can pass on a false hint. Disproved hints about three subjects earn a strike, and mute
+all of the peer's hints for `attention.distrust_s`. `hearsay.py` bans a peer with too many strikes.
+"""
 
 from __future__ import annotations
 
@@ -12,90 +17,96 @@ _SUBJECTS_TO_STRIKE = 3  # PROTOCOL.md, section 3: an honest peer can pass on a 
 
 
 class _Conduct(Struct):
+    """One peer's recent offences, with the monotonic time of each."""
+
     strikes: list[float] = []
     false_hints: dict[Address, float] = {}
-    unconfirmed_hints: dict[Address, float] = {}  # that told nothing new
+    unconfirmed_hints: dict[Address, float] = {}  # records whose key the subject did not confirm
     distrusted_until: float = 0.0
     contradicted_until: float = 0.0
 
 
 class Reputation:
-    """The conduct of peers: their strikes and false hints, until they are forgiven. Times are monotonic."""
+    """Track strikes and false hints by peer. Times are monotonic seconds."""
 
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
         self._conduct: dict[Address, _Conduct] = {}
 
     def strike(self, peer: Address, mono: float) -> int:
-        """Give a strike and return how many count now; each decays after `strike_decay_s`."""
-        record = self._conduct_of(peer)
-        record.strikes = [*self._active_strikes(record.strikes, mono), mono]
-        return len(record.strikes)
+        """Add a strike, and return the number of active strikes. Each expires after `strike_decay_s`."""
+        conduct = self._conduct_of(peer)
+        conduct.strikes = [*self._active_strikes(conduct.strikes, mono), mono]
+        return len(conduct.strikes)
 
     def note_false_hint(self, source: Address, subject: Address, mono: float) -> bool:
-        """Note a false hint. Return True if it earns `source` a strike, which takes several.
+        """Record a disproved hint. Return True if `source` has now earned a strike and is distrusted.
 
-        After a strike, all hints of `source` are ignored for `distrust_s`, and earlier ones earn it no more
-        strikes. Before that, only its hints about this subject are ignored.
+        The caller gives the strike. Hints that are disproved while the source is distrusted do not count.
         """
-        record = self._conduct_of(source)
-        if record.distrusted_until > mono:
+        conduct = self._conduct_of(source)
+        if conduct.distrusted_until > mono:
             return False
-        record.false_hints[subject] = mono
-        if len(record.false_hints) < _SUBJECTS_TO_STRIKE:
+        conduct.false_hints[subject] = mono
+        if len(conduct.false_hints) < _SUBJECTS_TO_STRIKE:
             return False
-        record.distrusted_until = mono + self._distrust_s
-        record.false_hints.clear()
+        conduct.distrusted_until = mono + self._distrust_s
+        conduct.false_hints.clear()
         return True
 
     def note_unconfirmed_hint(self, source: Address, subject: Address, mono: float) -> None:
-        """Note that `source` led to a call for nothing. It may be honest, so only that subject is ignored."""
+        """Ignore `source` on `subject` for a while, after a needless probe. The source may be honest."""
         self._conduct_of(source).unconfirmed_hints[subject] = mono
 
     def note_contradiction(self, peer: Address, mono: float) -> None:
-        """Note that a peer said something false about this node, which can't prove that to others."""
+        """Record that `peer` served a false entry about this node, which cannot be proved to other nodes."""
         self._conduct_of(peer).contradicted_until = mono + self._distrust_s
 
     def has_contradicted(self, peer: Address, mono: float) -> bool:
-        record = self._conduct.get(peer)
-        return record is not None and record.contradicted_until > mono
+        """Return whether `peer` served a false entry about this node within `attention.distrust_s`."""
+        conduct = self._conduct.get(peer)
+        return conduct is not None and conduct.contradicted_until > mono
 
     def reason_to_ignore(self, source: Address, subject: Address, mono: float) -> ev.DistrustReason | None:
-        record = self._conduct.get(source)
-        if record is None:
+        """Return why hints from `source` about `subject` are ignored, or None if they are not."""
+        conduct = self._conduct.get(source)
+        if conduct is None:
             return None
-        if record.distrusted_until > mono:
+        if conduct.distrusted_until > mono:
             return "not_trusted"
-        is_known = subject in record.false_hints or subject in record.unconfirmed_hints
+        is_known = subject in conduct.false_hints or subject in conduct.unconfirmed_hints
         return "disproved_before" if is_known else None
 
     def penalties(self, peer: Address, mono: float) -> tuple[int, float | None]:
-        """Return a peer's current strikes, and for how many more seconds it is distrusted, or None."""
-        record = self._conduct.get(peer)
-        if record is None:
+        """Return a peer's active strikes, and the remaining seconds of distrust or None."""
+        conduct = self._conduct.get(peer)
+        if conduct is None:
             return 0, None
-        strikes = len(self._active_strikes(record.strikes, mono))
-        return strikes, record.distrusted_until - mono if record.distrusted_until > mono else None
+        strikes = len(self._active_strikes(conduct.strikes, mono))
+        return strikes, conduct.distrusted_until - mono if conduct.distrusted_until > mono else None
 
     def clear(self, peer: Address) -> None:
+        """Forget all offences of `peer`."""
         self._conduct.pop(peer, None)
 
     def expire(self, mono: float) -> None:
+        """Drop expired offences, and the peers that have none left."""
         since = mono - self._distrust_s
-        for peer, record in list(self._conduct.items()):
-            record.strikes = self._active_strikes(record.strikes, mono)
-            record.false_hints = {each: at for each, at in record.false_hints.items() if at > since}
-            record.unconfirmed_hints = {
-                each: at for each, at in record.unconfirmed_hints.items() if at > since
+        for peer, conduct in list(self._conduct.items()):
+            conduct.strikes = self._active_strikes(conduct.strikes, mono)
+            conduct.false_hints = {subject: at for subject, at in conduct.false_hints.items() if at > since}
+            conduct.unconfirmed_hints = {
+                subject: at for subject, at in conduct.unconfirmed_hints.items() if at > since
             }
-            held = record.strikes or record.false_hints or record.unconfirmed_hints
-            if not held and max(record.distrusted_until, record.contradicted_until) <= mono:
+            has_history = conduct.strikes or conduct.false_hints or conduct.unconfirmed_hints
+            if not has_history and max(conduct.distrusted_until, conduct.contradicted_until) <= mono:
                 del self._conduct[peer]
 
     def _conduct_of(self, peer: Address) -> _Conduct:
         return self._conduct.setdefault(peer, _Conduct())
 
     def _active_strikes(self, strikes: list[float], mono: float) -> list[float]:
+        """Return the strike times that have not yet decayed."""
         return [at for at in strikes if mono - at < self._settings.current.blacklist.strike_decay_s]
 
     @property

@@ -1,4 +1,8 @@
-"""A node's address, `a.b.c.d:port` or `[ipv6]:port`, which identifies it, and its entry in the table."""
+"""Node addresses: `a.b.c.d:port` or `[ipv6]:port`.
+
+An address identifies a node, so each has exactly one spelling on the wire, which `Address.parse` enforces.
+`parse_user_address` also accepts the looser forms that users type.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from typing import Final, NamedTuple
 
 from gossip.core.text import normalize_text
 
-DEFAULT_PORT: Final = 5001  # where a node listens if nobody says anything else
+DEFAULT_PORT: Final = 5001
 _URL = re.compile(r"(?:(?:https?|tcp)://)?([^/?#@\s]+)/?", re.IGNORECASE)
 _LOCALHOST = re.compile(r"^localhost(?=:|$)", re.IGNORECASE)
 _OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
@@ -20,11 +24,12 @@ _IPV4_AND_PORT = re.compile(rf"({_OCTET}(?:\.{_OCTET}){{3}}):([1-9][0-9]{{0,4}})
 _IPV6_TEXT_MAX = 39  # eight groups of four digits: nothing longer is worth parsing
 
 
-class AddressError(ValueError): ...
+class AddressError(ValueError):
+    """The text is not a canonical address, or is an address that no node can have."""
 
 
 class MalformedAddressError(AddressError):
-    """A text hasn't the form of an address; `how` is what follows "expected ip:port"."""
+    """The text does not have the form `ip:port`. `advice` is the message after "expected ip:port"."""
 
     def __init__(self, advice: str) -> None:
         super().__init__(f"expected ip:port{advice}")
@@ -32,7 +37,7 @@ class MalformedAddressError(AddressError):
 
 
 class Address(NamedTuple):
-    """A checked IP, without brackets, and a port; make one with `parse`."""
+    """An IP address (without brackets) and a port. The constructor does not validate; `parse` does."""
 
     host: str
     port: int
@@ -50,30 +55,31 @@ class Address(NamedTuple):
 
     @property
     def network(self) -> str:
-        """The addresses that one host can use freely: a single IPv4 address, or the /64 of an IPv6 one."""
+        """The addresses that one host controls: a single IPv4 address, or the /64 of an IPv6 address."""
         return _ipv6_prefix(self.host) if ":" in self.host else self.host
 
     @property
     def sort_key(self) -> tuple[int, int, int]:
-        """Order addresses as numbers: IPv4 before IPv6, then IP, then port."""
+        """A key that sorts numerically: IPv4 before IPv6, then by IP, then by port."""
         return (*_host_sort_key(self.host), self.port)
 
     @property
     def file_name(self) -> str:
-        """The address as part of a file's name: without colons and brackets."""
+        """The address without colons and brackets, for use in a file name."""
         return str(self).replace(":", "_").replace("[", "").replace("]", "")
 
     @classmethod
     def from_file_name(cls, name: str) -> Address | None:
+        """Parse the result of `file_name`, or return None."""
         host, _, port = name.rpartition("_")
         return try_parse_address(f"[{host.replace('_', ':')}]:{port}" if "_" in host else f"{host}:{port}")
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """Read `a.b.c.d:port` or `[ipv6]:port`; raise AddressError, which says what is wrong."""
-        usual = _IPV4_AND_PORT.fullmatch(text)
-        if usual is not None:
-            host, port = usual[1], _require_port(usual[2])
+        """Parse a canonical unicast `a.b.c.d:port` or `[ipv6]:port`. Raise AddressError otherwise."""
+        ipv4 = _IPV4_AND_PORT.fullmatch(text)
+        if ipv4 is not None:
+            host, port = ipv4[1], _require_port(ipv4[2])
             _check_unicast(host)
             return cls(host, port)
         host, port = split_host_port(text)
@@ -85,9 +91,10 @@ class Address(NamedTuple):
 
 
 def normalize_host_port(text: str, port: int | None = DEFAULT_PORT) -> str:
-    """Return `host:port` as people mean it: without http://, with our port, IPv6 in its usual form.
+    """Normalise a typed `host:port`: drop a URL scheme, canonicalise IPv6, and add the default `port`.
 
-    An unclear text is returned unchanged. The check that follows then says how to write it.
+    No port is added if `port` is None. Nothing is validated: malformed text is returned without an error, so
+    that the parser can explain the problem.
     """
     text = normalize_text(text)
     url = _URL.fullmatch(text)
@@ -110,13 +117,14 @@ def normalize_host_port(text: str, port: int | None = DEFAULT_PORT) -> str:
 
 
 def normalize_ip_port(text: str, port: int | None = DEFAULT_PORT) -> str:
+    """Like `normalize_host_port`, but map `localhost` to 127.0.0.1, and add `port` only to an IP."""
     text = _LOCALHOST.sub("127.0.0.1", normalize_host_port(text, None))
     has_only_ip = text.endswith("]") or _IPV4.fullmatch(text)
     return f"{text}:{port}" if has_only_ip and port is not None else text
 
 
 def parse_user_address(text: str) -> Address:
-    """Read the address of a node as people type it, such as `localhost:5001`; raise AddressError."""
+    """Parse an address as users type it, such as `localhost:5001`. Raise AddressError if invalid."""
     return Address.parse(normalize_ip_port(text))
 
 
@@ -125,24 +133,31 @@ def is_loopback(host: str) -> bool:
 
 
 class Networks:
-    """Networks such as `10.0.0.0/8`, and single IPs. A look-up takes as long in 10,000 as in ten."""
+    """A set of networks such as `10.0.0.0/8`, and single IPs, that supports `ip in networks`.
+
+    A lookup costs one set access per distinct prefix length, however many networks there are.
+    """
 
     def __init__(self, networks: Iterable[str]) -> None:
-        self._starts: dict[tuple[int, int], set[int]] = {}  # by the IP's version and the free bits after them
+        # network prefixes, by IP version and number of host bits
+        self._starts: dict[tuple[int, int], set[int]] = {}
         for network in map(ipaddress.ip_network, networks):
-            free = network.max_prefixlen - network.prefixlen
-            self._starts.setdefault((network.version, free), set()).add(int(network.network_address) >> free)
+            host_bits = network.max_prefixlen - network.prefixlen
+            self._starts.setdefault((network.version, host_bits), set()).add(
+                int(network.network_address) >> host_bits
+            )
 
     def __contains__(self, host: str) -> bool:
         ip = ipaddress.ip_address(host)
         return any(
-            version == ip.version and int(ip) >> free in starts
-            for (version, free), starts in self._starts.items()
+            version == ip.version and int(ip) >> host_bits in starts
+            for (version, host_bits), starts in self._starts.items()
         )
 
 
-@lru_cache(maxsize=4096)  # strangers are mentioned again and again
+@lru_cache(maxsize=4096)  # peers report the same candidates repeatedly
 def is_in_networks(host: str, networks: tuple[str, ...]) -> bool:
+    """Return whether the IP `host` is in one of `networks`, which are CIDR blocks or single IPs."""
     return host in _cached_networks(networks)
 
 
@@ -150,7 +165,10 @@ _cached_networks = lru_cache(maxsize=64)(Networks)
 
 
 def split_host_port(text: str) -> tuple[str, int]:
-    """Split `host:port`, where host is a name, an IPv4 or a bracketed IPv6, and check the port."""
+    """Split `host:port`, where the host is a name, an IPv4 address or a bracketed IPv6 address.
+
+    Raise AddressError for a bad form or port. The host is not validated, and keeps its brackets.
+    """
     host, colon, port = text.rpartition(":")
     if not colon or not host:
         raise MalformedAddressError(", such as 127.0.0.1:5001 or [::1]:5001")
@@ -161,8 +179,9 @@ def split_host_port(text: str) -> tuple[str, int]:
     return host, _require_port(port)
 
 
-@lru_cache(maxsize=1024)  # a cluster uses few ports: its addresses share the objects
+@lru_cache(maxsize=1024)  # a cluster uses few ports, so its addresses can share the int objects
 def _require_port(text: str) -> int:
+    """Like `parse_port`, but raise AddressError for an invalid port."""
     port = parse_port(text)
     if port is None:
         raise AddressError("the port is a whole number from 1 to 65535, without leading zeros")
@@ -170,11 +189,13 @@ def _require_port(text: str) -> int:
 
 
 def parse_port(text: str) -> int | None:
+    """Parse a port from 1 to 65535 without leading zeros, or return None."""
     return int(text) if _PORT.fullmatch(text) and int(text) <= 65_535 else None
 
 
-@lru_cache(maxsize=16_384)  # whatever lists the members sorts all of them
+@lru_cache(maxsize=16_384)  # every listing sorts all members
 def _host_sort_key(host: str) -> tuple[int, int]:
+    """Return an IP's version and numeric value."""
     if ":" in host:
         return 6, int(ipaddress.IPv6Address(host))
     first, second, third, fourth = map(int, host.split("."))  # `ipaddress` takes five times as long
@@ -182,18 +203,21 @@ def _host_sort_key(host: str) -> tuple[int, int]:
 
 
 def _check_ipv4(host: str) -> None:
+    """Raise AddressError unless `host` is a canonical unicast IPv4 address."""
     if not _IPV4.fullmatch(host):
         raise AddressError("the IP is four numbers from 0 to 255, without leading zeros")
     _check_unicast(host)
 
 
 def _check_unicast(host: str) -> None:
+    """Raise AddressError if the IPv4 address `host` is unspecified, multicast or broadcast."""
     first = int(host.partition(".")[0])
     if first == 0 or 224 <= first <= 239 or host == "255.255.255.255":
         raise AddressError("nobody can gossip with an unspecified, multicast or broadcast address")
 
 
 def _check_ipv6(host: str) -> None:
+    """Raise AddressError unless `host` is a canonical unicast IPv6 address that is not link-local."""
     try:
         readable = len(host) <= _IPV6_TEXT_MAX and "%" not in host
         ip = ipaddress.IPv6Address(host if readable else "")
@@ -208,15 +232,15 @@ def _check_ipv6(host: str) -> None:
 
 
 def _ipv6_prefix(host: str) -> str:
-    """Return the first four groups of a canonical IPv6. (`ipaddress` takes 20 times as long.)"""
-    begin, gap, end = host.partition("::")
-    groups, rest = begin.split(":") if begin else [], end.split(":") if end else []
+    """Return the /64 prefix of a canonical IPv6 address. `ipaddress` would take 20 times as long."""
+    head, gap, tail = host.partition("::")
+    groups, rest = head.split(":") if head else [], tail.split(":") if tail else []
     if gap:
         groups += ["0"] * (8 - len(groups) - len(rest)) + rest
     return ":".join(groups[:4])
 
 
-@lru_cache(maxsize=4096)  # members keep the text of the address they were learned from: let them share it
+@lru_cache(maxsize=4096)  # members store the address they were learned from, and can share the string
 def _format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -225,11 +249,11 @@ _ADDRESS_CHARS_MAX = len("[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535")
 
 
 def try_parse_address(text: str) -> Address | None:
-    """Parse like `Address.parse`, but return None for a bad address. The codec's hot path uses this."""
+    """Like `Address.parse`, but cached, and return None for an invalid address."""
     return _parse_short(text) if len(text) <= _ADDRESS_CHARS_MAX else None
 
 
-@lru_cache(maxsize=4096)  # 150 bytes each, because `parse_cached` limits the size of the keys
+@lru_cache(maxsize=4096)  # 150 bytes each, because `try_parse_address` limits the size of the keys
 def _parse_short(text: str) -> Address | None:
     try:
         return Address.parse(text)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/core/wire/address.py."""
+"""The legacy entry, `address,timestamp,state`: Pygossip's unsigned description of a node."""
 
 from __future__ import annotations
 
@@ -9,22 +9,26 @@ from gossip.core.wire.address import Address
 
 
 class Entry(NamedTuple):
-    """What a node says about itself."""
+    """One line of the legacy table. It is unsigned, so only a first-hand entry can be trusted."""
 
     address: Address
     timestamp: int  # whole Unix seconds, by that node's clock
     state: int  # one digit, 0 to 9
 
     def supersedes(self, other: Entry) -> bool:
-        """Tell whether this entry replaces the other: the later does, and in one second the greater state."""
+        """Return whether this entry replaces `other`: the greater (timestamp, state) wins.
+
+        The state breaks ties within one second, so all nodes converge whatever the order of arrival.
+        """
         return (self.timestamp, self.state) > (other.timestamp, other.state)
 
     @property
     def line(self) -> bytes:
+        """The entry as it is sent, without a newline."""
         return _encode_entry(self)
 
 
-@lru_cache(maxsize=4096)  # each is written for the table, and again to find what changed
+@lru_cache(maxsize=4096)  # an entry is encoded for the table, and again to detect changes
 def _encode_entry(entry: Entry) -> bytes:
     address, timestamp, state = entry
     return f"{address},{timestamp},{state}".encode("ascii")

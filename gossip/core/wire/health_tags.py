@@ -1,6 +1,8 @@
-"""Why a machine should not be used, as a value, and as two tags of the node's word (PROTOCOL.md, section 2).
+"""A host's health, as a value and as two tags in the node's record (PROTOCOL.md, section 2).
 
-`gossipd.ill` is a text, which released versions show, and `gossipd.failing` a table.
+`gossipd.ill` holds the start time and a summary, which is all that older versions read. `gossipd.failing`
+holds a row per failing health check: `name,seconds after the start,reason`, separated by `;`. A row without a
+name gives the drain reason, and a bare number counts checks that did not fit.
 """
 
 from __future__ import annotations
@@ -20,13 +22,13 @@ FAILING_TAG: Final = "gossipd.failing"
 MAX_REASON_CHARS: Final = 80  # characters
 _NAME_MAX: Final = 64
 _DRAINED: Final = "drained"
-_DRAIN_ROW_NAME: Final = ""  # instead of a service's name in the row of a drained machine
+_DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 _ESCAPES: Final = {ord(" "): "+"} | {ord(mark): quote(mark) for mark in "+%,;"}
 
 
 class FailingCheck(Struct, frozen=True):
-    """A service that fails, by the name of its check, since when in Unix seconds, and why."""
+    """A failing health check: its name, when it began to fail (Unix seconds), and the reason."""
 
     name: str
     since: int
@@ -34,34 +36,41 @@ class FailingCheck(Struct, frozen=True):
 
 
 class HealthFailure(Struct, frozen=True, array_like=True):
-    """Why a machine should not be used. Snapshots have it as a list, always with the first two."""
+    """Why a host should not be used: health checks fail, or the operator drained it.
 
-    since: int  # when the first of it began, in Unix seconds
-    why: str  # all of it as released versions read it
-    failing: tuple[FailingCheck, ...] = ()  # the services that fail,
-    more_failing: int = 0  # and how many others do
-    drained: str | None = None  # why its user keeps it out of use, perhaps ""; None if nobody does
+    Snapshots store this as a list that always has the first two fields.
+    """
+
+    since: int  # when the earliest problem began, in Unix seconds
+    why: str  # a summary of all problems; the only part that older versions read
+    failing: tuple[FailingCheck, ...] = ()
+    more_failing: int = 0  # how many more checks fail than `failing` lists
+    drained: str | None = None  # the operator's reason, possibly ""; None if the host is not drained
 
 
 def build_health_failure(
     failing: Sequence[FailingCheck], drained: FailingCheck | None = None
 ) -> HealthFailure | None:
-    parts = [f"{each.name} fails: {each.why}" for each in failing]
+    """Combine failing checks and a drain into one value. Return None if there are neither."""
+    parts = [f"{check.name} fails: {check.why}" for check in failing]
     if drained is not None:
         parts.insert(0, f"{_DRAINED}: {drained.why}" if drained.why else _DRAINED)
-    since = min((each.since for each in (*failing, *filter(None, [drained]))), default=None)
+    since = min((check.since for check in (*failing, *filter(None, [drained]))), default=None)
     if since is None:
         return None
     return HealthFailure(since, "; ".join(parts), tuple(failing), 0, None if drained is None else drained.why)
 
 
 def minimal_health_tags(failure: HealthFailure) -> dict[str, str]:
-    """Return the shortest tag that says this."""
+    """Return the shortest tag that still marks the host as unhealthy or drained."""
     return {UNHEALTHY_TAG: str(failure.since) if failure.drained is None else f"{failure.since} {_DRAINED}"}
 
 
 def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]], bool]) -> dict[str, str]:
-    """Return the tags that say this. Where they don't all fit, reasons are left out first, then names."""
+    """Encode as much of `failure` as `fits` accepts, omitting reasons first and then check names.
+
+    Return no tags if even the minimal tag does not fit.
+    """
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
@@ -70,68 +79,73 @@ def encode_health_tags(failure: HealthFailure, fits: Callable[[Mapping[str, str]
         if fits(tags | table):
             tags |= table
             break
-    why = printable(normalize_text(failure.why), MAX_REASON_CHARS)
-    for size in range(len(why), 0, -8):
-        text = {UNHEALTHY_TAG: f"{failure.since} {why[:size].rstrip(':; ')}"}
+    reason = printable(normalize_text(failure.why), MAX_REASON_CHARS)
+    for size in range(len(reason), 0, -8):
+        text = {UNHEALTHY_TAG: f"{failure.since} {reason[:size].rstrip(':; ')}"}
         if len(text[UNHEALTHY_TAG]) > len(tags[UNHEALTHY_TAG]) and fits(tags | text):
             tags |= text
             break
-    for each in failure.failing[:named] if FAILING_TAG in tags else ():
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, explained | {each.name})}
+    for check in failure.failing[:named] if FAILING_TAG in tags else ():
+        table = {FAILING_TAG: _encode_failing_tag(failure, named, explained | {check.name})}
         if fits(tags | table):
             tags |= table
-            explained.add(each.name)
+            explained.add(check.name)
     return tags
 
 
 def _encode_failing_tag(failure: HealthFailure, named: int, explained: set[str]) -> str:
+    """Encode the drain and the first `named` checks, with reasons for the names in `explained`."""
     drained = (
         [] if failure.drained is None else [FailingCheck(_DRAIN_ROW_NAME, failure.since, failure.drained)]
     )
     rows = []
-    for each in (*drained, *failure.failing[:named]):
-        why = printable(normalize_text(each.why), MAX_REASON_CHARS) if each.name in explained else ""
-        rows.append(f"{_escape(each.name)},{each.since - failure.since},{_escape(why)}")
+    for check in (*drained, *failure.failing[:named]):
+        reason = printable(normalize_text(check.why), MAX_REASON_CHARS) if check.name in explained else ""
+        rows.append(f"{_escape(check.name)},{check.since - failure.since},{_escape(reason)}")
     more = failure.more_failing + len(failure.failing) - named
     return ";".join([*rows, *([str(more)] if more else [])])
 
 
 def _escape(text: str) -> str:
+    """Escape the separators of the `gossipd.failing` tag."""
     return text.translate(_ESCAPES)
 
 
 def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
-    """Read what a node says of its machine. Strangers write it, too."""
-    begin, _, text = tags.get(UNHEALTHY_TAG, "").partition(" ")
-    if not _SECONDS.fullmatch(begin):
+    """Parse a record's untrusted health tags, skipping malformed rows. Return None if healthy."""
+    timestamp, _, text = tags.get(UNHEALTHY_TAG, "").partition(" ")
+    if not _SECONDS.fullmatch(timestamp):
         return None
-    since, why = int(begin), printable(normalize_text(text), MAX_REASON_CHARS)
+    since, reason = int(timestamp), printable(normalize_text(text), MAX_REASON_CHARS)
     if FAILING_TAG not in tags:
-        return parse_health_summary(since, why)
+        return parse_health_summary(since, reason)
     failing, more, drained = list[FailingCheck](), 0, None
     for row in tags[FAILING_TAG].split(";"):
         name, *rest = (
             printable(normalize_text(unquote_plus(part)), MAX_REASON_CHARS) for part in row.split(",")
         )
-        after = rest[0] if rest else name
-        if not _SECONDS.fullmatch(after) or len(rest) > 2:
+        offset = rest[0] if rest else name
+        if not _SECONDS.fullmatch(offset) or len(rest) > 2:
             continue
         if not rest:
-            more = int(after)
+            more = int(offset)
         elif name:
-            failing.append(FailingCheck(name[:_NAME_MAX], since + int(after), rest[-1] if rest[1:] else ""))
+            failing.append(FailingCheck(name[:_NAME_MAX], since + int(offset), rest[-1] if rest[1:] else ""))
         else:
             drained = rest[-1] if rest[1:] else ""
     if not (failing or more or drained is not None):
-        return parse_health_summary(since, why)
-    return HealthFailure(since, why, tuple(failing), more, drained)
+        return parse_health_summary(since, reason)
+    return HealthFailure(since, reason, tuple(failing), more, drained)
 
 
 def parse_health_summary(since: int, why: str) -> HealthFailure:
-    """Read what versions without the table say: nothing but its first part, as any text may follow that."""
+    """Parse the summary of a version without `gossipd.failing`.
+
+    Only the first problem is recognised, because its reason may contain any text.
+    """
     if why == _DRAINED or why.startswith((f"{_DRAINED}: ", f"{_DRAINED}; ")):
         return HealthFailure(since, why, drained=why[len(_DRAINED) + 2 :])
-    what, _, reason = why.partition(": ")
-    name, fails, _ = what.partition(" fails")
-    service = (FailingCheck(name, since, reason),) if name and fails else ()
-    return HealthFailure(since, why, service, 0 if service else 1)
+    subject, _, reason = why.partition(": ")
+    name, fails, _ = subject.partition(" fails")
+    failing = (FailingCheck(name, since, reason),) if name and fails else ()
+    return HealthFailure(since, why, failing, more_failing=0 if failing else 1)

@@ -1,7 +1,8 @@
-"""The codec of tables: finds where a table ends, and turns each line into an entry or a reason against it.
+"""Decode a reply into legacy entries, protocol messages and rejected lines (PROTOCOL.md, section 1).
 
-Lines that begin with `#` are in `dialect.py`, and words in `word.py`. PROTOCOL.md, section 1, has the format.
-No input makes this code raise, and the limits in `pull.*` bound its time and memory.
+The legacy table is Pygossip's format: one unsigned `address,timestamp,state` per line. Lines that begin with
+`#` are only set aside here; `messages.py` and `record.py` parse them. No input makes this code raise, and the
+`pull.*` limits bound its time and memory.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ _SAMPLE_BYTES = 48
 
 
 class RejectReason(StrEnum):
+    """Why a line is not a valid entry. The checks run in this order."""
+
     NOT_ASCII = "not_ascii"
     TOO_LONG = "too_long"
     BAD_FIELDS = "bad_fields"
@@ -36,12 +39,12 @@ class RejectReason(StrEnum):
     FUTURE = "future"
 
 
-# Honest peers can hold such lines: whether they are wrong depends on this node's clock and its network.
+# Honest peers can send such lines: their validity depends on this node's clock and network.
 BLAMELESS_REASONS = frozenset({RejectReason.LOOPBACK, RejectReason.FUTURE})
 
 
 class EntryRules(NamedTuple):
-    """What a line is checked against: its length, the latest timestamp, and whether it may name loopback."""
+    """Limits for entries: line length, latest timestamp, and whether loopback addresses are valid."""
 
     max_line_bytes: int
     max_timestamp: float
@@ -49,31 +52,38 @@ class EntryRules(NamedTuple):
 
 
 class DecodedReply(Struct):
-    lines: int = 0  # that were read
-    entries: list[Entry] = []  # that are new here, in the table's order
-    messages: list[bytes] = []  # the new lines that begin with `#`
-    seen: Set[bytes] = frozenset()  # every line of the table, known or new
-    rejected: dict[RejectReason, int] = {}  # how many lines were, by reason
-    sample: str | None = None  # the first rejected line, escaped and cut
-    skipped_messages: int = 0  # so many directives nobody looks at, because they are too many
+    """A reply, sorted into new entries, new protocol messages and rejected lines."""
+
+    lines: int = 0  # the number of lines read
+    entries: list[Entry] = []  # new to this node, in the reply's order
+    messages: list[bytes] = []  # the new lines that begin with `#`, unparsed
+    seen: Set[bytes] = frozenset()  # every line of the reply, known or new
+    rejected: dict[RejectReason, int] = {}  # the number of rejected lines, by reason
+    sample: str | None = None  # the first rejected line, escaped and truncated
+    skipped_messages: int = 0  # the number of messages dropped because there were too many
 
     @property
     def mostly_rejected(self) -> bool:
+        """Whether more than half of the lines were rejected through the peer's fault."""
         faults = sum(count for reason, count in self.rejected.items() if reason not in BLAMELESS_REASONS)
         return 2 * faults > self.lines
 
     def reject(self, reason: RejectReason, line: bytes) -> None:
+        """Count a rejected line. The first becomes the sample."""
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
         if self.sample is None:
             self.sample = escape_bytes(line[:_SAMPLE_BYTES])
 
-    def newest_entry(self, subject: Address, held: Entry | None) -> Entry | None:
-        """Return the newest entry for `subject` in this table, or None; `held` is the entry held here."""
-        word = held if held is not None and held.line in self.seen else None
+    def newest_entry(self, subject: Address, current: Entry | None) -> Entry | None:
+        """Return the newest entry for `subject` in this reply, or None.
+
+        `current` is this node's entry for `subject`. It is needed because known lines are not parsed.
+        """
+        newest = current if current is not None and current.line in self.seen else None
         for entry in self.entries:
-            if entry.address == subject and (word is None or entry.supersedes(word)):
-                word = entry
-        return word
+            if entry.address == subject and (newest is None or entry.supersedes(newest)):
+                newest = entry
+        return newest
 
 
 def decode_reply(
@@ -84,25 +94,23 @@ def decode_reply(
     max_new: int | None = None,
     peer: Address | None = None,
 ) -> DecodedReply:
-    """Decode a table. Lines in `known` are counted, but not parsed again.
+    """Decode a reply. Lines in `known` are counted but not parsed again.
 
-    Comparing whole lines runs in C and costs a fifth of parsing them, so that a pull costs what
-    is new and not what is known. Lines that begin with `#` are what our own nodes say besides (`dialect.py`).
-
-    At most `max_new` new lines are read; the rest is ignored, except for one line about `peer` itself.
+    Comparing whole lines costs a fifth of parsing them, so the cost of a pull depends mostly on how much is
+    new. At most `max_new` new entries are parsed, plus one about `peer` itself.
     """
     lines, _ = split_reply_lines(reply, rules, max_lines)
     seen = set(lines)
     fresh = seen - known
     new = [line for line in lines if line in fresh] if fresh else []
-    directives = [line for line in new if line.startswith(b"#")]
-    if directives:
+    messages = [line for line in new if line.startswith(b"#")]
+    if messages:
         new = [line for line in new if not line.startswith(b"#")]
     old = len(lines) - len(new)
     if max_new is not None and len(new) > max_new:
-        begin = f"{peer},".encode("ascii")
-        new[max_new:] = [line for line in new[max_new:] if line.startswith(begin)][:1]
-    decoded = DecodedReply(lines=old + len(new), seen=seen, messages=directives)
+        peer_prefix = f"{peer},".encode("ascii")
+        new[max_new:] = [line for line in new[max_new:] if line.startswith(peer_prefix)][:1]
+    decoded = DecodedReply(lines=old + len(new), seen=seen, messages=messages)
     for line in new:
         entry = parse_entry(line, rules)
         if isinstance(entry, Entry):
@@ -113,7 +121,7 @@ def decode_reply(
 
 
 def split_reply_lines(reply: RawReply, rules: EntryRules, max_lines: int) -> tuple[list[bytes], bytes]:
-    """Return a table's lines without their newlines, and apart from them a last line that was cut short."""
+    """Return up to `max_lines` non-empty lines without newlines, and a truncated last line or b""."""
     data = reply.data
     if b"\r" in data:
         data = data.replace(b"\r\n", b"\n")
@@ -130,7 +138,7 @@ def split_reply_lines(reply: RawReply, rules: EntryRules, max_lines: int) -> tup
 
 
 def parse_entry(line: bytes, rules: EntryRules) -> Entry | RejectReason:
-    """Return the entry in a line (given without its newline), or the first reason against it."""
+    """Parse a line without its newline. Return the entry, or the first reason to reject it."""
     entry = _parse_entry_cached(line) if len(line) <= MAX_ENTRY_BYTES else None
     if entry is None:
         return _diagnose_entry(line, rules)
@@ -139,8 +147,9 @@ def parse_entry(line: bytes, rules: EntryRules) -> Entry | RejectReason:
     return entry if entry.timestamp <= rules.max_timestamp else RejectReason.FUTURE
 
 
-@lru_cache(maxsize=4096)  # 300 bytes each; a line that isn't believed comes again, and from many peers
+@lru_cache(maxsize=4096)  # 300 bytes each; a line that is not accepted arrives again, and from many peers
 def _parse_entry_cached(line: bytes) -> Entry | None:
+    """Parse an entry's syntax, or return None. `EntryRules` are not applied."""
     fields = _LINE.fullmatch(line)
     if fields is None:
         return None
@@ -149,6 +158,7 @@ def _parse_entry_cached(line: bytes) -> Entry | None:
 
 
 def _diagnose_entry(line: bytes, rules: EntryRules) -> RejectReason:
+    """Return why a line that failed to parse is not an entry."""
     if _NOT_PRINTABLE.search(line):
         return RejectReason.NOT_ASCII
     if len(line) > rules.max_line_bytes:
@@ -164,4 +174,5 @@ def _diagnose_entry(line: bytes, rules: EntryRules) -> RejectReason:
 
 
 def escape_bytes(data: bytes) -> str:
+    """Return bytes as one line of printable ASCII."""
     return repr(data)[2:-1]

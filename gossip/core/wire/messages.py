@@ -1,6 +1,42 @@
-"""What our own nodes say to each other: the lines that begin with `#` (PROTOCOL.md, section 2).
+"""The protocol messages: lines that begin with `#` (PROTOCOL.md, section 2).
 
-Later versions may add fields: before KEY in signed lines, at the end of others. This one skips them.
+A *request* is one line on a short TCP connection. A *stream* stays open and carries lines both ways.
+
+    request                           reply
+    #ask [NONCES]                     direct probe: the peer's record and an ack
+    #pull DIGESTS [EVENTS]            anti-entropy: #same, or the buckets that differ
+    #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
+
+    on a stream
+    (empty line)                      heartbeat; sent and consumed by the interpreter
+    #word ...                         a record (`record.py`)
+    #suspect ADDRESS NONCES           indirect probe
+    #alive ADDRESS TIME NONCES SIG    ack
+    #pull, #compared same|other       anti-entropy without a new connection
+    #end                              the sender has replaced this stream
+
+Node A probes T after a missed heartbeat, a broken stream, or a peer's suspicion:
+
+    A                           T
+    |---------- #ask ---------->|     direct probe
+    |<----- #word, #alive ------|     the suspicion is cleared
+
+If the direct probe fails, A draws a nonce n and sends an indirect probe to every stream neighbour R:
+
+    A                           R                           T
+    |---------- #ask -----------------------------X         |     refused, or timed out
+    |------ #suspect T n ------>|                           |
+    |                           |-- #suspect T n, #ask n -->|     on a stream, or as R's own probe
+    |                           |<----- #alive T .. n ------|     signed by T
+    |<----- #alive T .. n ------|                           |     relayed once, unchanged
+
+These correspond to SWIM's ping, ping-req and ack. Unlike in SWIM, the ack is signed and repeats the nonce, so
+R can neither forge nor replay it. With an ack, T stays a member although A cannot reach it. Without one, A
+declares T dead when the suspicion times out (`detection/failure_detector.py`).
+
+The parsers accept untrusted input and **do not verify signatures**. They skip fields that later versions may
+add: before the key or signature in signed lines, and at the end of other lines. Lines are passed and returned
+without a newline unless a docstring says otherwise.
 """
 
 from __future__ import annotations
@@ -25,15 +61,15 @@ ALIVE: Final = b"#alive "
 SUSPECT: Final = b"#suspect "
 PULL: Final = b"#pull "
 COMPARED: Final = b"#compared "
-END: Final = b"#end"  # the last line on a stream that ends only because another replaces it
+END: Final = b"#end"  # the last line on a stream that is closed only because another replaces it
 _STREAM, _CLUSTER = b"#stream ", b"#cluster "
 _NAME_MAX = 64
-_FIRST_LINE_BYTES = 256  # in which the name is looked for
+_FIRST_LINE_BYTES = 256  # how much of a reply is searched for the cluster header
 _NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{_NAME_MAX}}}", re.ASCII)
 _HELLO = re.compile(
     rb"#stream (\S+) (\S+) ([1-9][0-9]{0,14})" + EXTRA_FIELDS_PATTERN + rb" ([0-9a-f]{64}) ([0-9a-f]{128})"
 )
-MAX_NONCES: Final = 32  # that one sign of life repeats
+MAX_NONCES: Final = 32  # per ack
 _ALIVE = re.compile(
     rb"#alive (\S+) ([1-9][0-9]{0,14})(?: (\S+))?" + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN
 )
@@ -42,6 +78,8 @@ _NO_NONCES = b"-"
 
 
 class StreamHello(NamedTuple):
+    """The first line of a stream: who dials whom and when, with the client's key and signature."""
+
     client: Address
     server: Address
     time_ms: int
@@ -49,41 +87,46 @@ class StreamHello(NamedTuple):
     line: bytes
 
     def verify(self, cluster: str, signatures: SignatureScheme) -> bool:
+        """Return whether the signature is valid for the key that the line itself names."""
         unsigned, _, signature = self.line.rpartition(b" ")
-        said = bytes.fromhex(signature.decode("ascii"))
-        return signatures.verify(self.key, signing_input(unsigned, cluster), said)
+        raw_signature = bytes.fromhex(signature.decode("ascii"))
+        return signatures.verify(self.key, signing_input(unsigned, cluster), raw_signature)
 
 
 def encode_hello(
     client: Address, server: Address, time_ms: int, cluster: str, secret: bytes, signatures: SignatureScheme
 ) -> bytes:
+    """Build and sign the `#stream` line with which `client` opens a stream to `server`."""
     key = signatures.public_key(secret).hex()
     unsigned = _STREAM + f"{client} {server} {time_ms} {key}".encode("ascii")
     return unsigned + b" " + signatures.sign(secret, signing_input(unsigned, cluster)).hex().encode("ascii")
 
 
 def parse_hello(line: bytes) -> StreamHello | None:
+    """Parse a `#stream` line, or return None. The signature, time and addresses are not verified."""
     fields = _HELLO.fullmatch(line)
     if fields is None:
         return None
-    caller, callee = (try_parse_address(text.decode("ascii", "replace")) for text in fields.group(1, 2))
-    if caller is None or callee is None:
+    client, server = (try_parse_address(text.decode("ascii", "replace")) for text in fields.group(1, 2))
+    if client is None or server is None:
         return None
-    return StreamHello(caller, callee, int(fields[3]), bytes.fromhex(fields[4].decode("ascii")), line)
+    return StreamHello(client, server, int(fields[3]), bytes.fromhex(fields[4].decode("ascii")), line)
 
 
 class Digest(NamedTuple):
-    """The digests that a caller names: of the lines of its members and, if it has any, of user events."""
+    """A peer's anti-entropy digests, one per bucket: of its members, and of its user events if any."""
 
     members: Sequence[int]
     events: Sequence[int] = ()
 
 
 def encode_pull(members: Sequence[int], events: Sequence[int] = ()) -> bytes:
+    """Build the `#pull` line that asks for the buckets that differ from these digests."""
     return PULL + b" ".join(b64encode(_DIGESTS.pack(*digests)) for digests in (members, events) if digests)
 
 
 def parse_pull(line: bytes) -> Digest | None:
+    """Parse a `#pull` line, or return None."""
     if not line.startswith(PULL):
         return None
     members, events, *_ = (line.removeprefix(PULL) + b" ").split(b" ")
@@ -94,37 +137,43 @@ def parse_pull(line: bytes) -> Digest | None:
 
 
 def _unpack_digests(text: bytes) -> list[int]:
+    """Decode one digest per bucket. Raise ValueError or struct.error for malformed input."""
     return [*_DIGESTS.unpack(b64decode(text, validate=True))]
 
 
 def encode_ask(nonces: Sequence[bytes] = ()) -> bytes:
-    """Ask a peer for its word, and for a sign of life that repeats the last of these numbers."""
+    """Build a direct probe, which asks for the peer's record and an ack of the last MAX_NONCES nonces."""
     return b" ".join((ASK, *_nonce_field(nonces)))
 
 
 def encode_suspect(member: Address, nonces: Sequence[bytes] = ()) -> bytes:
-    """Say that a try to reach a member has failed, and ask for a sign of life with the last numbers."""
+    """Build a suspicion of `member`. With nonces (the last MAX_NONCES), it is an indirect probe."""
     return SUSPECT + b" ".join((str(member).encode("ascii"), *_nonce_field(nonces)))
 
 
 def _nonce_field(nonces: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the last MAX_NONCES nonces as one field, or no field if there are none."""
     return (b",".join(nonces[-MAX_NONCES:]),) if nonces else ()
 
 
 def parse_suspect(line: bytes) -> Address | None:
+    """Return the address in a `#suspect` line, or None for any other line."""
     if not line.startswith(SUSPECT):
         return None
     return try_parse_address(line.split(b" ")[1].decode("ascii", "replace"))
 
 
 def parse_nonces(line: bytes) -> tuple[bytes, ...]:
-    at = 2 if line.startswith(SUSPECT) else 1
+    """Return the nonces in an `#ask` or `#suspect` line; none if the field is missing or malformed."""
+    index = 2 if line.startswith(SUSPECT) else 1
     fields = line.split(b" ")
-    return tuple(fields[at].split(b",")) if len(fields) > at and _NONCES.fullmatch(fields[at]) else ()
+    return (
+        tuple(fields[index].split(b",")) if len(fields) > index and _NONCES.fullmatch(fields[index]) else ()
+    )
 
 
 class Ack(NamedTuple):
-    """A sign of life. `numbers`, which it repeats, is None in those of a release that knew of none."""
+    """A node's signed proof of liveness. `nonces` is None if the sender's release predates nonces."""
 
     address: Address
     time_ms: int
@@ -140,12 +189,13 @@ def encode_ack(
     signatures: SignatureScheme,
     nonces: Sequence[bytes] = (),
 ) -> bytes:
-    said = ALIVE + f"{address} {time_ms} ".encode("ascii") + (b",".join(nonces) or _NO_NONCES)
-    return sign_line(said, cluster, secret, signatures)
+    """Build and sign an `#alive` line that repeats `nonces`."""
+    unsigned = ALIVE + f"{address} {time_ms} ".encode("ascii") + (b",".join(nonces) or _NO_NONCES)
+    return sign_line(unsigned, cluster, secret, signatures)
 
 
 def parse_ack(line: bytes) -> Ack | None:
-    """Read a sign of life, or return None; `is_signed` tells whether its signature fits."""
+    """Parse an `#alive` line, or return None. The signature is not verified here; see `verify_line`."""
     fields = _ALIVE.fullmatch(line) if len(line) <= MAX_REQUEST_BYTES else None
     address = try_parse_address(fields[1].decode("ascii", "replace")) if fields is not None else None
     if fields is None or address is None:
@@ -154,12 +204,12 @@ def parse_ack(line: bytes) -> Ack | None:
 
 
 def encode_cluster_header(name: str) -> bytes:
-    """Return the first line of a table whose cluster has a name, newline included, or nothing."""
+    """Return the `#cluster` line, with its newline, or b"" for a cluster without a name."""
     return _CLUSTER + name.encode("ascii") + b"\n" if name else b""
 
 
 def parse_cluster_name(reply: bytes) -> str:
-    """Return the cluster that the first line of an answer names, or "" for none."""
+    """Return the cluster that a reply's first line names, made safe to print, or "" for none."""
     first = reply[:_FIRST_LINE_BYTES].partition(b"\n")[0].rstrip(b"\r")
     if not first.startswith(_CLUSTER):
         return ""
@@ -168,10 +218,11 @@ def parse_cluster_name(reply: bytes) -> str:
 
 
 def describe_cluster_mismatch(theirs: str, ours: str) -> str:
-    """Say to which cluster a peer belongs, and to which other one this node; "" is the name of none."""
+    """Return the end of a sentence about a peer in another cluster. "" means an unnamed cluster."""
     whose = f"of cluster {theirs}" if theirs else "of no cluster"
     return f"is {whose}, this node of {ours or 'none'}; node.cluster must match"
 
 
 def is_cluster_name(text: str) -> bool:
+    """Return whether `text` is a valid cluster name: 1 to 64 letters, digits, `.`, `_` or `-`."""
     return _NAME.fullmatch(text) is not None

@@ -1,9 +1,12 @@
-"""A node's word: one signed line with everything that the node says about itself.
+"""The record: one signed line in which a node describes itself.
 
     #word 10.0.0.7:5001 1795400821123 8 here web-1 role=db&zone=eu KEY SIGNATURE
 
-The signature covers the cluster's name and every byte before it, so relays can change nothing. Later versions
-may put more fields before KEY: this one skips them, and passes the line on whole.
+The fields are the address, incarnation, state, `here` or `leaving`, name and tags. The incarnation is the
+node's clock in milliseconds, and orders the records of one key as SWIM's incarnation number does.
+
+Later versions may add fields before KEY. This version skips them and forwards the line unchanged. The oldest
+release rejects extra fields, so gossipd's own metadata travels in tags that begin with `gossipd.`.
 """
 
 from __future__ import annotations
@@ -19,10 +22,16 @@ from urllib.parse import quote, unquote
 
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.text import normalize_text, printable
-from gossip.core.wire import health_tags as ills
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import HealthFailure
+from gossip.core.wire.health_tags import (
+    FAILING_TAG,
+    UNHEALTHY_TAG,
+    HealthFailure,
+    encode_health_tags,
+    minimal_health_tags,
+    parse_health_tags,
+)
 from gossip.core.wire.signing import (
     KEY_PATTERN,
     SIGNATURE_PATTERN,
@@ -37,9 +46,9 @@ RECORD_PREFIX = b"#word "
 MAX_RECORD_BYTES = 1024
 MAX_TAGS_BYTES = 512
 MAX_NAME_CHARS = 64  # characters
-_NAME_BYTES = 64  # in its field; a tag has the rest
+_NAME_BYTES = 64  # in the name field; the remainder overflows into a tag
 _TEXT = rb"[\x21-\x7e]"
-EXTRA_FIELDS_PATTERN = rb"(?: " + _TEXT + rb"+)*"  # fields of later versions
+EXTRA_FIELDS_PATTERN = rb"(?: " + _TEXT + rb"+)*"  # fields that later versions add
 _LINE = re.compile(
     rb"#word (" + _TEXT + rb"{3,47}) ([1-9][0-9]{0,14}) ([0-9]) (here|leaving) (" + _TEXT + rb"{1,64}) "
     rb"("
@@ -53,56 +62,61 @@ _LINE = re.compile(
     + rb")"
 )
 _EMPTY_FIELD = "-"
-_STARTED_TAG = "gossipd.since"  # the tag that says when the process started, in Unix seconds
-RECEIVERS_TAG: Final = "gossipd.notify"  # the tag with the marks of the recipients of its messages
+_STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
+RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
 FINGERPRINT_SEPARATOR: Final = ","
 _FINGERPRINT_BYTES = 3
-_TRANSPORTS_TAG: Final = (
-    "gossipd.calls"  # the tag with the kinds of calls that a node takes beside the usual ones
-)
+_TRANSPORTS_TAG: Final = "gossipd.calls"  # additional request transports that the node accepts
 _TRANSPORTS_VALUE = re.compile(rb"[ &]gossipd\.calls=([^ &]*)")
 _SEALED: Final = "sealed"  # see gossip/net/tls/sealed.py
 _NAME_OVERFLOW_TAG = (
-    "gossipd.name"  # the tag with the rest of a long name, in base64: three bytes take four, not nine
+    "gossipd.name"  # the remainder of a long name, in base64, which is shorter than percent-encoding
 )
 _BASE64 = re.compile(r"(?:[\w-]{4})*(?:[\w-]{2,3})?", re.ASCII)
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
-# What a name or a tag may show as it is; everything else is percent-encoded.
+# Punctuation that names and tags may contain without percent-encoding.
 _UNQUOTED_CHARACTERS = "!$'()*+,/:;<>?@[]^`{|}~"
 
 
 class Record(NamedTuple):
-    """What a node says about itself."""
+    """A node's signed description of itself. Holding a Record does not imply a valid signature."""
 
     address: Address
-    incarnation_ms: int  # since 1970, by the node's own clock
+    incarnation_ms: int  # Unix milliseconds, by the node's own clock
     state: int
     is_leaving: bool
     name: str
     tags: Mapping[str, str]
     key: bytes
-    line: bytes  # signed and without its newline, as it is passed on
-    started_at: int | None = None  # when the node's process started, in Unix seconds, if it says so
-    health_failure: HealthFailure | None = None  # None while all is well
-    receivers: str = ""  # where it can send messages to people
-    # Snapshots have these fields, and released versions take one with more for damaged.
+    line: bytes  # the signed line without its newline, exactly as it is forwarded
+    started_at: int | None = None  # when the node's process started, in Unix seconds, if advertised
+    health_failure: HealthFailure | None = None  # None while the host is healthy
+    receivers: str = ""  # fingerprints of its alert receivers; see `fingerprint_receivers`
+    # Snapshots store these fields by position, and released versions reject a record that has more.
 
     @property
     def accepts_sealed(self) -> bool:
-        """Whether it can be called without a handshake, with the cluster's secret."""
-        calls = _TRANSPORTS_VALUE.search(self.line)
-        return calls is not None and _SEALED in unquote(calls[1].decode("ascii")).split(",")
+        """Whether the node accepts requests encrypted with the cluster secret, without a TLS handshake."""
+        transports = _TRANSPORTS_VALUE.search(self.line)
+        return transports is not None and _SEALED in unquote(transports[1].decode("ascii")).split(",")
 
     def supersedes(self, other: Record) -> bool:
-        """Tell whether this word replaces another of the same key: the newer does, then the greater line."""
+        """Return whether this record replaces `other`: the higher incarnation wins, then the greater line.
+
+        Keys are not compared. The order is meaningful only for records of the same key.
+        """
         return (self.incarnation_ms, self.line) > (other.incarnation_ms, other.line)
 
     @property
     def entry(self) -> Entry:
-        """The word as the classic table shows it: whole seconds, and nothing but the state."""
+        """The record as a legacy entry: address, whole seconds and state."""
         return Entry(self.address, self.incarnation_ms // 1000, self.state)
 
     def verify(self, cluster: str, signatures: SignatureScheme) -> bool:
+        """Return whether the signature is valid for the key that the record itself names.
+
+        This does not prove that the key belongs to the address. Only a first-hand reply proves that.
+        """
         return verify_line(self.line, self.key, cluster, signatures)
 
 
@@ -122,54 +136,54 @@ def sign_record(
     receivers: str = "",
     accepts_sealed: bool = False,
 ) -> Record:
-    """Make and sign a node's word.
+    """Build and sign a record. The caller must have checked `tags` with `check_tags_size`.
 
-    If the tags take up all room, it leaves out why the machine is `ill`, then `notifies`, `takes_sealed` and
-    `since`, and at last that it is ill.
+    Metadata that does not fit beside `tags` is omitted: first the details of `health_failure`, then
+    `receivers`, `accepts_sealed` and `started_at`, and last the fact that the host is unhealthy.
     """
     key = signatures.public_key(secret)
-    begin, rest = _split_name(name)
-    said_tags = {**tags, _NAME_OVERFLOW_TAG: rest} if rest else tags
-    own = {
-        _STARTED_TAG: str(started_at or ""),
-        _TRANSPORTS_TAG: _SEALED * accepts_sealed,
-        RECEIVERS_TAG: receivers,
-    }
-    least = {} if health_failure is None else ills.minimal_health_tags(health_failure)
-    for tag, value in {**least, **own}.items():
-        if value and not check_tags_size({**said_tags, tag: value}):
-            said_tags = {**said_tags, tag: value}
+    short_name, overflow = _split_name(name)
+    wire_tags = {**tags, _NAME_OVERFLOW_TAG: overflow} if overflow else tags
+    metadata = {} if health_failure is None else minimal_health_tags(health_failure)
+    metadata[_STARTED_TAG] = str(started_at or "")
+    metadata[_TRANSPORTS_TAG] = _SEALED if accepts_sealed else ""
+    metadata[RECEIVERS_TAG] = receivers
+    for tag, value in metadata.items():
+        if value and not check_tags_size({**wire_tags, tag: value}):
+            wire_tags = {**wire_tags, tag: value}
     if health_failure is not None:
-        told = ills.encode_health_tags(
-            health_failure, lambda more: not check_tags_size({**said_tags, **more})
+        health_tags = encode_health_tags(
+            health_failure, lambda extra: not check_tags_size({**wire_tags, **extra})
         )
-        said_tags, health_failure = {**said_tags, **told}, ills.parse_health_tags(told)
-    here, quoted = "leaving" if is_leaving else "here", _quote_text(begin) or _EMPTY_FIELD
-    said = f"{address} {incarnation_ms} {state} {here} {quoted} {encode_tags(said_tags)} {encode_base64(key)}"
-    line = sign_line(RECORD_PREFIX + said.encode("ascii"), cluster, secret, signatures)
-    started_at = started_at if _STARTED_TAG in said_tags else None
+        wire_tags = {**wire_tags, **health_tags}
+        health_failure = parse_health_tags(health_tags)  # as peers will see it
+    presence = "leaving" if is_leaving else "here"
+    name_field = _quote_text(short_name) or _EMPTY_FIELD
+    fields = f"{address} {incarnation_ms} {state} {presence} {name_field} {encode_tags(wire_tags)}"
+    unsigned = RECORD_PREFIX + f"{fields} {encode_base64(key)}".encode("ascii")
     return Record(
-        address,
-        incarnation_ms,
-        state,
-        is_leaving,
-        name,
-        dict(tags),
-        key,
-        line,
-        started_at,
-        health_failure,
-        receivers,
+        address=address,
+        incarnation_ms=incarnation_ms,
+        state=state,
+        is_leaving=is_leaving,
+        name=name,
+        tags=dict(tags),
+        key=key,
+        line=sign_line(unsigned, cluster, secret, signatures),
+        started_at=started_at if _STARTED_TAG in wire_tags else None,
+        health_failure=health_failure,
+        receivers=receivers,
     )
 
 
 def parse_record(line: bytes) -> Record | None:
-    """Read a line as a word, or return None; whether its signature fits is `is_signed`'s to tell."""
+    """Parse a record, or return None. The signature is not verified here; see `Record.verify`."""
     return _parse_record_cached(line) if len(line) <= MAX_RECORD_BYTES else None
 
 
-@lru_cache(maxsize=1024)  # a record arrives from several peers; `read_word` limits the size of the keys
+@lru_cache(maxsize=1024)  # a record arrives from several peers; `parse_record` limits the size of the keys
 def _parse_record_cached(line: bytes) -> Record | None:
+    """Parse a record of bounded length, moving gossipd's metadata from the tags into fields."""
     fields = _LINE.fullmatch(line)
     if fields is None:
         return None
@@ -177,7 +191,7 @@ def _parse_record_cached(line: bytes) -> Record | None:
     if address is None:
         return None
     tags = parse_tags(fields[6].decode("ascii"))
-    since = int(tags.pop(_STARTED_TAG)) if _SECONDS.fullmatch(tags.get(_STARTED_TAG, "")) else None
+    started_at = int(tags.pop(_STARTED_TAG)) if _SECONDS.fullmatch(tags.get(_STARTED_TAG, "")) else None
     name = fields[5].decode("ascii")
     name = (
         ""
@@ -185,25 +199,25 @@ def _parse_record_cached(line: bytes) -> Record | None:
         else unquote(name) + _decode_name_overflow(tags.pop(_NAME_OVERFLOW_TAG, ""))
     )
     tags.pop(_TRANSPORTS_TAG, None)
+    health_tags: dict[str, str] = {tag: tags.pop(tag) for tag in (UNHEALTHY_TAG, FAILING_TAG) if tag in tags}
+    receivers = tags.pop(RECEIVERS_TAG, "")
     return Record(
-        address,
-        int(fields[2]),
-        int(fields[3]),
-        fields[4] == b"leaving",
-        printable(normalize_text(name), MAX_NAME_CHARS),
-        tags,
-        decode_base64(fields[7]),
-        line,
-        since,
-        ills.parse_health_tags(
-            {name: tags.pop(name) for name in (ills.UNHEALTHY_TAG, ills.FAILING_TAG) if name in tags}
-        ),
-        tags.pop(RECEIVERS_TAG, ""),
+        address=address,
+        incarnation_ms=int(fields[2]),
+        state=int(fields[3]),
+        is_leaving=fields[4] == b"leaving",
+        name=printable(normalize_text(name), MAX_NAME_CHARS),
+        tags=tags,
+        key=decode_base64(fields[7]),
+        line=line,
+        started_at=started_at,
+        health_failure=parse_health_tags(health_tags),
+        receivers=receivers,
     )
 
 
 def _split_name(name: str) -> tuple[str, str]:
-    """Return how much of a name its field can hold, and the rest as its tag has it."""
+    """Split a name into the part that fits the name field, and the remainder in base64."""
     size = 0
     for at, character in enumerate(name):
         size += len(_quote_text(character))
@@ -213,25 +227,27 @@ def _split_name(name: str) -> tuple[str, str]:
 
 
 def _decode_name_overflow(text: str) -> str:
+    """Decode the remainder of a long name. Return "" if the untrusted text is not base64."""
     return decode_base64(text.encode("ascii")).decode("utf-8", "replace") if _BASE64.fullmatch(text) else ""
 
 
 def encode_tags(tags: Mapping[str, str]) -> str:
-    """Write tags as a word has them: `role=db&zone=eu`, in the order of their names."""
+    """Encode tags for a record, sorted by name: `role=db&zone=eu`, or `-` for none."""
     return "&".join(f"{_quote_text(name)}={_quote_text(tags[name])}" for name in sorted(tags)) or _EMPTY_FIELD
 
 
 def merge_tags(tags: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
+    """Return `tags` with `changes` applied. An empty value removes a tag."""
     return {name: value for name, value in {**tags, **changes}.items() if value}
 
 
 def matches_tags(tags: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
-    """Tell whether these are tags of somebody who is wanted. An empty value is for those without the tag."""
+    """Return whether `tags` has every value in `wanted`. An empty value matches a missing tag."""
     return all(tags.get(normalize_text(name), "") == normalize_text(value) for name, value in wanted.items())
 
 
 def check_tags_size(tags: Mapping[str, str], name: str = "") -> str | None:
-    """Return why no word can carry these tags, and the rest of a long name, or None."""
+    """Return an error message if the tags and the overflow of `name` do not fit a record, else None."""
     rest = _split_name(name)[1]
     text = encode_tags({**tags, _NAME_OVERFLOW_TAG: rest} if rest else tags)
     if len(text) <= MAX_TAGS_BYTES:
@@ -243,6 +259,7 @@ def check_tags_size(tags: Mapping[str, str], name: str = "") -> str | None:
 
 
 def parse_tags(text: str) -> dict[str, str]:
+    """Parse a record's tags field. Names and values are normalised and safe to print."""
     if text == _EMPTY_FIELD:
         return {}
     pairs = (pair.partition("=") for pair in text.split("&"))
@@ -250,29 +267,30 @@ def parse_tags(text: str) -> dict[str, str]:
 
 
 def _unquote_text(text: str) -> str:
-    """Decode a percent-encoded text into the form that is compared, and escape control characters."""
+    """Percent-decode and normalise a text, and escape control characters."""
     return printable(normalize_text(unquote(text)))
 
 
 def _quote_text(text: str) -> str:
-    """Percent-encode a text, and a lone `-` too, as that stands for nothing."""
+    """Percent-encode a text. A lone `-` is encoded too, because it denotes an empty field."""
     return "%2D" if text == _EMPTY_FIELD else quote(text, safe=_UNQUOTED_CHARACTERS, errors="replace")
 
 
 @lru_cache(maxsize=8)
 def fingerprint_receivers(urls: tuple[str, ...]) -> str:
-    """Return a mark for each URL in `notify.urls`, with commas between: nodes compare them.
+    """Return comma-separated fingerprints of `notify.urls`, by which nodes find shared receivers.
 
-    It stands for its host or program, and its number among those with the same. So nobody can guess a key.
+    A fingerprint hashes only the URL's host (or program) and its position among URLs with the same host, so
+    it reveals nothing about a token in the URL.
     """
     seen = Counter[str]()
-    marks = []
+    fingerprints = []
     for url in urls:
-        who = url.split()[0] if url.startswith("exec:") and url.split() else redact_to_hosts(url)
-        seen[who] += 1
-        marks.append(
+        receiver = url.split()[0] if url.startswith("exec:") and url.split() else redact_to_hosts(url)
+        seen[receiver] += 1
+        fingerprints.append(
             blake2b(
-                f"{who} {seen[who]}".encode("utf-8", "replace"), digest_size=_FINGERPRINT_BYTES
+                f"{receiver} {seen[receiver]}".encode("utf-8", "replace"), digest_size=_FINGERPRINT_BYTES
             ).hexdigest()
         )
-    return FINGERPRINT_SEPARATOR.join(marks)
+    return FINGERPRINT_SEPARATOR.join(fingerprints)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/core/wire/legacy_table.py."""
+"""Read a peer's reply incrementally, within limits on its size and number of lines."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 
 class ReplyEnd(StrEnum):
+    """Why reading a reply stopped. ENOUGH: the wanted line arrived. QUIET: the peer paused too long."""
+
     CLOSED = "closed"
     ENOUGH = "enough"
     QUIET = "quiet"
@@ -16,33 +18,36 @@ class ReplyEnd(StrEnum):
     MAX_LINES = "max_lines"
 
 
-# The table was cut short, so an unfinished last line is no fault of the peer's.
+# After these, an incomplete last line is not the peer's fault.
 TRUNCATING_ENDS = frozenset({ReplyEnd.TIMEOUT, ReplyEnd.RESET, ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES})
 
 
 class RawReply(NamedTuple):
+    """The unparsed bytes of a reply, and why reading stopped."""
+
     data: bytes
     end: ReplyEnd
 
 
 class RequestFailure(NamedTuple):
-    """A pull that ended before a whole line was read."""
+    """A request that failed before a whole line was read."""
 
     reason: str
     received: int = 0  # bytes
-    is_local: bool = False  # the fault is this machine's (out of descriptors or ports), not the peer's
-    detail: str | None = None  # more about the reason, for a person to read
+    is_local: bool = False  # this host ran out of descriptors or ports; the peer is not at fault
+    detail: str | None = None  # an explanation for the operator
 
 
 class ReplyReader:
-    """Collects the chunks of an answer, and tells when it has ended.
+    """Collect the chunks of a reply, and detect its end.
 
-    It ends with a line that begins with `enough`, if that is given. The first line is not looked at.
+    With a `stop_prefix`, the reply ends after the first line that begins with it, not counting the first line
+    of the reply.
     """
 
     def __init__(self, max_bytes: int, max_lines: int, stop_prefix: bytes = b"") -> None:
         self._stop_marker = b"\n" + stop_prefix if stop_prefix else b""
-        self._search_from = 0  # where to look for it: an answer may come byte by byte
+        self._search_from = 0  # avoids rescanning a reply that arrives byte by byte
         self._max_bytes = max_bytes
         self._max_lines = max_lines
         self._buffer = bytearray()
@@ -50,17 +55,18 @@ class ReplyReader:
 
     @property
     def size(self) -> int:
+        """The number of bytes collected."""
         return len(self._buffer)
 
     @property
     def has_line(self) -> bool:
-        """Whether a whole line was read. A connection that breaks before that is a failed pull."""
+        """Whether a whole line was read. A connection that breaks before then is a failed request."""
         return self._lines > 0
 
     def feed(self, chunk: bytes) -> ReplyEnd | None:
-        """Add a chunk. Return why the table ended, or None if there is more to read.
+        """Add a chunk. Return why the reply ended, or None if there is more to read.
 
-        Bytes after the end are dropped, so the result is the same however the bytes were split into chunks.
+        Bytes after the end are dropped, so the result does not depend on how the input was chunked.
         """
         seen = len(self._buffer)
         self._buffer += chunk
@@ -83,9 +89,11 @@ class ReplyReader:
         return end
 
     def to_reply(self, end: ReplyEnd) -> RawReply:
+        """Return the bytes collected, with `end` as the reason why reading stopped."""
         return RawReply(bytes(self._buffer), end)
 
     def _cut_after_line(self, count: int, start: int) -> None:
+        """Truncate the buffer after the `count`th newline from offset `start`."""
         at = start
         for _ in range(count):
             at = self._buffer.index(b"\n", at) + 1
