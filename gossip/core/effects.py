@@ -55,9 +55,7 @@ class SendRequest(Struct, frozen=True):
     purpose: RequestPurpose
     payload: bytes
     timeout_s: float
-    accepts_sealed: bool = (
-        False  # the peer's record says that it accepts encrypted requests without a TLS handshake
-    )
+    accepts_sealed: bool = False  # the peer advertises encrypted requests without a TLS handshake
 
     @property
     def stop_prefix(self) -> bytes:

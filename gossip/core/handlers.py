@@ -20,7 +20,8 @@ from gossip.core import events as ev
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.dissemination.requests import OpenRequest
 from gossip.core.dissemination.streams import Stream, StreamOverlay
-from gossip.core.effects import BufferedReply, Instant, ReplyStep, RequestPurpose
+from gossip.core.effects import BufferedReply, Instant, ReplyStep
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
@@ -150,15 +151,14 @@ class MessageHandlers:
 
     def _reply_to_pull(self, theirs: Digest, now: Instant) -> bytes | Iterator[ReplyStep]:
         """Return `#same`, or this node's record, the differing buckets, recent suspects and user events."""
-        table, membership = self._table, self._membership
+        table = self._table
+        membership = self._membership
         differing, events = self._find_differences(theirs, now)
         if not differing and not events:
             return table.header + SAME + b"\n"
-        suspects = [*membership.detector.suspects(), *membership.tombstones.former_members()][
-            -_MAX_SUSPECTS_PER_REPLY:
-        ]
+        suspects = [*membership.detector.suspects(), *membership.tombstones.former_members()]
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
-        pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]
+        pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects[-_MAX_SUSPECTS_PER_REPLY:]]
         pieces += events
         # A slow client holds a long reply for a while, so long replies share the cached buckets.
         return b"".join(pieces) if sum(map(len, pieces)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(pieces)
@@ -178,7 +178,8 @@ class MessageHandlers:
 
     def handle_reply(self, peer: Address, request: OpenRequest, reply: RawReply, now: Instant) -> MergeResult:
         """Merge a peer's reply, unless it is obsolete or from another cluster. Always set `finished`."""
-        decoded, result = self._decode(peer, reply, now), MergeResult()
+        decoded = self._decode(peer, reply, now)
+        result = MergeResult()
         theirs = parse_cluster_name(reply.data)
         if self._is_late(peer, request):
             pass
@@ -247,10 +248,8 @@ class MessageHandlers:
 
         Retries, joins and `connect` still count, unless the peer is blocked.
         """
-        tombstones, expects_tombstone = (
-            self._membership.tombstones,
-            request.purpose.is_operator_requested or request.purpose is RequestPurpose.RETRY,
-        )
+        tombstones = self._membership.tombstones
+        expects_tombstone = request.purpose.is_operator_requested or request.purpose is RequestPurpose.RETRY
         return tombstones.is_blocked(peer) or (peer in tombstones and not expects_tombstone)
 
     def handle_stream_lines(self, stream: Stream, lines: Sequence[bytes], now: Instant) -> MergeResult:
@@ -259,7 +258,8 @@ class MessageHandlers:
         Suspicions and records with unknown keys cause probes, so they count only on outbound streams.
         Otherwise an attacker could dial every node and aim them all at one address.
         """
-        result, source = MergeResult(), stream.peer
+        result = MergeResult()
+        source = stream.peer
         newest: dict[tuple[Address, bytes], Record] = {}  # older records are not worth verifying
         for line in lines:
             if line in self._table.lines:
@@ -285,18 +285,23 @@ class MessageHandlers:
         self, peer: Address, reply: RawReply, now: Instant, each: LineIterator = iter
     ) -> TableInspection:
         """Classify each line of a peer's table without merging it. The iterator may pause between lines."""
-        own, known, rules = self._table.local_record.address, self._table.lines, self._rules(peer, now)
-        max_lines, cluster = self._settings.current.pull.max_lines, self._settings.current.node.cluster
+        own = self._table.local_record.address
+        known = self._table.lines
+        rules = self._rules(peer, now)
+        max_lines = self._settings.current.pull.max_lines
+        cluster = self._settings.current.node.cluster
         return inspect_table(reply, peer, own, known, rules, max_lines, self._verify, cluster, each)
 
     # The peer's own part of a reply.
 
     def _decode(self, peer: Address, reply: RawReply, now: Instant) -> DecodedReply:
         """Decode a reply within the `pull.*` limits, keeping a random sample of excess messages."""
-        limits, rules = self._settings.current.pull, self._rules(peer, now)
+        limits = self._settings.current.pull
+        rules = self._rules(peer, now)
         decoded = decode_reply(reply, self._table.lines, rules, limits.max_lines, limits.max_new_lines, peer)
-        # the cluster header and the peer's own record come first
-        first, rest = decoded.messages[:2], decoded.messages[2:]
+        # The cluster header and the peer's own record come first.
+        first = decoded.messages[:2]
+        rest = decoded.messages[2:]
         limit = _MESSAGES_PER_ENTRY * limits.max_new_lines
         if len(rest) > limit:
             # Sample at random: the first ones may all be unreachable from here. The rest arrive in later
@@ -321,7 +326,8 @@ class MessageHandlers:
     ) -> None:
         """Treat a reply from the cluster `theirs` as a failed probe. Report it once a minute per peer."""
         ours = self._settings.current.node.cluster
-        result.rejection, result.detail = "cluster_mismatch", f"it {describe_cluster_mismatch(theirs, ours)}"
+        result.rejection = "cluster_mismatch"
+        result.detail = f"it {describe_cluster_mismatch(theirs, ours)}"
         # Stop reporting at the limit, which only invented addresses would reach.
         is_full = len(self._mismatch_muted_until) >= self._settings.current.gossip.max_members
         if peer not in self._mismatch_muted_until and not is_full:
@@ -347,7 +353,8 @@ class MessageHandlers:
 
         Relayed lines count only if the peer is a member, a seed or the target of `connect`.
         """
-        membership, is_healing = self._membership, self._membership.is_partition_healing(now.mono)
+        membership = self._membership
+        is_healing = self._membership.is_partition_healing(now.mono)
         self._merge_first_hand(peer, request, decoded, result, now)
         if peer in self._table or (request.purpose.is_operator_requested and membership.allows(peer)):
             self._merge_third_party(peer, decoded, result, now)
@@ -358,7 +365,8 @@ class MessageHandlers:
                 peer, result.rejection, now, request.probes, request.began
             )
         self.convergence.observe_events(result.events, now)
-        is_whole, is_same = not request.payload and reply.end not in TRUNCATING_ENDS, SAME in decoded.messages
+        is_whole = not request.payload and reply.end not in TRUNCATING_ENDS
+        is_same = SAME in decoded.messages
         self.convergence.observe_reply(peer, decoded.seen, now, is_full_table=is_whole, is_same=is_same)
         member = self._table.get(peer)
         if member is None:
@@ -380,7 +388,8 @@ class MessageHandlers:
         self, peer: Address, request: OpenRequest, decoded: DecodedReply, result: MergeResult, now: Instant
     ) -> None:
         """Merge the peer's own entry or record, or set `result.rejection` to why it is not a member."""
-        membership, member = self._membership, self._table.get(peer)
+        membership = self._membership
+        member = self._table.get(peer)
         record = self._find_own_record(peer, decoded, now)
         entry = record.entry if record else decoded.newest_entry(peer, member.entry if member else None)
         is_garbage = decoded.mostly_rejected  # this earns a strike, but proves that the peer is alive
@@ -391,17 +400,7 @@ class MessageHandlers:
         if entry is None or (member is None and is_garbage):
             if member is None:
                 result.rejection = "no_own_entry" if entry is None else "rejected_lines"
-                prefix = f"{peer},".encode("ascii")
-                refused = [line for line in decoded.seen if line.startswith(prefix)]
-                if refused and entry is None:
-                    why = parse_entry(refused[0], self._rules(peer, now))
-                    result.detail = f"its own entry is refused: {why}"
-                records = map(parse_record, decoded.messages)
-                if any(
-                    candidate and candidate.address == peer and self._merger.is_from_future(candidate, now)
-                    for candidate in records
-                ):
-                    result.detail = "its clock is ahead of this one"
+                result.detail = self._explain_rejection(peer, decoded, now, has_entry=entry is not None)
                 result.events += membership.handle_probe_failure(peer, result.rejection, now, request.probes)
             return
         if (
@@ -421,6 +420,19 @@ class MessageHandlers:
         elif peer not in self._table:
             result.rejection = membership.admission_problem(peer)
 
+    def _explain_rejection(
+        self, peer: Address, decoded: DecodedReply, now: Instant, *, has_entry: bool
+    ) -> str | None:
+        """Return why a candidate's own record or entry was rejected, for the operator, or None."""
+        for record in map(parse_record, decoded.messages):
+            if record is not None and record.address == peer and self._merger.is_from_future(record, now):
+                return "its clock is ahead of this one"
+        prefix = f"{peer},".encode("ascii")
+        refused = [line for line in decoded.seen if line.startswith(prefix)]
+        if refused and not has_entry:
+            return f"its own entry is refused: {parse_entry(refused[0], self._rules(peer, now))}"
+        return None
+
     def _find_own_record(self, peer: Address, decoded: DecodedReply, now: Instant) -> Record | None:
         """Return the peer's own record in its reply, if validly signed and not from the future."""
         member = self._table.get(peer)
@@ -433,6 +445,7 @@ class MessageHandlers:
         )
 
     def _verify(self, record: Record) -> bool:
+        """Return whether the record is validly signed by the key that it names."""
         return self._local.verify(record.line, record.key)
 
     # Relayed lines.
@@ -499,7 +512,8 @@ class MessageHandlers:
         An attacker must not push the incarnation so far ahead that peers reject it. So refutation happens at
         most once per round, only a few times per peer, and never beyond `LocalNode.max_incarnation_ms`.
         """
-        own, member = self._local, self._table.get(peer)
+        own = self._local
+        member = self._table.get(peer)
         if not seen.supersedes(own.record.entry):
             return
         if member is not None and member.record is not None:

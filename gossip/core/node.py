@@ -35,7 +35,6 @@ from gossip.core.effects import (
     ListenOnAliases,
     Output,
     ReplyStep,
-    RequestPurpose,
     ResolveJoinNames,
     SaveSnapshot,
     Schedule,
@@ -43,6 +42,7 @@ from gossip.core.effects import (
     SendRequest,
     Timer,
 )
+from gossip.core.events import RequestPurpose
 from gossip.core.handlers import MergeResult, MessageHandlers
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership, health_events
@@ -187,9 +187,8 @@ class Node:
         late_s = now.mono - (self._next_round_at if timer is Timer.ROUND else self._wake_at)
         self.membership.detector.observe_timer_lag(late_s, now.mono)
         if late_s > self._settings.current.streams.silent_s:
-            self._broadcaster.announce(
-                out, now
-            )  # peers may have declared this node dead; a new incarnation makes them retry
+            # Peers may have declared this node dead. A new incarnation makes them retry.
+            self._broadcaster.announce(out, now)
         if timer is Timer.ROUND:
             return self._begin_round(out, now)
         self._wake_at = inf
@@ -208,9 +207,8 @@ class Node:
         self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
         out.events += self.membership.expire(now)
-        if self._local.needs_refresh or self.local_record.incarnation_ms > self._local.max_incarnation_ms(
-            now
-        ):
+        clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
+        if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
         out.events += self._self_check.begin_round(now, has_inbound_streams=self._streams.has_inbound)
         self.table.rotate()
@@ -218,9 +216,9 @@ class Node:
         self._requests.begin_round()
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
-        stream = self._anti_entropy.begin_round(self._requests.rounds, self._may_pull)
-        if stream is not None:
-            out.effects.append(SendLines(stream, self.handlers.build_pull(now) + b"\n"))
+        stream_id = self._anti_entropy.begin_round(self._requests.rounds, self._may_pull)
+        if stream_id is not None:
+            out.effects.append(SendLines(stream_id, self.handlers.build_pull(now) + b"\n"))
         elif (peer := self.membership.pull_order.select(self.table.members, self._may_pull)) is not None:
             out.effects.append(self._pull(peer, now))
         eclipse_target = self.adversary.eclipse_target()
@@ -416,8 +414,8 @@ class Node:
 
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
         """Open a request to a possibly unknown node. Send no payload unless TLS rules out legacy peers."""
-        request = self.handlers.build_pull(now) if self._requests.is_tls_required else b""
-        return self._requests.open(peer, purpose, now, request)
+        payload = self.handlers.build_pull(now) if self._requests.is_tls_required else b""
+        return self._requests.open(peer, purpose, now, payload)
 
     # Inbound requests and streams.
 
@@ -568,7 +566,8 @@ class Node:
 
     def _announce_health(self, has_changed: bool, now: Instant) -> Output:
         """If the host's health has changed, announce a new record and emit the health event."""
-        out, before = Output(), self.local_record
+        out = Output()
+        before = self.local_record
         if has_changed:
             self._broadcaster.announce(out, now)
             out.events += health_events(before, self.local_record)
@@ -593,10 +592,8 @@ class Node:
         Versions that do not know these events only forward them.
         """
         out = Output()
-        self._broadcaster.broadcast(
-            out,
-            self.messages.create_event(INTERNAL_NAME_PREFIX + name, text, {RECEIVERS_TAG: "all"}, now).line,
-        )
+        message = self.messages.create_event(INTERNAL_NAME_PREFIX + name, text, {RECEIVERS_TAG: "all"}, now)
+        self._broadcaster.broadcast(out, message.line)
         return self._finish(out, now)
 
     def block(self, address: Address, now: Instant) -> Output:

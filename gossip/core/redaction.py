@@ -12,7 +12,7 @@ from gossip.core.text import printable
 _URL = re.compile(  # also matches a password with an unescaped /
     r"""(?<![\w+])([\w+]{1,20}://)([^\s/?#"']*@|[^\s/?#"':@[]+:(?!\d+[/?#])[^\s"'@]*@)?([^\s?#"']*)(\?[^\s#"']*)?"""
 )
-# a token in a path
+# A token in a path.
 _KEY = re.compile(r"(?<=/)(?=[^/]{32}|[^/]*?[A-Za-z0-9]{16})(?=[^/]*(?:\d|[a-z][A-Z]))[^/]+")
 _PATH = re.compile(
     r"""([\w+]{1,20}://)(?:[^\s/?#"]*@)?([^\s/?#"',]*)[/?#](?:[^\s",]|,(?![\w+]+://))*(?<!')"""

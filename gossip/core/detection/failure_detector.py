@@ -49,10 +49,8 @@ _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
 _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S = 10.0, 600.0  # exponential back-off for a repeated suspicion
 _ACK_WAIT_S = 1.0  # how long to wait for an ack before probing an unreachable member that a peer suspects
 _MAX_BACKDATE_S = 1.0  # how much silence before the first probe counts towards the timeout
-_WEAK_LINK_FACTOR, _WEAK_LINK_MEMORY_S = (
-    3,
-    100.0,
-)
+_WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was recently unreachable
+_WEAK_LINK_MEMORY_S = 100.0
 
 
 class _Unreachability(Struct):
@@ -80,7 +78,7 @@ class Suspicion(Struct):
     unreachability: _Unreachability | None = None
 
 
-_NO_SUSPICION = Suspicion(inf, -inf)
+_NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)
 
 
 class _PeerReport(NamedTuple):
@@ -102,9 +100,8 @@ class FailureDetector:
         self._settings = settings
         self._rng = rng
         self._suspicions: dict[Address, Suspicion] = {}
-        self._peer_reports: dict[
-            Address, dict[Address, _PeerReport]
-        ] = {}  # unconfirmed suspicions, by reporting peer and member
+        # Unconfirmed suspicions, by reporting peer and member.
+        self._peer_reports: dict[Address, dict[Address, _PeerReport]] = {}
         self._weak_links: dict[Address, float] = {}  # when each member was last alive but unreachable
         self._indirect_probe_targets: list[Address] = []
         self.version = 0  # changes when a member becomes unreachable or reachable
@@ -134,7 +131,7 @@ class FailureDetector:
         return "suspect" if self.failed_probes(member) else "ok"
 
     def unreachable_since(self, member: Address) -> float | None:
-        """Return when a member that is confirmed unreachable became so, or None."""
+        """Return when the member first acked after a failed probe, if it is confirmed unreachable."""
         unreachability = self._suspicions.get(member, _NO_SUSPICION).unreachability
         return unreachability.since if unreachability is not None and unreachability.is_confirmed else None
 
@@ -150,8 +147,8 @@ class FailureDetector:
         If probes are already failing, their schedule is not brought forward.
         """
         at = now + (self._rng.uniform(0, within_s) if within_s else 0.0)
-        suspicion = self._suspicions.setdefault(member, Suspicion(at, now))
-        # or the last probe was inconclusive
+        suspicion = self._suspicions.setdefault(member, Suspicion(next_probe_at=at, raised_at=now))
+        # With failed probes but none scheduled, the last probe was inconclusive.
         if not suspicion.failed_probes or suspicion.next_probe_at == inf:
             suspicion.next_probe_at = min(suspicion.next_probe_at, at)
 
@@ -210,7 +207,8 @@ class FailureDetector:
 
         The first probe is short, so that the indirect probe follows soon. Later probes wait longer.
         """
-        suspicion, timeout_s = self._suspicions.get(member), self.timeouts.probe_timeout_s(member, now)
+        suspicion = self._suspicions.get(member)
+        timeout_s = self.timeouts.probe_timeout_s(member, now)
         first_s = self._settings.current.suspicion.first_answer_s
         if suspicion is None or suspicion.failing_since is None:
             # An unreachable member may only have been slow to reply.
@@ -342,8 +340,8 @@ class FailureDetector:
         for member, suspicion in self._suspicions.items():
             at = now + self._rng.uniform(0, self._settings.current.suspicion.first_answer_s)
             self._suspicions[member] = Suspicion(
-                at,
-                now,
+                next_probe_at=at,
+                raised_at=now,
                 failed_probes=min(suspicion.failed_probes, 1),
                 unreachability=suspicion.unreachability,
             )
@@ -354,7 +352,7 @@ class FailureDetector:
         since = now - self._settings.current.attention.distrust_s
         for source, reports in list(self._peer_reports.items()):
             self._peer_reports[source] = {
-                suspect: value for suspect, value in reports.items() if value.at > since
+                suspect: report for suspect, report in reports.items() if report.at > since
             }
             if not self._peer_reports[source]:
                 del self._peer_reports[source]
@@ -372,13 +370,16 @@ class FailureDetector:
         wait_s = min(_RETRY_MAX_S, _RETRY_S * 2.0 ** min(unreachability.confirmations, 60))
         unreachability.retry_at = now + wait_s * self._rng.uniform(0.8, 1.2)
         self._suspicions[member] = Suspicion(
-            unreachability.retry_at, now, last_ack_at=suspicion.last_ack_at, unreachability=unreachability
+            next_probe_at=unreachability.retry_at,
+            raised_at=now,
+            last_ack_at=suspicion.last_ack_at,
+            unreachability=unreachability,
         )
 
     def _mark_weak_link(self, member: Address, now: float) -> None:
         """Remember that the link to `member` is unreliable. One successful probe does not clear this."""
         self._weak_links = {
-            value: at for value, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
+            peer: at for peer, at in self._weak_links.items() if now - at < _WEAK_LINK_MEMORY_S
         } | {member: now}
 
     def _suspicion_timeout_s(self, member: Address, now: float) -> float:

@@ -60,7 +60,7 @@ class SelfCheck:
         # By peer: its wall clock minus the local monotonic clock, and when that was sampled.
         self._clocks: dict[Address, tuple[float, float]] = {}
         self._skew_reported = False
-        # set only while the skew exceeds the limit; negative if this clock is behind
+        # Set only while the skew exceeds the limit; negative if this clock is behind.
         self.clock_ahead_s: float | None = None
 
     @property

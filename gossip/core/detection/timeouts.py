@@ -55,7 +55,8 @@ class AdaptiveTimeouts:
     def observe_timer_lag(self, late_s: float, now: float) -> bool:
         """Update the lag estimate with a timer's lateness. Return whether the process had stalled."""
         if late_s >= _STALL_S:
-            self._local_lag_s, self._last_stall_at = 0.0, now
+            self._local_lag_s = 0.0
+            self._last_stall_at = now
             return True
         self._local_lag_s = max(late_s, _LAG_DECAY * self._local_lag_s)
         return False

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 
 from gossip.core import events as ev
-from gossip.core.effects import Instant, RequestPurpose
+from gossip.core.effects import Instant
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -61,7 +62,8 @@ class JoinSchedule:
 
         Seeds with a tombstone then follow the tombstone's retry schedule.
         """
-        table, tombstones = self._membership.table, self._membership.tombstones
+        table = self._membership.table
+        tombstones = self._membership.tombstones
         if not self._has_joined():
             # A node whose only seed is itself needs no reply.
             self._answered = set(addresses) == {table.local_record.address}

@@ -16,14 +16,15 @@ from msgspec import Struct, field
 
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.probe_targets import select_probe_targets
-from gossip.core.effects import Instant, Output, RequestPurpose, SendRequest
+from gossip.core.effects import Instant, Output, SendRequest
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-# failures that suggest a partition rather than a stopped process
+# Failures that suggest a partition rather than a stopped process.
 _PARTITION_REASONS = ("timeout", "unreachable")
 
 
@@ -123,7 +124,8 @@ class RequestScheduler:
 
     def begin_round(self) -> None:
         """Renew the budget for legacy probes, which is larger while this node is joining."""
-        attention, queue = self._settings.current.attention, self._membership.probe_queue
+        attention = self._settings.current.attention
+        queue = self._membership.probe_queue
         self.rounds += 1
         if not self._membership.table.members:
             self._joining_since = self.rounds
@@ -147,7 +149,8 @@ class RequestScheduler:
 
     def _probe_suspects(self, out: Output, now: Instant) -> None:
         """Start the direct probes that the failure detector has scheduled."""
-        detector, table = self._membership.detector, self._membership.table
+        detector = self._membership.detector
+        table = self._membership.table
         if detector.next_due() > now.mono:
             return
         due = []
@@ -191,7 +194,8 @@ class RequestScheduler:
 
     def _open_queued_probe(self, subject: Address, probes: list[PendingProbe], now: Instant) -> SendRequest:
         """Open the request for `probes`: a retry if `subject` has a tombstone, or else a probe."""
-        membership, payload = self._membership, self._probe_payload(subject)
+        membership = self._membership
+        payload = self._probe_payload(subject)
         if subject not in membership.tombstones:
             return self.open(subject, RequestPurpose.PROBE, now, payload, probes=probes)
         membership.tombstones.mark_retry_started(subject, now.mono)

@@ -36,7 +36,7 @@ class HearsayVerifier:
         self._membership = membership
         self._local = local
         self._rng = rng
-        # by member: the current cooldown, and when its key last changed
+        # By member: the current cooldown, and when its key last changed.
         self._key_changes: dict[Address, tuple[float, float]] = {}
         self._probing: set[Address] = set()  # candidates with a probe in flight that only hearsay caused
         self._probing_by_network: Counter[str] = Counter()
@@ -53,7 +53,8 @@ class HearsayVerifier:
         The report is dropped if the node is not allowed, its network is in back-off, or the source is
         distrusted. A record's signature is not verified until the probe is taken.
         """
-        subject, membership = report.address, self._membership
+        subject = report.address
+        membership = self._membership
         if not membership.allows(subject):
             return []
         if reason is ProbeReason.CANDIDATE and not self.queue.may_probe_candidate(subject, now.mono):
@@ -83,9 +84,8 @@ class HearsayVerifier:
         Only the host itself can trigger this, so a malicious peer cannot renew probes of a victim.
         """
         membership = self._membership
-        if not (
-            membership.tombstones or self.queue.network_misses
-        ):  # fast path: this runs for every inbound request
+        # Fast path: this method runs for every inbound request.
+        if not (membership.tombstones or self.queue.network_misses):
             return
         client = Address(host, 1)
         if not membership.table.count_on_network(client):
@@ -139,7 +139,8 @@ class HearsayVerifier:
                     break
             self.queue.complete(probes, now.mono, answered=None)
         if probes:
-            subject, settings = probes[0].subject, self._settings.current
+            subject = probes[0].subject
+            settings = self._settings.current
             cooldown_s = settings.attention.cooldown_rounds * settings.gossip.interval_s
             self.queue.start_cooldown(subject, now.mono + cooldown_s)
             is_hearsay = all(probe.source is not None for probe in probes)
@@ -166,7 +167,8 @@ class HearsayVerifier:
 
     def _is_worth_probing(self, probes: Sequence[PendingProbe], mono: float) -> bool:
         """Return whether these probes of one node could still reveal something new."""
-        subject, membership = probes[0].subject, self._membership
+        subject = probes[0].subject
+        membership = self._membership
         if not membership.allows(subject):  # the setting may have changed since the report
             return False
         if subject in membership.tombstones:
@@ -209,7 +211,8 @@ class HearsayVerifier:
         """Compare peers' reports with the node's first-hand `entry` and `record`, and penalise false ones."""
         events: list[ev.Event] = []
         for probe in probes:
-            source, claimed = probe.source, probe.entry
+            source = probe.source
+            claimed = probe.entry
             if source is None:
                 continue
             if probe.record is not None:

@@ -144,7 +144,8 @@ class Membership:
 
     def handle_probe_success(self, peer: Address, now: Instant) -> list[ev.Event]:
         """Clear any suspicion of a peer that has replied, and record the time of contact."""
-        member, before = self.table.get(peer), self.detector.liveness(peer)
+        member = self.table.get(peer)
+        before = self.detector.liveness(peer)
         self.detector.clear_suspicion(peer)
         if member is None:
             return []
@@ -160,7 +161,8 @@ class Membership:
         self, node: Address, nonce_drawn_at: float, source: Address, now: Instant
     ) -> list[ev.Event]:
         """Apply a verified ack that `source` delivered. A fresh enough ack revives a lost member."""
-        tombstone, detector = self.tombstones.get(node), self.detector
+        tombstone = self.tombstones.get(node)
+        detector = self.detector
         if tombstone is not None:
             if tombstone.record is None or nonce_drawn_at < tombstone.last_probe_at:
                 return []
@@ -196,17 +198,19 @@ class Membership:
         A tombstone's retry is rescheduled, a candidate goes into back-off, and a member becomes suspect or
         dead. `probes` are the reports that caused the request, and `began` is when it started.
         """
-        tombstone, member = self.tombstones.get(peer), self.table.get(peer)
+        tombstone = self.tombstones.get(peer)
+        member = self.table.get(peer)
         if tombstone is not None:
             delay = self.tombstones.handle_retry_failure(peer, now.mono, self._cycle_s)
             if tombstone.is_lost:
-                tombstone.last_probe_at, tombstone.last_failure = min(began, now.mono), reason
+                tombstone.last_probe_at = min(began, now.mono)
+                tombstone.last_failure = reason
                 self.detector.request_indirect_probe(peer)
             return [ev.RetryFailed(peer, reason, round(delay, 3))]
         if member is None:
             is_new = self.probe_queue.back_off(peer, now, probes, timed_out=reason == "timeout")
             return [ev.CandidateRefused(peer, reason)] if is_new else []
-        # the process is stopping or has stopped, and another program may take its port
+        # The process is stopping or has stopped, and another program may take its port.
         if reason != "timeout":
             self.table.set_native(peer, is_native=False)
         before = self.detector.liveness(peer)
@@ -228,7 +232,8 @@ class Membership:
         member = self._remove(peer)
         entry, record = (member.entry, member.record) if member else (None, None)
         if leave_record is not None:
-            entry, record = leave_record.entry, leave_record
+            entry = leave_record.entry
+            record = leave_record
         delay = self.tombstones.add(peer, reason, entry, record, now.mono, self._cycle_s)
         self._link_successors(record, now)
         events: list[ev.Event] = [ev.MemberBlacklisted(peer, reason, round(delay, 3), record_name(record))]
@@ -296,7 +301,8 @@ class Membership:
 
         `source` says how the node was discovered, and `contacted` when it last replied.
         """
-        subject, name = entry.address, record_name(record)
+        subject = entry.address
+        name = record_name(record)
         tombstone = self.tombstones.remove(subject)
         self.table.put(entry, record, source).contacted_at = contacted
         self.pull_order.add(subject)

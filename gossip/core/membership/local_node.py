@@ -1,6 +1,6 @@
 """This node's own record, its incarnation, and the key that signs it.
 
-Peers accept the highest incarnation of a key, whoever delivers it. So an old record must never supersede a
+Peers accept the highest incarnation of a key from any relay. So an old record must never supersede a
 later one, and under one key the incarnation only grows: it is the wall clock in milliseconds, or the previous
 incarnation plus one. As in SWIM, a node refutes false data about itself by announcing a higher incarnation.
 
@@ -73,9 +73,10 @@ class LocalNode:
     def apply_settings(self) -> bool:
         """Drop overrides that new settings replace. Return whether a new record must be announced."""
         self._drop_stale_overrides()
-        record, receivers = self.record, fingerprint_receivers(self._settings.current.notify.urls)
-        configured = (self._settings.current.node.name, self._state, self._tags, receivers)
-        return (record.name, record.state, record.tags, record.receivers) != configured
+        record = self.record
+        receivers = fingerprint_receivers(self._settings.current.notify.urls)
+        wanted = (self._settings.current.node.name, self._state, self._tags, receivers)
+        return (record.name, record.state, record.tags, record.receivers) != wanted
 
     @property
     def identity(self) -> Identity:
@@ -169,6 +170,7 @@ class LocalNode:
 
     @property
     def _health_failure(self) -> HealthFailure | None:
+        """The failing checks and the drain as one value, or None if the host is healthy."""
         drained = None
         if _DRAINED in self._overrides:
             since, _, why = self._overrides[_DRAINED].value.partition(" ")
@@ -209,7 +211,7 @@ class LocalNode:
             self._address,
             incarnation_ms,
             is_leaving=self._is_leaving,
-            since=self._started_at,
+            started_at=self._started_at,
             health_failure=self._health_failure,
         )
         if (
@@ -225,7 +227,7 @@ class LocalNode:
         incarnation_ms: int,
         *,
         is_leaving: bool,
-        since: int | None = None,
+        started_at: int | None = None,
         health_failure: HealthFailure | None = None,
     ) -> Record:
         """Sign a record for `address` with this node's current state, name and tags."""
@@ -240,7 +242,7 @@ class LocalNode:
             secret=self.secret,
             signatures=self._signatures,
             is_leaving=is_leaving,
-            started_at=since,
+            started_at=started_at,
             health_failure=health_failure,
             receivers=fingerprint_receivers(settings.notify.urls),
             accepts_sealed=settings.tls.mode != "off" and bool(settings.tls.secret) and not settings.tls.cert,

@@ -5,7 +5,7 @@ first-hand (in a reply from its own address) or signed with the key that it pres
 records of one key, the highest incarnation wins, so the order of arrival does not matter. Any other report at
 most triggers a probe (`hearsay.py`).
 
-With `gossip.trust = "hearsay"`, the newest entry for a member wins whoever sends it, as in Pygossip.
+With `gossip.trust = "hearsay"`, the newest entry for a member wins from any source, as in Pygossip.
 """
 
 from __future__ import annotations
@@ -95,7 +95,8 @@ class RecordMerger:
         Entries about a member that has a record are ignored. With `gossip.trust = "hearsay"`, a newer entry
         about any member is accepted.
         """
-        subject, hearsay = entry.address, self._hearsay
+        subject = entry.address
+        hearsay = self._hearsay
         member = self._table.get(subject)
         if member is None:
             tombstone = self._membership.tombstones.get(subject)
@@ -116,7 +117,8 @@ class RecordMerger:
         A lost member whose hello was signed with its trusted `key` rejoins immediately. The caller must have
         verified that signature.
         """
-        tombstone, queue = self._membership.tombstones.get(client), self._membership.probe_queue
+        tombstone = self._membership.tombstones.get(client)
+        queue = self._membership.probe_queue
         if tombstone is None:
             is_new = queue.add(PendingProbe(client, None, ProbeReason.INBOUND, now.mono))
             return [ev.CandidateDiscovered(client, "caller")] if is_new else []
@@ -147,7 +149,8 @@ class RecordMerger:
         The caller must have verified `record`, which is None for a legacy peer. `source` says how the node
         was discovered.
         """
-        subject, membership = entry.address, self._membership
+        subject = entry.address
+        membership = self._membership
         member = self._table.get(subject)
         has_new_key = record is not None and not self.is_trusted_key(subject, record.key)
         if record is not None and record.is_leaving:
@@ -169,7 +172,7 @@ class RecordMerger:
             and current.key == record.key
             and current.supersedes(record)
         ):
-            # the node lost its latest incarnation; its next pull from here will correct that
+            # The node lost its latest incarnation; its next pull from here will correct that.
             return RecordOutcome()
         if (entry, record) == (member.entry, current):
             return RecordOutcome()
@@ -188,7 +191,8 @@ class RecordMerger:
         """Update a tombstone with a newer record, and queue a retry. A record alone never revives a node."""
         if tombstone.is_banned or (record.is_leaving and tombstone.reason == LEFT):
             return RecordOutcome()
-        outcome, membership = RecordOutcome(), self._membership
+        outcome = RecordOutcome()
+        membership = self._membership
         if tombstone.record is not None and tombstone.record.key == record.key:
             if not record.supersedes(tombstone.record):
                 if (

@@ -54,9 +54,7 @@ class PendingProbe(Struct):
     due: float
     entry: Entry | None = None
     record: Record | None = None
-    is_known_legacy: bool = (
-        False  # the subject has presented no record; anyone could have signed the reported one
-    )
+    is_known_legacy: bool = False  # the subject presented no record, so `record` proves nothing
     is_disproved: bool = False  # the subject replied, and did not confirm the reported key
 
     @property
@@ -108,7 +106,7 @@ class ProbeQueue:
         self._size = 0
         self._turn = 0
         self._idle_until = inf  # no probe can be taken before this time
-        # by candidate: the end of its back-off, and the highest incarnation reported
+        # By candidate: the end of its back-off, and the highest incarnation reported.
         self._backoffs: dict[Address, tuple[float, int]] = {}
         self._timeout_counts: dict[Address, int] = {}  # by candidate: how many probes timed out
         # By network: the number of failed candidates, and when reports about it are accepted again.
@@ -253,7 +251,7 @@ class ProbeQueue:
         """
         attention = self._settings.current.attention
         retry_s = attention.candidate_retry_s
-        # a node that connected by itself was not a false report
+        # A node that connected by itself was not a false report.
         if all(probe.source is not None for probe in probes):
             growth = 4.0 ** min(-self.miss_allowance(candidate), 60)
             misses, _ = self.network_misses.get(candidate.network, _NO_MISSES)

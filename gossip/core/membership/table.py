@@ -182,7 +182,9 @@ class MemberTable:
             self._on_loopback += address.is_loopback
         else:
             self._unindex(member)
-            member.entry, member.line, member.record = entry, entry.line, record
+            member.entry = entry
+            member.line = entry.line
+            member.record = record
         if record is None:
             self.set_native(address, is_native=False)
         elif record.name:

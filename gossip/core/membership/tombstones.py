@@ -52,7 +52,7 @@ class Tombstone(PersistedTombstone):
 
     last_failure: str = ""  # why the last retry failed
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
-    # the earliest time at which a peer that still lists the node triggers an indirect probe
+    # The earliest time at which a peer that still lists the node triggers an indirect probe.
     indirect_probe_from: float = -inf
     last_probe_at: float = inf  # when the last failed retry began; an ack needs a nonce drawn since then
     reported_record: Record | None = None  # the last record that events described
@@ -85,7 +85,7 @@ class Tombstones:
         self._rng = rng
         self._by_address: dict[Address, Tombstone] = {}
         self._lost_by_network: dict[str, dict[Address, None]] = {}
-        # the number of members lost in each second, the latest last
+        # The number of members lost in each second, the latest last.
         self._losses_by_second: Counter[int] = Counter()
         self._due_at = inf  # no retry is due before this time
         self.version = 0  # increases with every change

@@ -79,7 +79,8 @@ class Address(NamedTuple):
         """Parse a canonical unicast `a.b.c.d:port` or `[ipv6]:port`. Raise AddressError otherwise."""
         ipv4 = _IPV4_AND_PORT.fullmatch(text)
         if ipv4 is not None:
-            host, port = ipv4[1], _require_port(ipv4[2])
+            host = ipv4[1]
+            port = _require_port(ipv4[2])
             _check_unicast(host)
             return cls(host, port)
         host, port = split_host_port(text)
@@ -139,7 +140,7 @@ class Networks:
     """
 
     def __init__(self, networks: Iterable[str]) -> None:
-        # network prefixes, by IP version and number of host bits
+        # Network prefixes, by IP version and number of host bits.
         self._starts: dict[tuple[int, int], set[int]] = {}
         for network in map(ipaddress.ip_network, networks):
             host_bits = network.max_prefixlen - network.prefixlen
@@ -234,7 +235,8 @@ def _check_ipv6(host: str) -> None:
 def _ipv6_prefix(host: str) -> str:
     """Return the /64 prefix of a canonical IPv6 address. `ipaddress` would take 20 times as long."""
     head, gap, tail = host.partition("::")
-    groups, rest = head.split(":") if head else [], tail.split(":") if tail else []
+    groups = head.split(":") if head else []
+    rest = tail.split(":") if tail else []
     if gap:
         groups += ["0"] * (8 - len(groups) - len(rest)) + rest
     return ":".join(groups[:4])

@@ -116,10 +116,13 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
     timestamp, _, text = tags.get(UNHEALTHY_TAG, "").partition(" ")
     if not _SECONDS.fullmatch(timestamp):
         return None
-    since, reason = int(timestamp), printable(normalize_text(text), MAX_REASON_CHARS)
+    since = int(timestamp)
+    reason = printable(normalize_text(text), MAX_REASON_CHARS)
     if FAILING_TAG not in tags:
         return parse_health_summary(since, reason)
-    failing, more, drained = list[FailingCheck](), 0, None
+    failing = list[FailingCheck]()
+    more = 0
+    drained = None
     for row in tags[FAILING_TAG].split(";"):
         name, *rest = (
             printable(normalize_text(unquote_plus(part)), MAX_REASON_CHARS) for part in row.split(",")

@@ -69,9 +69,7 @@ _FINGERPRINT_BYTES = 3
 _TRANSPORTS_TAG: Final = "gossipd.calls"  # additional request transports that the node accepts
 _TRANSPORTS_VALUE = re.compile(rb"[ &]gossipd\.calls=([^ &]*)")
 _SEALED: Final = "sealed"  # see gossip/net/tls/sealed.py
-_NAME_OVERFLOW_TAG = (
-    "gossipd.name"  # the remainder of a long name, in base64, which is shorter than percent-encoding
-)
+_NAME_OVERFLOW_TAG = "gossipd.name"  # the remainder of a long name, in base64 to save space
 _BASE64 = re.compile(r"(?:[\w-]{4})*(?:[\w-]{2,3})?", re.ASCII)
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 # Punctuation that names and tags may contain without percent-encoding.

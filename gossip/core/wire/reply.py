@@ -82,7 +82,8 @@ class ReplyReader:
         lines = self._lines + self._buffer.count(b"\n", seen)
         if lines >= self._max_lines:
             self._cut_after_line(self._max_lines - self._lines, seen)
-            lines, end = self._max_lines, ReplyEnd.MAX_LINES
+            lines = self._max_lines
+            end = ReplyEnd.MAX_LINES
         self._lines = lines
         if end is None and len(self._buffer) >= self._max_bytes:
             return ReplyEnd.MAX_BYTES
