@@ -1,4 +1,4 @@
-"""Real processes that find each other, lose each other, and are told who leaves."""
+"""Real processes that join, fail and leave."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def _pair(spawn: Spawn, *args: str) -> tuple[Node, Node]:
     return one, two
 
 
-def test_who_is_joined_soon_lists_who_joined(spawn: Spawn) -> None:
+def test_a_seed_soon_lists_the_node_that_joined_it(spawn: Spawn) -> None:
     one, two = _pair(spawn)
     [added] = one.events("member_added")
     assert (added["member"], added["source"]) == (two.address, "caller")
@@ -40,7 +40,7 @@ def test_who_is_joined_soon_lists_who_joined(spawn: Spawn) -> None:
     assert "learned from caller" in one.ask(f"explain {two.address} --records")[0]
 
 
-def test_a_join_is_tried_until_it_answers_whoever_calls_meanwhile(spawn: Spawn) -> None:
+def test_a_seed_is_retried_until_it_replies_even_if_other_nodes_connect(spawn: Spawn) -> None:
     """Otherwise nodes that start together, each joining another, can end as two clusters."""
     ports = free_ports(3)
     late = f"{HOST}:{ports[2]}"
@@ -54,7 +54,7 @@ def test_a_join_is_tried_until_it_answers_whoever_calls_meanwhile(spawn: Spawn) 
     three.wait_event("member_added", 2)
 
 
-def test_a_node_that_is_told_to_stop_is_left_at_once(spawn: Spawn) -> None:
+def test_a_stopped_node_is_marked_as_left_at_once(spawn: Spawn) -> None:
     one, two = _pair(spawn, *settings(log__level="debug"))
     two.wait_event("stream_opened", peer=one.address)
     assert two.stop() == 0
@@ -87,7 +87,7 @@ def _seconds_to_quit(node: Node) -> float:
     return time.monotonic() - began
 
 
-def test_a_seeds_node_that_never_replies_is_a_member_like_any_other(spawn: Spawn) -> None:
+def test_a_legacy_node_that_never_pulls_is_a_member_like_any_other(spawn: Spawn) -> None:
     peer = Peer()
     try:
         node = spawn(HeadlessNode, free_ports(1)[0], "--join", peer.address)

@@ -1,4 +1,4 @@
-"""Nodes of different clusters never merge, and say why."""
+"""Nodes of different clusters never merge, and report why."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def header(name: str) -> list[bytes]:
 
 
 @pytest.mark.parametrize("theirs", ["", "other", "Prod", "prod2"])
-def test_an_answer_of_another_cluster_or_of_none_is_a_failed_call_and_nothing_of_it_is_heard(
+def test_a_reply_from_another_cluster_is_a_failed_probe_and_is_not_merged(
     theirs: str,
 ) -> None:
     world = clustered("prod")
@@ -51,7 +51,7 @@ def test_an_answer_of_another_cluster_or_of_none_is_a_failed_call_and_nothing_of
 
 
 @pytest.mark.parametrize("purpose", [RequestPurpose.JOIN, RequestPurpose.USER, RequestPurpose.PROBE])
-def test_a_stranger_of_another_cluster_is_not_admitted_however_it_came_to_be_called(purpose: str) -> None:
+def test_a_candidate_of_another_cluster_is_never_admitted(purpose: str) -> None:
     world = clustered("prod")
     match purpose:
         case RequestPurpose.JOIN:
@@ -66,13 +66,13 @@ def test_a_stranger_of_another_cluster_is_not_admitted_however_it_came_to_be_cal
         ev.CandidateRefused(B, "cluster_mismatch"),
     ]
     assert (requested_peers(out.effects), world.accepted_records()) == ([], {})
-    # It may learn that this node called, and is to refuse the stream. One that doesn't gets nothing.
+    # A native peer gets a stream, which it refuses, so that it learns of this node. A legacy peer does not.
     assert dialled_peers(out) == ([] if purpose == RequestPurpose.PROBE else [B])
     assert closed_streams(world.node.handle_outbound_stream(7, B, world.now)) == [7]
 
 
 @pytest.mark.parametrize("theirs", ["", "other"])
-def test_words_and_hellos_of_another_cluster_are_signed_for_that_one(theirs: str) -> None:
+def test_records_and_hellos_are_signed_for_one_cluster(theirs: str) -> None:
     world, foreign = clustered("prod"), clustered(theirs)
     world.connect_and_reply(A, *header("prod"), world.record(A))
     number = world.next_stream()
@@ -116,7 +116,7 @@ def test_a_newcomer_that_joins_another_cluster_is_not_ready_and_both_sides_say_w
     assert set(asked.log.of_type(ev.ClusterMismatch)) == {ev.ClusterMismatch(lost, theirs, "prod")}
 
 
-def test_a_mismatch_is_told_once_per_peer_and_minute() -> None:
+def test_a_mismatch_is_reported_once_per_peer_and_minute() -> None:
     world = clustered("prod")
     told = []
     for _ in range(50):
@@ -126,7 +126,7 @@ def test_a_mismatch_is_told_once_per_peer_and_minute() -> None:
     assert told == [103.0, 163.0, 223.0]
 
 
-def test_a_flood_of_mismatches_is_told_up_to_a_bound() -> None:
+def test_mismatch_reports_are_bounded() -> None:
     world = NodeHarness(node={"cluster": "prod"}, gossip={"max_members": 10})
     peers = [Address(A.host, port) for port in range(1, 100)]
     told = [

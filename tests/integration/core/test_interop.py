@@ -39,7 +39,7 @@ class SeedNode:
         self.line_by_line = line_by_line
         self.reading = reading
         self.adversarial = False
-        self.heard: list[bytes] = []
+        self.received: list[bytes] = []
         self.complaints: list[str] = []
         self.calling: set[socket.socket] = set()
         self.most = 0
@@ -51,7 +51,7 @@ class SeedNode:
         text = ADVERSARIAL if self.adversarial else "\n".join(lines).encode()
         for part in text.splitlines(keepends=True) if self.line_by_line else [text]:
             conn.sendall(part)
-        self.heard.append(conn.recv(4096))
+        self.received.append(conn.recv(4096))
         self.calling.remove(conn)
         peer.hold()
 
@@ -75,7 +75,9 @@ class SeedNode:
 @pytest.mark.parametrize(
     ("line_by_line", "reading"), [(False, "short"), (True, "short"), (False, "once"), (False, "to_end")]
 )
-def test_a_node_as_the_seed_gossips_both_ways(start: StartDaemon, line_by_line: bool, reading: str) -> None:
+def test_a_native_and_a_legacy_node_gossip_both_ways(
+    start: StartDaemon, line_by_line: bool, reading: str
+) -> None:
     one, other = free_addresses(2)
     seed = SeedNode(line_by_line, reading)
     with FakePeer(seed.serve) as peer:
@@ -102,11 +104,11 @@ def test_a_node_as_the_seed_gossips_both_ways(start: StartDaemon, line_by_line: 
         for one_of_ours in (node, third):
             one_of_ours.daemon.shut_down()
     assert (peer.errors, seed.complaints) == ([], [])
-    assert set(seed.heard) == {b""}  # a node of ours says nothing to it
+    assert set(seed.received) == {b""}  # a native node sends it no payload
 
 
 def test_a_mixed_ring_converges_both_ways(start: StartDaemon) -> None:
-    """Each node of ours joins a seed's node, and that one pulls from our next."""
+    """Each native node joins a legacy node, which pulls from the next native node."""
     ours = free_addresses(3)
     seeds = [SeedNode(False, "short"), SeedNode(True, "once"), SeedNode(True, "to_end")]
     with ExitStack() as stack:
@@ -134,11 +136,11 @@ def test_a_mixed_ring_converges_both_ways(start: StartDaemon) -> None:
         for node in nodes:
             node.daemon.shut_down()
     for seed, peer in zip(seeds, peers, strict=True):
-        assert (peer.errors, seed.complaints, set(seed.heard)) == ([], [], {b""})
+        assert (peer.errors, seed.complaints, set(seed.received)) == ([], [], {b""})
         assert seed.most <= 5
 
 
-def test_the_seeds_adversarial_sentence_is_struck_and_forgiven(start: StartDaemon) -> None:
+def test_the_legacy_adversarial_reply_earns_strikes_and_the_node_later_rejoins(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     seed = SeedNode(line_by_line=False)
     with FakePeer(seed.serve) as peer:
@@ -175,14 +177,14 @@ HAS_IPV6 = pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="
     ("host", "listen", "joining_host", "joining_listen"),
     [
         ("127.0.0.1", "", "127.0.0.1", ""),
-        ("127.0.0.1", "", "127.0.0.2", ""),  # it calls from the address that it listens on
+        ("127.0.0.1", "", "127.0.0.2", ""),  # it connects from its listening address
         ("127.0.0.1", "0.0.0.0", "127.0.0.2", ""),
         ("127.0.0.2", "", "127.0.0.1", "0.0.0.0"),
         pytest.param("::1", "", "::1", "", marks=HAS_IPV6),
         pytest.param("::1", "[::]", "::1", "[::]", marks=HAS_IPV6),
         pytest.param(
             "127.0.0.1", "[::]", "127.0.0.2", "", marks=HAS_IPV6
-        ),  # an IPv4 caller, as IPv6 tells it
+        ),  # an IPv4 client on an IPv6 socket
         pytest.param("127.0.0.1", "[::]", "127.0.0.1", "[::]", marks=HAS_IPV6),
     ],
 )
@@ -232,7 +234,7 @@ def test_clusters_of_different_names_never_merge_and_say_why_once(start: StartDa
     named = nodes[:4]
     until(lambda: all({*node.states()} == own[i] for i, node in enumerate(named)), "two clusters")
     until(lambda: addresses[4] in {event.peer for event in nodes[0].log.of_type(ev.ClusterMismatch)})
-    # The one without a name asks all others and tells them of each other; those of a name do not listen.
+    # The node without a cluster name contacts all others and names them to each other. They ignore that.
     until(lambda: all(node.daemon.status().round > 30 for node in nodes), "thirty rounds")
     for i, node in enumerate(named):
         assert {*node.states()} == own[i]
@@ -245,7 +247,7 @@ def test_clusters_of_different_names_never_merge_and_say_why_once(start: StartDa
             assert event.theirs == names[addresses.index(event.peer)] != names[i]
 
 
-def test_a_caller_speaks_only_for_its_own_ip(start: StartDaemon) -> None:
+def test_a_client_may_claim_only_its_own_ip(start: StartDaemon) -> None:
     one, honest, forged = *free_addresses(1), *free_addresses(1, "127.0.0.2"), *free_addresses(1, "127.0.0.3")
     node, signatures = start(one), Ed25519()
     secret = signatures.new_secret()
@@ -256,10 +258,10 @@ def test_a_caller_speaks_only_for_its_own_ip(start: StartDaemon) -> None:
         channel.close()
         channel.run(lambda lines: None)
 
-    word = sign_record(honest, int(1000 * time.time()), 2, "", {}, "", secret, signatures)
+    record = sign_record(honest, int(1000 * time.time()), 2, "", {}, "", secret, signatures)
     with (
         FakePeer(sends(f"{forged},{int(time.time())},3\n".encode()), forged.host, forged.port) as aimed_at,
-        FakePeer(sends(word.line + b"\n"), honest.host, honest.port),
+        FakePeer(sends(record.line + b"\n"), honest.host, honest.port),
     ):
         with pytest.raises(OSError, match="it ended the connection"):
             calls_as(forged)

@@ -11,7 +11,7 @@ from tests.support.core.second_implementation import SecondNode
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, free_ports, settings, starting, wait_until
 
 
-def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_believed(tmp_path: Path) -> None:
+def test_a_second_implementation_joins_keeps_a_stream_and_has_its_record_accepted(tmp_path: Path) -> None:
     *ports, port = free_ports(4)
     own, seed = f"{HOST}:{port}", f"{HOST}:{ports[0]}"
     with starting(tmp_path) as start, closing(SecondNode(own, "prod")) as second:
@@ -25,11 +25,11 @@ def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_belie
         for address in second.meet(seed):
             second.meet(address)
         second.open_stream(seed)
-        assert second.words.keys() == {own, *(node.address for node in nodes)}
+        assert second.records.keys() == {own, *(node.address for node in nodes)}
         for node in nodes:
             node.wait_event("member_added", member=own, state=0)
 
-        second.say(7)
+        second.announce(7)
         for node in nodes:
             node.wait_event("state_changed", member=own, state=7)
 
@@ -37,12 +37,12 @@ def test_a_second_implementation_joins_says_its_word_keeps_a_stream_and_is_belie
         opened = time.monotonic()
         wait_until(lambda: time.monotonic() > opened + 2 * StreamSettings().silent_s, "time")
         nodes[2].type(b"state 5\n")
-        wait_until(lambda: b" 5 here " in second.words[nodes[2].address], lambda: str(second.words))
+        wait_until(lambda: b" 5 here " in second.records[nodes[2].address], lambda: str(second.records))
         assert dialled in second.streams
         for node in nodes:
             assert not node.events("member_suspected", member=own)
             wait_until(lambda node=node: second.pull(node.address) == [b"#cluster prod", b"#same"], "#same")
 
-        second.say(7, "leaving")
+        second.announce(7, "leaving")
         for node in nodes:
             node.wait_event("member_blacklisted", member=own, reason="left")

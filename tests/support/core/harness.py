@@ -1,4 +1,4 @@
-"""Addresses, entries, tables, settings and a driven node for the tests of the pure core."""
+"""Addresses, records, settings and a hand-driven node for tests of the sans-I/O core."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ RULES = EntryRules(max_line_bytes=128, max_timestamp=WALL + SKEW_S, loopback_ok=
 PERMISSIVE_RULES = RULES._replace(max_timestamp=float("inf"), loopback_ok=True)
 REFUSED = RequestFailure("refused")
 TIMED_OUT = RequestFailure("timeout")
-Payload = Record | Entry | bytes  # what a peer can say in one line
+Payload = Record | Entry | bytes  # anything that a peer can send as one line
 
 ips = st.one_of(
     st.sampled_from([A, B, C, D]).map(lambda address: address.host),
@@ -82,7 +82,7 @@ def make_settings(**sections: dict[str, Any]) -> Settings:
 
 
 class CachedEd25519(Ed25519):
-    """Real signatures with secrets from a seed. What was signed or verified once is known."""
+    """Real Ed25519 with seeded secrets, and cached results for speed."""
 
     def __init__(self, seed: int = 0) -> None:
         self._rng = Random(seed)
@@ -99,17 +99,17 @@ ED = CachedEd25519()
 
 
 def secret_of(peer: Address, life: int = 0) -> bytes:
-    """Return the secret of a hand-made peer; it has another one in each life."""
+    """Return a scripted peer's secret key, which differs for each `life` (restart)."""
     return sha256(f"{peer} {life}".encode("ascii")).digest()
 
 
-def line_of(said: Payload) -> bytes:
-    return said if isinstance(said, bytes) else said.line
+def line_of(payload: Payload) -> bytes:
+    return payload if isinstance(payload, bytes) else payload.line
 
 
-def reply_of(*said: Payload) -> RawReply:
-    """Return the answer of a peer that says these lines."""
-    return RawReply(b"".join(line_of(each) + b"\n" for each in said), ReplyEnd.CLOSED)
+def reply_of(*payloads: Payload) -> RawReply:
+    """Return a complete reply that consists of these lines."""
+    return RawReply(b"".join(line_of(each) + b"\n" for each in payloads), ReplyEnd.CLOSED)
 
 
 def decode_all(
@@ -119,7 +119,7 @@ def decode_all(
 
 
 def read_in_chunks(chunks: Sequence[bytes], limits: PullSettings) -> RawReply:
-    """Read chunks until the table ends, as a puller does, and check the reader's limits."""
+    """Feed chunks to a ReplyReader until the reply ends, and check that it keeps to its limits."""
     reader = ReplyReader(limits.max_bytes, limits.max_lines)
     for chunk in chunks:
         end = reader.feed(chunk)
@@ -130,28 +130,28 @@ def read_in_chunks(chunks: Sequence[bytes], limits: PullSettings) -> RawReply:
 
 
 def split_at(data: bytes, places: Sequence[int]) -> list[bytes]:
-    """Cut data at these places (taken modulo its length)."""
+    """Split `data` at these offsets, taken modulo its length."""
     marks = sorted({0, len(data), *(place % (len(data) + 1) for place in places)})
     return [data[start:end] for start, end in pairwise(marks)]
 
 
 def requests_by_peer(out: Output) -> dict[Address, SendRequest]:
-    """Return the calls to make, by peer."""
+    """Return the SendRequest effects, by peer."""
     return {effect.peer: effect for effect in out.effects if isinstance(effect, SendRequest)}
 
 
 def requested_peers(effects: Sequence[Effect]) -> list[Address]:
-    """Return whom to call."""
+    """Return the peers of the SendRequest effects."""
     return [effect.peer for effect in effects if isinstance(effect, SendRequest)]
 
 
 def request_purposes(out: Output) -> list[tuple[Address, str]]:
-    """Return whom to call, and what for."""
-    return [(peer, call.purpose) for peer, call in requests_by_peer(out).items()]
+    """Return the peer and purpose of each SendRequest effect."""
+    return [(peer, request.purpose) for peer, request in requests_by_peer(out).items()]
 
 
 def dialled_peers(out: Output) -> list[Address]:
-    """Return whom to dial for a stream."""
+    """Return the peers of the OpenStream effects."""
     return [effect.peer for effect in out.effects if isinstance(effect, OpenStream)]
 
 
@@ -166,7 +166,7 @@ def sent_lines(out: Output) -> dict[int, list[bytes]]:
 
 
 def indirect_probe_targets(out: Output) -> dict[int, list[Address | None]]:
-    """Return of whom a sign of life is wanted, by stream."""
+    """Return the targets of the `#suspect` lines to send, by stream."""
     return {
         stream: [parse_suspect(line) for line in lines if line.startswith(SUSPECT)]
         for stream, lines in sent_lines(out).items()
@@ -182,14 +182,14 @@ def schedules(out: Output) -> list[Schedule]:
     return [effect for effect in out.effects if isinstance(effect, Schedule)]
 
 
-def events_of_type(out: Output, *kinds: type[Event]) -> list[Event]:
-    return [event for event in out.events if isinstance(event, kinds)]
+def events_of_type(out: Output, *types: type[Event]) -> list[Event]:
+    return [event for event in out.events if isinstance(event, types)]
 
 
 class NodeHarness:
-    """A node under test, and its hand-made peers, which sign what they say.
+    """A node under test, with scripted peers that sign their messages.
 
-    `mono` is the time of the next handler; a call stays open until the test answers it.
+    `mono` is the time for the next handler. A request stays open until the test replies to it.
     """
 
     def __init__(
@@ -206,9 +206,9 @@ class NodeHarness:
         self.seed = seed
         self._streams = count(1)
         self.node = self.new_node(own, saved)
-        # What happens in `run`.
-        self.failing: dict[Address, RequestFailure] = {}  # peers that fail as given; all others answer
-        self.replaced: dict[Address, list[Payload]] = {}  # something else answers there, with these lines
+        # State for `run`.
+        self.failing: dict[Address, RequestFailure] = {}  # peers whose requests fail; all others reply
+        self.replaced: dict[Address, list[Payload]] = {}  # another program replies there, with these lines
         self.events: list[tuple[float, Event]] = []
         self.requests: list[tuple[float, SendRequest]] = []
         self.open_requests: list[tuple[float, int, SendRequest]] = []
@@ -216,7 +216,7 @@ class NodeHarness:
         self.wakes = 0
 
     def new_node(self, own: Address = OWN, saved: Snapshot | None = None) -> Node:
-        """Return a node that starts now, with what it kept."""
+        """Return a node that starts now, optionally from a snapshot."""
         self.seed += 1
         return Node(self.settings, own, Random(self.seed), CachedEd25519(self.seed), self.now, saved)
 
@@ -224,10 +224,10 @@ class NodeHarness:
     def now(self) -> Instant:
         return at(self.mono, WALL + self.mono + self.wall_ahead)
 
-    # What peers say.
+    # Messages from peers.
 
     def entry(self, peer: Address, state: int = 0, age_s: int = 50) -> Entry:
-        """Return the entry of a peer that speaks the classic table only."""
+        """Return a legacy peer's entry."""
         return Entry(peer, int(self.now.wall) - age_s, state)
 
     def record(
@@ -243,14 +243,22 @@ class NodeHarness:
         secret: bytes = b"",
         accepts_sealed: bool = False,
     ) -> Record:
-        """Return what a peer of our kind signed so long ago."""
-        time_ms = round(1000 * (self.now.wall - age_s))
-        secret, cluster = secret or secret_of(peer, life), self.settings.node.cluster
-        said = (peer, time_ms, state, name, tags or {}, cluster, secret, ED)
-        return sign_record(*said, is_leaving=leaving, accepts_sealed=accepts_sealed)
+        """Return a record that a native peer signed `age_s` seconds ago."""
+        return sign_record(
+            address=peer,
+            incarnation_ms=round(1000 * (self.now.wall - age_s)),
+            state=state,
+            name=name,
+            tags=tags or {},
+            cluster=self.settings.node.cluster,
+            secret=secret or secret_of(peer, life),
+            signatures=ED,
+            is_leaving=leaving,
+            accepts_sealed=accepts_sealed,
+        )
 
     def forged_record(self, peer: Address, state: int = 9, age_s: float = 0) -> Record:
-        """Return a word that names a peer's key, and that somebody else signed."""
+        """Return a record that names the peer's key but is signed with another."""
         real, other = self.record(peer, state, age_s), self.record(peer, state, age_s, life=99)
         unsigned = real.line.rpartition(b" ")[0]
         return real._replace(line=unsigned + b" " + other.line.rpartition(b" ")[2])
@@ -258,31 +266,31 @@ class NodeHarness:
     def ack(
         self, peer: Address, age_s: float = 0, life: int = 0, nonces: Sequence[bytes] | None = None
     ) -> bytes:
-        """Return a peer's sign of life. It answers what the node asks just now, or repeats these numbers."""
+        """Return a peer's ack of `nonces`, by default of the node's current nonce for that peer."""
         if nonces is None:
-            asked = self.node._indirect_probes._challenges.get(peer)
-            nonces = [asked.nonce] if asked is not None else []
+            challenge = self.node._indirect_probes._challenges.get(peer)
+            nonces = [challenge.nonce] if challenge is not None else []
         time_ms, cluster = round(1000 * (self.now.wall - age_s)), self.settings.node.cluster
         return encode_ack(peer, time_ms, cluster, secret_of(peer, life), ED, nonces)
 
     @property
     def in_sync_reply(self) -> list[bytes]:
-        """What a peer of this cluster answers that holds the same."""
+        """The reply of a peer in this cluster whose digests are equal."""
         return [*encode_cluster_header(self.settings.node.cluster).splitlines(), SAME]
 
-    # Calls.
+    # Requests.
 
-    def reply(self, peer: Address, *said: Payload) -> Output:
-        """Answer an open call to `peer` with these lines."""
-        return self.node.handle_reply(peer, reply_of(*said), self.now)
+    def reply(self, peer: Address, *payloads: Payload) -> Output:
+        """Reply to the open request to `peer` with these lines."""
+        return self.node.handle_reply(peer, reply_of(*payloads), self.now)
 
-    def connect_and_reply(self, peer: Address, *said: Payload) -> Output:
-        """Call `peer` as the user would, and answer with these lines.
+    def connect_and_reply(self, peer: Address, *payloads: Payload) -> Output:
+        """Run `connect` to `peer`, and reply with these lines.
 
-        The pull that follows a first contact with one of our nodes finds nothing new.
+        The pull that follows first contact with a native peer finds nothing new.
         """
         self.node.connect(peer, self.now)
-        out = self.reply(peer, *said)
+        out = self.reply(peer, *payloads)
         if peer in requested_peers(out.effects):
             out.effects = [
                 each for each in out.effects if not isinstance(each, SendRequest) or each.peer != peer
@@ -293,23 +301,23 @@ class NodeHarness:
         return out
 
     def reply_to_all(self) -> None:
-        """Let all peers that are being called answer that nothing is new."""
+        """Reply `#same` to every open request."""
         while self.node._requests._open:
             self.reply(next(iter(self.node._requests._open)), *self.in_sync_reply)
 
     def fail(self, peer: Address, failure: RequestFailure = REFUSED) -> Output:
-        """Make an open call to `peer` fail."""
+        """Fail the open request to `peer`."""
         return self.node.handle_request_failure(peer, failure, self.now)
 
     def admit(self, *peers: Address) -> list[Record]:
-        """Make these peers members and return their words."""
-        words = [self.record(peer) for peer in peers]
-        for word in words:
-            self.connect_and_reply(word.address, word)
-        return words
+        """Make these native peers members, and return their records."""
+        records = [self.record(peer) for peer in peers]
+        for record in records:
+            self.connect_and_reply(record.address, record)
+        return records
 
     def admit_legacy(self, *peers: Address) -> list[Entry]:
-        """Make these peers of Pygossip's family members and return their entries."""
+        """Make these legacy peers members, and return their entries."""
         entries = [self.entry(peer) for peer in peers]
         for entry in entries:
             self.connect_and_reply(entry.address, entry)
@@ -318,41 +326,38 @@ class NodeHarness:
     # Streams.
 
     def next_stream(self) -> int:
-        """Return the number of a new stream."""
+        """Return an unused stream id."""
         return next(self._streams)
 
     def open_outbound(self, peer: Address) -> int:
-        """Open a stream that this node dialled, and return its number.
-
-        The pull that follows finds nothing new.
-        """
-        number = next(self._streams)
-        if peer in requested_peers(self.node.handle_outbound_stream(number, peer, self.now).effects):
+        """Open an outbound stream and return its id. The pull that follows finds nothing new."""
+        stream_id = next(self._streams)
+        if peer in requested_peers(self.node.handle_outbound_stream(stream_id, peer, self.now).effects):
             self.reply(peer, SAME)
-        return number
+        return stream_id
 
     def hello(self, client: Address, life: int = 0, server: Address | None = None, age_s: float = 0) -> bytes:
-        """Return what a peer says first when it dials this node."""
+        """Return the hello with which `client` dials this node."""
         time_ms, cluster = round(1000 * (self.now.wall - age_s)), self.settings.node.cluster
         own = self.node.local_record.address
         return encode_hello(client, server or own, time_ms, cluster, secret_of(client, life), ED)
 
     def open_inbound(self, caller: Address, life: int = 0, host: str = "") -> tuple[int, Output]:
-        """Let a peer dial this node for a stream; return the stream's number and what came of it."""
-        number = next(self._streams)
+        """Let a peer dial this node. Return the stream's id and the handler's output."""
+        stream_id = next(self._streams)
         first = self.hello(caller, life)
-        return number, self.node.handle_inbound_stream(number, host or caller.host, first, self.now)
+        return stream_id, self.node.handle_inbound_stream(stream_id, host or caller.host, first, self.now)
 
-    def receive(self, stream: int, *said: Payload) -> Output:
-        """Let these lines come on a stream."""
-        return self.node.handle_stream_lines(stream, [line_of(each) for each in said], self.now)
+    def receive(self, stream: int, *payloads: Payload) -> Output:
+        """Deliver these lines on a stream."""
+        return self.node.handle_stream_lines(stream, [line_of(each) for each in payloads], self.now)
 
     # Time.
 
     def tick(self, after_s: float = 3.0) -> Output:
         """Let time pass, then begin a round."""
         self.mono += after_s
-        self.node._next_round_at = self.mono  # the timer rings in time
+        self.node._next_round_at = self.mono  # the timer fires on time
         return self.node.handle_timer(Timer.ROUND, self.now)
 
     def wake_after(self, after_s: float) -> Output:
@@ -361,10 +366,10 @@ class NodeHarness:
         self.node._wake_at = self.mono
         return self.node.handle_timer(Timer.WAKE, self.now)
 
-    # Time that runs by itself, with timers and calls.
+    # Simulated time, with timers and requests.
 
     def apply_output(self, out: Output) -> None:
-        """Note what came of a handler, and let `run` see to the rest."""
+        """Record a handler's events, and queue its timers and requests for `run`."""
         self.events += [(self.mono, event) for event in out.events]
         for effect in out.effects:
             match effect:
@@ -376,20 +381,20 @@ class NodeHarness:
                     self.open_requests.append((self.mono + takes_s, len(self.requests), effect))
 
     def run(self, for_s: float) -> None:
-        """Let time pass. Peers answer calls that nothing is new, unless `gone` or `replaced` has them."""
+        """Advance time. Peers reply `#same`, unless they are in `failing` or `replaced`."""
         end = self.mono + for_s
         while True:
-            call = min(self.open_requests, default=None, key=lambda each: each[:2])
+            request = min(self.open_requests, default=None, key=lambda each: each[:2])
             timer = min(self.timers, default=None, key=lambda each: self.timers[each])
-            at_call = call[0] if call else end
+            at_call = request[0] if request else end
             at_timer = self.timers[timer] if timer else end
             if min(at_call, at_timer) >= end:
                 self.mono = end
                 return
             self.mono = max(self.mono, min(at_call, at_timer))
-            if call is not None and at_call <= at_timer:
-                self.open_requests.remove(call)
-                self._finish_request(call[2].peer)
+            if request is not None and at_call <= at_timer:
+                self.open_requests.remove(request)
+                self._finish_request(request[2].peer)
             elif timer is not None:
                 self.wakes += timer is Timer.WAKE
                 del self.timers[timer]
@@ -408,16 +413,16 @@ class NodeHarness:
         found = (at for at, event in self.events if isinstance(event, MemberBlacklisted))
         return next(found, None) if peer in self.blacklisted() else None
 
-    # What this node believes.
+    # The node's view.
 
     def accepted_records(self) -> dict[Address, Record | Entry]:
-        """Return the last word of each member, or its entry if it speaks the classic table only."""
+        """Return each member's record, or its entry if it is a legacy peer."""
         addresses = [view.entry.address for view in self.node.views.members(self.now) if not view.is_own]
-        said = {
+        accepted = {
             address: self.node.table.record_of(address) or self.node.table.entry_of(address)
             for address in addresses
         }
-        return {address: each for address, each in said.items() if each is not None}
+        return {address: each for address, each in accepted.items() if each is not None}
 
     def blacklisted(self) -> dict[Address, str]:
         """Return the blacklisted addresses and the reasons."""

@@ -1,4 +1,4 @@
-"""A node under random histories: answers, streams, failures, time, restarts and commands in any order."""
+"""A Hypothesis state machine that drives a node with random replies, streams, failures and restarts."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ Claim = tuple[str, Address, int, int]
 
 
 class NodeMachine(RuleBasedStateMachine):
-    """What must hold after each step of any history. The limits are so small that histories meet them."""
+    """Check the node's invariants after every step. Limits are small, so that histories reach them."""
 
     MAX_OPEN, MAX_MEMBERS, STREAMS, ACCEPTED = 4, 5, 2, 3
 
@@ -91,15 +91,15 @@ class NodeMachine(RuleBasedStateMachine):
             },
             streams={"dialled": self.STREAMS, "accepted_max": self.ACCEPTED, "renew_s": 20.0},
         )
-        self.in_person: set[Record | Entry] = set()  # what peers said of themselves
-        self.shown: dict[Address, set[bytes]] = {}  # the keys that they showed in person
+        self.in_person: set[Record | Entry] = set()  # what peers sent first-hand
+        self.shown: dict[Address, set[bytes]] = {}  # the keys that they presented first-hand
         self.heard: set[Entry] = set()
         self.kept: Snapshot | None = None
         self.begin()
         for peer in (A, B, D):
             self.connect(peer)
             while peer in self.open:
-                self.answer_with(peer, self.says_itself(peer, 10, 0, 0, False))
+                self.reply_with(peer, self.first_hand_lines(peer, 10, 0, 0, False))
         while self.dialling:
             self.dialled(is_open=True)
 
@@ -131,7 +131,7 @@ class NodeMachine(RuleBasedStateMachine):
         for effect in out.effects:
             match effect:
                 case SendRequest():
-                    self.note_call(effect)
+                    self.check_request(effect)
                 case OpenStream(peer, _):
                     assert peer in self.shown, "spoke first to a node that never showed a word"
                     assert peer not in self.dialling
@@ -140,7 +140,7 @@ class NodeMachine(RuleBasedStateMachine):
                     assert stream in self.streams
                     assert data.endswith(b"\n")
                     for line in data.splitlines():
-                        self.note_line(line)
+                        self.check_sent_line(line)
                 case CloseStream(stream):
                     del self.streams[stream]
                 case Schedule(timer, when):
@@ -152,36 +152,36 @@ class NodeMachine(RuleBasedStateMachine):
                     pass
         assert sum(not is_dialled for _, is_dialled in self.streams.values()) <= self.ACCEPTED
 
-    def note_call(self, call: SendRequest) -> None:
-        peer, purpose = call.peer, call.purpose
+    def check_request(self, request: SendRequest) -> None:
+        peer, purpose = request.peer, request.purpose
         assert peer not in self.open, "two calls to one peer"
         assert peer != OWN
         assert self.world.blacklisted().get(peer) != "blocked"
-        assert not call.payload or peer in self.shown, "spoke first to a node that never showed a word"
+        assert not request.payload or peer in self.shown, "spoke first to a node that never showed a word"
         if purpose is not RequestPurpose.USER:
             # The pull after a first contact takes its place, and a user may have opened more.
             assert len(self.open) < max(self.MAX_OPEN, self.were_open)
         self.open[peer] = purpose
 
-    def note_line(self, line: bytes) -> None:
-        """A node passes on only what it believes or a key proves, and suspects only members and lost ones."""
-        word, sign = parse_record(line), parse_ack(line)
+    def check_sent_line(self, line: bytes) -> None:
+        """Check that the node forwards only accepted or signed data, and suspects only known nodes."""
+        record, sign = parse_record(line), parse_ack(line)
         if sign is not None:
             keys = {self.world.node.local_record.key} if sign.address == OWN else self.shown[sign.address]
             assert any(verify_line(line, key, "", ED) for key in keys)
-        elif word is None:
+        elif record is None:
             suspect = parse_suspect(line)
             known = {*self.world.accepted_records(), *self.world.blacklisted()}
             assert suspect in known or line.startswith(b"#cluster") or line == END
-        elif word.address != OWN:
-            assert word.verify("", ED)
-            assert word.key in self.shown[word.address] or self.trust == "hearsay"
+        elif record.address != OWN:
+            assert record.verify("", ED)
+            assert record.key in self.shown[record.address] or self.trust == "hearsay"
 
-    def lines(self, said: list[Claim], source: Address | None = None) -> list[Payload]:
-        return [self.claimed(*each) for each in said if each[1] != source]
+    def lines(self, payloads: list[Claim], source: Address | None = None) -> list[Payload]:
+        return [self.claimed(*each) for each in payloads if each[1] != source]
 
     def claimed(self, kind: str, subject: Address, age_s: int, state: int) -> Payload:
-        """Return what somebody says of a subject; a genuine word may be of any of its lives."""
+        """Return a relayed line about `subject`. A genuine record may have any of the subject's keys."""
         match kind:
             case "forged":
                 return self.world.forged_record(subject, state, age_s)
@@ -195,16 +195,18 @@ class NodeMachine(RuleBasedStateMachine):
                 return b"#suspect " + str(subject).encode("ascii")
         return self.world.record(subject, state, age_s, life=state % LIVES, leaving=kind == "leaving")
 
-    def says_itself(self, peer: Address, age_s: int, state: int, life: int, leaving: bool) -> list[Payload]:
-        """Return what a peer says of itself, as its kind does."""
+    def first_hand_lines(
+        self, peer: Address, age_s: int, state: int, life: int, leaving: bool
+    ) -> list[Payload]:
+        """Return a peer's description of itself: native or legacy, depending on the peer."""
         if peer in CLASSIC:
             entry = self.world.entry(peer, state, age_s)
             self.in_person.add(entry)
             self.heard.add(entry)
             return [entry]
-        word = self.world.record(peer, state, age_s, life=life, leaving=leaving)
-        self.shown.setdefault(peer, set()).add(word.key)
-        return [word.entry, word]
+        record = self.world.record(peer, state, age_s, life=life, leaving=leaving)
+        self.shown.setdefault(peer, set()).add(record.key)
+        return [record.entry, record]
 
     # Time.
 
@@ -221,7 +223,7 @@ class NodeMachine(RuleBasedStateMachine):
         self.carry_out(self.node.handle_timer(Timer.WAKE, self.world.now))
         assert self.timers.get(Timer.WAKE, self.world.mono + 1) > self.world.mono, "it wakes itself for ever"
 
-    # Calls.
+    # Requests.
 
     @precondition(lambda self: self.open)
     @rule(
@@ -244,13 +246,13 @@ class NodeMachine(RuleBasedStateMachine):
         end: ReplyEnd,
     ) -> None:
         peer = list(self.open)[which % len(self.open)]
-        said = [] if own is None else self.says_itself(peer, *own, life, leaving)
-        self.answer_with(peer, [*said, *self.lines(claims, peer), *junk], end)
+        payloads = [] if own is None else self.first_hand_lines(peer, *own, life, leaving)
+        self.reply_with(peer, [*payloads, *self.lines(claims, peer), *junk], end)
 
-    def answer_with(self, peer: Address, said: list[Payload], end: ReplyEnd = ReplyEnd.CLOSED) -> None:
+    def reply_with(self, peer: Address, payloads: list[Payload], end: ReplyEnd = ReplyEnd.CLOSED) -> None:
         self.were_open = len(self.open)
         del self.open[peer]
-        data = b"".join(line_of(each) + b"\n" for each in said)
+        data = b"".join(line_of(each) + b"\n" for each in payloads)
         self.carry_out(self.node.handle_reply(peer, RawReply(data, end), self.world.now))
         self.were_open = 0
 
@@ -274,9 +276,9 @@ class NodeMachine(RuleBasedStateMachine):
     def dialled(self, is_open: bool) -> None:
         peer = self.dialling.pop(0)
         if is_open:
-            number = self.world.next_stream()
-            self.streams[number] = peer, True
-            self.carry_out(self.node.handle_outbound_stream(number, peer, self.world.now))
+            stream_id = self.world.next_stream()
+            self.streams[stream_id] = peer, True
+            self.carry_out(self.node.handle_outbound_stream(stream_id, peer, self.world.now))
         else:
             self.carry_out(self.node.handle_dial_failure(peer, self.world.now))
 
@@ -286,12 +288,14 @@ class NodeMachine(RuleBasedStateMachine):
         host=st.sampled_from(["", "", "198.51.100.77"]),
     )
     def called(self, caller: Address, life: int, host: str) -> None:
-        number = self.world.next_stream()
-        self.streams[number] = caller, False
+        stream_id = self.world.next_stream()
+        self.streams[stream_id] = caller, False
         first, before = self.world.hello(caller, life), self.world.accepted_records()
         lost = set(self.world.blacklisted())
-        out = self.node.handle_inbound_stream(number, host or caller.host, first, self.world.now)
-        assert not host or number in [each.stream_id for each in out.effects if isinstance(each, CloseStream)]
+        out = self.node.handle_inbound_stream(stream_id, host or caller.host, first, self.world.now)
+        assert not host or stream_id in [
+            each.stream_id for each in out.effects if isinstance(each, CloseStream)
+        ]
         # The new one may be one too many until the output is carried out.
         self.carry_out(out)
         if caller in lost and ED.public_key(secret_of(caller, life)) in self.shown.get(caller, ()):
@@ -303,20 +307,20 @@ class NodeMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.streams)
     @rule(which=st.integers(0, 9), claims=claims, junk=junk)
     def news(self, which: int, claims: list[Claim], junk: list[bytes]) -> None:
-        number = list(self.streams)[which % len(self.streams)]
+        stream_id = list(self.streams)[which % len(self.streams)]
         lines = [line_of(each) for each in [*self.lines(claims), *junk]]
         members, lost = set(self.world.accepted_records()), set(self.world.blacklisted()) & self.shown.keys()
-        self.carry_out(self.node.handle_stream_lines(number, lines, self.world.now))
+        self.carry_out(self.node.handle_stream_lines(stream_id, lines, self.world.now))
         assert set(self.world.accepted_records()) <= members | lost  # nobody becomes one without an answer
 
     @precondition(lambda self: self.streams)
     @rule(which=st.integers(0, 9))
     def stream_ends(self, which: int) -> None:
-        number = list(self.streams)[which % len(self.streams)]
-        del self.streams[number]
-        self.carry_out(self.node.handle_stream_end(number, self.world.now))
+        stream_id = list(self.streams)[which % len(self.streams)]
+        del self.streams[stream_id]
+        self.carry_out(self.node.handle_stream_end(stream_id, self.world.now))
 
-    # The user, and the machine.
+    # Operator commands and restarts.
 
     @rule(addresses=st.lists(st.sampled_from([*PEERS, OWN]), max_size=8))
     def join(self, addresses: list[Address]) -> None:
@@ -356,7 +360,7 @@ class NodeMachine(RuleBasedStateMachine):
         assert isinstance(self.world.node.snapshot(self.world.now).identity, Identity)
         self.begin()
 
-    # What always holds.
+    # Invariants.
 
     @invariant()
     def the_served_table_is_whole_and_holds_nobody_blacklisted(self) -> None:
@@ -369,7 +373,7 @@ class NodeMachine(RuleBasedStateMachine):
         assert not set(listed) & set(self.world.blacklisted())
 
     @invariant()
-    def events_told_how_each_member_is(self) -> None:
+    def events_match_member_liveness(self) -> None:
         shown = {}
         for view in self.node.views.members(self.world.now):
             is_well = view.unreachable_s is None
@@ -377,28 +381,28 @@ class NodeMachine(RuleBasedStateMachine):
         assert shown == self.told
 
     @invariant()
-    def members_spoke_for_themselves(self) -> None:
-        for address, said in self.world.accepted_records().items():
-            if isinstance(said, Record):
-                assert said.key in self.shown[address] or self.trust == "hearsay"
-                assert said.verify("", ED)
-                assert said.key in {ED.public_key(secret_of(address, life)) for life in range(LIVES)}
+    def members_were_verified_first_hand(self) -> None:
+        for address, payloads in self.world.accepted_records().items():
+            if isinstance(payloads, Record):
+                assert payloads.key in self.shown[address] or self.trust == "hearsay"
+                assert payloads.verify("", ED)
+                assert payloads.key in {ED.public_key(secret_of(address, life)) for life in range(LIVES)}
             else:
-                assert said in (self.in_person if self.trust == "verify" else self.heard) or (
+                assert payloads in (self.in_person if self.trust == "verify" else self.heard) or (
                     address in self.shown
                 )
 
     @invariant()
-    def digests_stand_for_what_is_held(self) -> None:
+    def digests_match_the_table(self) -> None:
         fresh = MemberTable(self.node.local_record)
-        for said in self.world.accepted_records().values():
-            word = said if isinstance(said, Record) else None
-            fresh.put(word.entry if word else said, word, "")  # type: ignore[arg-type]
+        for payloads in self.world.accepted_records().values():
+            record = payloads if isinstance(payloads, Record) else None
+            fresh.put(record.entry if record else payloads, record, "")  # type: ignore[arg-type]
         assert parse_pull(self.node.handlers.build_pull(self.world.now)) == (list(fresh.digests), [])
         assert self.node.table.lines == fresh.lines
 
     @invariant()
-    def own_words_only_get_newer_under_one_key(self) -> None:
+    def incarnation_only_grows_under_one_key(self) -> None:
         own = self.node.local_record
         assert own.incarnation_ms >= self.latest.get(own.key, 0)
         self.latest[own.key] = own.incarnation_ms

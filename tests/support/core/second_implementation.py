@@ -21,101 +21,103 @@ PARTS = 64
 
 
 class SecondNode:
-    """A member at `address`. `words` has the line believed of each member, its own included."""
+    """A member at `address`. `records` holds each member's accepted record, including its own."""
 
     def __init__(self, address: str, cluster: str = "") -> None:
         self.address, self._cluster = address, cluster
         self._secret = SigningKey.generate()
         self._time_ms = 0
         self._lock = RLock()
-        self.words: dict[str, bytes] = {}
+        self.records: dict[str, bytes] = {}
         self.streams: dict[socket.socket, str] = {}  # and who is at the other end
-        self.say(0)
+        self.announce(0)
         self._listener = socket.create_server(_pair(address))
-        for work in (self._answer_callers, self._show_life):
+        for work in (self._serve, self._send_heartbeats):
             Thread(target=work, daemon=True).start()
 
-    def say(self, state: int, presence: str = "here") -> None:
-        """Say a new word, which beats all earlier ones, on all streams."""
+    def announce(self, state: int, presence: str = "here") -> None:
+        """Sign a record with a higher incarnation, and send it on all streams."""
         self._time_ms = max(self._time_ms + 1, time.time_ns() // 1_000_000)
         key = _text(bytes(self._secret.verify_key))
         unsigned = f"#word {self.address} {self._time_ms} {state} {presence} - - a-later-field {key}"
-        self._believe(f"{unsigned} {_text(self._sign(unsigned))}".encode())
+        self._accept(f"{unsigned} {_text(self._sign(unsigned))}".encode())
 
     def meet(self, address: str) -> list[str]:
-        """Call a node in silence, believe what it says of itself, and return whom its table names."""
-        lines = self._call(address, b"")
+        """Fetch a node's legacy table, accept its own record, and return the addresses that it lists."""
+        lines = self._request(address, b"")
         for line in lines:
             if line.startswith(f"#word {address} ".encode()) and self._is_signed(line):
-                self._believe(line)
+                self._accept(line)
         return [line.partition(b",")[0].decode() for line in lines if not line.startswith(b"#")]
 
     def pull(self, address: str) -> list[bytes]:
         """Return what a node holds that this one doesn't."""
-        return self._call(address, b"#pull " + b64encode(b"".join(self._digests())) + b"\n")
+        return self._request(address, b"#pull " + b64encode(b"".join(self._digests())) + b"\n")
 
     def open_stream(self, address: str) -> None:
-        """Open a stream to a node that has shown its word, and say this node's own."""
+        """Open a stream to a native peer, and send this node's record."""
         key = bytes(self._secret.verify_key).hex()
         unsigned = f"#stream {self.address} {address} {time.time_ns() // 1_000_000} {key}"
         stream = _dial(address, f"{unsigned} {self._sign(unsigned).hex()}\n".encode())
-        stream.sendall(self.words[self.address] + b"\n")
+        stream.sendall(self.records[self.address] + b"\n")
         self._keep(stream, address)
 
     def close(self) -> None:
-        """End as a process does that is killed."""
+        """Stop abruptly, like a killed process."""
         for sock in (self._listener, *self.streams):
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)  # which ends the thread that waits for it
         self._listener.close()
 
-    # Words.
+    # Records.
 
     def _sign(self, text: str) -> bytes:
         return self._secret.sign(f"{self._cluster}\n{text}".encode()).signature
 
-    def _sign_of_life(self, numbers: str = "-") -> bytes:
-        unsigned = f"#alive {self.address} {time.time_ns() // 1_000_000} {numbers} a-later-field"
+    def _ack(self, nonces: str = "-") -> bytes:
+        unsigned = f"#alive {self.address} {time.time_ns() // 1_000_000} {nonces} a-later-field"
         return f"{unsigned} {_text(self._sign(unsigned))}".encode()
 
-    def _is_signed(self, word: bytes) -> bool:
-        unsigned, _, signature = word.rpartition(b" ")
+    def _is_signed(self, record: bytes) -> bool:
+        unsigned, _, signature = record.rpartition(b" ")
         try:
-            VerifyKey(_bytes(_key(word))).verify(self._cluster.encode() + b"\n" + unsigned, _bytes(signature))
+            VerifyKey(_bytes(_key(record))).verify(
+                self._cluster.encode() + b"\n" + unsigned, _bytes(signature)
+            )
         except (BadSignatureError, ValueError):
             return False
         return True
 
-    def _believe(self, word: bytes, source: socket.socket | None = None) -> None:
-        """Hold a word and pass it on, unless a newer one of the same key is held."""
-        _, address, time_ms, *_ = word.split()
+    def _accept(self, record: bytes, source: socket.socket | None = None) -> None:
+        """Store and forward a record, unless a newer one with the same key is stored."""
+        _, address, time_ms, *_ = record.split()
         with self._lock:
-            held = self.words.get(address.decode())
-            if held and _key(held) == _key(word) and (int(held.split()[2]), held) >= (int(time_ms), word):
+            held = self.records.get(address.decode())
+            if held and _key(held) == _key(record) and (int(held.split()[2]), held) >= (int(time_ms), record):
                 return
-            self.words[address.decode()] = word
+            self.records[address.decode()] = record
             for stream in self.streams.keys() - {source}:
                 with suppress(OSError):  # the thread that reads it notices
-                    stream.sendall(word + b"\n")
+                    stream.sendall(record + b"\n")
 
     def _digests(self) -> list[bytes]:
         digests = [0] * PARTS
-        for address, line in list(self.words.items()):
-            digests[_part(address)] ^= int.from_bytes(blake2b(line, digest_size=8).digest()[:4], "big")
+        for address, line in list(self.records.items()):
+            digests[_bucket(address)] ^= int.from_bytes(blake2b(line, digest_size=8).digest()[:4], "big")
         return [digest.to_bytes(4, "big") for digest in digests]
 
     # Connections.
 
-    def _call(self, address: str, request: bytes) -> list[bytes]:
+    def _request(self, address: str, request: bytes) -> list[bytes]:
         with _dial(address, request) as sock, sock.makefile("rb") as answer:
             return answer.read().splitlines()
 
-    def _answer_callers(self) -> None:
+    def _serve(self) -> None:
         with suppress(OSError):  # closed
             while True:
                 sock, _ = self._listener.accept()
                 said = b""
-                with suppress(BlockingIOError):  # the caller says nothing
+                with suppress(BlockingIOError):  # the client sends nothing
                     said = sock.recv(1024, socket.MSG_DONTWAIT)
                 header = f"#cluster {self._cluster}\n" if self._cluster else ""
                 sock.sendall(header.encode() + b"\n".join([*self._answer(said), b""]))
@@ -125,16 +127,16 @@ class SecondNode:
                     sock.close()
 
     def _answer(self, request: bytes) -> list[bytes]:
-        others = dict(self.words)
+        others = dict(self.records)
         own = others.pop(self.address)
         if request.startswith(b"#pull "):
             theirs, ours = b64decode(request.split()[1]), self._digests()
             differ = {part for part in range(PARTS) if ours[part] != theirs[4 * part :][:4]}
             return (
-                [own, *(others[each] for each in others if _part(each) in differ)] if differ else [b"#same"]
+                [own, *(others[each] for each in others if _bucket(each) in differ)] if differ else [b"#same"]
             )
         if request.startswith((b"#ask", b"#stream ")):
-            return [own, self._sign_of_life(*_numbers(request, 1))] if request.startswith(b"#ask") else [own]
+            return [own, self._ack(*_nonces(request, 1))] if request.startswith(b"#ask") else [own]
         return [_entry(own), own, *map(_entry, others.values())]
 
     def _keep(self, stream: socket.socket, peer: str) -> None:
@@ -142,23 +144,23 @@ class SecondNode:
         Thread(target=self._read, args=(stream,), daemon=True).start()
 
     def _read(self, stream: socket.socket) -> None:
-        """Judge what comes on a stream, to its end."""
+        """Handle a stream's lines until it ends."""
         stream.settimeout(TIMEOUT_S)
         with suppress(OSError), stream, stream.makefile("rb") as lines:
-            for word in map(bytes.rstrip, lines):
-                if word.split()[:2] == [b"#suspect", self.address.encode()]:
-                    stream.sendall(self._sign_of_life(*_numbers(word, 2)) + b"\n")
-                if not word.startswith(b"#word "):
+            for record in map(bytes.rstrip, lines):
+                if record.split()[:2] == [b"#suspect", self.address.encode()]:
+                    stream.sendall(self._ack(*_nonces(record, 2)) + b"\n")
+                if not record.startswith(b"#word "):
                     continue
-                address = word.split()[1].decode()
-                if address not in self.words or _key(self.words[address]) != _key(word):
+                address = record.split()[1].decode()
+                if address not in self.records or _key(self.records[address]) != _key(record):
                     with suppress(OSError):
-                        self.meet(address)  # only itself can show its key
-                elif self._is_signed(word):
-                    self._believe(word, stream)
+                        self.meet(address)  # only the node itself can present its key
+                elif self._is_signed(record):
+                    self._accept(record, stream)
         del self.streams[stream]
 
-    def _show_life(self) -> None:
+    def _send_heartbeats(self) -> None:
         while self._listener.fileno() >= 0:
             for stream in list(self.streams):
                 with suppress(OSError):
@@ -166,13 +168,13 @@ class SecondNode:
             time.sleep(1.0)
 
 
-def _numbers(line: bytes, at: int) -> list[str]:
-    """Return the field with the numbers that a sign of life has to repeat, if there is one."""
+def _nonces(line: bytes, at: int) -> list[str]:
+    """Return the field with the nonces that an ack must repeat, if there is one."""
     return [field.decode() for field in line.split()[at : at + 1]]
 
 
 def _dial(address: str, line: bytes) -> socket.socket:
-    """Connect, and say a line so that it comes with the last packet of the handshake."""
+    """Connect, and send a line with the last packet of the TCP handshake."""
     sock = socket.socket()
     sock.settimeout(TIMEOUT_S)
     if line:
@@ -187,17 +189,17 @@ def _pair(address: str) -> tuple[str, int]:
     return host, int(port)
 
 
-def _part(address: str) -> int:
+def _bucket(address: str) -> int:
     return blake2b(address.encode(), digest_size=8).digest()[0] % PARTS
 
 
-def _key(word: bytes) -> bytes:
-    return word.split()[-2]  # before it there may be fields of later versions
+def _key(record: bytes) -> bytes:
+    return record.split()[-2]  # before it there may be fields of later versions
 
 
-def _entry(word: bytes) -> bytes:
-    """Write a word as the classic table has it."""
-    _, address, time_ms, state, *_ = word.split()
+def _entry(record: bytes) -> bytes:
+    """Return a record's legacy entry."""
+    _, address, time_ms, state, *_ = record.split()
     return b"%s,%d,%s" % (address, int(time_ms) // 1000, state)
 
 

@@ -1,4 +1,4 @@
-"""Refuting: what a node does when others have a newer entry for it than its own."""
+"""Refutation: what a node does when a peer holds a newer entry for it than its own."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gossip.core.wire.entry import Entry
 from tests.support.core.harness import OWN, A, B, NodeHarness, events_of_type
 
 
-def test_a_forged_own_entry_is_refuted_so_that_it_is_beaten_at_most_once_a_round() -> None:
+def test_a_forged_own_entry_is_refuted_at_most_once_a_round() -> None:
     world = NodeHarness(node={"state": 3})
     (a,) = world.admit_legacy(A)
     forged = Entry(OWN, int(world.now.wall) + 20, 9)
@@ -38,18 +38,18 @@ def test_a_liar_cannot_drive_the_own_timestamp_out_of_the_skew_that_others_allow
         assert world.node.local_record.entry.timestamp <= world.now.wall + 30
 
 
-def test_one_peers_word_leads_to_three_refutations_in_a_while_and_another_ones_to_more() -> None:
+def test_refutations_are_limited_to_three_per_peer() -> None:
     world = NodeHarness(node={"state": 3}, attention={"distrust_s": 600.0})
     words = world.admit_legacy(A, B)
 
-    def refutations(peer: Address, word: Entry, times: int) -> int:
+    def refutations(peer: Address, record: Entry, times: int) -> int:
         count = 0
         for _ in range(times):
             world.tick()
             claim = world.node.local_record.entry._replace(
                 timestamp=world.node.local_record.entry.timestamp + 1
             )
-            out = world.connect_and_reply(peer, word, claim)
+            out = world.connect_and_reply(peer, record, claim)
             count += any(isinstance(event, ev.OwnEntryRefuted) for event in out.events)
         return count
 
@@ -98,8 +98,8 @@ def test_a_burst_of_states_is_not_taken_for_a_jump_of_the_clock() -> None:
     assert world.node.local_record == last
 
 
-def test_one_of_our_nodes_that_lies_about_this_node_is_seen_to_do_so_and_one_of_pygossips_is_not() -> None:
-    """That one may only have passed it on."""
+def test_only_a_native_peer_is_blamed_for_a_false_entry_about_this_node() -> None:
+    """A legacy peer may only have passed it on."""
     world = NodeHarness(node={"state": 3}, attention={"distrust_s": 600.0})
     (a,), (b,) = world.admit(A), world.admit_legacy(B)
     forged = Entry(OWN, int(world.now.wall) + 20, 9)

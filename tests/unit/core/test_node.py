@@ -89,7 +89,7 @@ def test_a_round_pulls_one_live_member_and_names_what_this_node_holds() -> None:
 
 def test_every_member_is_pulled_once_before_any_is_pulled_twice() -> None:
     world = NodeHarness(**CALM)
-    members = {word.address for word in world.admit(*(nth_address(number) for number in range(12)))}
+    members = {record.address for record in world.admit(*(nth_address(number) for number in range(12)))}
     for _ in range(3):
         pulled = []
         for _ in members:
@@ -153,8 +153,8 @@ def test_a_node_joins_at_its_start_and_in_every_round_without_a_live_member() ->
 def test_a_node_that_joins_dials_at_once_and_then_pulls_for_signatures() -> None:
     world = NodeHarness(node={"join": ("seed.example:5001",)})
     world.node.handle_join([A], world.now)
-    word = world.record(A)
-    out = world.reply(A, word.entry, word, world.entry(B))
+    record = world.record(A)
+    out = world.reply(A, record.entry, record, world.entry(B))
     assert requests_by_peer(out)[B].payload == b""
     assert dialled_peers(out) == [A]
     out = world.node.handle_outbound_stream(world.next_stream(), A, world.now)
@@ -166,7 +166,7 @@ def test_a_node_without_an_address_to_join_asks_for_none() -> None:
     assert ResolveJoinNames() not in NodeHarness().tick().effects
 
 
-def test_a_finished_pull_is_told_with_its_numbers() -> None:
+def test_a_finished_pull_is_reported_with_its_stats() -> None:
     world = NodeHarness(**CALM)
     world.admit(A)
     world.tick()
@@ -188,7 +188,7 @@ def test_a_finished_pull_is_told_with_its_numbers() -> None:
     assert out.finished in out.events
 
 
-def test_a_result_of_a_call_that_is_not_open_is_our_misuse() -> None:
+def test_a_result_without_an_open_request_is_a_programming_error() -> None:
     world = NodeHarness()
     with pytest.raises(AssertionError):
         world.reply(A, world.record(A))
@@ -232,7 +232,7 @@ def test_the_views_show_the_node_first_then_members_by_address() -> None:
     assert (status.own, status.members, status.trust) == (world.node.local_record.entry, 3, "verify")
 
 
-def test_a_joining_node_asks_more_classic_strangers_for_a_while() -> None:
+def test_a_joining_node_has_a_larger_budget_for_legacy_probes() -> None:
     world = NodeHarness(attention={"joining_rounds": 2}, gossip={"max_members_per_ip": 1000})
     world.node.handle_join([A], world.now)
     strangers = [world.entry(nth_address(number)) for number in range(200)]
@@ -246,7 +246,7 @@ def test_a_joining_node_asks_more_classic_strangers_for_a_while() -> None:
 
 
 def silent_rounds(world: NodeHarness, rounds: int) -> list[int]:
-    """Return after how many rounds in which nobody calls the node it says so."""
+    """Return after how many rounds without inbound connections the node reports that."""
     told = []
     for number in range(1, rounds + 1):
         told += [number for _ in events_of_type(world.tick(), ev.NoInboundConnections)]
@@ -254,7 +254,7 @@ def silent_rounds(world: NodeHarness, rounds: int) -> list[int]:
     return told
 
 
-def test_a_newcomer_that_nobody_calls_says_so_soon_and_a_known_node_after_a_minute() -> None:
+def test_missing_inbound_connections_are_reported_soon_for_a_new_node_and_after_a_minute_otherwise() -> None:
     newcomer = NodeHarness(**CALM)
     newcomer.admit(A)
     assert silent_rounds(newcomer, 50) == [3]
@@ -277,7 +277,7 @@ def test_a_node_with_short_rounds_gives_the_others_as_much_time() -> None:
     assert silent_rounds(world, 700) == [601]
 
 
-def test_a_node_that_knows_only_nodes_of_pygossip_or_nobody_does_not_wait_for_calls() -> None:
+def test_a_node_without_native_peers_expects_no_inbound_connections() -> None:
     world = NodeHarness(**CALM)
     assert silent_rounds(world, 50) == []
     world.admit_legacy(A)
@@ -287,7 +287,7 @@ def test_a_node_that_knows_only_nodes_of_pygossip_or_nobody_does_not_wait_for_ca
             world.reply(peer, world.entry(A))
 
 
-def test_an_answer_to_nonsense_is_the_classic_table() -> None:
+def test_an_unknown_request_gets_the_legacy_table() -> None:
     world = NodeHarness()
     world.admit(A)
     for request in (b"", b"GET / HTTP/1.1", b"#pull", b"#pull x", b"#unknown"):
@@ -314,8 +314,9 @@ TestNode.settings = settings(stateful_step_count=50)  # type: ignore[attr-define
 
 def learn(*, is_true: bool) -> tuple[int, int]:
     """Let a newcomer ask a member that names 500 others; return how often it does, and how many it knows."""
-    world = NodeHarness(streams={"dialled": 0}, pull={"max_new_lines": 100})  # so it reads 200 words at once
-    words = {nth_address(number): world.record(nth_address(number)) for number in range(500)}
+    # so it reads 200 records at once
+    world = NodeHarness(streams={"dialled": 0}, pull={"max_new_lines": 100})
+    records = {nth_address(number): world.record(nth_address(number)) for number in range(500)}
     teacher, lessons = world.record(A), 0
     world.node.connect(A, world.now)
     waiting = requests_by_peer(world.reply(A, teacher))
@@ -323,16 +324,16 @@ def learn(*, is_true: bool) -> tuple[int, int]:
         peer, _ = waiting.popitem()
         if peer == A:
             lessons += 1
-            waiting |= requests_by_peer(world.reply(A, teacher, *words.values()))
+            waiting |= requests_by_peer(world.reply(A, teacher, *records.values()))
         else:
-            waiting |= requests_by_peer(world.reply(peer, words[peer]) if is_true else world.fail(peer))
+            waiting |= requests_by_peer(world.reply(peer, records[peer]) if is_true else world.fail(peer))
     return lessons, len(world.accepted_records())
 
 
-def test_a_newcomer_asks_for_more_at_once_while_that_brings_members() -> None:
+def test_a_truncated_pull_is_resumed_at_once_while_it_brings_members() -> None:
     lessons, known = learn(is_true=True)
     assert lessons >= 3 and known == 501  # without waiting for a round
 
 
-def test_who_makes_up_members_is_asked_for_more_only_in_the_next_round() -> None:
+def test_a_peer_that_invents_members_is_pulled_again_only_in_the_next_round() -> None:
     assert learn(is_true=False) == (1, 1)

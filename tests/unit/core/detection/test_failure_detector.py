@@ -1,4 +1,4 @@
-"""Who is suspect and who is dead: this node judges by its own tries, not by what others say."""
+"""The failure detector judges by this node's own probes, never by peers' claims."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def alive(members: int = 4, **sections: dict[str, object]) -> tuple[NodeHarness,
     ("failure", "soonest_s", "latest_s", "least"),
     [(REFUSED, 2.0, 2.4, 2), (TIMED_OUT, 5.0, 5.6, 3), (RESET, 10.0, 10.7, 9)],
 )
-def test_a_member_whose_stream_ended_is_dead_after_a_few_tries(
+def test_a_member_whose_stream_ended_is_dead_after_a_few_probes(
     failure: RequestFailure, soonest_s: float, latest_s: float, least: int
 ) -> None:
     world, stream = alive()
@@ -55,21 +55,21 @@ def test_a_member_whose_stream_ended_is_dead_after_a_few_tries(
     died = world.death_time(gone)
     assert died is not None
     assert soonest_s <= died - began <= latest_s
-    tries = [
+    probes = [
         call
         for at, call in world.requests
         if call.peer == gone and call.purpose is RequestPurpose.PROBE and at <= died
     ]
-    assert least <= len(tries) <= 21  # a peer that fails at once is not tried without pause
+    assert least <= len(probes) <= 21  # a peer that fails at once is not tried without pause
     # Where a connection was refused or broke, another program may answer next.
-    assert [call.payload for call in tries] == [
+    assert [call.payload for call in probes] == [
         ASK,
-        *[ASK if failure is TIMED_OUT else b""] * (len(tries) - 1),
+        *[ASK if failure is TIMED_OUT else b""] * (len(probes) - 1),
     ]
     assert world.blacklisted() == {gone: failure.reason}
 
 
-def test_a_suspect_that_is_being_called_already_holds_up_no_other() -> None:
+def test_a_suspect_with_an_open_request_holds_up_no_other() -> None:
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B)
     streams = {peer: world.open_outbound(peer) for peer in (A, B)}
@@ -101,7 +101,7 @@ def test_an_empty_answer_names_no_other_cluster() -> None:
 
 
 @pytest.mark.parametrize("answer", ["#same", "a word ahead of this clock", "an entry ahead of this clock"])
-def test_a_member_that_names_itself_is_alive_even_if_nothing_it_says_is_taken(answer: str) -> None:
+def test_a_member_that_names_itself_is_alive_even_if_its_lines_are_rejected(answer: str) -> None:
     world = NodeHarness()
     world.admit(A)
     world.node.handle_stream_end(world.open_outbound(A), world.now)
@@ -123,8 +123,8 @@ def test_a_short_restart_is_a_suspicion_and_no_death() -> None:
     assert not world.blacklisted()
 
 
-def test_where_answers_take_long_nobody_is_suspect_for_that() -> None:
-    """A distant site: each answer takes most of a second. A single slow member makes nobody patient."""
+def test_slow_replies_cause_no_suspicion() -> None:
+    """A distant site: each reply takes most of a second. One slow member alone raises no timeout."""
     for slow, first_s in ((range(5), 3.2), (range(1), 0.15)):
         world = NodeHarness(streams={"dialled": 0})
         world.admit(*(nth_address(number) for number in range(5)))
@@ -137,7 +137,7 @@ def test_where_answers_take_long_nobody_is_suspect_for_that() -> None:
         assert detector.probe_timeout_s(nth_address(0), world.mono) == pytest.approx(3.2)
 
 
-def test_a_newcomer_is_asked_again_for_as_long_as_it_calls() -> None:
+def test_a_new_node_is_probed_again_while_its_stream_is_open() -> None:
     """Its port may be opened a moment later, as by a container's start."""
     world = NodeHarness(streams={"dialled": 0})
     world.failing = {A: REFUSED}
@@ -150,7 +150,7 @@ def test_a_newcomer_is_asked_again_for_as_long_as_it_calls() -> None:
     assert set(world.accepted_records()) == {A}
 
 
-def test_a_suspicion_leads_to_one_try_and_only_from_a_peer_that_this_node_dialled() -> None:
+def test_a_suspicion_triggers_one_probe_and_only_on_an_outbound_stream() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     line = b"#suspect " + str(C).encode()
@@ -166,7 +166,7 @@ def test_a_suspicion_leads_to_one_try_and_only_from_a_peer_that_this_node_dialle
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.integers(0, 9)), max_size=60))
-def test_no_slander_makes_a_live_member_suspect(slanders: list[tuple[int, int]]) -> None:
+def test_false_suspicions_do_not_make_a_live_member_suspect(slanders: list[tuple[int, int]]) -> None:
     world, _ = alive(10)
     streams = [world.open_outbound(nth_address(number)) for number in range(10)]
     for liar, victim in slanders:
@@ -179,7 +179,7 @@ def test_no_slander_makes_a_live_member_suspect(slanders: list[tuple[int, int]])
     assert checks <= len(slanders)
 
 
-def test_one_that_cries_wolf_is_heeded_no_longer() -> None:
+def test_a_peer_with_many_false_suspicions_is_ignored() -> None:
     world, _ = alive(10)
     stream = world.open_outbound(nth_address(0))
     for _ in range(5):
@@ -189,8 +189,8 @@ def test_one_that_cries_wolf_is_heeded_no_longer() -> None:
     assert sum(call.purpose is RequestPurpose.PROBE for _, call in world.requests) <= 2 * 8
 
 
-def test_a_node_that_stood_still_doubts_itself_first() -> None:
-    """All its calls timed out, and all its streams seem silent; its peers were alive all the time."""
+def test_a_stalled_node_blames_itself_first() -> None:
+    """All its requests timed out and its streams seem silent, but its peers were alive throughout."""
     world, stream = alive(5)
     streams = [stream, *(world.open_outbound(nth_address(number)) for number in range(1, 5))]
     world.failing = {nth_address(number): TIMED_OUT for number in range(5)}
@@ -208,7 +208,7 @@ def test_a_node_that_stood_still_doubts_itself_first() -> None:
     assert not world.blacklisted()
 
 
-def test_a_late_timer_makes_all_doubts_begin_anew() -> None:
+def test_a_late_timer_restarts_all_suspicions() -> None:
     detector = FailureDetector(LiveSettings(Settings()), Random(1))
     for began, ended in ((0.0, 0.5), (0.5, 4.9)):
         assert not detector.handle_probe_failure(A, "timeout", began, ended, is_legacy=False)
@@ -218,7 +218,7 @@ def test_a_late_timer_makes_all_doubts_begin_anew() -> None:
     assert not detector.handle_probe_failure(A, "timeout", 5.0, 5.5, is_legacy=False)
 
 
-def test_a_try_that_failed_through_this_machines_fault_is_repeated() -> None:
+def test_a_probe_that_failed_locally_is_repeated() -> None:
     world, stream = alive()
     world.failing[nth_address(0)] = REFUSED
     world.apply_output(world.node.handle_stream_end(stream, world.now))
@@ -232,7 +232,7 @@ def test_a_try_that_failed_through_this_machines_fault_is_repeated() -> None:
     assert nth_address(0) in world.blacklisted()
 
 
-def test_a_check_that_was_given_up_is_repeated() -> None:
+def test_an_abandoned_probe_is_repeated() -> None:
     world = NodeHarness()
     world.admit(A)
     stream = world.open_outbound(A)
@@ -243,7 +243,7 @@ def test_a_check_that_was_given_up_is_repeated() -> None:
     assert requested_peers(world.wake_after(0.7).effects) == [A]
 
 
-def test_a_classic_member_is_asked_seldom_and_silently_and_dead_after_five_tries() -> None:
+def test_a_legacy_member_is_probed_slowly_without_payload_and_dead_after_five_failures() -> None:
     world = NodeHarness()
     world.admit_legacy(A)
     world.failing = {A: REFUSED}
@@ -251,13 +251,13 @@ def test_a_classic_member_is_asked_seldom_and_silently_and_dead_after_five_tries
     world.run(60.0)
     died = world.death_time(A)
     assert died is not None
-    tries = [(at, call) for at, call in world.requests if call.peer == A and at <= died]
-    assert len(tries) == 5
-    assert all(call.payload == b"" for _, call in tries)
-    assert died - tries[0][0] >= 4 * 0.5 * 3.0 * 0.75
+    probes = [(at, call) for at, call in world.requests if call.peer == A and at <= died]
+    assert len(probes) == 5
+    assert all(call.payload == b"" for _, call in probes)
+    assert died - probes[0][0] >= 4 * 0.5 * 3.0 * 0.75
 
 
-def test_nothing_comes_of_suspicions_of_classic_members_strangers_or_this_node() -> None:
+def test_suspicions_of_legacy_members_unknown_nodes_and_this_node_are_ignored() -> None:
     world = NodeHarness()
     world.admit(A)
     world.admit_legacy(B)
@@ -267,8 +267,8 @@ def test_nothing_comes_of_suspicions_of_classic_members_strangers_or_this_node()
         assert (out.events, requested_peers(out.effects)) == ([], [])
 
 
-def test_a_silent_crowd_keeps_the_node_neither_busy_nor_from_finding_a_death() -> None:
-    """600 members on one host vanish without a word, and more than can be called at once are in doubt."""
+def test_many_silent_members_neither_overload_the_node_nor_hide_a_death() -> None:
+    """600 members on one host vanish, so there are more suspects than request slots."""
     world = NodeHarness(streams={"dialled": 0}, gossip={"max_members_per_ip": 1000})
     crowd = [Address("6.6.6.6", 1024 + number) for number in range(600)]
     world.admit(*crowd, A, B)
@@ -289,7 +289,7 @@ def test_a_silent_crowd_keeps_the_node_neither_busy_nor_from_finding_a_death() -
     assert B in world.accepted_records()
 
 
-def test_a_silent_crowd_locks_no_newcomer_out() -> None:
+def test_many_silent_members_lock_no_new_node_out() -> None:
     world = NodeHarness(streams={"dialled": 0}, gossip={"max_members_per_ip": 1000})
     crowd = [Address("6.6.6.6", 1024 + number) for number in range(600)]
     world.admit(*crowd)
@@ -304,7 +304,7 @@ def test_a_silent_crowd_locks_no_newcomer_out() -> None:
     assert requested_peers(out.effects) == [A]
 
 
-def test_waiting_for_a_call_to_end_costs_no_wake_ups() -> None:
+def test_waiting_for_an_open_request_costs_no_wake_ups() -> None:
     world, stream = alive(1)
     world.failing[nth_address(0)] = TIMED_OUT
     world.apply_output(world.node.handle_stream_end(stream, world.now))
@@ -313,8 +313,8 @@ def test_waiting_for_a_call_to_end_costs_no_wake_ups() -> None:
     assert len(schedules(world.tick())) <= 2
 
 
-def test_a_call_that_waited_for_a_users_reading_is_not_late() -> None:
-    """Else this node would think that it stood still, and begin all other tries anew."""
+def test_a_request_that_waited_for_another_connection_is_not_late() -> None:
+    """Otherwise this node would assume a stall, and restart all suspicions."""
     world = NodeHarness()
     world.admit(A, B)
     streams = [world.open_outbound(A), world.open_outbound(B)]
@@ -328,7 +328,7 @@ def test_a_call_that_waited_for_a_users_reading_is_not_late() -> None:
     assert [view.failures for view in world.node.views.members(world.now) if not view.is_own] == [1, 1]
 
 
-def test_silence_begins_after_the_last_sign_that_something_is_there() -> None:
+def test_silence_is_counted_from_the_last_evidence_of_life() -> None:
     detector = FailureDetector(LiveSettings(Settings()), Random(1))
     for reason, began, ended in (
         ("timeout", 0.0, 0.5),
@@ -341,7 +341,7 @@ def test_silence_begins_after_the_last_sign_that_something_is_there() -> None:
     assert detector.handle_probe_failure(A, "timeout", 7.0, 7.5, is_legacy=False)
 
 
-def test_a_member_that_lives_but_answers_no_calls_is_called_ever_more_rarely_whatever_others_say() -> None:
+def test_an_unreachable_member_is_probed_with_back_off_whatever_peers_report() -> None:
     world = NodeHarness()
     world.admit(A, B)
     to_b = world.open_outbound(B)

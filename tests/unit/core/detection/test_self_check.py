@@ -1,4 +1,4 @@
-"""How a node stands with the others: cut off, or with a wrong clock."""
+"""Self-checks: a node detects that it is partitioned, or that its clock is skewed."""
 
 import pytest
 
@@ -19,19 +19,19 @@ from tests.support.core.harness import (
 
 
 def lose_all(world, *members):
-    """Let every call fail without an answer until these members are dead; return all that happened."""
+    """Time out every request until these members are dead, and return all events."""
     told = []
     for _ in range(200):
-        for peer in list(world.node._calls._open):
+        for peer in list(world.node._requests._open):
             told += world.fail(peer, TIMED_OUT).events
-        if not {view.entry.address for view in world.node.shown.members(world.now)} & set(members):
+        if not {view.entry.address for view in world.node.views.members(world.now)} & set(members):
             return told
         told += world.wake_after(0.5).events
         told += world.tick(0.0).events
     raise AssertionError("they are still alive")
 
 
-def test_who_loses_several_at_once_and_hears_nobody_is_cut_off_until_others_are_heard():
+def test_several_losses_without_traffic_are_a_partition_until_traffic_resumes():
     world = NodeHarness()
     world.admit(A, B, C, D)
     told = lose_all(world, A, B, C, D)
@@ -46,13 +46,13 @@ def test_who_loses_several_at_once_and_hears_nobody_is_cut_off_until_others_are_
     assert len(back) == 1 and not world.node.views.status().is_partitioned
 
 
-def test_the_survivor_of_two_is_not_cut_off():
+def test_the_survivor_of_two_is_not_partitioned():
     world = NodeHarness()
     world.admit(A)
     assert not [event for event in lose_all(world, A) if isinstance(event, ev.PartitionDetected)]
 
 
-def test_several_deaths_are_real_if_somebody_else_is_heard():
+def test_several_deaths_are_real_if_other_traffic_arrives():
     world = NodeHarness()
     world.admit(A, B, C, D)
     stream = world.open_outbound(D)
@@ -68,19 +68,19 @@ def test_several_deaths_are_real_if_somebody_else_is_heard():
     assert not [event for event in told if isinstance(event, ev.PartitionDetected)]
 
 
-def test_a_node_whose_clock_is_wrong_says_so_once_and_again_when_it_is_right():
+def test_clock_skew_is_reported_once_each_time_it_arises():
     world = NodeHarness()
     peers = [nth_address(number) for number in range(3)]
     world.admit(*peers)
-    standing = world.node._self_check
+    self_check = world.node._self_check
     for ahead_s, told, shown in ((3600.0, [3600.0], 3600.0), (3600.0, [], 3600.0), (0.5, [], None)):
         for peer in peers:
-            standing.observe_peer_clock(peer, world.now.wall - ahead_s, world.now)
+            self_check.observe_peer_clock(peer, world.now.wall - ahead_s, world.now)
         assert [event.ahead_s for event in events_of_type(world.tick(), ev.ClockSkewed)] == told
         assert world.node.views.status().clock_ahead_s == (shown and pytest.approx(shown))
 
 
-def test_a_clock_is_right_once_it_was_set_and_what_others_told_grows_old():
+def test_skew_clears_when_the_clock_is_set_and_samples_expire():
     for is_set, after_s in ((True, 3.0), (False, 130.0)):
         world = NodeHarness()
         world.admit(A)
@@ -93,7 +93,7 @@ def test_a_clock_is_right_once_it_was_set_and_what_others_told_grows_old():
         assert world.node.views.status().clock_ahead_s is None
 
 
-def test_a_member_that_is_asked_for_a_sign_of_life_tells_the_time_and_only_its_own():
+def test_only_a_peers_own_ack_is_a_clock_sample():
     world = NodeHarness()
     world.admit(A, B)
     for teller, ahead_s in ((B, None), (A, 3600.0)):

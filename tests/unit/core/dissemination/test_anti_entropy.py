@@ -1,4 +1,4 @@
-"""By TLS, a node asks on its streams whether others hold the same, and calls only if they don't."""
+"""With TLS, anti-entropy compares digests on streams, and opens a request only if they differ."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ def settled(members: int = 8, **sections: dict[str, object]) -> tuple[NodeHarnes
     """Return a node whose streams are open, and their peers."""
     world, streams = NodeHarness(**sections), {}
     for out in [
-        world.connect_and_reply(nth_address(number), world.record(nth_address(number)))
-        for number in range(members)
+        world.connect_and_reply(nth_address(stream_id), world.record(nth_address(stream_id)))
+        for stream_id in range(members)
     ]:
         for peer in dialled_peers(out):
             streams[world.open_outbound(peer)] = peer
@@ -35,26 +35,29 @@ def settled(members: int = 8, **sections: dict[str, object]) -> tuple[NodeHarnes
 
 
 def asked_on(out: Output) -> list[int]:
-    """Return the streams on which the node asks what the peer holds."""
+    """Return the streams on which the node sends a `#pull`."""
     return [
-        number for number, lines in sent_lines(out).items() for line in lines if line.startswith(b"#pull ")
+        stream_id
+        for stream_id, lines in sent_lines(out).items()
+        for line in lines
+        if line.startswith(b"#pull ")
     ]
 
 
-def test_most_rounds_need_no_call_and_each_member_has_its_turn() -> None:
+def test_most_rounds_need_no_request_and_each_member_has_its_turn() -> None:
     world, streams = settled(tls=BY_TLS, streams={"renew_s": 3600.0})
     called = []
     for _ in range(4 * 8):
         out = world.tick()
-        for number in asked_on(out):
-            assert number in streams
-            assert requested_peers(world.receive(number, SAME).effects) == []
+        for stream_id in asked_on(out):
+            assert stream_id in streams
+            assert requested_peers(world.receive(stream_id, SAME).effects) == []
         called += requested_peers(out.effects)
         world.reply_to_all()
-    assert sorted(called) == sorted(nth_address(number) for number in range(8))
+    assert sorted(called) == sorted(nth_address(stream_id) for stream_id in range(8))
 
 
-def test_without_tls_each_round_is_a_call() -> None:
+def test_without_tls_each_round_is_a_request() -> None:
     world, _ = settled()
     for _ in range(8):
         out = world.tick()
@@ -63,7 +66,7 @@ def test_without_tls_each_round_is_a_call() -> None:
         world.reply_to_all()
 
 
-def test_each_round_is_a_call_while_a_member_speaks_only_the_classic_table() -> None:
+def test_each_round_is_a_request_while_a_member_is_legacy() -> None:
     world, _ = settled(tls={"mode": "prefer"})
     world.admit_legacy(A)
     for _ in range(8):
@@ -80,15 +83,15 @@ def ask(world: NodeHarness) -> int:
     return asked[0]
 
 
-def test_a_peer_that_holds_something_else_is_called() -> None:
+def test_a_peer_whose_digests_differ_is_pulled() -> None:
     world, streams = settled(tls=BY_TLS)
-    number = ask(world)
-    assert requested_peers(world.receive(number, OTHER).effects) == [streams[number]]
+    stream_id = ask(world)
+    assert requested_peers(world.receive(stream_id, OTHER).effects) == [streams[stream_id]]
     world.reply_to_all()
-    assert requested_peers(world.receive(number, OTHER).effects) == []  # nobody has asked
+    assert requested_peers(world.receive(stream_id, OTHER).effects) == []  # nobody has asked
 
 
-def test_a_peer_that_says_nothing_is_not_asked_again_on_this_stream() -> None:
+def test_an_unresponsive_stream_is_not_used_again() -> None:
     world, streams = settled(tls=BY_TLS, streams={"renew_s": 3600.0})
     for _ in streams:
         ask(world)
@@ -99,36 +102,38 @@ def test_a_peer_that_says_nothing_is_not_asked_again_on_this_stream() -> None:
         world.reply_to_all()
 
 
-def test_who_has_answered_before_is_not_called_for_a_new_stream() -> None:
+def test_a_capable_peer_needs_no_request_for_a_new_stream() -> None:
     world, streams = settled(tls=BY_TLS)
-    number = ask(world)
-    world.receive(number, SAME)
-    peer, again = streams[number], world.next_stream()
-    world.node.handle_stream_end(number, world.now)
+    stream_id = ask(world)
+    world.receive(stream_id, SAME)
+    peer, again = streams[stream_id], world.next_stream()
+    world.node.handle_stream_end(stream_id, world.now)
     out = world.node.handle_outbound_stream(again, peer, world.now)
     assert asked_on(out) == [again]
     assert requested_peers(out.effects) == []
 
 
-def test_a_peer_is_told_whether_both_hold_the_same_if_it_is_certain_who_it_is() -> None:
+def test_only_an_authenticated_peer_gets_a_comparison() -> None:
     world = NodeHarness()
     world.admit(A)
-    number, _ = world.open_inbound(A)
-    assert sent_lines(world.receive(number, world.node.handlers.build_pull(world.now))) == {number: [SAME]}
-    assert sent_lines(world.receive(number, encode_pull([7] * 64))) == {number: [OTHER]}
-    assert sent_lines(world.receive(number, b"#pull nonsense")) == {number: [OTHER]}
+    stream_id, _ = world.open_inbound(A)
+    assert sent_lines(world.receive(stream_id, world.node.handlers.build_pull(world.now))) == {
+        stream_id: [SAME]
+    }
+    assert sent_lines(world.receive(stream_id, encode_pull([7] * 64))) == {stream_id: [OTHER]}
+    assert sent_lines(world.receive(stream_id, b"#pull nonsense")) == {stream_id: [OTHER]}
     unproven, _ = world.open_inbound(OUTSIDER)
     assert sent_lines(world.receive(unproven, encode_pull([7] * 64))) == {}
 
 
-def test_where_only_our_nodes_answer_nobody_is_called_in_silence() -> None:
+def test_with_tls_required_every_request_has_a_payload() -> None:
     world = NodeHarness(tls=BY_TLS, node={"cluster": "prod"})
     join = requests_by_peer(world.node.handle_join([A], world.now))[A]
     ask = requests_by_peer(world.connect_and_reply(A, b"#cluster prod", world.record(A), world.record(B)))[B]
     assert join.payload.startswith(b"#pull ") and ask.payload == b"#ask"
 
 
-def test_a_node_is_called_without_a_handshake_if_its_word_says_that_it_takes_this() -> None:
+def test_a_request_is_sealed_if_the_record_advertises_it() -> None:
     world = NodeHarness(tls=BY_TLS)
     asked = requests_by_peer(
         world.connect_and_reply(A, world.record(A), world.record(B, accepts_sealed=True), world.record(C))
@@ -140,7 +145,7 @@ def test_a_node_is_called_without_a_handshake_if_its_word_says_that_it_takes_thi
     assert not NodeHarness(tls=by_secret | {"cert": "own.pem"}).node.local_record.accepts_sealed
 
 
-def test_without_tls_strangers_are_called_in_silence() -> None:
+def test_without_tls_candidates_get_no_payload() -> None:
     world = NodeHarness()
     join = requests_by_peer(world.node.handle_join([A], world.now))[A]
     ask = requests_by_peer(world.connect_and_reply(A, world.record(A), world.record(B)))[B]

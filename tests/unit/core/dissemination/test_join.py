@@ -48,11 +48,11 @@ def rounds_asked(world: NodeHarness, rounds: int) -> list[int]:
     return rounds_with_a_lookup
 
 
-def test_who_did_not_answer_is_asked_again_after_waits_that_double() -> None:
+def test_a_silent_seed_is_retried_with_exponential_back_off() -> None:
     assert rounds_asked(joined_through_a(), 70) == [1, 3, 7, 15, 31, 63]
 
 
-def test_the_waits_end_at_the_longest_of_the_blacklist() -> None:
+def test_the_back_off_is_capped_at_blacklist_max_s() -> None:
     world = joined_through_a(blacklist={"blacklist_max_s": 4 * ROUND_S})
     assert rounds_asked(world, 30) == [1, 3, 7, 11, 15, 19, 23, 27]
 
@@ -81,7 +81,7 @@ def test_a_failed_try_after_joining_counts_for_nothing() -> None:
     assert set(world.accepted_records()) == {A, B}
 
 
-def test_a_node_that_is_alone_again_asks_in_every_round_and_begins_with_short_waits_anew() -> None:
+def test_a_node_that_is_alone_again_tries_every_round_and_resets_its_back_off() -> None:
     world = joined_through_a()
     assert rounds_asked(world, 20) == [1, 3, 7, 15]
     world.node.connect(A, world.now)
@@ -101,53 +101,55 @@ def test_only_a_node_that_has_names_asks_for_them(names: tuple[str, ...]) -> Non
     assert any(asked) is bool(names)
 
 
-# What the log says.
+# Events.
 
 
-def told(out: Output) -> list[object]:
+def join_events(out: Output) -> list[object]:
     return [*events_of_type(out, JoinFailed, JoinRecovered)]
 
 
-def test_a_name_that_fails_is_told_once_for_each_reason_and_again_when_it_answers() -> None:
+def test_a_failing_name_is_reported_once_per_reason_and_again_on_recovery() -> None:
     world = NodeHarness(node=NAMES)
     found = {"one.example:5001": [A], "two.example:5001": "Name or service not known"}
     failures = [RequestFailure("refused")] * 3 + [RequestFailure("timeout"), RequestFailure("refused")]
     outs: list[Output] = []
     for failure in failures:
         outs += [world.node.handle_join([A], world.now, found), world.fail(A, failure)]
-    assert [event for out in outs for event in told(out)] == [
+    assert [event for out in outs for event in join_events(out)] == [
         JoinFailed("two.example:5001", "Name or service not known"),
         JoinFailed("one.example:5001", "refused"),
         JoinFailed("one.example:5001", "timeout"),
     ]
     world.node.handle_join([A], world.now, found)
-    assert told(world.reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
+    assert join_events(world.reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
     world.tick()
-    assert told(world.reply(A, world.entry(A))) == []
+    assert join_events(world.reply(A, world.entry(A))) == []
 
 
 def test_a_name_fails_when_all_its_addresses_do() -> None:
     world = NodeHarness(node=NAMES)
     found = {"one.example:5001": [A, B, OWN], "two.example:5001": [C, D]}
     world.node.handle_join([A, B, OWN, C, D], world.now, found)
-    assert told(world.fail(A)) == []
-    assert told(world.fail(B)) == [JoinFailed("one.example:5001", "refused")]
-    assert told(world.fail(C)) == []
-    assert told(world.reply(D, world.entry(D))) == []
+    assert join_events(world.fail(A)) == []
+    assert join_events(world.fail(B)) == [JoinFailed("one.example:5001", "refused")]
+    assert join_events(world.fail(C)) == []
+    assert join_events(world.reply(D, world.entry(D))) == []
     world.node.handle_join([A, B, OWN, C, D], world.now, found)
-    assert told(world.fail(C)) == []
+    assert join_events(world.fail(C)) == []
 
 
-def test_a_peer_that_answers_and_is_no_member_has_failed_unless_it_told_of_others() -> None:
+def test_a_seed_that_is_not_admitted_has_failed_unless_it_listed_others() -> None:
     world = NodeHarness(node=NAMES)
     world.node.handle_join([A, B, C, D], world.now)
-    assert told(world.reply(A)) == [JoinFailed(str(A), "no_own_entry")]
-    assert told(world.reply(B, world.entry(D))) == []
+    assert join_events(world.reply(A)) == [JoinFailed(str(A), "no_own_entry")]
+    assert join_events(world.reply(B, world.entry(D))) == []
     ahead = world.entry(C, age_s=-600)
     late = "its own entry is refused: future"
-    assert told(world.reply(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
+    assert join_events(world.reply(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
     behind = "its clock is ahead of this one"
-    assert told(world.reply(D, world.record(D, age_s=-600))) == [JoinFailed(str(D), "no_own_entry", behind)]
+    assert join_events(world.reply(D, world.record(D, age_s=-600))) == [
+        JoinFailed(str(D), "no_own_entry", behind)
+    ]
 
 
 def test_a_member_that_is_of_another_cluster_now_has_not_answered() -> None:
@@ -155,21 +157,21 @@ def test_a_member_that_is_of_another_cluster_now_has_not_answered() -> None:
     world.admit_legacy(A)
     for meant in ("Name or service not known", [A]):
         world.node.handle_join([], world.now, {"one.example:5001": meant})
-    assert told(world.connect_and_reply(A, b"#cluster prod", world.entry(A))) == []
-    assert told(world.connect_and_reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
+    assert join_events(world.connect_and_reply(A, b"#cluster prod", world.entry(A))) == []
+    assert join_events(world.connect_and_reply(A, world.entry(A))) == [JoinRecovered("one.example:5001")]
 
 
-def test_twenty_nodes_of_one_host_that_a_peer_names_are_all_asked_within_the_round() -> None:
+def test_twenty_candidates_on_one_host_are_all_probed_within_the_round() -> None:
     """The first must answer before others on its IP are asked; then they are asked eight at a time."""
     world = NodeHarness()
     (a,) = world.admit_legacy(A)
-    words = {peer: world.entry(peer) for peer in (Address("10.0.2.1", 5001 + at) for at in range(20))}
-    asked = requested_peers(world.connect_and_reply(A, a, *words.values()).effects)
+    records = {peer: world.entry(peer) for peer in (Address("10.0.2.1", 5001 + at) for at in range(20))}
+    asked = requested_peers(world.connect_and_reply(A, a, *records.values()).effects)
     assert len(asked) == 1
     steps = 0
     while asked:
         steps += 1
-        answers = [world.reply(peer, words[peer]) for peer in asked]  # together
+        answers = [world.reply(peer, records[peer]) for peer in asked]  # together
         asked = [peer for out in answers for peer in requested_peers(out.effects)]
-    assert words.keys() <= world.accepted_records().keys()
+    assert records.keys() <= world.accepted_records().keys()
     assert steps <= 4

@@ -1,4 +1,4 @@
-"""Streams: whom this node dials, whose calls it takes, and how much of what it hears goes out on them."""
+"""The stream overlay and broadcast: whom a node dials, whom it accepts, and what it forwards."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_a_node_keeps_so_many_streams_to_different_members(dialled: int) -> None
     assert set(chosen) <= set(members)
 
 
-def test_only_a_node_that_has_shown_its_word_is_dialled() -> None:
+def test_only_native_peers_are_dialled() -> None:
     world = NodeHarness()
     world.admit_legacy(A)
     assert dialled_peers(world.connect_and_reply(B, world.record(B))) == [B]
@@ -94,7 +94,7 @@ def test_without_streams_a_newcomer_pulls_at_once() -> None:
     assert requests_by_peer(world.reply(A, world.record(A)))[A].payload.startswith(b"#pull ")
 
 
-def test_members_of_the_classic_kind_are_not_even_looked_through() -> None:
+def test_legacy_members_are_not_even_scanned() -> None:
     world = NodeHarness()
     world.admit_legacy(*map(nth_address, range(50)))
     world.admit(B, C)
@@ -115,14 +115,14 @@ def test_a_stream_is_replaced_after_a_while_and_the_old_one_ends_when_the_new_on
             out = world.node.handle_outbound_stream(number, peer, world.now)
             assert world.node.views.stats(0, 0).streams == 2
             assert [sent_lines(out)[ended] for ended in closed_streams(out)] == [[END]]
-            assert peer not in requests_by_peer(out)  # the other streams have brought all news
+            assert peer not in requests_by_peer(out)  # the other streams have delivered all updates
             replaced.update(closed_streams(out))
         world.reply_to_all()
     assert replaced > set(streams)
     assert len(replaced) <= 2 * 200 / 30
 
 
-def test_a_peer_that_replaces_its_stream_is_not_doubted_and_one_whose_stream_just_ends_is() -> None:
+def test_a_closed_stream_raises_a_suspicion_unless_it_was_replaced() -> None:
     world = NodeHarness(streams={"dialled": 0})
     world.admit(A, B)
     for peer, last, doubted in ((A, [END], []), (B, [], [B]), (A, [END + b" later field"], []), (A, [], [A])):
@@ -146,11 +146,11 @@ def test_a_member_that_ends_each_stream_at_once_is_not_dialled_all_the_time() ->
     assert 3 <= tries <= 50
 
 
-# Which callers get a stream.
+# Which clients get a stream.
 
 
 def refusal(world: NodeHarness, first: bytes, host: str, vouched: frozenset[str] | None = None) -> object:
-    """Return why a caller with this first line is refused, or None."""
+    """Return why a client with this hello is refused, or None."""
     number = world.next_stream()
     out = world.node.handle_inbound_stream(number, host, first, world.now, vouched)
     refused = events_of_type(out, ev.ClientRefused)
@@ -158,7 +158,7 @@ def refusal(world: NodeHarness, first: bytes, host: str, vouched: frozenset[str]
     return refused[0].reason if refused else None  # type: ignore[attr-defined]
 
 
-def test_a_caller_proves_who_it_is_and_whom_it_calls() -> None:
+def test_a_hello_authenticates_the_client_and_names_the_server() -> None:
     world = NodeHarness()
     world.admit(A)
     good = world.hello(A)
@@ -173,37 +173,39 @@ def test_a_caller_proves_who_it_is_and_whom_it_calls() -> None:
     assert refusal(world, b"#stream", A.host) == "bad_hello"
 
 
-def test_a_first_line_may_be_on_its_way_for_a_moment_where_clocks_must_agree() -> None:
+def test_a_hello_may_be_delayed_in_transit_even_with_strict_clocks() -> None:
     world = NodeHarness(gossip={"max_clock_skew_s": 0.0})
     assert refusal(world, world.hello(A, age_s=0.2), A.host) is None
 
 
-def test_a_certificate_has_to_name_the_callers_address() -> None:
+def test_a_certificate_must_name_the_clients_address() -> None:
     world = NodeHarness()
     assert refusal(world, world.hello(A), A.host, frozenset({B.host})) == "not_in_certificate"
     assert refusal(world, world.hello(A), A.host, frozenset({A.host, B.host})) is None
 
 
-def test_a_caller_may_name_another_ip_where_the_settings_trust_what_is_advertised() -> None:
+def test_a_client_may_name_another_ip_with_trust_advertised() -> None:
     world = NodeHarness(gossip={"trust_advertised": True})
     assert refusal(world, world.hello(OUTSIDER), "198.51.100.1") is None
 
 
 @pytest.mark.parametrize("caller", [OUTSIDER, Address("2001:db8::7", 5001)])
-def test_a_stranger_that_calls_is_asked_at_its_own_address_before_it_is_believed(caller: Address) -> None:
+def test_an_unknown_client_is_probed_at_its_own_address_before_it_is_trusted(client: Address) -> None:
     world = NodeHarness()
-    stream, out = world.open_inbound(caller)
-    assert events_of_type(out, ev.CandidateDiscovered) == [ev.CandidateDiscovered(caller, "caller")]
-    assert requests_by_peer(out)[caller].payload == b""  # nobody has shown that it can be spoken to first
+    stream, out = world.open_inbound(client)
+    assert events_of_type(out, ev.CandidateDiscovered) == [ev.CandidateDiscovered(client, "caller")]
+    assert requests_by_peer(out)[client].payload == b""  # it is not yet known to be native
     assert sent_lines(out) == {stream: [world.node.local_record.line]}
     assert world.accepted_records() == {}
-    word = world.record(caller, 3)
-    out = world.reply(caller, word)
-    assert events_of_type(out, ev.MemberAdded) == [ev.MemberAdded(caller, 3, word.entry.timestamp, "caller")]
+    record = world.record(client, 3)
+    out = world.reply(client, record)
+    assert events_of_type(out, ev.MemberAdded) == [
+        ev.MemberAdded(client, 3, record.entry.timestamp, "caller")
+    ]
 
 
-def test_a_caller_is_proven_once_it_has_shown_its_key_at_its_own_address() -> None:
-    """Little is read of the others: each of their lines costs time."""
+def test_a_stream_is_authenticated_once_its_key_is_presented_first_hand() -> None:
+    """Little is read from unauthenticated streams, because each line costs time."""
     world = NodeHarness()
     honest, other, absent = (
         world.open_inbound(A)[0],
@@ -222,7 +224,7 @@ def test_a_caller_is_proven_once_it_has_shown_its_key_at_its_own_address() -> No
     ]
 
 
-def test_a_known_member_that_calls_is_not_asked_and_one_with_another_key_is() -> None:
+def test_a_known_client_is_probed_only_if_its_key_differs() -> None:
     world = NodeHarness()
     world.admit(A)
     assert requested_peers(world.open_inbound(A)[1].effects) == []
@@ -248,7 +250,7 @@ def test_a_peer_that_was_blocked_while_it_was_dialled_gets_no_stream() -> None:
     assert closed_streams(world.node.handle_outbound_stream(number, A, world.now)) == [number]
 
 
-def test_one_that_is_caught_with_forged_words_loses_its_streams() -> None:
+def test_a_peer_that_forges_records_loses_its_streams() -> None:
     world = NodeHarness()
     world.admit(A, B)
     stream = world.open_outbound(A)
@@ -261,7 +263,7 @@ def test_one_that_is_caught_with_forged_words_loses_its_streams() -> None:
     assert ended == [stream]
 
 
-def test_a_peer_has_one_place() -> None:
+def test_a_peer_has_one_inbound_stream() -> None:
     world = NodeHarness()
     world.admit(A)
     first, _ = world.open_inbound(A)
@@ -271,8 +273,8 @@ def test_a_peer_has_one_place() -> None:
 
 
 @pytest.mark.parametrize("crowd", ["6.6.%d.%d", "2001:db8:%x::%x"])
-def test_no_crowd_of_strangers_takes_the_place_of_a_member(crowd: str) -> None:
-    """Not even if several members share an IP, and each stranger has one of its own."""
+def test_unauthenticated_clients_never_evict_a_member(crowd: str) -> None:
+    """Not even if several members share an IP and each client has its own."""
     world = NodeHarness(streams={"accepted_max": 8})
     members = [Address("10.0.1.1", port) for port in range(1, 5)]
     world.admit(*members)
@@ -283,7 +285,7 @@ def test_no_crowd_of_strangers_takes_the_place_of_a_member(crowd: str) -> None:
     assert world.node.views.stats(0, 0).streams == 8
 
 
-def test_a_newcomer_keeps_its_place_once_it_has_shown_its_key() -> None:
+def test_a_new_node_keeps_its_stream_once_authenticated() -> None:
     world = NodeHarness(streams={"accepted_max": 4})
     place, out = world.open_inbound(A)
     assert requested_peers(out.effects) == [A]
@@ -293,7 +295,7 @@ def test_a_newcomer_keeps_its_place_once_it_has_shown_its_key() -> None:
         assert place not in closed_streams(out)
 
 
-def test_a_newcomer_that_finds_no_place_is_asked_all_the_same() -> None:
+def test_a_new_node_is_probed_even_if_its_stream_is_evicted() -> None:
     world = NodeHarness(streams={"accepted_max": 2})
     world.admit(B, C)
     world.open_inbound(B)
@@ -303,10 +305,10 @@ def test_a_newcomer_that_finds_no_place_is_asked_all_the_same() -> None:
     assert requested_peers(out.effects) == [A]
 
 
-# What goes out.
+# Broadcast.
 
 
-def test_a_new_word_goes_out_at_once_on_all_streams_but_the_one_it_came_on() -> None:
+def test_a_new_record_is_forwarded_on_all_streams_but_its_source() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     one, two, (three, _) = world.open_outbound(A), world.open_outbound(B), world.open_inbound(C)
@@ -317,10 +319,10 @@ def test_a_new_word_goes_out_at_once_on_all_streams_but_the_one_it_came_on() -> 
     ]
     assert sent_lines(out) == {two: [new.line], three: [new.line]}
     for stream in (two, three, one):
-        assert sent_lines(world.receive(stream, new)) == {}  # it is no news any more
+        assert sent_lines(world.receive(stream, new)) == {}  # it is already known
 
 
-def test_a_word_under_a_new_key_goes_only_to_those_who_dialled_as_others_ignore_it() -> None:
+def test_a_record_with_a_new_key_goes_only_to_inbound_streams() -> None:
     world = NodeHarness()
     world.admit(A, B)
     (theirs, _), ours = world.open_inbound(A), world.open_outbound(B)
@@ -330,7 +332,7 @@ def test_a_word_under_a_new_key_goes_only_to_those_who_dialled_as_others_ignore_
     assert sent_lines(world.connect_and_reply(C, later)) == {theirs: [later.line], ours: [later.line]}
 
 
-def test_a_member_cannot_flood_the_others_and_its_last_word_arrives() -> None:
+def test_a_members_records_are_rate_limited_and_the_last_arrives() -> None:
     world = NodeHarness()
     world.admit(A, B)
     source, other = world.open_outbound(A), world.open_outbound(B)
@@ -360,7 +362,7 @@ def test_a_node_does_not_flood_the_others_with_its_own_states_and_they_get_the_l
     assert sent_lines(world.wake_after(1.01)) == {stream: [world.node.local_record.line]}
 
 
-def test_a_relay_that_changes_a_word_loses_its_stream_and_gets_a_strike() -> None:
+def test_a_relay_that_alters_a_record_loses_its_stream_and_gets_a_strike() -> None:
     world = NodeHarness()
     world.admit(A, B)
     stream = world.open_outbound(A)
@@ -370,8 +372,8 @@ def test_a_relay_that_changes_a_word_loses_its_stream_and_gets_a_strike() -> Non
     assert world.accepted_records()[B] == world.record(B)
 
 
-def test_a_program_on_a_members_machine_cannot_get_the_member_a_strike() -> None:
-    """An IP alone proves nothing: the caller has another key than the member."""
+def test_another_program_on_a_members_host_cannot_earn_it_a_strike() -> None:
+    """An IP alone proves nothing: the client has another key than the member."""
     world = NodeHarness()
     world.admit(A, B)
     stream, _ = world.open_inbound(A, life=1)
@@ -380,7 +382,7 @@ def test_a_program_on_a_members_machine_cannot_get_the_member_a_strike() -> None
     assert events_of_type(out, ev.StrikeGiven) == []
 
 
-def test_a_stranger_on_a_stream_brings_signed_news_and_leads_to_no_calls() -> None:
+def test_an_unknown_client_delivers_signed_updates_but_causes_no_probes() -> None:
     world = NodeHarness()
     world.admit(A)
     stream, _ = world.open_inbound(OUTSIDER)
@@ -432,8 +434,8 @@ def test_an_idle_node_is_seldom_woken() -> None:
 
 
 @pytest.mark.parametrize("told", [False, True], ids=["found by itself", "heard from others"])
-def test_a_member_that_restarted_gets_a_stream_from_those_that_found_out(told: bool) -> None:
-    """It may know nobody. All others hear of it, and must not trample it."""
+def test_a_restarted_member_is_dialled_by_the_nodes_that_discover_it(told: bool) -> None:
+    """It may know no members. Nodes that only get a report must not all dial it."""
     world, streams = settled(8)
     stream, member = (
         streams[0],

@@ -71,8 +71,8 @@ def test_hearsay_leads_to_allowed_addresses_only(mentioned: list[Address], as_wo
     assert {*world.accepted_records()} == {A, *called}
 
 
-def test_a_crowd_from_outside_gets_nowhere() -> None:
-    """They call, a lying member names them, sends their signed words and suspects them, again and again."""
+def test_a_flood_from_outside_causes_no_probes() -> None:
+    """Outsiders keep connecting, and a malicious member keeps naming and suspecting them."""
     world = at_home()
     world.admit(A, B)
     crowd = [Address(f"203.0.113.{number % 250 + 1}", 5000 + number) for number in range(200)]
@@ -120,7 +120,7 @@ def test_a_change_excludes_members_and_later_lets_them_in_again() -> None:
     assert {*world.accepted_records()} == {A, B}
 
 
-def test_a_node_that_was_being_called_when_it_was_excluded_is_no_member() -> None:
+def test_a_node_excluded_during_a_request_is_not_admitted() -> None:
     world = NodeHarness()
     world.admit(A, B)
     world.node.connect(B, world.now)
@@ -133,7 +133,7 @@ def test_a_node_that_was_being_called_when_it_was_excluded_is_no_member() -> Non
     assert {*world.accepted_records()} == {A}
 
 
-def test_what_was_kept_from_before_obeys_it() -> None:
+def test_a_restored_snapshot_is_filtered() -> None:
     world = NodeHarness()
     world.admit(A, OUTSIDER)
     kept = world.node.snapshot(world.now)
@@ -142,7 +142,7 @@ def test_what_was_kept_from_before_obeys_it() -> None:
     assert {*world.accepted_records()} == {A}
 
 
-def test_a_join_outside_is_told_to_the_user_and_teaches_nothing() -> None:
+def test_a_seed_outside_is_reported_and_its_table_ignored() -> None:
     world = at_home()
     world.node.handle_join([OUTSIDER], world.now)
     out = world.reply(OUTSIDER, world.record(OUTSIDER), world.record(A))

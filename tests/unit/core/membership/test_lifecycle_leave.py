@@ -1,4 +1,4 @@
-"""Leaving: a member that says so is off the table at once, and nobody else can say it in its name."""
+"""Leaving: a leave record removes a member at once, and only the member can sign one."""
 
 from __future__ import annotations
 
@@ -21,50 +21,50 @@ from tests.support.core.harness import (
 )
 
 
-def test_a_node_that_stops_says_so_on_all_streams_and_to_all_callers() -> None:
+def test_a_stopping_node_sends_its_leave_record_to_streams_and_clients() -> None:
     world = NodeHarness()
     world.admit(A, B)
     streams = {world.open_outbound(A), world.open_inbound(B)[0]}
     out = world.node.handle_stop(world.now)
-    word = world.node.local_record
-    assert word.is_leaving
-    assert sent_lines(out) == {stream: [word.line] for stream in streams}
-    assert word.line in world.node.table.render()
+    record = world.node.local_record
+    assert record.is_leaving
+    assert sent_lines(out) == {stream: [record.line] for stream in streams}
+    assert record.line in world.node.table.render()
 
 
-def test_a_member_that_leaves_is_gone_at_once_and_all_hear_of_it_without_a_call() -> None:
+def test_a_leave_record_removes_the_member_and_is_forwarded_without_a_probe() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     source, other = world.open_outbound(A), world.open_outbound(B)
-    word = world.record(C, age_s=0, leaving=True)
-    out = world.receive(source, word)
+    record = world.record(C, age_s=0, leaving=True)
+    out = world.receive(source, record)
     assert C not in world.accepted_records()
     assert world.blacklisted() == {C: "left"}
-    assert (sent_lines(out), requested_peers(out.effects)) == ({other: [word.line]}, [])
-    assert sent_lines(world.receive(other, word)) == {}
+    assert (sent_lines(out), requested_peers(out.effects)) == ({other: [record.line]}, [])
+    assert sent_lines(world.receive(other, record)) == {}
 
 
 @pytest.mark.parametrize("asked", ["by the user", "in a round"])
-def test_a_member_that_says_in_person_that_it_leaves_has_left(asked: str) -> None:
+def test_a_first_hand_leave_record_removes_the_member(asked: str) -> None:
     world = NodeHarness()
     world.admit(A)
-    word = world.record(A, age_s=0, leaving=True)
+    record = world.record(A, age_s=0, leaving=True)
     if asked == "in a round":
         assert requested_peers(world.tick().effects) == [A]
-        world.reply(A, word)
+        world.reply(A, record)
     else:
-        world.connect_and_reply(A, word)
+        world.connect_and_reply(A, record)
     assert (world.accepted_records(), world.blacklisted()) == ({}, {A: "left"})
 
 
-def test_a_stranger_that_is_leaving_does_not_become_a_member() -> None:
+def test_a_leaving_candidate_is_not_admitted() -> None:
     world = NodeHarness()
     out = world.connect_and_reply(A, world.record(A, leaving=True))
     assert events_of_type(out, ev.CandidateRefused) == [ev.CandidateRefused(A, "left")]
     assert world.accepted_records() == {}
 
 
-def test_nobody_says_it_in_another_ones_name() -> None:
+def test_a_leave_record_cannot_be_forged() -> None:
     world = NodeHarness()
     world.admit(A, B)
     stream = world.open_outbound(A)
@@ -77,8 +77,8 @@ def test_nobody_says_it_in_another_ones_name() -> None:
     assert B in world.accepted_records()
 
 
-def test_an_earlier_word_that_comes_late_does_not_bring_back_who_left() -> None:
-    """The news of a change and of the departure took different ways."""
+def test_a_delayed_older_record_does_not_undo_a_leave() -> None:
+    """The update and the leave record took different paths."""
     world = NodeHarness()
     world.admit(A, B, C)
     source, other = world.open_outbound(A), world.open_outbound(B)
@@ -88,7 +88,7 @@ def test_an_earlier_word_that_comes_late_does_not_bring_back_who_left() -> None:
     assert (out.events, requested_peers(out.effects), sent_lines(out)) == ([], [], {})
 
 
-def test_a_machine_that_was_mended_while_it_was_away_is_well_again() -> None:
+def test_a_host_that_was_repaired_while_away_is_healthy_again() -> None:
     world, ill = NodeHarness(), {"gossipd.ill": "1795400821 web fails: no answer"}
     world.admit(A)
     world.connect_and_reply(B, world.record(B, tags=ill))
@@ -100,7 +100,7 @@ def test_a_machine_that_was_mended_while_it_was_away_is_well_again() -> None:
     assert events_of_type(world.reply(B, back), ev.MemberHealthy) != []
 
 
-def test_one_that_left_and_comes_back_is_asked_once_and_a_member_again() -> None:
+def test_a_node_that_left_rejoins_after_one_probe() -> None:
     world = NodeHarness()
     world.admit(A, B)
     stream = world.open_outbound(A)
@@ -116,7 +116,7 @@ def test_one_that_left_and_comes_back_is_asked_once_and_a_member_again() -> None
 
 
 @pytest.mark.parametrize("is_lost", [False, True], ids=["alive", "dead"])
-def test_a_node_that_moved_takes_its_leave_from_where_it_was(is_lost: bool) -> None:
+def test_a_node_that_moved_sends_a_leave_record_for_its_former_address(is_lost: bool) -> None:
     before = NodeHarness(own=A)
     moved = NodeHarness(own=B, mono=200.0, saved=before.node.snapshot(before.now))
     moved.admit(C)

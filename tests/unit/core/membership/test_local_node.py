@@ -1,4 +1,4 @@
-"""A node's own word: whatever the clock does and whatever is restored, no recorded word comes back."""
+"""The local record: no old record supersedes a later one, despite clock jumps and restored backups."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def at(wall: float) -> Instant:
     return Instant(wall, 0.0)
 
 
-def own_word(wall: float = WALL, kept: Identity | None = None, **node: object) -> LocalNode:
-    return LocalNode(LiveSettings(make_settings(node=node)), OWN, ED, at(wall), kept)
+def local_node(wall: float = WALL, saved: Identity | None = None, **node: object) -> LocalNode:
+    return LocalNode(LiveSettings(make_settings(node=node)), OWN, ED, at(wall), saved)
 
 
-def test_a_new_word_beats_the_last_one_within_the_same_millisecond() -> None:
-    own = own_word()
+def test_the_incarnation_grows_within_one_millisecond() -> None:
+    own = local_node()
     for state in (3, 2, 2):
         before = own.record
         after = own.announce(at(WALL), state=state)
@@ -46,16 +46,16 @@ def test_a_new_word_beats_the_last_one_within_the_same_millisecond() -> None:
         assert after.verify("", ED)
 
 
-def test_a_restart_keeps_the_key_and_goes_on_in_time() -> None:
-    own = own_word()
+def test_a_restart_keeps_the_key_and_the_incarnation() -> None:
+    own = local_node()
     own.announce(at(WALL + 5))
-    again = own_word(WALL + 5, own.identity)
+    again = local_node(WALL + 5, own.identity)
     assert again.record.supersedes(own.record)
     assert again.record.key == own.record.key
 
 
 def test_a_node_whose_clock_was_ahead_makes_a_new_key_before_it_goes_back_in_time() -> None:
-    own = own_word(WALL + 1000)
+    own = local_node(WALL + 1000)
     ahead = own.record
     back = own.announce(at(WALL))
     assert back.key != ahead.key
@@ -64,15 +64,15 @@ def test_a_node_whose_clock_was_ahead_makes_a_new_key_before_it_goes_back_in_tim
 
 @dataclass
 class Peer:
-    """What a peer would believe that is told everything that was ever said, in any order, by anybody."""
+    """A peer that receives every record ever announced, in any order."""
 
     said: list[Record] = field(default_factory=list)
 
     def newest(self, key: bytes, wall: float) -> Record:
         latest = 1000 * (wall + SKEW_S)
         return max(
-            (word for word in self.said if word.key == key and word.incarnation_ms <= latest),
-            key=lambda word: (word.incarnation_ms, word.line),
+            (record for record in self.said if record.key == key and record.incarnation_ms <= latest),
+            key=lambda record: (record.incarnation_ms, record.line),
         )
 
 
@@ -88,12 +88,12 @@ steps = st.lists(
 
 
 @given(steps)
-def test_no_recorded_word_beats_the_last_one_once_this_node_has_met_it(
+def test_no_old_record_supersedes_the_latest_once_this_node_has_seen_it(
     steps: list[tuple[str, float]],
 ) -> None:
-    """Peers hold the key that the node showed last, in person, and believe the newest word under it."""
+    """Peers trust the key last presented first-hand, and accept its highest incarnation."""
     wall = float(WALL)
-    own = own_word(wall)
+    own = local_node(wall)
     backups = [own.identity]
     peer = Peer([own.record])
     for what, value in steps:
@@ -107,7 +107,7 @@ def test_no_recorded_word_beats_the_last_one_once_this_node_has_met_it(
             case "back up":
                 backups.append(own.identity)
             case "restore":
-                own, restored = own_word(wall, backups[int(value) % len(backups)]), True
+                own, restored = local_node(wall, backups[int(value) % len(backups)]), True
         peer.said.append(own.record)
         recorded = peer.newest(own.record.key, wall)
         if recorded != own.record:
@@ -118,8 +118,8 @@ def test_no_recorded_word_beats_the_last_one_once_this_node_has_met_it(
         assert own.record.incarnation_ms <= own.max_incarnation_ms(at(wall))
 
 
-def test_a_node_answers_a_newer_word_of_its_own_with_a_newer_one() -> None:
-    """Its data folder is a backup: others hold what it has forgotten."""
+def test_a_node_refutes_a_newer_record_of_its_own() -> None:
+    """Its data directory is a backup, so peers hold an incarnation that it has lost."""
     world = NodeHarness(node={"data_dir": "somewhere"})
     backup = world.node.snapshot(world.now)
     world.mono += 1.0
@@ -138,7 +138,7 @@ def test_a_node_answers_a_newer_word_of_its_own_with_a_newer_one() -> None:
     }  # also to the peer that holds the old one
 
 
-def test_nobody_else_makes_a_node_say_anything() -> None:
+def test_a_record_with_another_key_causes_no_refutation() -> None:
     world = NodeHarness()
     world.admit(A)
     own, stream = world.node.local_record, world.open_outbound(A)
@@ -147,7 +147,7 @@ def test_nobody_else_makes_a_node_say_anything() -> None:
         assert world.node.local_record == own
 
 
-def test_readers_of_the_classic_table_get_a_lower_state_of_the_same_second_a_round_later() -> None:
+def test_a_lower_state_within_one_second_is_refreshed_for_legacy_peers_a_round_later() -> None:
     """They keep the greater digit of two that were set within one second."""
     world = NodeHarness()
     world.node.set_state(7, world.now)
@@ -157,12 +157,12 @@ def test_readers_of_the_classic_table_get_a_lower_state_of_the_same_second_a_rou
     world.tick()
     assert world.node.local_record.entry.supersedes(shown)
     assert world.node.local_record.state == 2
-    said = world.node.local_record
+    announced = world.node.local_record
     world.tick()
-    assert world.node.local_record == said
+    assert world.node.local_record == announced
 
 
-def test_a_clock_that_went_back_is_told_in_the_next_round() -> None:
+def test_a_clock_that_went_back_is_reported_in_the_next_round() -> None:
     world = NodeHarness()
     world.wall_ahead = -1000.0
     out = world.tick()
@@ -182,7 +182,7 @@ def test_a_clock_that_went_back_is_told_in_the_next_round() -> None:
         max_size=12,
     )
 )
-def test_what_is_set_by_hand_holds_until_the_settings_change_it(steps: list[tuple[str, str, int]]) -> None:
+def test_an_override_lasts_until_the_setting_changes(steps: list[tuple[str, str, int]]) -> None:
     """What counts is what was changed last, and a restart changes nothing."""
     configured, state, now = {"role": "a"}, 0, at(WALL)
     live = LiveSettings(make_settings(tags=configured))
@@ -208,7 +208,7 @@ def test_what_is_set_by_hand_holds_until_the_settings_change_it(steps: list[tupl
         )
 
 
-def test_a_service_that_failed_before_a_restart_fails_until_it_was_checked_again() -> None:
+def test_a_check_that_failed_before_a_restart_fails_until_it_runs_again() -> None:
     live = LiveSettings(replace(make_settings(), checks={"web": "exec:true", "db": "exec:true"}))
     own = LocalNode(live, OWN, ED, at(WALL))
     for name in ("web", "db"):
@@ -232,7 +232,7 @@ def test_tags_that_no_longer_fit_beside_those_of_the_settings_are_dropped() -> N
     assert parse_record(again.record.line) is not None
 
 
-def test_a_changed_tag_goes_to_all_streams_and_one_that_no_word_can_carry_is_refused() -> None:
+def test_a_changed_tag_is_broadcast_and_an_oversized_one_is_refused() -> None:
     world = NodeHarness(tags={"role": "web", "zone": "eu"})
     world.admit(A)
     stream = world.open_outbound(A)

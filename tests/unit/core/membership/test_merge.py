@@ -1,4 +1,4 @@
-"""What a node believes of others: only what they said themselves, in person or signed (PROTOCOL.md)."""
+"""The trust rule: a node accepts only first-hand or signed data about another node (PROTOCOL.md)."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ def world_of(trust: str, **sections: dict[str, object]) -> NodeHarness:
     return NodeHarness(gossip={"trust": trust, **sections.pop("gossip", {})}, **sections)
 
 
-# Strangers.
+# Candidates.
 
 
 @BOTH
-def test_a_stranger_heard_of_is_asked_in_silence_and_a_member_only_on_its_own_word(trust: str) -> None:
+def test_a_candidate_is_probed_without_payload_and_admitted_only_first_hand(trust: str) -> None:
     world = world_of(trust)
     (a,) = world.admit(A)
     out = world.connect_and_reply(A, a, world.record(B, 9))
@@ -54,8 +54,8 @@ def test_a_stranger_heard_of_is_asked_in_silence_and_a_member_only_on_its_own_wo
 
 
 @BOTH
-def test_no_word_makes_this_node_speak_first_to_an_address_that_has_not_shown_its_own(trust: str) -> None:
-    """A node of Pygossip's family may stop for good if a caller speaks first."""
+def test_a_relayed_record_never_causes_a_payload_to_an_unverified_address(trust: str) -> None:
+    """A legacy peer can crash if a client sends first."""
     world = world_of(trust)
     world.admit(A)
     (b,) = world.admit_legacy(B)
@@ -80,7 +80,7 @@ def test_a_candidate_without_its_own_entry_or_with_mostly_rubbish_is_not_admitte
     world.connect_and_reply(A, a, world.record(B))
     out = world.reply(B, a, world.record(C))
     assert events_of_type(out, ev.CandidateRefused) == [ev.CandidateRefused(B, "no_own_entry")]
-    assert requested_peers(out.effects) == []  # and what it says about others is ignored
+    assert requested_peers(out.effects) == []  # and its lines about other nodes are ignored
     world.node.connect(C, world.now)
     out = world.reply(C, b"x", b"y", world.entry(C))
     assert events_of_type(out, ev.CandidateRefused) == [ev.CandidateRefused(C, "rejected_lines")]
@@ -88,29 +88,29 @@ def test_a_candidate_without_its_own_entry_or_with_mostly_rubbish_is_not_admitte
 
 
 @pytest.mark.parametrize("near", [Address("127.0.0.1", 5002), Address("::1", 5002)])
-def test_loopback_is_heard_of_only_from_a_peer_on_loopback(near: Address) -> None:
+def test_loopback_is_accepted_only_from_a_peer_on_loopback(near: Address) -> None:
     world = NodeHarness()
     nearer = Address("127.0.0.1", 5003)
-    for said in (world.entry(near), world.record(near)):
-        assert requested_peers(world.connect_and_reply(A, world.record(A), said).effects) == []
-        assert requested_peers(world.receive(world.open_outbound(A), said).effects) == []
+    for payload in (world.entry(near), world.record(near)):
+        assert requested_peers(world.connect_and_reply(A, world.record(A), payload).effects) == []
+        assert requested_peers(world.receive(world.open_outbound(A), payload).effects) == []
     assert requested_peers(
         world.connect_and_reply(near, world.record(near), world.record(nearer)).effects
     ) == [nearer]
 
 
-def test_a_refused_candidate_is_left_alone_for_a_while_unless_it_says_something_new() -> None:
+def test_a_refused_candidate_is_in_back_off_until_it_has_a_newer_incarnation() -> None:
     world = NodeHarness(attention={"candidate_retry_s": 100.0})
     (a,) = world.admit(A)
-    said = world.record(B)
-    assert requested_peers(world.connect_and_reply(A, a, said).effects) == [B]
+    payload = world.record(B)
+    assert requested_peers(world.connect_and_reply(A, a, payload).effects) == [B]
     assert events_of_type(world.fail(B), ev.CandidateRefused) == [ev.CandidateRefused(B, "refused")]
     world.mono += 50.0
-    assert requested_peers(world.connect_and_reply(A, a, said).effects) == []
+    assert requested_peers(world.connect_and_reply(A, a, payload).effects) == []
     assert requested_peers(world.connect_and_reply(A, a, world.record(B, age_s=0)).effects) == [B]
 
 
-def test_a_member_that_was_away_when_it_was_heard_of_is_asked_again_once_its_machine_calls() -> None:
+def test_a_failed_candidate_is_probed_again_once_its_host_connects() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     assert requested_peers(world.connect_and_reply(A, a, world.record(B)).effects) == [B]
@@ -145,7 +145,7 @@ def test_one_host_with_a_whole_64_of_ipv6_cannot_fill_the_table() -> None:
 # Members.
 
 
-def test_a_signed_word_is_believed_whoever_delivers_it() -> None:
+def test_a_signed_record_is_accepted_from_any_relay() -> None:
     world = NodeHarness()
     a, _ = world.admit(A, B)
     new = world.record(B, 7, age_s=0, name="web-1", tags={"role": "db"})
@@ -159,7 +159,7 @@ def test_a_signed_word_is_believed_whoever_delivers_it() -> None:
     assert world.accepted_records()[B] == new
 
 
-def test_a_word_under_another_key_leads_to_a_question_and_only_the_answer_counts() -> None:
+def test_a_record_with_another_key_triggers_a_probe_and_only_the_reply_counts() -> None:
     world = NodeHarness()
     a, b = world.admit(A, B)
     restarted = world.record(B, 7, age_s=0, life=1)
@@ -174,7 +174,7 @@ def test_a_word_under_another_key_leads_to_a_question_and_only_the_answer_counts
     assert world.accepted_records()[B] == restarted
 
 
-def test_a_forged_word_costs_its_relay_a_strike_and_changes_nothing() -> None:
+def test_a_forged_record_costs_its_relay_a_strike_and_changes_nothing() -> None:
     world = NodeHarness()
     a, b = world.admit(A, B)
     out = world.connect_and_reply(A, a, world.forged_record(B), world.record(C))
@@ -189,7 +189,7 @@ def test_an_unsigned_entry_of_a_member_that_signs_is_ignored() -> None:
     assert (requested_peers(out.effects), world.accepted_records()) == ([], {A: a, B: b})
 
 
-def test_news_of_a_classic_member_leads_to_a_question() -> None:
+def test_a_hint_about_a_legacy_member_triggers_a_probe() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     (b,) = world.admit_legacy(B)
@@ -213,8 +213,8 @@ def test_a_nodes_own_entry_is_taken_even_with_a_lower_timestamp(trust: str) -> N
 
 
 @BOTH
-def test_a_word_of_the_future_is_not_believed_in_person_either(trust: str) -> None:
-    """This node would pass on what all others refuse."""
+def test_a_record_from_the_future_is_rejected_even_first_hand(trust: str) -> None:
+    """Otherwise this node would forward a record that all others reject."""
     world = world_of(trust)
     a, b = world.admit(A, B)
     ahead = {peer: world.record(peer, 9, age_s=-SKEW_S - 1) for peer in (A, B, C)}
@@ -227,7 +227,7 @@ def test_a_word_of_the_future_is_not_believed_in_person_either(trust: str) -> No
     assert world.accepted_records()[A] == within
 
 
-def test_a_member_that_speaks_the_classic_table_only_from_now_on_is_not_spoken_to_first() -> None:
+def test_a_member_that_turns_legacy_gets_no_payload() -> None:
     world = NodeHarness()
     world.admit(A)
     entry = world.entry(A, 3, age_s=0)
@@ -237,8 +237,8 @@ def test_a_member_that_speaks_the_classic_table_only_from_now_on_is_not_spoken_t
 
 
 @pytest.mark.parametrize("fate", ["refused", "reset", "dead", "left"])
-def test_a_node_that_takes_the_place_of_one_of_ours_is_not_spoken_to_first(fate: str) -> None:
-    """It may be one of Pygossip's nodes, which stop for good then."""
+def test_a_node_that_replaces_a_native_peer_gets_no_payload(fate: str) -> None:
+    """It may be a legacy peer, which would crash."""
     world = NodeHarness()
     world.admit(A, B)
     if fate in ("refused", "reset"):
@@ -263,7 +263,7 @@ def test_a_node_that_takes_the_place_of_one_of_ours_is_not_spoken_to_first(fate:
     assert world.accepted_records()[A] == entry
 
 
-def test_a_member_that_refused_a_connection_is_spoken_to_first_again_once_it_has_said_its_word() -> None:
+def test_a_member_that_refused_a_connection_is_native_again_after_a_first_hand_record() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     world.node.handle_stream_end(world.open_outbound(A), world.now)
@@ -273,7 +273,7 @@ def test_a_member_that_refused_a_connection_is_spoken_to_first_again_once_it_has
     assert requests_by_peer(world.tick())[A].payload.startswith(b"#pull ")
 
 
-def test_a_classic_table_that_was_cut_off_does_not_make_a_member_a_classic_one() -> None:
+def test_a_truncated_table_does_not_make_a_member_legacy() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     world.node.connect(A, world.now)
@@ -282,7 +282,7 @@ def test_a_classic_table_that_was_cut_off_does_not_make_a_member_a_classic_one()
 
 
 @BOTH
-def test_nothing_heard_of_this_node_changes_its_state(trust: str) -> None:
+def test_no_report_about_this_node_changes_its_state(trust: str) -> None:
     world = world_of(trust, node={"state": 3})
     (a,) = world.admit(A)
     own = world.node.local_record.entry
@@ -293,10 +293,10 @@ def test_nothing_heard_of_this_node_changes_its_state(trust: str) -> None:
     assert (world.node.local_record.state, world.node.local_record.entry.timestamp) == (3, own.timestamp + 10)
 
 
-# Dead ones.
+# Tombstones.
 
 
-def test_news_of_a_dead_member_leads_to_one_retry_and_is_passed_on() -> None:
+def test_a_newer_record_of_a_dead_member_triggers_one_retry_and_is_forwarded() -> None:
     """Others reach it, and this node doesn't: a firewall refuses connections, too."""
     world = NodeHarness()
     world.admit(A, B, C)
@@ -325,7 +325,7 @@ def test_news_of_a_dead_member_leads_to_one_retry_and_is_passed_on() -> None:
     assert world.blacklisted() == {}
 
 
-def test_a_lost_member_that_calls_with_its_key_is_a_member_again_and_another_key_has_to_be_shown() -> None:
+def test_a_lost_member_rejoins_by_hello_with_its_key_but_not_with_another() -> None:
     world = NodeHarness()
     world.admit(A, B)
     for peer in A, B:
@@ -346,7 +346,7 @@ def test_a_lost_member_that_calls_with_its_key_is_a_member_again_and_another_key
     assert set(world.accepted_records()) == {A}
 
 
-def test_a_member_that_left_is_gone_even_if_its_last_call_comes_later() -> None:
+def test_a_member_that_left_stays_removed_despite_a_late_connection() -> None:
     world = NodeHarness()
     world.admit(A, B)
     world.receive(world.open_outbound(B), world.record(A, age_s=0, leaving=True))
@@ -356,7 +356,7 @@ def test_a_member_that_left_is_gone_even_if_its_last_call_comes_later() -> None:
     assert row.status == "left"
 
 
-def test_a_caller_that_names_another_ip_is_refused_and_explained() -> None:
+def test_a_client_that_names_another_ip_is_refused_with_a_reason() -> None:
     world = NodeHarness()
     _, out = world.open_inbound(A, host=B.host)
     assert events_of_type(out, ev.ClientRefused) == [ev.ClientRefused(B.host, "forged_address", A)]
@@ -365,7 +365,7 @@ def test_a_caller_that_names_another_ip_is_refused_and_explained() -> None:
 
 
 @pytest.mark.parametrize("reason", ["blocked", "misbehaving"])
-def test_no_news_helps_one_that_is_blocked_or_misbehaved(reason: str) -> None:
+def test_no_update_revives_a_banned_node(reason: str) -> None:
     world = NodeHarness(blacklist={"strikes_to_blacklist": 1})
     a, b = world.admit(A, B)
     if reason == "blocked":
@@ -382,7 +382,7 @@ def test_no_news_helps_one_that_is_blocked_or_misbehaved(reason: str) -> None:
 # Hearsay.
 
 
-def test_the_newest_wins_whoever_says_it_if_trust_says_so() -> None:
+def test_with_hearsay_trust_the_newest_entry_wins_from_any_source() -> None:
     world = world_of("hearsay")
     a, _ = world.admit(A, B)
     newer = world.entry(B, 7, age_s=0)
@@ -393,8 +393,8 @@ def test_the_newest_wins_whoever_says_it_if_trust_says_so() -> None:
     assert world.accepted_records()[B] == newer
 
 
-def test_two_words_of_one_node_under_different_keys_do_not_replace_each_other_for_ever() -> None:
-    """The older one is no news, so nodes that trust hearsay don't pass both on without end."""
+def test_records_with_different_keys_do_not_replace_each_other_forever() -> None:
+    """The older record is not forwarded, so nodes that trust hearsay do not circulate both."""
     world = world_of("hearsay")
     world.admit(A, B, C)
     source, _ = world.open_outbound(A), world.open_outbound(B)
@@ -404,10 +404,10 @@ def test_two_words_of_one_node_under_different_keys_do_not_replace_each_other_fo
     assert world.accepted_records()[C] == new
 
 
-# How many are asked.
+# Limits on probes.
 
 
-def test_a_flood_of_classic_strangers_costs_no_more_than_the_budget_of_a_round() -> None:
+def test_a_flood_of_legacy_candidates_stays_within_the_round_budget() -> None:
     world = NodeHarness(attention={"joining_rounds": 0})
     (a,) = world.admit(A)
     world.tick()
@@ -424,7 +424,7 @@ def test_a_flood_of_classic_strangers_costs_no_more_than_the_budget_of_a_round()
             world.reply(A, a)
 
 
-def test_one_call_answers_all_who_speak_of_its_subject() -> None:
+def test_one_request_settles_all_reports_about_its_subject() -> None:
     world = NodeHarness()
     a, b = world.admit(A, B)
     world.node.connect(C, world.now)
@@ -439,7 +439,7 @@ def test_one_call_answers_all_who_speak_of_its_subject() -> None:
     assert checks == []
 
 
-def test_what_peers_say_of_a_stranger_while_it_is_asked_does_not_wait_once_it_has_answered() -> None:
+def test_reports_during_a_probe_are_dropped_once_the_candidate_replies() -> None:
     world = NodeHarness()
     a, b = world.admit(A, B)
     rumour = world.record(C)
@@ -450,7 +450,7 @@ def test_what_peers_say_of_a_stranger_while_it_is_asked_does_not_wait_once_it_ha
     assert world.node.views.stats(0, 0).pending_probes == 0
 
 
-def test_a_word_under_another_key_that_comes_while_its_node_is_asked_is_another_question() -> None:
+def test_a_record_with_another_key_during_a_probe_triggers_another_probe() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     world.node.connect(C, world.now)
@@ -459,14 +459,14 @@ def test_a_word_under_another_key_that_comes_while_its_node_is_asked_is_another_
 
 
 @BOTH
-def test_a_node_that_was_asked_by_hand_is_heard_even_if_it_is_no_member(trust: str) -> None:
-    world = world_of(trust)  # a host name may lead to a node that calls itself something else
+def test_the_reply_to_connect_is_merged_even_from_a_non_member(trust: str) -> None:
+    world = world_of(trust)  # a host name may lead to a node that advertises another address
     out = world.connect_and_reply(OUTSIDER, world.record(D))
     assert world.accepted_records() == {}
     assert requested_peers(out.effects) == [D]
 
 
-def test_a_liar_that_says_its_own_word_is_not_forgiven_for_that_alone() -> None:
+def test_a_banned_node_does_not_rejoin_by_its_own_record_alone() -> None:
     world = NodeHarness()
     world.admit(A, B)
     for _ in range(3):
@@ -477,8 +477,8 @@ def test_a_liar_that_says_its_own_word_is_not_forgiven_for_that_alone() -> None:
     assert world.blacklisted() == {A: "misbehaving"}
 
 
-def test_a_word_that_a_liar_signs_makes_no_node_call_a_classic_member_at_once() -> None:
-    """Pygossip's nodes stop for good when too many call at a time."""
+def test_a_record_signed_by_an_attacker_causes_no_immediate_probe_of_a_legacy_member() -> None:
+    """Legacy peers crash when too many nodes connect at once."""
     world = NodeHarness(attention={"jitter_rounds": 0.25})
     world.admit_legacy(A)
     world.admit(B)
@@ -487,13 +487,13 @@ def test_a_word_that_a_liar_signs_makes_no_node_call_a_classic_member_at_once() 
     )
 
 
-def test_a_peer_that_is_not_heeded_does_not_use_up_the_early_retry_of_a_dead_member() -> None:
+def test_a_distrusted_peer_does_not_use_up_the_early_retry_of_a_dead_member() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     liars, honest = world.open_outbound(B), world.open_inbound(C)[0]
     of_a = world.record(A, age_s=0, secret=secret_of(B))
     assert requested_peers(world.receive(liars, of_a).effects) == [A]
-    world.reply(A, world.record(A))  # it denies the word
+    world.reply(A, world.record(A))  # it denies the record
     world.mono += 5.0
     world.node.membership.add_tombstone(A, "refused", world.now)
     world.mono += 1.0
@@ -502,8 +502,8 @@ def test_a_peer_that_is_not_heeded_does_not_use_up_the_early_retry_of_a_dead_mem
     assert requested_peers(world.receive(honest, world.record(A, 3, age_s=0)).effects) == [A]
 
 
-def test_nobody_is_punished_for_passing_on_words_that_their_signers_deny() -> None:
-    """Three liars speak the classic table here, and sign words for the peers of an honest relay."""
+def test_relays_are_not_penalised_for_records_that_their_signers_deny() -> None:
+    """Three attackers act as legacy peers here, and sign records for an honest relay's peers."""
     world = NodeHarness()
     world.admit(A)
     entries = {entry.address: entry for entry in world.admit_legacy(B, C, D)}
@@ -519,7 +519,7 @@ def test_nobody_is_punished_for_passing_on_words_that_their_signers_deny() -> No
     assert A in world.accepted_records()
 
 
-def test_one_answer_leads_to_bounded_work_and_later_ones_bring_the_rest() -> None:
+def test_one_reply_causes_bounded_work_and_later_replies_bring_the_rest() -> None:
     """Lines that begin with `#` count, too: 20,000 of them would hold up everything else."""
     world = NodeHarness(pull={"max_new_lines": 1})
     (a,) = world.admit(A)
@@ -528,7 +528,7 @@ def test_one_answer_leads_to_bounded_work_and_later_ones_bring_the_rest() -> Non
     assert (
         len(
             requested_peers(
-                world.connect_and_reply(A, a, *(encode_suspect(word.address) for word in known)).effects
+                world.connect_and_reply(A, a, *(encode_suspect(record.address) for record in known)).effects
             )
         )
         <= 6
@@ -542,7 +542,7 @@ def test_one_answer_leads_to_bounded_work_and_later_ones_bring_the_rest() -> Non
     assert strangers.keys() <= world.accepted_records().keys()
 
 
-def test_a_liar_that_forges_many_words_costs_one_check_of_a_signature() -> None:
+def test_many_forged_records_cost_one_signature_check() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     out = world.connect_and_reply(A, a, *(world.forged_record(nth_address(number)) for number in range(50)))
@@ -550,7 +550,7 @@ def test_a_liar_that_forges_many_words_costs_one_check_of_a_signature() -> None:
     assert world.node.views.stats(0, 0).pending_probes == 0
 
 
-def test_where_a_stranger_turned_out_not_to_exist_others_are_asked_only_after_a_while() -> None:
+def test_a_failed_candidate_puts_its_network_into_back_off() -> None:
     world = NodeHarness()
     (a,) = world.admit(A)
     missing, other = (Address(OUTSIDER.host, port) for port in (1, 2))
@@ -564,14 +564,14 @@ def test_where_a_stranger_turned_out_not_to_exist_others_are_asked_only_after_a_
     assert other in requests_by_peer(world.connect_and_reply(A, a, world.record(other)))
 
 
-def test_a_burst_of_callers_that_are_not_there_keeps_no_newcomer_out() -> None:
-    """A whole LAN may share their network. It is still asked no more than once in three seconds."""
+def test_a_burst_of_fake_clients_keeps_no_new_node_out() -> None:
+    """A whole LAN may share their network. It is still probed at most once in three seconds."""
     world = NodeHarness(attention={"queue_max_per_source": 100})
     world.admit(A)
     relay = world.open_outbound(A)
 
     def asked(outs: list[Output], for_s: float) -> list[Address]:
-        """Return who is asked in the next seconds, in vain."""
+        """Return the nodes probed in the next seconds. Every probe fails."""
         found: list[Address] = []
         for _ in range(round(2 * for_s)):
             outs.append(world.wake_after(0.5))
@@ -589,7 +589,7 @@ def test_a_burst_of_callers_that_are_not_there_keeps_no_newcomer_out() -> None:
     assert asked([world.open_inbound(near)[1]], 4.0)[0] == near
 
 
-def test_if_a_peer_still_has_a_lost_member_a_sign_of_life_is_wanted_now_and_then() -> None:
+def test_a_peer_that_still_lists_a_lost_member_triggers_occasional_indirect_probes() -> None:
     world = NodeHarness()
     a, b = world.admit(A, B)
     to_a = world.open_outbound(A)

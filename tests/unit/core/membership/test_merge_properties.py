@@ -1,4 +1,4 @@
-"""Laws of belief: order doesn't matter, a lie changes nothing, and no crowd fills the memory."""
+"""Properties of merging: order is irrelevant, lies change nothing, and memory stays bounded."""
 
 from __future__ import annotations
 
@@ -40,33 +40,33 @@ Told = list[tuple[str, Address, list[tuple[Address, int, int]]]]
 
 
 def merged(told: Told, trust: str = "verify") -> dict[Address, Record | Entry]:
-    """Return what a node believes of the peers after others delivered these words."""
+    """Return the node's view of the peers after relays delivered these records."""
     world = NodeHarness(gossip={"trust": trust})
-    own = {word.address: word for word in world.admit(*PEERS, *TELLERS)}
+    own = {record.address: record for record in world.admit(*PEERS, *TELLERS)}
     streams = {teller: world.open_outbound(teller) for teller in TELLERS}
     for how, teller, said in told:
         heard = [world.record(peer, state, age_s=tenths / 10) for peer, tenths, state in said]
         if how == "stream":
             world.receive(streams[teller], *heard)
-        else:  # an honest peer holds one word of each member
+        else:  # an honest peer holds one record per member
             held = {
-                word.address: word
-                for word in sorted(heard, key=lambda word: (word.incarnation_ms, word.line))
+                record.address: record
+                for record in sorted(heard, key=lambda record: (record.incarnation_ms, record.line))
             }
             world.connect_and_reply(teller, own[teller], *held.values())
-    return {peer: word for peer, word in world.accepted_records().items() if peer in PEERS}
+    return {peer: record for peer, record in world.accepted_records().items() if peer in PEERS}
 
 
 @given(tellings, st.randoms(use_true_random=False), st.sampled_from(["verify", "hearsay"]))
-def test_merging_words_is_commutative_associative_and_idempotent(
+def test_merging_records_is_commutative_associative_and_idempotent(
     told: Told, random: Random, trust: str
 ) -> None:
     world = NodeHarness()
-    expected = {word.address: word for word in world.admit(*PEERS)}
+    expected = {record.address: record for record in world.admit(*PEERS)}
     for peer, tenths, state in (each for _, _, said in told for each in said):
-        word = world.record(peer, state, age_s=tenths / 10)
-        if word.supersedes(expected[peer]):
-            expected[peer] = word
+        record = world.record(peer, state, age_s=tenths / 10)
+        if record.supersedes(expected[peer]):
+            expected[peer] = record
     shuffled = told[:]
     random.shuffle(shuffled)
     all_at_once: Told = [("stream", TELLERS[0], [each for _, _, said in told for each in said])]
@@ -94,10 +94,10 @@ lies = st.lists(
         max_size=12,
     )
 )
-def test_no_lie_changes_what_a_node_believes(steps: list[tuple[str, object, list]]) -> None:
-    """All peers answer every call with their word. What they say about others changes nothing."""
+def test_no_lie_changes_the_table(steps: list[tuple[str, object, list]]) -> None:
+    """All peers reply to every request with their own record. Their claims about others change nothing."""
     world = NodeHarness(blacklist=LENIENT, streams={"dialled": 0})
-    truth = {word.address: word for word in world.admit(*PEERS)}
+    truth = {record.address: record for record in world.admit(*PEERS)}
 
     def lie(kind: str, subject: Address, age_s: int) -> Record | Entry | bytes:
         match kind:
@@ -137,7 +137,7 @@ def test_no_lie_changes_what_a_node_believes(steps: list[tuple[str, object, list
 
 
 @given(st.lists(close_entries, min_size=1, max_size=6))
-def test_what_a_classic_node_said_last_in_person_is_believed(claims: list[Entry]) -> None:
+def test_the_latest_first_hand_entry_of_a_legacy_peer_is_accepted(claims: list[Entry]) -> None:
     for trust in ("verify", "hearsay"):
         world = NodeHarness(gossip={"trust": trust})
         world.admit_legacy(*PEERS)
@@ -155,7 +155,7 @@ held = st.dictionaries(
 
 
 def holding(own: Address, states: dict[Address, int], *, in_turn: bool = False) -> NodeHarness:
-    """Return a node that holds these members, keyed ones and classic ones."""
+    """Return a node that holds these members, native and legacy."""
     world = NodeHarness(own=own, streams={"dialled": 0})
     for peer in sorted(states, reverse=in_turn):
         if in_turn:
@@ -167,7 +167,7 @@ def holding(own: Address, states: dict[Address, int], *, in_turn: bool = False) 
 
 
 @given(held, held)
-def test_nodes_that_hold_the_same_say_so_and_others_tell_the_difference(
+def test_equal_tables_reply_same_and_others_reply_with_the_difference(
     ours: dict[Address, int], theirs: dict[Address, int]
 ) -> None:
     one, other = nth_address(100), nth_address(101)
@@ -191,14 +191,14 @@ def test_nodes_that_hold_the_same_say_so_and_others_tell_the_difference(
 # Memory.
 
 
-def test_a_flood_of_strangers_liars_and_failures_leaves_nothing_behind() -> None:
+def test_a_flood_of_candidates_liars_and_failures_leaves_nothing_behind() -> None:
     world = NodeHarness(
         attention={"candidate_retry_s": 60.0, "distrust_s": 60.0, "queue_max": 200},
         blacklist={"forget_after_s": 60.0, "strike_decay_s": 60.0, "strikes_to_blacklist": 100},
         gossip={"max_members": 50},
         streams={"accepted_max": 8},
     )
-    truth = {word.address: word for word in world.admit(*PEERS)}
+    truth = {record.address: record for record in world.admit(*PEERS)}
 
     def carry_out(out: Output) -> None:
         for peer in requested_peers(out.effects):
@@ -211,7 +211,12 @@ def test_a_flood_of_strangers_liars_and_failures_leaves_nothing_behind() -> None
         kept += [queue.network_misses, guard._probing]
         kept += [membership.detector._suspicions, guard.reputation._conduct, membership.tombstones]
         kept += [merge._mismatch_muted_until, merge._refutation_times, world.node._requests._open]
-        kept += [streams._sent_times, streams._deferred, streams._open, world.node._provenance]
+        kept += [
+            world.node._broadcaster.limiter._sent_times,
+            world.node._broadcaster.limiter._deferred,
+            streams._open,
+            world.node._provenance,
+        ]
         return sum(map(len, kept))  # type: ignore[arg-type]
 
     for number in range(60):
@@ -238,8 +243,8 @@ def test_a_flood_of_strangers_liars_and_failures_leaves_nothing_behind() -> None
     assert sizes() <= 8 + 100  # streams, and the histories that `explain` shows
 
 
-def test_no_answer_whatever_makes_a_handler_raise() -> None:
-    """A member may answer a question with anything, and a stranger may ask anything."""
+def test_no_input_makes_a_handler_raise() -> None:
+    """A member may send any reply, and a client any request."""
     random = Random(1)
     world = NodeHarness(blacklist=LENIENT)
     (a, b) = world.admit(A, B)

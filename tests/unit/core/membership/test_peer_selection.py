@@ -1,3 +1,5 @@
+"""Randomised round-robin selection of peers, with fairness between networks."""
+
 from __future__ import annotations
 
 from random import Random
@@ -15,23 +17,23 @@ def anybody(address: Address) -> bool:
     return True
 
 
-def deal(permutation: PeerSelector, live: list[Address], times: int) -> list[Address | None]:
-    return [permutation.select(live, anybody) for _ in range(times)]
+def deal(selector: PeerSelector, live: list[Address], times: int) -> list[Address | None]:
+    return [selector.select(live, anybody) for _ in range(times)]
 
 
 @given(st.integers(1, 30), st.integers(0, 1000))
 def test_every_live_member_is_dealt_once_before_any_is_dealt_twice(members: int, seed: int) -> None:
-    permutation, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(members)]
+    selector, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(members)]
     for _ in range(3):
-        assert set(deal(permutation, live, members)) == set(live)
+        assert set(deal(selector, live, members)) == set(live)
 
 
-def test_the_order_is_random_and_shuffled_anew_each_time() -> None:
+def test_the_order_is_random_and_reshuffled_for_each_cycle() -> None:
     live = [nth_address(number) for number in range(20)]
     orders = []
     for seed in range(5):
-        permutation = PeerSelector(Random(seed))
-        orders += [tuple(deal(permutation, live, 20)) for _ in range(2)]
+        selector = PeerSelector(Random(seed))
+        orders += [tuple(deal(selector, live, 20)) for _ in range(2)]
     assert len(set(orders)) == 10
 
 
@@ -44,42 +46,42 @@ def test_nobody_is_dealt_when_nobody_is_live() -> None:
     assert PeerSelector(Random(1)).select([], anybody) is None
 
 
-def test_who_is_no_longer_live_is_not_dealt() -> None:
-    permutation = PeerSelector(Random(1))
-    first = permutation.select([A, B, C], anybody)
+def test_departed_members_are_not_selected() -> None:
+    selector = PeerSelector(Random(1))
+    first = selector.select([A, B, C], anybody)
     left = [address for address in (A, B, C) if address != first]
-    assert permutation.select([left[0]], anybody) == left[0]
-    assert permutation.select([left[0]], anybody) == left[0]
+    assert selector.select([left[0]], anybody) == left[0]
+    assert selector.select([left[0]], anybody) == left[0]
 
 
 def test_a_busy_member_is_passed_over_and_keeps_its_turn() -> None:
-    permutation, live = PeerSelector(Random(1)), [nth_address(number) for number in range(6)]
+    selector, live = PeerSelector(Random(1)), [nth_address(number) for number in range(6)]
     busy = live[2]
-    dealt = [permutation.select(live, lambda address: address != busy) for _ in range(5)]
+    dealt = [selector.select(live, lambda address: address != busy) for _ in range(5)]
     assert set(dealt) == set(live) - {busy}
-    assert permutation.select(live, anybody) == busy
+    assert selector.select(live, anybody) == busy
 
 
 def test_nobody_is_dealt_while_all_are_busy_and_all_are_dealt_after() -> None:
-    permutation = PeerSelector(Random(1))
-    assert permutation.select([A, B, C], lambda address: False) is None
-    assert set(deal(permutation, [A, B, C], 3)) == {A, B, C}
+    selector = PeerSelector(Random(1))
+    assert selector.select([A, B, C], lambda address: False) is None
+    assert set(deal(selector, [A, B, C], 3)) == {A, B, C}
 
 
 def test_a_newcomer_is_dealt_in_the_permutation_under_way() -> None:
     for seed in range(20):
-        permutation, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(10)]
-        deal(permutation, live, 5)
-        permutation.add(A)
-        permutation.add(A)
-        assert deal(permutation, [*live, A], 6).count(A) == 1
+        selector, live = PeerSelector(Random(seed)), [nth_address(number) for number in range(10)]
+        deal(selector, live, 5)
+        selector.add(A)
+        selector.add(A)
+        assert deal(selector, [*live, A], 6).count(A) == 1
 
 
 @given(st.integers(1, 30), st.integers(0, 1000))
 def test_on_one_ip_too_each_is_dealt_once_before_any_is_dealt_twice(members: int, seed: int) -> None:
-    permutation, live = PeerSelector(Random(seed)), [Address(A.host, 5001 + at) for at in range(members)]
+    selector, live = PeerSelector(Random(seed)), [Address(A.host, 5001 + at) for at in range(members)]
     for _ in range(3):
-        assert set(deal(permutation, live, members)) == set(live)
+        assert set(deal(selector, live, members)) == set(live)
 
 
 @pytest.mark.parametrize("flood", ["6.6.6.6", "2001:db8::%x"])

@@ -1,4 +1,4 @@
-"""The queue of whom to ask next: it misses nobody, and no crowd delays or displaces others."""
+"""The probe queue: no probe is missed, and no flood delays or displaces other flows."""
 
 from __future__ import annotations
 
@@ -22,40 +22,40 @@ def anybody(subject: Address) -> bool:
     return True
 
 
-def check_queue(**limits: int) -> ProbeQueue:
+def probe_queue(**limits: int) -> ProbeQueue:
     return ProbeQueue(LiveSettings(make_settings(attention=limits)), WORLD.node.table)
 
 
-def mention(
+def pending_probe(
     subject: Address,
     source: Address | None,
     kind: ProbeReason = ProbeReason.HINT,
     due: float = 0.0,
     stamp: int = WALL,
 ) -> PendingProbe:
-    """Return what a peer says, or without a source a finding of this node."""
+    """Return a probe reported by `source`, or by this node if `source` is None."""
     return PendingProbe(subject, source, kind, due, Entry(subject, stamp, 0) if source else None)
 
 
-def caller(subject: Address) -> PendingProbe:
-    return mention(subject, None, ProbeReason.INBOUND)
+def inbound_probe(subject: Address) -> PendingProbe:
+    return pending_probe(subject, None, ProbeReason.INBOUND)
 
 
 def take_all(queue: ProbeQueue, now: float = 0.0, *, answered: bool = True) -> list[Address]:
     taken = []
-    while mentions := queue.take_next(now, anybody, allow_legacy=True):
-        taken.append(mentions[0].subject)
-        queue.complete(mentions, now, answered=answered)
+    while probes := queue.take_next(now, anybody, allow_legacy=True):
+        taken.append(probes[0].subject)
+        queue.complete(probes, now, answered=answered)
     return taken
 
 
-# What is asked, and when.
+# Which probe is taken, and when.
 
 
-def test_taking_a_subject_takes_all_mentions_of_it() -> None:
-    queue = check_queue()
+def test_taking_a_subject_takes_all_its_probes() -> None:
+    queue = probe_queue()
     for subject, source in ((A, B), (A, C), (D, B)):
-        queue.add(mention(subject, source))
+        queue.add(pending_probe(subject, source))
     assert {(m.subject, m.source) for m in queue.take_next(0.0, anybody, allow_legacy=True)} == {
         (A, C),
         (A, B),
@@ -66,10 +66,10 @@ def test_taking_a_subject_takes_all_mentions_of_it() -> None:
     assert len(queue) == 0
 
 
-def test_the_same_again_from_the_same_source_is_no_news_but_the_newest_stays() -> None:
-    queue = check_queue()
-    assert queue.add(mention(A, B, due=5.0))
-    assert not queue.add(mention(A, B, due=9.0, stamp=WALL + 7))
+def test_a_repeated_report_is_merged_and_the_newest_data_stays() -> None:
+    queue = probe_queue()
+    assert queue.add(pending_probe(A, B, due=5.0))
+    assert not queue.add(pending_probe(A, B, due=9.0, stamp=WALL + 7))
     word = WORLD.record(A)
     assert not queue.add(PendingProbe(A, B, ProbeReason.HINT, 7.0, None, word))
     assert not queue.add(PendingProbe(A, B, ProbeReason.HINT, 7.0, None, WORLD.record(A, age_s=99)))
@@ -78,20 +78,20 @@ def test_the_same_again_from_the_same_source_is_no_news_but_the_newest_stays() -
 
 
 def test_a_busy_subject_waits_and_holds_up_no_other() -> None:
-    queue = check_queue()
-    queue.add(mention(A, C))
-    queue.add(mention(B, C))
+    queue = probe_queue()
+    queue.add(pending_probe(A, C))
+    queue.add(pending_probe(B, C))
     assert [m.subject for m in queue.take_next(0.0, lambda subject: subject != A, allow_legacy=True)] == [B]
     assert queue.take_next(0.0, lambda subject: subject != A, allow_legacy=True) == []
     queue.wake()
     assert [m.subject for m in queue.take_next(0.0, anybody, allow_legacy=True)] == [A]
 
 
-def test_nodes_that_callers_could_stop_wait_for_the_budget_and_hold_up_no_other() -> None:
-    queue = check_queue()
-    queue.add(mention(A, D))
+def test_legacy_probes_wait_for_the_budget_and_hold_up_no_other() -> None:
+    queue = probe_queue()
+    queue.add(pending_probe(A, D))
     queue.add(PendingProbe(B, D, ProbeReason.HINT, 0.0, None, WORLD.record(B)))
-    queue.add(caller(C))
+    queue.add(inbound_probe(C))
     taken = {queue.take_next(0.0, anybody, allow_legacy=False)[0].subject for _ in range(2)}
     assert taken == {B, C}
     assert queue.take_next(0.0, anybody, allow_legacy=False) == []
@@ -100,28 +100,28 @@ def test_nodes_that_callers_could_stop_wait_for_the_budget_and_hold_up_no_other(
     assert [m.subject for m in queue.take_next(0.0, anybody, allow_legacy=True)] == [A]
 
 
-def test_a_refused_stranger_is_queued_again_after_a_while_or_when_it_says_something_new() -> None:
+def test_a_refused_candidate_is_queued_again_after_back_off_or_with_a_newer_record() -> None:
     queue = ProbeQueue(LiveSettings(make_settings(attention={"candidate_retry_s": 10.0})), WORLD.node.table)
     said, now = WORLD.record(A), at(0.0, WORLD.now.wall)
     claims = [PendingProbe(A, B, ProbeReason.CANDIDATE, 0.0, None, said)]
     assert queue.back_off(A, now, claims, timed_out=False)
     assert not queue.back_off(A, now, claims, timed_out=False)
-    assert not queue.add(mention(A, B, ProbeReason.CANDIDATE, due=9.9))
+    assert not queue.add(pending_probe(A, B, ProbeReason.CANDIDATE, due=9.9))
     assert not queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, said))
     assert queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, WORLD.record(A, age_s=0)))
-    assert queue.add(mention(A, C, ProbeReason.CANDIDATE, due=10.0))
-    assert queue.add(caller(A))
+    assert queue.add(pending_probe(A, C, ProbeReason.CANDIDATE, due=10.0))
+    assert queue.add(inbound_probe(A))
 
 
-def test_what_others_say_of_a_node_that_was_just_asked_waits() -> None:
-    queue = check_queue()
+def test_reports_about_a_recently_probed_node_wait_for_the_cooldown() -> None:
+    queue = probe_queue()
     queue.start_cooldown(A, 10.0)
     queue.start_cooldown(A, 5.0)
-    assert queue.add(mention(A, B, due=1.0))
+    assert queue.add(pending_probe(A, B, due=1.0))
     assert queue.take_next(9.9, anybody, allow_legacy=True) == []
     assert queue.next_due() == 10.0
     assert len(queue.take_next(10.0, anybody, allow_legacy=True)) == 1
-    queue.add(mention(A, None, ProbeReason.RETRY, due=1.0))
+    queue.add(pending_probe(A, None, ProbeReason.RETRY, due=1.0))
     assert len(queue.take_next(1.0, anybody, allow_legacy=True)) == 1
 
 
@@ -137,8 +137,8 @@ actions = st.lists(
 
 
 @given(actions)
-def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tuple[object, ...]]) -> None:
-    queue, now, called = check_queue(), 0.0, frozenset[Address]()
+def test_taking_at_the_times_of_next_due_never_misses_a_probe(steps: list[tuple[object, ...]]) -> None:
+    queue, now, called = probe_queue(), 0.0, frozenset[Address]()
     waiting: dict[tuple[Address | None, Address], float] = {}  # the model: when each is due
 
     def take(busy: frozenset[Address]) -> None:
@@ -153,7 +153,7 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
     for step in steps:
         match step:
             case ("add", source, Address() as subject, float() as delay):
-                said = mention(
+                said = pending_probe(
                     subject, source, ProbeReason.HINT if source else ProbeReason.RETRY, now + delay
                 )  # type: ignore[arg-type]
                 key = (said.source, subject)
@@ -161,7 +161,7 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
                 queue.add(said)
             case ("take", frozenset() as busy, bool()):
                 if called - busy:
-                    queue.wake()  # a call ended
+                    queue.wake()  # a request ended
                 take(called := busy)
             case ("collect", Address() as subject):
                 queue.complete(queue.take_for(subject), now, answered=None)
@@ -177,53 +177,55 @@ def test_taking_at_the_times_of_next_due_never_misses_a_mention(steps: list[tupl
     assert len(queue) == 0
 
 
-# Lanes.
+# Flows.
 
 
-def test_one_that_speaks_of_thousands_delays_nobody_who_speaks_of_one() -> None:
-    queue = check_queue()
+def test_a_flow_of_thousands_does_not_delay_a_flow_of_one() -> None:
+    queue = probe_queue()
     for number in range(2000):
-        queue.add(mention(nth_address(number), A))
-    queue.add(mention(nth_address(3000), B))
-    queue.add(mention(nth_address(4000), C))
+        queue.add(pending_probe(nth_address(number), A))
+    queue.add(pending_probe(nth_address(3000), B))
+    queue.add(pending_probe(nth_address(4000), C))
     assert {nth_address(3000), nth_address(4000)} < set(take_all(queue)[:3])
 
 
 @pytest.mark.parametrize("flooded", list(ProbeReason))
-def test_each_kind_gets_its_turn_whichever_floods(flooded: ProbeReason) -> None:
-    queue = check_queue()
+def test_each_reason_gets_its_turn_whichever_floods(flooded: ProbeReason) -> None:
+    queue = probe_queue()
     own = (ProbeReason.RETRY, ProbeReason.INBOUND)
     for number in range(300):
         queue.add(
-            mention(nth_address(number), None if flooded in own else nth_address(1000 + number % 50), flooded)
+            pending_probe(
+                nth_address(number), None if flooded in own else nth_address(1000 + number % 50), flooded
+            )
         )
     others = {kind: Address("10.9.9.9", at) for at, kind in enumerate(ProbeReason, 1) if kind is not flooded}
     for kind, subject in others.items():
-        queue.add(mention(subject, None if kind in own else D, kind))
+        queue.add(pending_probe(subject, None if kind in own else D, kind))
     assert set(others.values()) < set(take_all(queue)[:7])
 
 
-def test_a_lane_that_names_silent_nodes_rests_longer_and_longer_and_others_do_not() -> None:
-    queue = check_queue()
+def test_only_a_flow_whose_probes_fail_backs_off() -> None:
+    queue = probe_queue()
     for number in range(1000):
-        queue.add(mention(nth_address(number), A))
+        queue.add(pending_probe(nth_address(number), A))
     now, asked = 0.0, 0
     while now < 60.0:
         asked += len(take_all(queue, now, answered=False))
         now = max(now + 0.01, min(queue.next_due(), 60.0))
     assert 10 <= asked <= 40
-    queue.add(mention(D, B))
+    queue.add(pending_probe(D, B))
     assert take_all(queue, now)[0] == D
 
 
-def test_an_answer_lets_a_lane_have_more_calls_open() -> None:
-    queue = check_queue()
+def test_a_reply_widens_the_window_of_its_flow() -> None:
+    queue = probe_queue()
     for number in range(500):
-        queue.add(mention(nth_address(number), A))
+        queue.add(pending_probe(nth_address(number), A))
     most, open_now = 0, []
     for _ in range(100):
-        while mentions := queue.take_next(0.0, anybody, allow_legacy=True):
-            open_now.append(mentions)
+        while probes := queue.take_next(0.0, anybody, allow_legacy=True):
+            open_now.append(probes)
         most = max(most, len(open_now))
         queue.complete(open_now.pop(0), 0.0, answered=True)
     assert most == 64
@@ -231,79 +233,84 @@ def test_an_answer_lets_a_lane_have_more_calls_open() -> None:
 
 @given(st.lists(st.tuples(st.one_of(st.none(), subjects), st.integers(0, 30).map(nth_address)), max_size=60))
 def test_no_flood_exceeds_the_bounds(flood: list[tuple[Address | None, Address]]) -> None:
-    queue = check_queue(queue_max=8, queue_max_per_source=3)
+    queue = probe_queue(queue_max=8, queue_max_per_source=3)
     for source, subject in flood:
-        queue.add(mention(subject, source, ProbeReason.HINT if source else ProbeReason.INBOUND))
+        queue.add(pending_probe(subject, source, ProbeReason.HINT if source else ProbeReason.INBOUND))
         assert len(queue) <= 8
     queued = [m.source for _ in flood for m in queue.take_next(0.0, anybody, allow_legacy=True)]
     assert all(queued.count(source) <= 3 for source in (A, B, C, D))
 
 
-def test_a_full_queue_makes_room_at_the_cost_of_the_fullest_lane() -> None:
-    queue = check_queue(queue_max=10, queue_max_per_source=10)
+def test_a_full_queue_evicts_from_the_longest_flow() -> None:
+    queue = probe_queue(queue_max=10, queue_max_per_source=10)
     for number in range(9):
-        queue.add(mention(nth_address(number), A))
-    queue.add(mention(B, B))
-    assert queue.add(mention(C, C))
+        queue.add(pending_probe(nth_address(number), A))
+    queue.add(pending_probe(B, B))
+    assert queue.add(pending_probe(C, C))
     assert len(queue) == 10
-    assert not queue.add(mention(D, A))
+    assert not queue.add(pending_probe(D, A))
     assert set(take_all(queue)) == {B, C, *(nth_address(number) for number in range(8))}
 
 
-def test_of_a_peer_that_speaks_of_too_many_the_first_stay() -> None:
-    queue = check_queue(queue_max_per_source=2)
-    assert [queue.add(mention(subject, D)) for subject in (A, B, C)] == [True, True, False]
+def test_a_full_flow_keeps_its_first_probes() -> None:
+    queue = probe_queue(queue_max_per_source=2)
+    assert [queue.add(pending_probe(subject, D)) for subject in (A, B, C)] == [True, True, False]
     assert take_all(queue) == [A, B]
 
 
-def test_what_a_source_hinted_is_dropped_and_nothing_else() -> None:
-    queue = check_queue()
-    for said in (mention(A, D), mention(B, D), mention(A, B), mention(C, D, ProbeReason.CANDIDATE)):
+def test_dropping_a_flow_affects_no_other() -> None:
+    queue = probe_queue()
+    for said in (
+        pending_probe(A, D),
+        pending_probe(B, D),
+        pending_probe(A, B),
+        pending_probe(C, D, ProbeReason.CANDIDATE),
+    ):
         queue.add(said)
     queue.drop_flow(D)
     queue.drop_flow(D)  # nothing is left to drop
     assert set(take_all(queue)) == {A, C}
 
 
-# Strangers that call.
+# Inbound candidates.
 
 
 @pytest.mark.parametrize("flood", ["6.6.6.6", "2001:db8::%x"])
-def test_a_network_that_had_its_turn_takes_no_place_of_other_callers(flood: str) -> None:
-    queue = check_queue(queue_max_per_source=100)
+def test_a_network_that_was_served_displaces_no_other_inbound_probes(flood: str) -> None:
+    queue = probe_queue(queue_max_per_source=100)
     hosts = [flood % number if "%" in flood else flood for number in range(1, 500)]
-    queue.add(caller(A))
+    queue.add(inbound_probe(A))
     for number, host in enumerate(hosts, 2):
-        queue.add(caller(Address(host, number)))
+        queue.add(inbound_probe(Address(host, number)))
     assert A in take_all(queue)[:2]
 
 
-def test_of_one_network_the_newest_caller_comes_first_and_the_one_that_waited_longest_makes_room() -> None:
-    queue = check_queue(queue_max_per_source=3)
+def test_inbound_probes_are_served_newest_first_and_evicted_oldest_first() -> None:
+    queue = probe_queue(queue_max_per_source=3)
     callers = [Address("6.6.6.6", port) for port in range(1, 6)]
     for each in callers:
-        assert queue.add(caller(each))
-    assert not queue.add(caller(callers[3]))  # it calls again
+        assert queue.add(inbound_probe(each))
+    assert not queue.add(inbound_probe(callers[3]))  # it connects again
     assert take_all(queue) == [callers[3], callers[4], callers[2]]
 
 
-def test_strangers_from_many_networks_cost_little_and_the_newest_comes_first() -> None:
-    queue = check_queue(queue_max=2000)
+def test_clients_from_many_networks_cost_little_and_the_newest_comes_first() -> None:
+    queue = probe_queue(queue_max=2000)
     began = process_time()
     for number in range(10_000):
         network = Address(f"2001:db8:{number:x}::1", 5001)
-        assert queue.add(caller(network))
+        assert queue.add(inbound_probe(network))
         assert len(queue) <= 2000
         if number % 10 == 0:
             (taken,) = queue.take_next(0.0, anybody, allow_legacy=True)
             assert taken.subject == network
             queue.complete([taken], 0.0, answered=False)
-    assert process_time() - began < 2.0  # 14 s when each step looked at all lanes
+    assert process_time() - began < 2.0  # scanning all flows at each step would take 14 s
 
 
-def test_refused_strangers_are_remembered_up_to_a_bound() -> None:
-    queue = check_queue(queue_max=10)
+def test_the_back_off_table_is_bounded() -> None:
+    queue = probe_queue(queue_max=10)
     for number in range(50):
         queue.back_off(nth_address(number), at(100.0), [], timed_out=False)
-    assert not queue.add(mention(nth_address(49), A, ProbeReason.CANDIDATE))
-    assert queue.add(mention(nth_address(0), A, ProbeReason.CANDIDATE))
+    assert not queue.add(pending_probe(nth_address(49), A, ProbeReason.CANDIDATE))
+    assert queue.add(pending_probe(nth_address(0), A, ProbeReason.CANDIDATE))

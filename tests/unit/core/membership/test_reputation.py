@@ -67,7 +67,7 @@ def test_while_it_is_distrusted_a_peer_earns_no_further_strike() -> None:
     assert [held.note_false_hint(D, nth_address(number), 60.0) for number in range(3)] == [False, False, True]
 
 
-def test_what_is_held_against_a_peer_now_is_told() -> None:
+def test_current_penalties_are_reported() -> None:
     held = reputation()
     assert held.penalties(A, 0.0) == (0, None)
     held.strike(A, 0.0)
@@ -80,7 +80,7 @@ def test_what_is_held_against_a_peer_now_is_told() -> None:
     assert held.penalties(D, 60.0) == (0, None)
 
 
-def test_a_member_that_is_distrusted_is_shown_as_such_until_it_is_forgiven() -> None:
+def test_a_distrusted_member_is_shown_as_such_until_that_expires() -> None:
     world = NodeHarness(attention={"distrust_s": 50.0})
     world.admit_legacy(A, B, C, D)
     guard = world.node._hearsay
@@ -171,13 +171,13 @@ def test_a_relay_is_not_blamed_for_lines_that_only_this_node_cannot_use() -> Non
     assert all(view.strikes == 0 for view in world.node.views.members(world.now))
 
 
-def test_who_was_forgiven_starts_without_strikes() -> None:
+def test_a_member_that_rejoins_starts_without_strikes() -> None:
     world = NodeHarness()
-    (word,) = world.admit_legacy(A)
+    (record,) = world.admit_legacy(A)
     for _ in range(3):
         garbage(world)
     assert (A, RequestPurpose.RETRY) in request_purposes(world.tick(60.0))
-    world.reply(A, word)
+    world.reply(A, record)
     assert garbage(world).events[1:] == [ev.StrikeGiven(A, "rejected_lines", 1)]
 
 
@@ -190,7 +190,7 @@ def test_strikes_far_apart_do_not_add_up() -> None:
     assert world.blacklisted() == {}
 
 
-def test_a_hint_that_its_subjects_own_word_does_not_bear_out_is_disproved() -> None:
+def test_a_hint_newer_than_the_first_hand_entry_is_disproved() -> None:
     world = NodeHarness()
     liar, truth = world.admit_legacy(A, B)
     out = lie(world, liar, truth)
@@ -198,7 +198,7 @@ def test_a_hint_that_its_subjects_own_word_does_not_bear_out_is_disproved() -> N
     assert world.accepted_records()[B] == truth
 
 
-def test_a_hint_as_old_as_the_subjects_own_word_is_true() -> None:
+def test_a_hint_as_old_as_the_first_hand_entry_is_true() -> None:
     world = NodeHarness()
     teller, _ = world.admit_legacy(A, B)
     newer = world.entry(B, state=7, age_s=0)
@@ -225,7 +225,7 @@ def test_three_disproved_hints_are_a_strike_and_distrust() -> None:
     assert events_of_type(world.connect_and_reply(D, liar, newer), ev.HintReceived) != []
 
 
-def test_what_a_distrusted_peer_had_said_waits_no_longer_to_be_checked() -> None:
+def test_queued_hints_of_a_distrusted_peer_are_dropped() -> None:
     world = NodeHarness(attention={"joining_rounds": 0})
     liar, *truths = world.admit_legacy(D, *map(nth_address, range(10)))
     world.tick()
@@ -251,16 +251,16 @@ def test_a_false_hint_about_one_subject_is_not_followed_twice() -> None:
     assert events_of_type(world.connect_and_reply(A, liar, world.entry(B, age_s=0)), ev.HintReceived) != []
 
 
-def test_what_was_said_after_a_check_began_is_not_held_against_it() -> None:
+def test_a_hint_that_arrives_during_a_probe_is_not_judged_by_it() -> None:
     world = NodeHarness()
     teller, truth = world.admit_legacy(A, B)
-    world.node.connect(B, world.now)  # B is being asked while A tells of a change
+    world.node.connect(B, world.now)  # B is being probed while A reports a change
     newer = world.entry(B, state=5, age_s=0)
     world.connect_and_reply(A, teller, newer)
     assert events_of_type(world.reply(B, truth), ev.HintDisproved) == []
 
 
-def test_who_is_blacklisted_as_misbehaving_is_not_forgiven_by_an_answer_that_was_under_way() -> None:
+def test_a_reply_in_flight_does_not_revive_a_banned_node() -> None:
     world = NodeHarness(blacklist={"strikes_to_blacklist": 1})
     liar, *truths = world.admit_legacy(D, A, B, C)
     for truth in truths[:2]:

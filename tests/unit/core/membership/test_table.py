@@ -1,3 +1,5 @@
+"""The member table, and its rendering for legacy peers that read only the beginning."""
+
 from __future__ import annotations
 
 from collections import Counter
@@ -18,7 +20,7 @@ PREFIX = 40  # the original program's nodes may read no further (PROTOCOL.md, se
 OWN_WORD = sign_record(OWN, 1000 * WALL, 3, "", {}, "", secret_of(OWN), ED)
 
 
-def own_word(state: int, after_s: int = 0) -> Record:
+def local_record(state: int, after_s: int = 0) -> Record:
     return sign_record(OWN, 1000 * (WALL + after_s), state, "", {}, "", secret_of(OWN), ED)
 
 
@@ -33,7 +35,7 @@ def served(table: MemberTable) -> list[Address]:
     return [entry.address for entry in decode_all(table.render()).entries]
 
 
-def test_a_lone_node_serves_its_entry_and_its_word() -> None:
+def test_a_lone_node_serves_its_entry_and_its_record() -> None:
     assert table_of(0).render() == b"10.0.0.1:5001,1700000000,3\n" + OWN_WORD.line + b"\n"
 
 
@@ -124,7 +126,7 @@ def test_every_change_shows_in_the_next_rendering() -> None:
     assert Entry(A, WALL + 1, 2) in decode_all(table.render()).entries
     table.remove(B)
     assert served(table) == [OWN, A]
-    table.set_local_record(own_word(9, 5))
+    table.set_local_record(local_record(9, 5))
     assert decode_all(table.render()).entries[0] == Entry(OWN, WALL + 5, 9)
 
 
@@ -136,7 +138,7 @@ def test_a_new_entry_keeps_what_is_known_of_the_member() -> None:
     assert len(table) == 1
 
 
-def test_removing_who_is_no_member_changes_nothing() -> None:
+def test_removing_a_non_member_changes_nothing() -> None:
     table = table_of(3)
     rendered = table.render()
     assert table.remove(C) is None
@@ -160,7 +162,7 @@ def test_the_known_lines_are_always_those_served(steps: list[tuple[str, Address,
             table.remove(address)
             model.pop(address, None)
         else:
-            own = own_word(state)
+            own = local_record(state)
             model[OWN] = own.entry
             table.set_local_record(own)
         assert set(decode_all(table.render()).entries) == set(model.values())
@@ -187,21 +189,21 @@ def test_the_own_entry_in_a_large_table_is_never_late() -> None:
     table = table_of(100, render_min_s=60.0)
     table.render(10.0)
     table.put(Entry(nth_address(5), WALL + 1, 2), None, "x")
-    table.set_local_record(own_word(9, 7))
+    table.set_local_record(local_record(9, 7))
     entries = decode_all(table.render(10.0)).entries
     assert entries[0] == Entry(OWN, WALL + 7, 9)
     assert Entry(nth_address(5), WALL + 1, 2) not in entries
     assert len(entries) == 101
 
 
-def test_who_is_off_a_large_table_is_not_served_any_more() -> None:
+def test_a_removed_member_is_not_served_from_a_large_table() -> None:
     table = table_of(101, render_min_s=60.0)
     table.render(10.0)
     table.remove(nth_address(5))
     assert nth_address(5) not in {entry.address for entry in decode_all(table.render(10.0)).entries}
 
 
-def test_a_small_table_is_always_rendered_anew() -> None:
+def test_a_small_table_is_never_stale() -> None:
     table = table_of(99, render_min_s=60.0)
     table.render(10.0)
     table.put(Entry(nth_address(5), WALL + 1, 2), None, "x")

@@ -1,4 +1,4 @@
-"""The blacklist, then what puts a node on it and takes it off (PROTOCOL.md, section 4)."""
+"""Tombstones and their retries, and what creates and removes them (PROTOCOL.md, section 4)."""
 
 from __future__ import annotations
 
@@ -73,17 +73,17 @@ def test_a_retry_is_due_when_its_delay_is_over() -> None:
 def test_an_early_retry_puts_off_the_next_early_one_only() -> None:
     listed = blacklist()
     due = listed.add(A, "refused", ENTRY, None, 0.0)
-    record = listed.get(A)
-    assert record is not None
+    tombstone = listed.get(A)
+    assert tombstone is not None
     listed.mark_retry_started(A, 1.0)
-    assert record.early_retry_from == 1.0 + BASE_S
-    assert (listed.handle_retry_failure(A, 2.0), record.retries, record.retry_at) == (due - 2.0, 0, due)
+    assert tombstone.early_retry_from == 1.0 + BASE_S
+    assert (listed.handle_retry_failure(A, 2.0), tombstone.retries, tombstone.retry_at) == (due - 2.0, 0, due)
     listed.mark_retry_started(A, due)
-    assert record.early_retry_from == 1.0 + BASE_S
+    assert tombstone.early_retry_from == 1.0 + BASE_S
     assert listed.handle_retry_failure(A, due) > BASE_S
 
 
-def test_who_was_blacklisted_for_long_is_forgotten() -> None:
+def test_old_tombstones_expire() -> None:
     listed = blacklist()
     listed.add(A, "refused", ENTRY, None, 0.0)
     listed.handle_retry_failure(A, 900.0)  # a retry does not renew it
@@ -100,7 +100,7 @@ def test_beyond_the_bound_the_oldest_is_forgotten() -> None:
     assert len(listed) == 3
 
 
-def test_a_block_by_hand_is_for_good_and_outside_the_bound() -> None:
+def test_a_block_is_permanent_and_outside_the_bound() -> None:
     listed = blacklist(size_max=1)
     assert listed.block(A, ENTRY, None, 0.0)
     assert not listed.block(A, ENTRY, None, 0.0)
@@ -113,7 +113,7 @@ def test_a_block_by_hand_is_for_good_and_outside_the_bound() -> None:
     assert not listed.is_blocked(A)
 
 
-# What puts a node on it and takes it off.
+# Creating and removing tombstones.
 
 
 def fail_rounds(world: NodeHarness, peer: Address, times: int) -> list[Output]:
@@ -132,7 +132,7 @@ def blacklisted_world() -> NodeHarness:
     return world
 
 
-def test_a_suspect_that_answers_is_told_of_once() -> None:
+def test_a_cleared_suspicion_is_reported_once() -> None:
     world = NodeHarness()
     entry = world.admit_legacy(A)[0]
     fail_rounds(world, A, 2)
@@ -154,7 +154,7 @@ def test_failed_pulls_make_a_suspect_and_at_the_configured_count_a_blacklisted_n
     assert world.accepted_records() == {}
 
 
-def test_a_suspect_is_checked_soon_and_an_answer_clears_it() -> None:
+def test_a_suspect_is_probed_soon_and_a_reply_clears_it() -> None:
     world = NodeHarness(blacklist={"failures_to_blacklist": 2}, streams={"dialled": 0})
     (entry,) = world.admit_legacy(A)
     world.tick()
@@ -166,7 +166,7 @@ def test_a_suspect_is_checked_soon_and_an_answer_clears_it() -> None:
     assert world.blacklisted() == {}
 
 
-def test_a_blacklisted_node_is_neither_selected_nor_heard_about() -> None:
+def test_a_node_with_a_tombstone_is_neither_selected_nor_a_candidate() -> None:
     world = blacklisted_world()
     (b,) = world.admit_legacy(B)
     stale = world.entry(A, age_s=500)
@@ -176,17 +176,17 @@ def test_a_blacklisted_node_is_neither_selected_nor_heard_about() -> None:
     assert A not in world.accepted_records()
 
 
-def test_a_blacklisted_node_is_retried_after_its_back_off_and_forgiven_when_it_answers() -> None:
+def test_a_dead_node_is_retried_after_its_back_off_and_rejoins_when_it_replies() -> None:
     world = blacklisted_world()
     (view,) = world.node.views.tombstones(world.now)
     assert view.retry_in_s is not None
     assert requested_peers(world.tick(view.retry_in_s - 0.1).effects) == []
     assert (A, RequestPurpose.RETRY) in request_purposes(world.tick(0.2))
-    word = world.entry(A, state=4, age_s=0)
-    (event,) = world.reply(A, word).events[1:]
+    record = world.entry(A, state=4, age_s=0)
+    (event,) = world.reply(A, record).events[1:]
     assert isinstance(event, ev.MemberRejoined)
     assert (event.member, event.state) == (A, 4)
-    assert world.accepted_records() == {A: word}
+    assert world.accepted_records() == {A: record}
     assert world.blacklisted() == {}
 
 
@@ -209,7 +209,7 @@ def test_a_retry_without_an_own_entry_fails_like_one_without_an_answer(own_entry
     assert view.retry_in_s is not None and view.retry_in_s >= 0.75 * 2 * BASE_S
 
 
-def test_news_of_a_blacklisted_node_earns_it_one_early_retry() -> None:
+def test_a_hint_about_a_dead_node_earns_one_early_retry() -> None:
     world = blacklisted_world()
     (b,) = world.admit_legacy(B)
     out = world.connect_and_reply(B, b, world.entry(A, age_s=0))
@@ -218,8 +218,8 @@ def test_news_of_a_blacklisted_node_earns_it_one_early_retry() -> None:
     assert request_purposes(world.connect_and_reply(B, b, world.entry(A, age_s=-20))) == []
 
 
-def test_false_signs_of_life_neither_put_off_the_retries_nor_make_many() -> None:
-    """Else one liar could hide for minutes that a member is back, or turn all nodes on its address."""
+def test_false_hints_neither_postpone_nor_multiply_retries() -> None:
+    """Otherwise one attacker could hide a member's return for minutes, or aim all nodes at its address."""
     world = NodeHarness()
     world.admit(A, B)
     liar = world.open_outbound(B)
@@ -240,7 +240,7 @@ def test_false_signs_of_life_neither_put_off_the_retries_nor_make_many() -> None
     assert len(retried) <= 150 / BASE_S + 1 + view.retries
 
 
-def test_news_of_a_lost_member_that_comes_too_early_is_kept() -> None:
+def test_a_hint_about_a_lost_member_that_comes_too_early_is_deferred() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
     liar, honest = world.open_outbound(B), world.open_outbound(C)
@@ -248,25 +248,25 @@ def test_news_of_a_lost_member_that_comes_too_early_is_kept() -> None:
     world.fail(A)
     assert requested_peers(world.receive(liar, world.record(A, age_s=0, secret=secret_of(B))).effects) == [A]
     world.mono += 0.1
-    world.receive(honest, world.record(A, age_s=0))  # while the call is under way
+    world.receive(honest, world.record(A, age_s=0))  # while the request is open
     world.fail(A)
     world.node.membership.tombstones.get(A).retry_at = 1e9  # type: ignore[union-attr]
     assert A not in requested_peers(world.wake_after(BASE_S - 1.0).effects)
     assert A in requested_peers(world.wake_after(1.0).effects)
 
 
-def test_lost_members_are_tried_as_often_as_all_nodes_together_can_bear() -> None:
-    """However many were lost, this node tries one a second; and those lost last as often as all others."""
+def test_retries_of_lost_members_are_paced_across_the_cluster() -> None:
+    """However many are lost, the node retries one per second. The latest losses get half of the retries."""
     listed, many = blacklist(size_max=1000), 300
-    word = NodeHarness().record(A)
+    record = NodeHarness().record(A)
     for number in range(many):
-        listed.add(nth_address(number), "timeout", ENTRY, word, 0.0, turn_s=30.0)
+        listed.add(nth_address(number), "timeout", ENTRY, record, 0.0, cycle_s=30.0)
     last = [
-        listed.add(nth_address(many + number), "timeout", ENTRY, word, 500.0, turn_s=30.0)
+        listed.add(nth_address(many + number), "timeout", ENTRY, record, 500.0, cycle_s=30.0)
         for number in range(3)
     ]
     assert all(5.0 <= delay <= 15.0 for delay in last)
-    old = [listed.handle_retry_failure(nth_address(number), 1000.0, turn_s=30.0) for number in range(many)]
+    old = [listed.handle_retry_failure(nth_address(number), 1000.0, cycle_s=30.0) for number in range(many)]
     assert all(0.5 * many <= delay <= 1.5 * (many + 3) for delay in old)
 
 
@@ -287,7 +287,7 @@ def test_a_command_to_connect_takes_over_the_pull_under_way() -> None:
 
 
 @pytest.mark.parametrize("purpose", ["round", "user"])
-def test_failures_of_this_machine_count_for_nothing(purpose: str) -> None:
+def test_local_failures_count_for_nothing(purpose: str) -> None:
     world = NodeHarness(blacklist={"failures_to_blacklist": 1})
     world.admit_legacy(A)
     if purpose == "round":
@@ -309,11 +309,11 @@ def test_a_failed_join_counts_for_nothing() -> None:
 
 def test_block_removes_a_member_and_its_late_answer_is_ignored() -> None:
     world = NodeHarness()
-    (word,) = world.admit_legacy(A)
+    (record,) = world.admit_legacy(A)
     world.tick()
     assert world.node.block(A, world.now).events == [ev.MemberBlocked(A)]
     assert world.node.block(A, world.now).events == []
-    out = world.reply(A, word, world.entry(C))
+    out = world.reply(A, record, world.entry(C))
     assert ([type(event) for event in out.events], out.effects) == ([ev.PullFinished], [])
     assert world.accepted_records() == {}
     with pytest.raises(ValueError, match="blocked"):
@@ -353,7 +353,7 @@ def test_unblock_lets_a_node_be_asked_and_admitted_again() -> None:
     assert set(world.accepted_records()) == {A}
 
 
-def test_a_node_forgotten_is_not_raised_from_the_dead_by_hearsay() -> None:
+def test_hearsay_does_not_resurrect_an_expired_tombstone() -> None:
     world = NodeHarness(blacklist={"forget_after_s": 60.0})
     world.admit_legacy(A, B)
     for _ in range(6):

@@ -1,3 +1,5 @@
+"""Parsing, formatting and ordering of addresses."""
+
 from __future__ import annotations
 
 import ipaddress
@@ -95,7 +97,7 @@ def test_an_ipv6_address_not_in_its_rfc_5952_form_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     "host", ["0.0.0.0", "0.1.2.3", "224.0.0.1", "239.255.255.255", "255.255.255.255", "[::]", "[ff02::1]"]
 )
-def test_nobody_gossips_with_an_unspecified_multicast_or_broadcast_address(host: str) -> None:
+def test_unspecified_multicast_and_broadcast_addresses_are_refused(host: str) -> None:
     with pytest.raises(AddressError, match="nobody can gossip"):
         Address.parse(f"{host}:5001")
 
@@ -110,7 +112,7 @@ def test_nobody_gossips_with_an_unspecified_multicast_or_broadcast_address(host:
         ("[::2]:1", False),
     ],
 )
-def test_loopback_is_told_apart(text: str, loopback: bool) -> None:
+def test_loopback_is_recognised(text: str, loopback: bool) -> None:
     assert Address.parse(text).is_loopback is loopback
 
 
@@ -142,7 +144,7 @@ def test_a_text_is_an_address_only_in_the_one_form_it_is_written(text: str) -> N
 
 
 @given(st.integers(0, 2**128 - 1), st.integers(0, 2**64 - 1) | st.just(0))
-def test_ipv6_addresses_of_one_64_are_of_one_network(number: int, other: int) -> None:
+def test_ipv6_addresses_in_one_64_prefix_share_a_network(number: int, other: int) -> None:
     one = Address(str(ipaddress.IPv6Address(number)), 1)
     near = Address(str(ipaddress.IPv6Address(number >> 64 << 64 | other)), 2)
     far = Address(str(ipaddress.IPv6Address(number ^ 1 << 64)), 1)

@@ -1,3 +1,5 @@
+"""The order and encoding of legacy entries."""
+
 from __future__ import annotations
 
 from itertools import permutations
@@ -17,7 +19,7 @@ from tests.support.core.harness import A, B, close_entries
         ((9, 1), (10, 1), False),
         ((10, 2), (10, 1), True),  # a tie within one second: the greater state
         ((10, 1), (10, 2), False),
-        ((10, 1), (10, 1), False),  # nothing beats itself
+        ((10, 1), (10, 1), False),  # nothing supersedes itself
         ((10, 0), (9, 9), True),  # time before state
         ((9, 9), (10, 0), False),
         ((1, 0), (0, 0), True),
@@ -37,7 +39,7 @@ def test_the_address_decides_nothing() -> None:
 
 
 @given(close_entries, close_entries, close_entries)
-def test_beats_is_a_total_order(a: Entry, b: Entry, c: Entry) -> None:
+def test_supersedes_is_a_total_order(a: Entry, b: Entry, c: Entry) -> None:
     equal = (a.timestamp, a.state) == (b.timestamp, b.state)
     assert [a.supersedes(b), b.supersedes(a), equal].count(True) == 1
     if a.supersedes(b) and b.supersedes(c):

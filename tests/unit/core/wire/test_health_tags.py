@@ -1,4 +1,4 @@
-"""Why a machine should not be used, as others hear it: all of it, or as much as there is room for."""
+"""Health tags carry as much about failing checks as fits into a record."""
 
 from __future__ import annotations
 
@@ -33,28 +33,28 @@ NAMES = ["backup", "database", "mail", "queue", "web"]
 NAME = st.text(st.characters(codec="utf-8", exclude_categories=["C", "Z"]), min_size=1, max_size=20)
 
 
-def heard(ill: HealthFailure, tags: Mapping[str, str]) -> HealthFailure | None:
-    """Return what others hear of a machine whose node has these tags, too."""
-    said = {**tags, **encode_health_tags(ill, lambda more: not check_tags_size({**tags, **more}))}
-    assert not check_tags_size(said)
-    read_back = parse_tags(encode_tags(said))
+def round_trip(failure: HealthFailure, tags: Mapping[str, str]) -> HealthFailure | None:
+    """Return the health that peers parse from the record of a node that also has these tags."""
+    record = {**tags, **encode_health_tags(failure, lambda more: not check_tags_size({**tags, **more}))}
+    assert not check_tags_size(record)
+    read_back = parse_tags(encode_tags(record))
     return parse_health_tags(
         {name: read_back[name] for name in (UNHEALTHY_TAG, FAILING_TAG) if name in read_back}
     )
 
 
-def test_what_a_check_prints_makes_no_other_service() -> None:
+def test_check_output_cannot_inject_another_check() -> None:
     disk = FailingCheck("disk", 7, "2 volumes are full; backup fails: a,b;3 100%")
-    assert heard(build_health_failure([disk]), {}).failing == (disk,)  # type: ignore[arg-type, union-attr]
+    assert round_trip(build_health_failure([disk]), {}).failing == (disk,)  # type: ignore[arg-type, union-attr]
 
 
 @given(st.dictionaries(NAME, NAME, min_size=1, max_size=3), st.none() | NAME)
 def test_everything_arrives_if_there_is_room(failing: dict[str, str], drained: str | None) -> None:
     services = [FailingCheck(name, 100 + at, why) for at, (name, why) in enumerate(failing.items())]
-    ill = build_health_failure(services, None if drained is None else FailingCheck("", 90, drained))
-    found = heard(ill, {})  # type: ignore[arg-type]
-    assert ill is not None and found is not None
-    assert (found.since, found.drained) == (ill.since, drained and normalize_text(drained))
+    failure = build_health_failure(services, None if drained is None else FailingCheck("", 90, drained))
+    found = round_trip(failure, {})  # type: ignore[arg-type]
+    assert failure is not None and found is not None
+    assert (found.since, found.drained) == (failure.since, drained and normalize_text(drained))
     assert [each.name for each in found.failing] == [normalize_text(name) for name in failing][
         : len(found.failing)
     ]
@@ -62,32 +62,37 @@ def test_everything_arrives_if_there_is_room(failing: dict[str, str], drained: s
 
 
 @pytest.mark.parametrize("room", range(0, 400, 7))
-def test_a_word_can_be_read_and_says_the_most_important_whatever_room_there_is(room: int) -> None:
-    """At least 23 bytes say that a service fails, and 33 that somebody drained the machine."""
+def test_a_record_stays_valid_and_keeps_the_essentials_whatever_room_there_is(room: int) -> None:
+    """Marking a host as unhealthy takes at least 23 bytes, and as drained 33."""
     services = [FailingCheck(name, 1_800_000_000, "no answer & so on") for name in NAMES]
     for drained in (None, FailingCheck("", 1_800_000_000, "new disk")):
-        ill = build_health_failure(services, drained)
-        more = {"since": 1_800_000_000, "notifies": "abc,def", "takes_sealed": True, "ill": ill}
+        failure = build_health_failure(services, drained)
+        more = {
+            "started_at": 1_800_000_000,
+            "receivers": "abc,def",
+            "accepts_sealed": True,
+            "health_failure": failure,
+        }
         own = {"a": "x" * (MAX_TAGS_BYTES - 2 - room)}
-        said = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)  # type: ignore[arg-type]
-        found = parse_record(said.line)
-        assert found is not None and found.tags == own and found.health_failure == said.health_failure
+        record = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)  # type: ignore[arg-type]
+        found = parse_record(record.line)
+        assert found is not None and found.tags == own and found.health_failure == record.health_failure
         assert (found.health_failure is not None) == (room >= (23 if drained is None else 33))
         assert found.health_failure is None or (found.health_failure.drained is None) == (drained is None)
         assert found.started_at is not None or room < (23 if drained is None else 33) + 25
 
 
 @pytest.mark.parametrize("room", range(60, MAX_TAGS_BYTES - 60, 25))
-def test_services_without_room_are_counted(room: int) -> None:
+def test_checks_without_room_are_counted(room: int) -> None:
     services = [FailingCheck(name, 1_800_000_000, "no answer within 10 s") for name in NAMES]
-    found = heard(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})  # type: ignore[arg-type]
+    found = round_trip(build_health_failure(services), {"a": "x" * (MAX_TAGS_BYTES - room)})  # type: ignore[arg-type]
     assert found is not None and len(found.failing) + found.more_failing == len(NAMES)
     assert {each.why for each in found.failing} <= {"", "no answer within 10 s"}
     if room > 150:
         assert [each.name for each in found.failing] == NAMES
 
 
-def test_released_versions_say_it_in_words() -> None:
+def test_the_summary_of_older_versions_is_parsed() -> None:
     both = "web fails: HTTP 503; db fails: refused"
     assert parse_health_summary(1, both).failing == (FailingCheck("web", 1, "HTTP 503; db fails: refused"),)
     assert parse_health_summary(1, "drained: new disk; web fails").drained == "new disk; web fails"
@@ -97,7 +102,7 @@ def test_released_versions_say_it_in_words() -> None:
 
 
 @pytest.mark.parametrize("table", ["", ";;", "a,b,c", "a,1,2,3", "99999999999999999", ",,", "a", "%,%25,%"])
-def test_strangers_write_it_too(table: str) -> None:
+def test_untrusted_tags_are_parsed_safely(table: str) -> None:
     assert parse_health_tags({UNHEALTHY_TAG: "5 x", FAILING_TAG: table}) == HealthFailure(
         5, "x", more_failing=1
     )

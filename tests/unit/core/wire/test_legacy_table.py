@@ -1,3 +1,5 @@
+"""Reading replies in chunks, and decoding the legacy table from untrusted bytes."""
+
 from __future__ import annotations
 
 import pytest
@@ -152,7 +154,7 @@ def test_known_lines_are_counted_but_not_taken_again() -> None:
     assert (decoded.lines, [entry.address for entry in decoded.entries]) == (2, [B])
 
 
-def test_lines_of_our_dialect_are_no_entries_and_kept_apart() -> None:
+def test_protocol_messages_are_kept_apart_from_entries() -> None:
     decoded = decode_all(b"#cluster prod\n#later, anything\n" + LINE + b"\n")
     assert (decoded.lines, decoded.entries, decoded.rejected) == (3, [ENTRY], {})
     assert decoded.messages == [b"#cluster prod", b"#later, anything"]
@@ -186,7 +188,7 @@ def test_mostly_rejected_means_more_than_half(lines: int, rejected: int, mostly:
     assert decode_all(data).mostly_rejected is mostly
 
 
-def test_the_word_of_a_node_is_its_greatest_entry_whether_new_or_known() -> None:
+def test_the_newest_entry_of_a_node_may_be_new_or_known() -> None:
     older, newer = ENTRY._replace(timestamp=5), ENTRY._replace(timestamp=7)
     both = decode_all(newer.line + b"\n" + older.line + b"\n")
     assert both.newest_entry(A, None) == newer
@@ -202,7 +204,7 @@ def test_no_more_than_max_lines_are_decoded() -> None:
     assert decode_reply(RawReply(data, ReplyEnd.MAX_LINES), set(), RULES, 2).lines == 2
 
 
-def test_of_new_lines_only_some_are_read_and_what_the_peer_says_of_itself() -> None:
+def test_new_entries_are_limited_except_for_the_peers_own() -> None:
     """Parsing 20,000 IPv6 entries held up everything else for a third of a second."""
     new = [Entry(nth_address(number), WALL, 1).line for number in range(20)]
     known, own = Entry(B, WALL, 1).line, Entry(A, WALL, 1)
@@ -268,7 +270,7 @@ def test_empty_lines_are_skipped() -> None:
 
 
 @given(tables, tables, cuts, st.integers(1, 400))
-def test_a_caller_that_wants_one_line_reads_up_to_its_end_however_the_answer_was_cut(
+def test_reading_stops_after_the_wanted_line_however_the_reply_is_chunked(
     before: bytes, after: bytes, places: list[int], most: int
 ) -> None:
     data = LINE + b"\n" + before + b"\n#word 10.0.1.1:5001 x\n" + after
@@ -314,8 +316,8 @@ def test_a_table_counts_as_begun_at_its_first_whole_line() -> None:
 )
 def test_a_megabyte_of_anything_costs_bounded_time_and_memory(unit: bytes, step: int) -> None:
     data = unit * (LIMITS.max_bytes // len(unit) + 2)
-    pulled = read_in_chunks([data[at : at + step] for at in range(0, len(data), step)], LIMITS)
-    decoded = decode_reply(pulled, set(), RULES, LIMITS.max_lines)
-    assert len(pulled.data) <= LIMITS.max_bytes
+    reply = read_in_chunks([data[at : at + step] for at in range(0, len(data), step)], LIMITS)
+    decoded = decode_reply(reply, set(), RULES, LIMITS.max_lines)
+    assert len(reply.data) <= LIMITS.max_bytes
     assert decoded.lines <= LIMITS.max_lines
-    assert pulled.end in (ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES)
+    assert reply.end in (ReplyEnd.MAX_BYTES, ReplyEnd.MAX_LINES)

@@ -1,4 +1,4 @@
-"""The lines of our dialect: each is read as it was made, and rubbish is none of them."""
+"""Protocol messages: each parses back to what was encoded, and garbage parses as none of them."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ digests = st.lists(st.integers(0, 2**32 - 1), min_size=BUCKETS, max_size=BUCKETS
 
 
 @given(addresses, addresses, st.integers(1, 10**15 - 1))
-def test_a_hello_says_who_calls_whom_and_proves_it(caller: Address, callee: Address, time_ms: int) -> None:
+def test_a_hello_names_and_authenticates_client_and_server(
+    caller: Address, callee: Address, time_ms: int
+) -> None:
     line = encode_hello(caller, callee, time_ms, "prod", secret_of(caller), ED)
     read = parse_hello(line)
     assert read is not None
@@ -71,19 +73,19 @@ def test_rubbish_makes_nothing_raise(begin: bytes, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("name", ["prod", "a", "x" * 64, "eu-1.test_2"])
-def test_an_answer_begins_with_the_name_of_its_cluster(name: str) -> None:
+def test_a_reply_begins_with_the_name_of_its_cluster(name: str) -> None:
     assert is_cluster_name(name)
     assert parse_cluster_name(encode_cluster_header(name) + b"10.0.0.1:5001,1,0\n") == name
     assert parse_cluster_name(encode_cluster_header(name).replace(b"\n", b"\r\n")) == name
 
 
-def test_an_answer_without_a_name_is_of_no_cluster() -> None:
+def test_a_reply_without_a_header_has_no_cluster() -> None:
     assert encode_cluster_header("") == b""
     assert parse_cluster_name(b"10.0.0.1:5001,1,0\n#cluster prod\n") == ""
     assert not any(map(is_cluster_name, ["", "x" * 65, "a b", "é", "a\n"]))
 
 
-def test_two_clusters_are_told_apart_in_words() -> None:
+def test_a_cluster_mismatch_is_described() -> None:
     assert (
         describe_cluster_mismatch("", "prod")
         == "is of no cluster, this node of prod; node.cluster must match"
@@ -94,7 +96,7 @@ def test_two_clusters_are_told_apart_in_words() -> None:
     )
 
 
-def test_a_later_version_may_say_more_in_each_line() -> None:
+def test_extra_fields_of_later_versions_are_skipped() -> None:
     before, key, _ = encode_hello(A, OWN, 1, "", secret_of(A), ED).rsplit(b" ", 2)
     unsigned = before + b" more " + key
     line = unsigned + b" " + ED.sign(secret_of(A), b"\n" + unsigned).hex().encode()
