@@ -189,7 +189,7 @@ def test_a_client_may_name_another_ip_with_trust_advertised() -> None:
     assert refusal(world, world.hello(OUTSIDER), "198.51.100.1") is None
 
 
-@pytest.mark.parametrize("caller", [OUTSIDER, Address("2001:db8::7", 5001)])
+@pytest.mark.parametrize("client", [OUTSIDER, Address("2001:db8::7", 5001)])
 def test_an_unknown_client_is_probed_at_its_own_address_before_it_is_trusted(client: Address) -> None:
     world = NodeHarness()
     stream, out = world.open_inbound(client)
