@@ -1,5 +1,9 @@
 #!/usr/bin/env python3
-"""gossipd: a pull-gossip daemon. Run `python gossipd.py --help` for the options."""
+"""gossipd: a pull-gossip daemon. Run `python gossipd.py --help` for the options.
+
+This entry point prepares the process (signals, standard streams, the right interpreter and the right `gossip`
+package) and then calls `gossip.cli.main.main`. It is the only module that applies gevent's monkey patches.
+"""
 
 import gc
 import os
@@ -14,28 +18,34 @@ if _IS_PROGRAM and signal.getsignal(signal.SIGINT) is signal.default_int_handler
     signal.signal(
         signal.SIGINT, signal.SIG_DFL
     )  # until `run`: a Ctrl-C during the imports prints no traceback
-# Hold SIGHUP back until the node can handle it, or a reload would kill a node that is still starting.
+# Block SIGHUP until the node can handle it; otherwise a reload would kill a node that is still starting.
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
-gc.set_threshold(100_000)  # next to nothing of what a start makes is garbage: 40 ms less
+gc.set_threshold(100_000)  # startup creates almost no garbage; this saves 40 ms
 
 _HERE = os.path.dirname(os.path.realpath(__file__))
-_VENV = os.path.join(_HERE, ".venv", "bin", "python")  # `make run` and `make install` have made it
+_VENV = os.path.join(_HERE, ".venv", "bin", "python")  # created by `make run` and `make install`
 _INTERRUPT_RETRY_S = 0.01
 _PACKAGE_SIGNATURE = b'"""gossipd:'  # how gossip/__init__.py begins
 
 
 def _reexec_in_venv() -> None:
-    """Start again with the Python in .venv, if there is one and this isn't it."""
+    """Replace this process with the same command under .venv's Python.
+
+    Returns only if there is no .venv, or if its Python is already running.
+    """
     if sys.executable != _VENV and os.access(_VENV, os.X_OK):
         os.execv(_VENV, [_VENV, *sys.argv])
 
 
 def _import_own_package() -> bool:
-    """Import the `gossip` beside this file; return False if another package has taken its first file.
+    """Import the `gossip` package next to this file; return False if its `__init__.py` is not gossipd's.
 
-    PyPI has another `gossip`. It may also come first on the path, and PYTHONSAFEPATH leaves this folder out.
+    PyPI has an unrelated package called `gossip`. Installing or removing that package overwrites or deletes
+    `__init__.py`; gossipd's submodules then still work, but the library's exports do not. The package is
+    loaded by path because the other one may come first on `sys.path`, and PYTHONSAFEPATH omits this
+    directory.
     """
-    from importlib.util import module_from_spec, spec_from_file_location  # after SIGINT has been seen to
+    from importlib.util import module_from_spec, spec_from_file_location  # after SIGINT is set up
 
     folder = os.path.join(_HERE, "gossip")
     if getattr(sys.modules.get("gossip"), "__path__", None) == [folder]:
@@ -44,7 +54,7 @@ def _import_own_package() -> bool:
     try:
         with open(first, "rb") as file:
             is_ours = file.read(len(_PACKAGE_SIGNATURE)) == _PACKAGE_SIGNATURE
-    except FileNotFoundError:  # the other one was uninstalled, and took it along
+    except FileNotFoundError:  # uninstalling the other package removed the file
         is_ours = False
     spec = spec_from_file_location("gossip", first, submodule_search_locations=[folder])
     assert spec is not None and spec.loader is not None
@@ -69,8 +79,8 @@ from gossip.util.terminal import flush_output, print_error  # noqa: E402
 
 
 def patch() -> None:
-    """Make blocking calls cooperative, including those of prompt_toolkit; nothing else patches."""
-    is_load = sys.argv[1:2] == ["load"]  # its locust needs all; others import gevent's own `ssl`
+    """Apply gevent's monkey patches, so that blocking calls (also prompt_toolkit's) yield to the hub."""
+    is_load = sys.argv[1:2] == ["load"]  # locust needs `ssl` patched; other code imports gevent's own
     if not is_load:
         from gossip.agent import install_lazy_imports
 
@@ -79,16 +89,16 @@ def patch() -> None:
 
     # Otherwise gevent searches all installed packages for plugins 25 times: 170 ms and 2 MiB.
     events.notify_and_call_entry_points = events.notify
-    config.format_context = str  # it would use pprint, for errors that we log ourselves: 1 MiB
+    config.format_context = str  # the default imports pprint (1 MiB); we log errors ourselves
     if not monkey.is_module_patched("threading"):
-        # Nobody holds a lock yet. To find one, gevent would look at every object: 16 ms.
+        # No lock is held yet, so skip gevent's search of every object for one (16 ms).
         monkey.patch_thread(existing_locks=False)
     monkey.patch_all(thread=False, ssl=is_load)
 
 
 def _open_standard_streams() -> None:
-    """Open the null device for each standard stream that is closed; otherwise a socket gets its number."""
-    while (fd := os.open(os.devnull, os.O_RDWR)) < 3:  # it takes the lowest free number
+    """Open the null device for each closed standard stream, so that no socket gets descriptor 0, 1 or 2."""
+    while (fd := os.open(os.devnull, os.O_RDWR)) < 3:  # open() returns the lowest free number
         os.set_inheritable(fd, True)
     os.close(fd)
     for fd, name, mode in ((0, "stdin", "r"), (1, "stdout", "w"), (2, "stderr", "w")):
@@ -97,9 +107,9 @@ def _open_standard_streams() -> None:
 
 
 def _interrupt(_: int, frame: FrameType | None) -> None:
-    """Raise KeyboardInterrupt, but let an import or `patch` finish first.
+    """Handle SIGINT by raising KeyboardInterrupt, but defer it (by SIGALRM) during an import or `patch`.
 
-    msgspec can crash if an import breaks off, and Python can hang at its end if the patch does.
+    msgspec can crash if an import is interrupted, and Python can hang at exit if the patch is.
     """
     while frame is not None:
         if frame.f_code is patch.__code__ or frame.f_globals.get("__name__") == "importlib._bootstrap":

@@ -1,8 +1,8 @@
-"""`--check-config`: checks everything that a start would read or need; it starts nothing and writes nothing.
+"""`--check-config`: validate everything that a start would read or need, without starting or writing.
 
-It doesn't check what may change before the start: free ports, locks, and the addresses of host names.
-`gossipd doctor` looks at these, too, and says what would be better.
-Keys that every user of this machine can read are found here.
+Conditions that may change before the start are not checked: free ports, locks and name resolution.
+`gossipd doctor` covers ports and names. This module also finds the security problems that a node warns about
+at startup: world-readable keys, and a cluster that anybody can join.
 """
 
 from __future__ import annotations
@@ -37,30 +37,32 @@ from gossip.util.formatting import format_value
 from gossip.util.paths import expand_path
 from gossip.util.program import adapt_references
 
-_CONTAINER_SECRETS_DIR = "/run/secrets"  # what Docker puts there only this container sees
+_CONTAINER_SECRETS_DIR = "/run/secrets"  # Docker's secrets are visible only inside the container
 
 
 def find_exposed_keys(settings: Settings, file: str | None = None) -> Iterator[KeyExposed]:
-    """Yield the keys in files that others may read. Those in `node.data_dir` are always private.
+    """Yield an event for each key or secret file that every local user can read.
 
-    The settings' own `file` counts, too, if a URL or a command in it has a key.
+    The settings `file` counts too if a URL or command in it contains a credential. Keys in `node.data_dir`
+    are always private and are not checked.
     """
     for setting, name in (*_key_files(settings), *_settings_file_with_secret(file, settings)):
-        with suppress(OSError, ValueError):  # what can't be read is told where it is needed
-            path = Path(os.path.realpath(expand_path(name)))  # a link's own folder guards nothing
-            # A certificate's key is copied to other places, with its mode: no private folder excuses that.
+        with suppress(OSError, ValueError):  # unreadable files are reported where they are used
+            path = Path(os.path.realpath(expand_path(name)))  # a symlink's own directory protects nothing
+            # A certificate's key gets copied elsewhere with its mode, so a private directory is no excuse.
             is_open = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(_CONTAINER_SECRETS_DIR)
             if is_open and (setting == "tls.key" or all(map(_is_world_searchable, path.parents))):
                 yield KeyExposed(setting, str(path), f"chmod o-rwx {shlex.quote(str(path))}")
 
 
 def _key_files(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield `(setting, path)` for each configured file that holds a secret, private key or credential."""
     for path in settings.tls.secret:
         yield "tls.secret", path
     if settings.tls.mode != "off" and settings.tls.key:
         yield "tls.key", settings.tls.key
     for sink in map(parse_sink, settings.log.sinks):
-        # A certificate without a key has one in its own file.
+        # Without a `key` option, the private key is in the certificate's file.
         for option in ("key" if sink.option("key") else "cert", "authorization"):
             if file := sink.option(option):
                 yield f"log.sinks, option {option}", file
@@ -71,14 +73,15 @@ def _is_world_searchable(folder: Path) -> bool:
 
 
 def _settings_file_with_secret(file: str | None, settings: Settings) -> Iterator[tuple[str, str]]:
-    """Yield the first setting in the settings' file that isn't shown to people as it is."""
-    if _first_setting_with_secret(settings):  # or else the file needn't be read again
-        with suppress(ConfigError):  # it has changed
+    """Yield `(setting, path of the settings file)` once if the file itself contains a credential."""
+    if _first_setting_with_secret(settings):  # avoids reading the file again in the common case
+        with suppress(ConfigError):  # the file has changed since it was loaded
             if setting := _first_setting_with_secret(load_settings(file)):
                 yield setting, str(file or DEFAULT_FILE)
 
 
 def _first_setting_with_secret(settings: Settings) -> str:
+    """Return the key of the first non-default setting whose value would be redacted, or ""."""
     changed = diff_settings(Settings(), settings)
     return next((each.setting for each in changed if redact_setting(each.value) != each.value), "")
 
@@ -90,14 +93,19 @@ _DISCOVERY_SETTINGS = ("http.listen", "dns.listen", "hooks.run")
 
 
 def check_settings(settings: Settings, file: str | None = None) -> list[str]:
-    """Return a report on the settings of a `file`; raise ConfigError if a start or a program would fail."""
+    """Check that the files, directories and programs in `settings` are usable; return the report's lines.
+
+    The report lists non-default settings and security warnings. `file` is the settings file, whose
+    permissions are checked. Raises ConfigError if the start, a hook, a health check or an alert program would
+    fail.
+    """
     check_event_names(settings.log.leave_out, ConfigError)
     own = advertised_address(settings)
     load_tls(settings.tls, own, lambda _: None)
     for name, text, problem_of, what in _requirements(settings):
         try:
             why = problem_of(what)
-        except (OSError, ValueError) as error:  # a folder that this user may not enter; a NUL
+        except (OSError, ValueError) as error:  # an inaccessible directory, or a NUL in the path
             why = f"cannot be used ({describe_error(error)})"
         except RuntimeError as error:  # ~user doesn't exist
             why = str(error)
@@ -113,22 +121,23 @@ def check_settings(settings: Settings, file: str | None = None) -> list[str]:
 
 
 def describe_exposed_key(key: KeyExposed) -> str:
+    """Return a one-line warning about an exposed key, with the command that fixes it."""
     return f"{key.setting}: the mode of {key.path} lets every user read it; {key.remedy}"
 
 
 def enabled_discovery_settings(settings: Settings) -> list[str]:
-    """Return the settings by which other programs follow the members."""
+    """Return the keys of the enabled settings that pass membership on to other programs: HTTP, DNS, hooks."""
     return [key for key in _DISCOVERY_SETTINGS if key in SETTINGS and get_setting_value(settings, key)]
 
 
 def is_open_to_all(settings: Settings) -> bool:
-    """Return whether strangers elsewhere can join this node."""
+    """Return whether any host that can reach this node can join: no required TLS, allow list or loopback."""
     is_closed = settings.tls.mode == "require" or settings.gossip.allow
     return not (is_closed or advertised_address(settings).is_loopback)
 
 
 def describe_open_cluster(settings: Settings) -> str:
-    """Say what it means that the node is open."""
+    """Return the warning for a node that anybody can join, naming the services that would be affected."""
     found = "anybody who can reach this node can become a member"
     if followed := enabled_discovery_settings(settings):
         found += f", and other programs hear of it by {' and '.join(followed)}"
@@ -136,10 +145,7 @@ def describe_open_cluster(settings: Settings) -> str:
 
 
 def _requirements(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str], str]]:
-    """Yield what a start or a program needs.
-
-    That is a setting, its text, and a function that returns why what it gets can't be used, or nothing.
-    """
+    """Yield each file, directory, program and socket that the settings need."""
     if (file := settings.log.file) not in ("", "-"):
         yield "log.file", file, _file_problem, file
     for sink in map(parse_sink, settings.log.sinks):
@@ -164,9 +170,9 @@ def _requirements(settings: Settings) -> Iterator[tuple[str, str, Callable[[str]
 
 
 def _file_mode(path: Path) -> int:
-    """Return the kind and rights of a file, or 0 if there is none; raise OSError if this user may not look.
+    """Return a file's `st_mode`, or 0 if it does not exist; raise OSError if it cannot be examined.
 
-    From Python 3.14, `Path.exists()` calls that missing, too.
+    From Python 3.14, `Path.exists()` no longer distinguishes these two cases.
     """
     try:
         return path.stat().st_mode
@@ -175,10 +181,12 @@ def _file_mode(path: Path) -> int:
 
 
 def _why_unwritable(folder: Path) -> str:
+    """Return why no file can be created in a directory that is known to be missing or unwritable."""
     return "this user may not write in its folder" if folder.is_dir() else "its folder is missing"
 
 
 def _file_problem(text: str) -> str:
+    """Return why the log file at this path could not be opened for writing, or ""."""
     path = Path(text).expanduser()
     mode = _file_mode(path)
     if stat.S_ISDIR(mode):
@@ -189,13 +197,14 @@ def _file_problem(text: str) -> str:
 
 
 def _key_problem(text: str) -> str:
+    """Return why the key or certificate at this path could not be read, or ""."""
     path = Path(text).expanduser()
     is_usable = path.is_file() and os.access(path, os.R_OK)
     return "" if is_usable else "expected a file that this user may read"
 
 
 def _directory_problem(text: str) -> str:
-    """Return why a folder isn't there and can't be made, as a start would do, either."""
+    """Return why the directory at this path could be neither written to nor created, or ""."""
     path = Path(text).expanduser().absolute()
     there = next(folder for folder in (path, *path.parents) if _file_mode(folder))
     if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
@@ -206,11 +215,13 @@ def _directory_problem(text: str) -> str:
 
 
 def _program_problem(program: str) -> str:
+    """Return why `program` could not be run, or "". An empty name is not a problem."""
     is_there = not program or shutil.which(program) is not None
     return "" if is_there else f"found no program {format_value(program)} that this user may run"
 
 
 def _socket_problem(text: str) -> str:
+    """Return why the control socket could not be created at this path, or ""."""
     path = Path(text).expanduser()
     mode = _file_mode(path)
     if mode and not stat.S_ISSOCK(mode):

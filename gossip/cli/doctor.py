@@ -1,7 +1,8 @@
-"""`gossipd doctor`: looks at a running or a planned node as a colleague would, and says what to do.
+"""`gossipd doctor`: diagnose a running node, or a planned one that given options would start.
 
-It calls the nodes in `node.join` and some members, as any node would. It believes nothing of what
-they say, and changes nothing.
+The doctor reads a running node's settings and status from its control socket. It then contacts the seeds in
+`node.join` and a few members, as any node would, and runs a series of checks that each yield findings.
+Replies are used only for the report; the doctor changes nothing.
 """
 
 from __future__ import annotations
@@ -63,8 +64,8 @@ if TYPE_CHECKING:
 _REPLY_TIMEOUT_S, _MEMBERS_CONTACTED, _MEMBERS_NAMED = 3.0, 3, 5
 _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
 _SET_CLOCK = "by NTP: `chronyc tracking`, or `timedatectl`"
-_MTIME_TOLERANCE_S = 86_400  # a program's files may be as far in the future, by another time zone
-_DATA_BYTES = 64 * 1024 * 1024  # some times what 10,000 members take
+_MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
+_DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
 _DESCRIPTORS_MIN, _DESCRIPTORS_RESERVED = 1024, 128
 
@@ -73,6 +74,8 @@ Severity = Literal["ok", "note", "mend"]
 
 
 class Finding(NamedTuple):
+    """One result of a check: "ok", a "note", or something to fix ("mend"), with an optional remedy."""
+
     severity: Severity
     topic: str
     message: str
@@ -84,38 +87,41 @@ class Finding(NamedTuple):
 
 
 class RunningNode(NamedTuple):
+    """The status of a running node, as read from its control socket."""
+
     pid: int
-    members: Sequence[Address]  # the others that it holds to be alive
-    lost: int = 0  # how many it can't reach
-    failing_sinks: Mapping[str, str] = {}  # the collectors that take no events from it, and why
-    is_contacted: bool = True  # by other members
-    clock_ahead_s: float | None = None  # how far its clock is ahead if others refuse it for that
-    name_conflicts: Mapping[
-        str, Sequence[str]
-    ] = {}  # names that several living members have, with their addresses
-    save_error: str = ""  # why its folder takes nothing
-    is_other_user: bool = False  # it belongs to another user, whose files may be closed to this one
-    others_notify: bool = False  # another living member can tell people of an outage
-    secrets: Sequence[str] | None = None  # the names of those that it accepts; None if it is too old to say
-    in_plain_text: Sequence[str] = ()  # members not known to speak TLS, unless it speaks only one way itself
-    certificate_rejection: str | None = None  # why others refuse its certificate
+    members: Sequence[Address]  # the other members that it considers alive
+    lost: int = 0  # the number of dead or unreachable members
+    failing_sinks: Mapping[str, str] = {}  # the reason for each sink that accepts no events
+    is_contacted: bool = True  # whether other members connect to it
+    clock_ahead_s: float | None = None  # its clock skew, if peers reject it for that
+    name_conflicts: Mapping[str, Sequence[str]] = {}  # addresses by shared name
+    save_error: str = ""  # why its data directory cannot be written
+    is_other_user: bool = False  # it runs as another user, whose files may be unreadable here
+    others_notify: bool = False  # another live member can send alerts
+    secrets: Sequence[str] | None = None  # names of the secrets it accepts; None for older versions
+    in_plain_text: Sequence[str] = ()  # members not known to use TLS, if the node allows both
+    certificate_rejection: str | None = None  # why peers reject its certificate
 
 
 class PeerReport(NamedTuple):
-    """What a node said when it was called, or the `problem` if it didn't answer."""
+    """What the doctor learned by contacting one peer. If the peer did not reply, `problem` says why."""
 
     name: str  # as in `node.join`, or a member's address
     problem: str = ""
     cluster: str = ""
-    lists_us: bool = False  # it knows the examined node
-    ahead_s: float = 0.0  # of this machine's clock; one of Pygossip's never says it is behind
-    is_loopback: bool = False  # on this machine, at a loopback address
-    lacks_source_ip: bool = False  # the examined node can't call it from the IP that others know
+    lists_us: bool = False  # the peer's table has the examined node
+    ahead_s: float = 0.0  # relative to this host's clock; never negative for a legacy peer
+    is_loopback: bool = False  # the peer has a loopback address
+    lacks_source_ip: bool = False  # the examined node cannot connect to it from its advertised IP
     reason: str = ""  # the problem's code, as in `pull_failed`
 
 
 def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings]) -> int:
-    """Report on a running node, or the one that `planned` reads; return 1 if there is something to mend."""
+    """Run `doctor`; return 1 if a finding needs fixing, otherwise 0.
+
+    `load_planned` turns a node's command-line options into settings.
+    """
     parser = CommandLineParser(
         prog="gossipd.py doctor",
         usage="gossipd.py doctor [NODE | options of a start] [--json]",
@@ -145,6 +151,12 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
 def _find_node(
     parser: CommandLineParser, where: str | None, settings: Settings, *, is_planned: bool
 ) -> tuple[Settings, RunningNode | None]:
+    """Return the settings and status of the running node, or `(settings, None)` if it is not running.
+
+    The node is the one that `settings` describe if `is_planned`, and otherwise `where` or the default node.
+    Changes to the node's working directory. Exits with status 2 if `where` is not found, the choice is
+    ambiguous, or the default node belongs to another user.
+    """
     chosen = settings.control.socket
     planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
     try:
@@ -161,13 +173,13 @@ def _find_node(
 
 
 def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
+    """Read a node's current settings and status over its control socket."""
+
     def ask(line: str) -> Any:
         return json.loads(node.request(do="run", line=line)["lines"][0])
 
     values = {row["setting"]: row["value"] for row in ask("set --changed --json")}
-    for key in (
-        _REDACTED_URL_SETTINGS & values.keys()
-    ):  # without their secrets they are no URLs, or all the same
+    for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
     status, rows = ask("status --json"), ask("members --json")
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
@@ -199,6 +211,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
 
 
 def _belongs_to_other_user(pid: int) -> bool:
+    """Return whether the process `pid` exists and this user may not signal it."""
     try:
         os.kill(pid, 0)  # sends nothing
     except OSError as error:  # it may also be in a container
@@ -207,7 +220,10 @@ def _belongs_to_other_user(pid: int) -> bool:
 
 
 def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
-    """Yield all findings, but only the first for a planned node whose settings have a mistake."""
+    """Run all checks and yield their findings. `running` is None for a planned node.
+
+    If a planned node's settings are invalid, that is the only finding.
+    """
     own, certificates = advertised_address(settings), list[Event]()
     try:
         check_settings(settings)
@@ -224,7 +240,7 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
             "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
         )
     asked, can_ask = list[PeerReport](), False
-    with suppress(ConfigError):  # it was told above
+    with suppress(ConfigError):  # already reported above
         asked = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
         can_ask = True
     yield from (
@@ -251,7 +267,7 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
 def _contact_peers(
     settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNode | None
 ) -> list[PeerReport]:
-    """Call all nodes of `node.join` and some members at the same time."""
+    """Contact all seeds in `node.join` and a few members concurrently; return a report for each."""
     members = running.members[:_MEMBERS_CONTACTED] if running else ()
     names = {member: str(member) for member in members}
     unresolved = []
@@ -270,6 +286,7 @@ def _contact_peers(
 def _contact_peer(
     settings: Settings, own: Address, ip: str, tls: TlsPolicy | None, peer: Address, name: str
 ) -> PeerReport:
+    """Pull a peer's table from the source `ip`, and report its cluster, its clock and whether it lists `own`."""
     limits = settings.pull
     how = limits, min(_REPLY_TIMEOUT_S, limits.pull_timeout_s), source_ip_for(peer, ip), tls
     answer = send_request(peer, b"", b"", *how)
@@ -280,7 +297,7 @@ def _contact_peer(
     table = inspect_table(answer, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
     lists_us = any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts)
     ahead_s = 0.0 if table.entry is None else max(0.0, table.entry.timestamp - time())
-    if RECORD_PREFIX + f"{peer} ".encode() in answer.data:  # it is one of ours, which tell the time
+    if RECORD_PREFIX + f"{peer} ".encode() in answer.data:  # a native peer, whose ack carries its time
         again = send_request(peer, ASK, b"", *how)
         signs = map(parse_ack, () if isinstance(again, RequestFailure) else again.data.splitlines())
         ahead_s = next((sign.time_ms / 1000 - time() for sign in signs if sign is not None), ahead_s)
@@ -291,7 +308,7 @@ def _contact_peer(
 
 
 def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]:
-    """Try to listen as the planned node would, and whether the address that it advertises leads there."""
+    """Check that a planned node could listen, and that its advertised address leads to that socket."""
     listen = settings.node.listen
     try:
         sock = open_listening_socket(*parse_listen_address(listen), 1)
@@ -312,6 +329,7 @@ def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]
 
 
 def _leads_to(own: Address, sock: socket.socket) -> bool:
+    """Return whether a connection to `own` arrives at the listening socket `sock`."""
     with suppress(OSError), closing(socket.create_connection((own.host, own.port), timeout=1)):
         socket.wait_read(sock.fileno(), timeout=1)
         return True
@@ -319,7 +337,7 @@ def _leads_to(own: Address, sock: socket.socket) -> bool:
 
 
 def _tls_remedy(silent: Sequence[PeerReport]) -> str:
-    """Return what to do if nodes don't answer because of a secret or a certificate, or else nothing."""
+    """Return advice if any of these peers failed because of a secret or certificate, otherwise ""."""
     reasons = {each.reason for each in silent}
     if reasons & {TlsReason.OTHER_SECRET, TlsReason.REQUIRED}:
         return f"copy the cluster's secret here, and `reload` or start with it: {manual_page_reference('SECRET.md')}"
@@ -327,7 +345,7 @@ def _tls_remedy(silent: Sequence[PeerReport]) -> str:
 
 
 def _check_reachability(own: Address, asked: Sequence[PeerReport], running: RunningNode) -> Iterator[Finding]:
-    """Judge by the members whether a running node can be reached: they list only whom they have called."""
+    """Check that peers can reach a running node. A peer lists only nodes that it has contacted directly."""
     answered = [each for each in asked if not each.problem]
     missing = [each.name for each in answered if not each.lists_us]
     if missing:
@@ -356,7 +374,7 @@ def _check_reachability(own: Address, asked: Sequence[PeerReport], running: Runn
 def _check_seeds(
     settings: Settings, own: Address, asked: Sequence[PeerReport], running: RunningNode | None
 ) -> Iterator[Finding]:
-    """Judge the nodes in `node.join`. Whether one of them matters depends on whether anybody answers."""
+    """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied."""
     seeds = [each for each in asked if each.name in settings.node.join]
     answered = {each.name for each in seeds if not each.problem}
     silent = {each.name: each for each in seeds if each.name not in answered}
@@ -377,6 +395,7 @@ def _check_seeds(
 
 
 def _check_cluster_name(settings: Settings, own: Address, asked: Sequence[PeerReport]) -> Iterator[Finding]:
+    """Check that all peers that replied have this node's cluster name, and note if the name is missing."""
     ours = settings.node.cluster
     for each in asked:
         if not each.problem and each.cluster != ours:
@@ -391,7 +410,7 @@ def _check_cluster_name(settings: Settings, own: Address, asked: Sequence[PeerRe
 
 
 def _check_clock(asked: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
-    """Compare this machine's clock with those of others, and with the day on which gossipd was installed."""
+    """Compare this host's clock with the peers' clocks, and with the time at which gossipd was installed."""
     answered = [each for each in asked if not each.problem]
     wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
     early_s = Path(__file__).stat().st_mtime - time()
@@ -420,17 +439,18 @@ def _check_clock(asked: Sequence[PeerReport], running: RunningNode | None) -> It
 
 
 def _secret_number(secret: str) -> int:
+    """Return the generation number with which a secret's display name begins."""
     return int(secret.partition(" ")[0])
 
 
 def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -> Iterator[Finding]:
-    """Tell of a secret whose replacement hasn't ended, and of one that the node hasn't read yet."""
+    """Report an unfinished key rotation, or a secret file that the running node has not loaded yet."""
     in_files: list[str] = []
     for event in certificates:
         if isinstance(event, TlsCertificate):
             in_files = [known.text for known in map(parse_secret_name, event.ca) if known is not None]
     used = in_files if running is None or running.secrets is None else running.secrets
-    if len({*map(_secret_number, used)}) > 1:  # others belong side by side
+    if len({*map(_secret_number, used)}) > 1:  # secrets of the same generation may coexist
         found = f"half replaced: this node accepts {' and '.join(used)}"
         do = "go on with `gossipd.py secret --replace`, as it began: docs/SECRET.md"
         yield Finding("mend", "secret", found, adapt_references(do))
@@ -442,7 +462,7 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -
 def _check_security(
     settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNode | None
 ) -> Iterator[Finding]:
-    """Say who can listen in, and who can become a member."""
+    """Report on certificates, exposed key files, and who can join the cluster or read its table."""
     if running is not None and running.certificate_rejection:
         do = f"`reload` it if its files are new: {manual_page_reference('TLS.md')}"
         yield Finding("mend", "tls", running.certificate_rejection, do)
@@ -481,7 +501,7 @@ def _check_security(
 
 
 def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> Iterator[Finding]:
-    """Look at the other members' names, at who tells people of outages, and at the collectors."""
+    """Report name conflicts, a lack of other members that send alerts, and failing log sinks."""
     for name, addresses in running.name_conflicts.items():
         found = f"{format_count(len(addresses), 'member is', 'members are')} called {name}: {', '.join(addresses)}"
         yield Finding("mend", "names", printable(found), "give each a node.name of its own")
@@ -498,6 +518,7 @@ def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> I
 
 
 def _check_disk(settings: Settings) -> Iterator[Finding]:
+    """Check the data directory and the spool for free space and quarantined files."""
     needed = {}
     if settings.node.data_dir:
         needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
@@ -523,10 +544,10 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
-    """Compare the descriptors that the node may have with what it may need."""
+    """Check that the hard limit on file descriptors is high enough for `listener.max_callers`."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if running is not None:
-        with suppress(AttributeError, OSError):  # only Linux tells, and not about a process elsewhere
+        with suppress(AttributeError, OSError):  # Linux only, and not for a process in another namespace
             most = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
     callers = settings.listener.max_callers
     if most == resource.RLIM_INFINITY or most >= callers + _DESCRIPTORS_RESERVED:
@@ -538,6 +559,7 @@ def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> 
 
 
 def _format_report(own: str, running: RunningNode | None, findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
     yield f"{own} runs" if running else f"{own} doesn't run yet, or not as this user"
     for verdict, about, found, do in findings:
         yield f"  {verdict:4}  {about:9}  {found}"

@@ -1,4 +1,4 @@
-"""What events mean, for a terminal: `gossipd events` prints it."""
+"""`gossipd events`: describe the events in the log, for a terminal."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _WIDTH = 100
 
 
 def list_events() -> Iterator[str]:
-    """Yield all events, by module, each with what happened."""
+    """Yield lines that list all events by module, each with the first sentence of its description."""
     width = max(map(len, CATALOGUE))
     for module, about in MODULE_DOCS.items():
         yield f"{module}: {about}"
@@ -30,7 +30,10 @@ def list_events() -> Iterator[str]:
 
 
 def explain_events(name: str) -> list[str]:
-    """Return all about an event, or those of a module; raise ValueError if there is none of this name."""
+    """Return the full description of the event `name`, or of all events in the module `name`.
+
+    Raises ValueError, with a suggestion, if there is neither.
+    """
     kinds = [kind for kind in CATALOGUE.values() if name in (kind.name, kind.module)]
     if not kinds:
         close = get_close_matches(name[:100], [*CATALOGUE, *MODULE_DOCS], 1)
@@ -52,8 +55,10 @@ def explain_events(name: str) -> list[str]:
 
 
 def _description(kind: EventSpec) -> str:
+    """Return the docstring of an event class as one line."""
     return " ".join(inspect.cleandoc(kind.event.__doc__ or "").split())
 
 
 def _wrap(start: str, text: str) -> list[str]:
+    """Wrap `text` after the prefix `start`, with a hanging indent."""
     return textwrap.wrap(text, _WIDTH, initial_indent=start, subsequent_indent=" " * len(start))

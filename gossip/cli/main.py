@@ -1,13 +1,14 @@
-"""The command line: turns arguments into settings, and runs a node or one of the other commands.
+"""The command line: dispatch a subcommand, or turn the arguments into settings and run a node.
+
+`_COMMANDS`, at the end of this module, is the table of subcommands.
 
 Exit statuses:
 
-- 0: the node stopped as asked, or `--check-config` found no mistake
-- 1: the node couldn't start (a port is in use, a log can't be opened), a bug stopped a part of it,
-  `doctor` found something to mend, or `roll` has stopped
-- 2: a mistake in the arguments or settings
-- 3: `call`, `attach`, `follow --once`, `roll` or `inventory` found no node; so did a command that only shows
-  something
+- 0: the node stopped as requested, or `--check-config` found no error
+- 1: the node could not start (a port is in use, a log cannot be opened), a part of it crashed, `doctor` found
+  something to fix, or `roll` stopped early
+- 2: invalid arguments or settings
+- 3: `call`, `attach`, `follow --once`, `roll`, `inventory` or a read-only command found no running node
 - 130: interrupted before the node had stopped
 """
 
@@ -34,7 +35,8 @@ if TYPE_CHECKING:
     from gossip.config.loader import SettingsLoader
     from gossip.core.settings import Settings
 
-# All other imports are late: `call` and --help must start fast, and what blocks must come after the patch.
+# All other imports are deferred: `call` and --help must start quickly, and modules that block must be
+# imported after gevent's monkey patches.
 _LIGHTWEIGHT_COMMANDS = ("call", "follow", "settings", "events", "files")  # need neither gevent nor settings
 _WITHOUT_GEVENT = ("sim", "secret", "install", "uninstall", "roll", "inventory")  # need real threads
 _CLIENT_COMMANDS = ("attach", "watch", "call", "follow", "load", "sim", "replay", "lesson")
@@ -47,8 +49,8 @@ _START_SYNONYMS = (
     "agent",
     "node",
     "daemon",
-)  # as other programs have it
-_FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # commands with a text, which may have any word
+)  # as in other programs
+_FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"
 _OPTION_BY_SETTING = {
     "node.listen": "--listen",
     "node.advertise": "--advertise",
@@ -60,7 +62,7 @@ _OPTION_BY_SETTING = {
     "log.file": "--log-file",
 }
 _DEFAULT_PORT = "5001"
-_NETWORK_S = 60.0  # so long a service waits for its machine's network
+_NETWORK_S = 60.0  # how long a service waits for its host's network
 
 _USAGE = """\
 python gossipd.py [options]                run a node with a shell
@@ -90,7 +92,11 @@ _EPILOG = "`settings` explains what --set takes."
 
 
 def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
-    """Run a command and return the exit status; call `patch` first if the command needs gevent."""
+    """Run the command in `argv` (without the program's name) and return the exit status.
+
+    `patch` applies gevent's monkey patches; it is called first if the command needs gevent. `--help` and
+    invalid arguments raise SystemExit.
+    """
     try:
         argv = _normalize_argv(argv)
         name = argv[0] if argv else ""
@@ -108,14 +114,19 @@ def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
         except ConfigError as error:
             print_error(error)
             return 2
-    except KeyboardInterrupt:  # during the start, or by a user who doesn't wait for the stop
+    except KeyboardInterrupt:  # during startup, or when the user does not wait for the shutdown
         print_error("interrupted")
         return 130
 
 
 def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
-    """Return the arguments without a comment, and with `call` before a command that only shows something."""
-    if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh takes a pasted comment for arguments
+    """Rewrite shorthand command lines into their canonical form.
+
+    Drops a pasted `# comment`, translates `version` and `help COMMAND`, and puts `call` before read-only
+    shell commands such as `members`. `watch` is a subcommand of its own at a terminal, and `call watch`
+    elsewhere.
+    """
+    if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh passes a pasted comment as arguments
         argv = argv[: argv.index("#")]
     if argv == ["version"]:
         return ["--version"]
@@ -132,7 +143,7 @@ def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
 
 
 def _is_read_only_command(argv: Sequence[str]) -> bool:
-    """Tell whether these words are a command for a running node that changes nothing there."""
+    """Return whether `argv` is a shell command that only reads the state of a running node."""
     if not argv or _is_legacy_invocation(argv):
         return False
     words = re.sub(r"--json|--socket[ =]\S+", "", " ".join(argv[1:])).split()
@@ -142,12 +153,15 @@ def _is_read_only_command(argv: Sequence[str]) -> bool:
 
 
 def _is_legacy_invocation(argv: Sequence[str]) -> bool:
-    """Tell whether a node is started as Pygossip is; the first word may be a host name."""
+    """Return whether `argv` has Pygossip's form, `IP PORT STATE`. The first argument may be a host name."""
     return len(argv) > 2 and argv[1].isdigit() and argv[2].isdigit()
 
 
 def _run_print_command(command: str, what: str, names: str, argv: Sequence[str]) -> int:
-    """Run a command that prints something by its name, or else all that there is."""
+    """Run `settings`, `events` or `files`: print the item named in `argv`, or all items.
+
+    `description` and `name_help` are texts for `--help`. Exits with status 2 if the name is unknown.
+    """
     parser = CommandLineParser(prog=f"gossipd.py {command}", description=what)
     parser.add_argument("name", nargs="?", metavar="NAME", help=names)
     name = parser.parse_args(argv).name
@@ -159,6 +173,7 @@ def _run_print_command(command: str, what: str, names: str, argv: Sequence[str])
 
 
 def _reference_lines(command: str, name: str | None) -> Iterable[str]:
+    """Return the output of `settings`, `events` or `files` for `name`; raise ValueError if it is unknown."""
     if command == "files":
         return (
             program.list_bundled_files() if name is None else [program.read_bundled_file(name).rstrip("\n")]
@@ -183,6 +198,7 @@ def _run_call(argv: Sequence[str]) -> int:
 
 
 def _run_attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
+    """Run `attach`, or `watch` if `is_watch`, with the [shell] settings of the default settings file."""
     from gossip.config.loader import load_settings
     from gossip.shell import attach
 
@@ -191,7 +207,7 @@ def _run_attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
 
 
 def _parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
-    """Parse the arguments of a node; end the process after --help or a mistake."""
+    """Parse the arguments that start a node. Raises SystemExit after `--help` or an invalid argument."""
     parser = CommandLineParser(
         prog="gossipd.py",
         usage=_USAGE,
@@ -232,10 +248,12 @@ def _parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def _settings_from_argv(argv: Sequence[str]) -> Settings:
+    """Return the settings that a node started with these arguments would have. Raises ConfigError."""
     return _load_node_settings(_parse_node_arguments(argv))[0]
 
 
 def _run_node(args: argparse.Namespace) -> int:
+    """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     from gossip.config.lint import find_setting_warnings
 
     settings, reread = _load_node_settings(args)
@@ -254,7 +272,10 @@ def _run_node(args: argparse.Namespace) -> int:
 
 
 def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:
-    """End the process with a hint if the first word isn't an address but a command, or nearly one."""
+    """Exit with help or a hint if `argv[0]` is a shell command, a synonym of "start" or an unknown command.
+
+    Returns if the arguments may be an attempt at `HOST PORT STATE`, which the parser then checks.
+    """
     from gossip.commands.registry import REGISTRY, suggest_command
 
     word = argv[0]
@@ -274,6 +295,7 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
 
 
 def _run_demo(argv: Sequence[str]) -> int:
+    """Parse the arguments of `demo`, run the demo cluster and return the exit status."""
     from gossip.config.loader import load_reloadable_settings
     from gossip.demo import command as demo
 
@@ -298,12 +320,13 @@ def _run_demo(argv: Sequence[str]) -> int:
         parser.error(f"--change-every-s is a number of seconds, 0 or more; found {args.change_every_s}")
     options = _settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
-        options["adversary.strategy"] = ("--liars", "forge")  # nobody believes garbage, the default
+        options["adversary.strategy"] = ("--liars", "forge")  # no node accepts the default, garbage
     settings, reread = load_reloadable_settings(args.config, args.set, options)
     return demo.run_demo(settings, reread, args.nodes, args.liars, args.change_every_s)
 
 
 def _add_common_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that a node and the demo share: `--secret`, `--config` and `--set`."""
     add = parser.add_argument
     secret = "the cluster's secret, or a pass: only nodes with the same secret can join or read"
     add("--secret", metavar="FILE", action="append", help=secret)
@@ -312,7 +335,7 @@ def _add_common_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _load_node_settings(args: argparse.Namespace) -> tuple[Settings, SettingsLoader]:
-    """Return the settings of a node with these arguments, and what reads them again."""
+    """Return the settings for parsed node arguments, and a function that reloads them. Raises ConfigError."""
     from gossip.config.loader import flatten_tables, load_reloadable_settings, validate_setting
     from gossip.config.own_address import wildcard_port
 
@@ -335,7 +358,7 @@ def _load_node_settings(args: argparse.Namespace) -> tuple[Settings, SettingsLoa
 
 
 def _settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, object]]:
-    """Return the settings that have an option of their own, each with that option for error messages."""
+    """Map each setting given by a dedicated option to `(option name, value)`, as `load_settings` expects."""
     found = {
         key: (name, getattr(args, name[2:].replace("-", "_"), None))
         for key, name in _OPTION_BY_SETTING.items()
@@ -344,16 +367,20 @@ def _settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, obj
 
 
 def _choose_addresses(port: str, join: Sequence[str]) -> tuple[str, str]:
-    """Return where to listen on every interface, and the address at which others reach this machine."""
+    """Return `(listen, advertise)` for a node that listens on all interfaces and joins `join`.
+
+    Under systemd, an offline host waits up to a minute for its network and then exits with status 1.
+    Otherwise an offline host falls back to loopback and prints a warning.
+    """
     from gossip.config.own_address import is_offline, wildcard_addresses
 
-    # A service may start before its machine has an address.
+    # A service may start before its host has an address.
     if "NOTIFY_SOCKET" in os.environ and is_offline():
         print_error("waiting for this machine's network")
         until = time.monotonic() + _NETWORK_S
         while is_offline():
             if time.monotonic() >= until:
-                sys.exit(1)  # it is started again; at loopback, it would stay alone
+                sys.exit(1)  # systemd restarts it; on loopback it would stay isolated
             time.sleep(1)
     listen, advertise = wildcard_addresses(port, join)
     if is_offline():

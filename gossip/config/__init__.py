@@ -1,1 +1,1 @@
-"""Settings: declared, read from a file and the command line, checked, and explained."""
+"""Turn settings files and command-line arguments into validated `Settings`, and document each setting."""

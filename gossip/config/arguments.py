@@ -1,4 +1,4 @@
-"""How all our commands read their arguments. An error is one short line, which says what is meant."""
+"""The argument parser that all subcommands use. Errors are one line and suggest the intended option."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossip.util import terminal
 from gossip.util.program import adapt_commands, adapt_references
 
 _VALUE_MAX = 80
-_OPTION_SYNONYMS = {  # what other programs of this kind call it
+_OPTION_SYNONYMS = {  # similar programs' names for our options
     **dict.fromkeys(("addr", "address", "bind", "bind_addr", "host", "port"), "--listen"),
     **dict.fromkeys(("bootstrap", "peer", "peers", "retry_join", "seed", "seeds"), "--join"),
     **dict.fromkeys(("hostname", "node", "node_name"), "--name"),
@@ -26,14 +26,15 @@ _DASHES = "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212"
 
 
 def suggest_option(word: str, names: Container[str]) -> str:
-    """Return the option that is meant by a word with other dashes before one of these names, or nothing."""
+    """Return `--name` if `word` is one of the option `names` with a single or typographic dash, else ""."""
     name = word.lstrip(_DASHES).partition("=")[0]
     is_slip = word[:1] in tuple(_DASHES) and not word.startswith("--") and name in names and len(name) > 1
     return f"--{name}" if is_slip else ""
 
 
 def _parse_float_argument(text: str) -> float:
-    from gossip.config.setting_types import parse_seconds  # 50 ms and 8 MiB, which `call` saves
+    """Parse a `type=float` argument, which may also be a duration such as `5min`, as seconds."""
+    from gossip.config.setting_types import parse_seconds  # deferred: saves `call` 50 ms and 8 MiB
 
     try:
         return parse_seconds(text)
@@ -49,7 +50,7 @@ def _parse_int_argument(text: str) -> int:
 
 
 def bounded_int(minimum: int, maximum: int) -> Callable[[str], int]:
-    """Return a type of argument: a whole number within these bounds."""
+    """Return an argparse `type` that accepts a non-negative integer from `minimum` to `maximum`."""
 
     def read(text: str) -> int:
         if not text.isdecimal() or not minimum <= int(text) <= maximum:
@@ -62,6 +63,11 @@ def bounded_int(minimum: int, maximum: int) -> Callable[[str], int]:
 
 
 def _hint_for_unknown_option(words: Sequence[str], unknown: str, options: Collection[str]) -> str:
+    """Return a hint for the argument `unknown`, one of the command line's `words`, or "".
+
+    The hint names gossipd's equivalent of another program's option, the matching `--set`, or the most similar
+    of the parser's `options`.
+    """
     import difflib  # see `import_late`
 
     from gossip.config.loader import SETTINGS, find_keys_named
@@ -86,6 +92,7 @@ def _hint_for_unknown_option(words: Sequence[str], unknown: str, options: Collec
 
 
 def _format_set_option(key: str, value: str) -> str:
+    """Return `--set key=value` for a hint, with a placeholder if the value is missing, long or secret."""
     from gossip.config.loader import SETTINGS
 
     if SETTINGS[key].base is bool:
@@ -95,9 +102,10 @@ def _format_set_option(key: str, value: str) -> str:
 
 
 class CommandLineParser(argparse.ArgumentParser):
-    """The parser for all our command lines. Its errors are one line, without the usage.
+    """An ArgumentParser whose errors are one line without the usage, and exit with status 2.
 
-    Help may name the program, files and pages of the manual as they are in a clone.
+    Help texts may name the program, files and manual pages as they are in a clone; `adapt_references`
+    rewrites them for this installation. `type=float` arguments also accept durations.
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -109,6 +117,7 @@ class CommandLineParser(argparse.ArgumentParser):
         return adapt_references(super().format_help())
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Parse as argparse does, but first reject known options that are written with the wrong dashes."""
         words = sys.argv[1:] if args is None else list(args)
         names = {option.removeprefix("--") for option in self._option_string_actions}
         for word in words:
@@ -117,6 +126,7 @@ class CommandLineParser(argparse.ArgumentParser):
         return super().parse_known_args(words, namespace)
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> argparse.Namespace:  # type: ignore[override]
+        """Parse as argparse does, but suggest a replacement for an unknown option."""
         words = sys.argv[1:] if args is None else list(args)
         found: argparse.Namespace
         found, unknown = self.parse_known_args(words, namespace)
@@ -131,5 +141,5 @@ class CommandLineParser(argparse.ArgumentParser):
         terminal.print_lines_to(file or sys.stderr, [message.removesuffix("\n")])
 
     def error(self, message: str) -> NoReturn:
-        message = message.replace("ignored explicit argument", "takes no value, found")  # as argparse has it
+        message = message.replace("ignored explicit argument", "takes no value, found")  # argparse's text
         self.exit(2, f"gossipd: {adapt_commands(printable(message))}; see --help\n")

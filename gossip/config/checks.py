@@ -1,4 +1,4 @@
-"""TODO: split from gossip/config/urls.py."""
+"""Parse the health checks in the [checks] section."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from msgspec import Struct
 
 from gossip.config.urls import parse_command_line, parse_url
 
-# The checks in [checks].
 
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
 
 
 class CheckSpec(Struct, frozen=True):
-    """A service of this machine. `target` is a URL, HOST:PORT, or nothing for a program."""
+    """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, or empty for exec."""
 
     kind: Literal["http", "https", "tcp", "exec"]
     target: str = ""
@@ -22,6 +21,7 @@ class CheckSpec(Struct, frozen=True):
 
 
 def parse_check(text: str) -> CheckSpec:
+    """Parse an `http://`, `https://`, `tcp://` or `exec:` health check. Raises ValueError."""
     kind, colon, rest = text.partition(":")
     match kind.lower() if colon else "":
         case "exec":

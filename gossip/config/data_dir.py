@@ -1,6 +1,7 @@
-"""Whose files are in `node.data_dir`. Each is named after a node's address, so several nodes can share it.
+"""Helpers for `node.data_dir` and the spool directory: permissions, locks and damaged files.
 
-A lock keeps other processes from them.
+Files in `node.data_dir` are named after a node's address, so several nodes can share the directory. A file
+lock keeps two processes from using the same files.
 """
 
 from __future__ import annotations
@@ -17,9 +18,11 @@ from gossip.core.wire.address import Address
 
 
 def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> list[Path]:
-    """Return what this node has left under other IPs, the latest first: its machine may get a new one.
+    """Return the `*suffix` files that this node may have written under another IP, newest first.
 
-    The port is the same. If nothing is there with that port, the only other node is meant.
+    A host can get a new IP between restarts, so files with the port of `own` and another IP match. If there
+    are none, and `own` has no file either, the only file with another IP matches whatever its port. Does not
+    check whether another process is using the files.
     """
     found = {
         path: Address.from_file_name(path.name.removesuffix(suffix)) for path in directory.glob(f"*{suffix}")
@@ -32,14 +35,17 @@ def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> 
 
 
 def make_private_directory(directory: Path) -> None:
-    """Create a folder, and those above it that are missing. Only this user may enter them."""
+    """Create a directory and its missing parents with mode 0700. Existing directories keep their mode."""
     if not directory.parent.exists():
         make_private_directory(directory.parent)
     directory.mkdir(mode=0o700, exist_ok=True)
 
 
 def quarantine_file(path: Path) -> Path:
-    """Rename what can't be used, whatever it is, and return where it is now; raise OSError."""
+    """Rename a damaged file or directory to the first free `.damaged-N` name; return the new path.
+
+    Raises OSError.
+    """
     names = (path.with_suffix(f".damaged-{number}") for number in count(1))
     aside = next(name for name in names if not os.path.lexists(name))
     os.replace(path, aside)
@@ -47,23 +53,26 @@ def quarantine_file(path: Path) -> Path:
 
 
 class FileLock:
-    """A lock on a file, until `release` or the end of the process."""
+    """An exclusive `flock` on a file, held until `release` or the end of the process."""
 
     def __init__(self, path: Path) -> None:
-        """Create the file and its folder if needed; raise BlockingIOError if another process has the lock."""
+        """Take the lock without waiting, creating the file and its directory if needed.
+
+        Raises BlockingIOError if another process holds the lock, and OSError for other failures.
+        """
         make_private_directory(path.parent)
-        # Only for this user: anybody who can open the file could lock it and keep the node from starting.
+        # Mode 0600: any user who can open the file could lock it and keep the node from starting.
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             with suppress(OSError):  # another user's file
-                os.fchmod(self._fd, 0o600)  # a backup may have come back without modes
+                os.fchmod(self._fd, 0o600)  # a restored backup may have lost its modes
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             self.release()
             raise
 
     def release(self) -> None:
-        """Let others have it; a second call does nothing."""
+        """Release the lock. Further calls do nothing."""
         if self._fd >= 0:  # otherwise the descriptor may belong to another file by now
             os.close(self._fd)
             self._fd = -1
@@ -73,7 +82,10 @@ class FileLock:
 def translate_directory_errors(
     setting: str, directory: str, in_use_message: str, error_type: type[Exception]
 ) -> Iterator[None]:
-    """Raise `problem`, with a line for the user, if a setting's folder can't be used, or is `in_use`."""
+    """Re-raise errors from using the directory of a setting as `error_type`, with a one-line message.
+
+    BlockingIOError, which means that the directory is locked, is reported with `in_use_message`.
+    """
     try:
         yield
     except BlockingIOError:

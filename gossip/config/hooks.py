@@ -1,4 +1,4 @@
-"""TODO: split from gossip/config/urls.py."""
+"""Parse the items of `hooks.run`, which use the syntax of Serf's event handlers."""
 
 from __future__ import annotations
 
@@ -11,18 +11,17 @@ from gossip.config.urls import parse_command_line
 from gossip.core.redaction import redact_secrets
 from gossip.util.formatting import format_value
 
-# The lines of `hooks.run`, in Serf's syntax.
 
 MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
 _NAMED_EVENTS: Final = ("user", "query")
-# Before the first `=`, unless that belongs to the program: /opt/notify --to=me
+# The events come before the first `=`, unless that belongs to the program: /opt/notify --to=me
 _EVENT_FILTER: Final = re.compile(r"\s*([^\s/=]+)\s*=")
 
 
 class Hook(Struct, frozen=True):
-    """One line of `hooks.run`: a program, and the events that it runs on; without any, it runs on all.
+    """One item of `hooks.run`: a program and the events that trigger it. No `events` means all events.
 
-    `text` is the line without secrets, for the log.
+    `text` is the item with secrets redacted, for the log.
     """
 
     text: str
@@ -30,12 +29,12 @@ class Hook(Struct, frozen=True):
     program: tuple[str, ...]
 
     def matches(self, event: str, name: str = "") -> bool:
-        """Tell whether the program runs on an event; a user event or a question has a name, too."""
+        """Return whether `event` triggers this hook. `name` is the name of a user event or query."""
         return not self.events or event in self.events or f"{event}:{name}" in self.events
 
 
 def parse_hook(text: str) -> Hook:
-    """Read a line of `hooks.run`; raise ValueError."""
+    """Parse `[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]`. Raises ValueError."""
     found = _EVENT_FILTER.match(text)
     events = tuple(found[1].split(",")) if found else ()
     for event in events:
@@ -45,6 +44,6 @@ def parse_hook(text: str) -> Hook:
             raise ValueError(f"{format_value(event)}: expected {expected}")
     command = text[found.end() :] if found else text
     program = parse_command_line(command, "expected a program, as in member-failed=/etc/gossipd/notify")
-    if program[0] in (*MEMBER_EVENTS, *_NAMED_EVENTS):  # --set cuts a text at its commas
+    if program[0] in (*MEMBER_EVENTS, *_NAMED_EVENTS):  # --set splits a string at its commas
         raise ValueError(f'expected {program[0]}=PROGRAM; with --set, a list is written as ["…"]')
     return Hook(redact_secrets(text), () if "*" in events else events, program)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/config/loader.py."""
+"""Warn about settings that are valid but probably not what the user intended."""
 
 from __future__ import annotations
 
@@ -10,11 +10,9 @@ from gossip.core.settings import Settings
 from gossip.util.formatting import abbreviate, format_value
 from gossip.util.typos import find_quote_typo, find_tag_typo
 
-# What is hardly meant.
-
 
 def find_setting_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a line for each setting that is valid, but hardly meant, with what may be."""
+    """Yield a warning for each likely typo in the tags, `node.name` and `hooks.run`."""
     for name, value in settings.tags.items():
         if meant := _setting_mistaken_for_tag(name, value, settings):
             yield f"{abbreviate(name)} = {format_value(value)} stands below [tags]; did you mean {meant}?"
@@ -27,7 +25,11 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
 
 
 def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
-    """Return the setting that a tag has the name and a possible value of, if it isn't set."""
+    """Return the key of the setting that the tag `name = value` was probably meant to be, or "".
+
+    In TOML, a line appended after [tags] becomes a tag. A setting matches if it has the tag's name, still has
+    its default, and would accept the value.
+    """
     for key in SETTINGS:
         section, _, own = key.partition(".")
         # `domain` and `level` are ordinary tags.

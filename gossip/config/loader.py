@@ -1,8 +1,10 @@
-"""Read the settings: first the TOML file, then each `--set`, then the options of the command line.
+"""Load the settings: first the TOML file, then each `--set`, then the dedicated command-line options.
 
-- `gossip/core/settings.py` declares types and bounds, and `setting_types.py` what these can't say.
-- Every value is checked, even if a later one overrides it, so that a ConfigError names the right source, in
-  the words that are used there. Rules between two settings are checked at the end.
+`gossip/core/settings.py` declares types and bounds, and `setting_types.py` parses and validates each value.
+A setting is identified by its key, `section.name`.
+
+Every value is validated, even if a later source overrides it, so that a ConfigError names the right source in
+that source's own syntax. Rules that involve several settings are checked last.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ SETTINGS = {
 _OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
 _PRIVATE_PREFIX = "notify."
 _SECRET, _SECRET_FILE, _CREDENTIAL = "tls.secret", "GOSSIPD_SECRET_FILE", "cluster.secret"
-# What earlier versions had, and what to do about it.
+# Settings of earlier versions, and the error message for each.
 _REMOVED_SETTINGS: Final[Mapping[str, str]] = {
     "reply": "gone; take it out",
     "gossip.pokes": "gone; take it out",
@@ -62,7 +64,7 @@ _REMOVED_SETTINGS: Final[Mapping[str, str]] = {
     "listener.linger_max_bytes": "gone; take it out",
     "streams.read_max_bytes_s": "called streams.read_bytes_a_second now",
 }
-# The first can't be larger than the second.
+# In each pair, the first setting must not exceed the second.
 _ORDERED_PAIRS: Final = (
     ("pull.quiet_s", "pull.pull_timeout_s"),
     ("tls.hello_wait_s", "tls.handshake_timeout_s"),
@@ -73,16 +75,16 @@ _ORDERED_PAIRS: Final = (
 )
 
 SettingsLoader = Callable[[], Settings]
-# From `node.join` to where to listen, and what to advertise.
+# Given `node.join`, returns `(listen, advertise)`.
 AddressChooser = Callable[[Sequence[str]], tuple[str, str]]
 
 
 class ConfigError(Exception):
-    """A setting is wrong; the text is one line for the user."""
+    """A setting is invalid. The message is one line for the user."""
 
 
 class _RawValue(NamedTuple):
-    """An unchecked value for a setting; `where` is how an error message begins: the source, key and value."""
+    """An unvalidated value of a setting. `where` is the prefix for error messages: source, key and value."""
 
     setting: SettingType
     value: object
@@ -97,10 +99,14 @@ def load_settings(
     may_be_empty: bool = True,
     choose_addresses: AddressChooser | None = None,
 ) -> Settings:
-    """Read all settings. Later sources override earlier ones. Raise ConfigError at the first mistake.
+    """Load and validate all settings; later sources override earlier ones. Raises ConfigError.
 
-    `options` has values by their keys, each with its origin for errors. If the file may not be empty, that is
-    a mistake, too. With a secret, `anywhere` chooses the addresses of a node that was given none.
+    `file` defaults to the shipped gossipd.toml; unless `may_be_empty`, an empty file is an error. `sets`
+    holds `section.name=value` strings. `options` maps keys to `(origin, value)`, where the origin is named in
+    errors. If no source sets `tls.secret`, the environment may.
+
+    With a secret, `tls.mode = "off"` becomes "require", and `choose_addresses` supplies the addresses of a
+    node that has no `node.listen`.
     """
     values: dict[str, Any] = {}
     where: dict[str, str] = {}
@@ -130,9 +136,11 @@ def load_reloadable_settings(
     options: Mapping[str, tuple[str, object]],
     choose_addresses: AddressChooser | None = None,
 ) -> tuple[Settings, SettingsLoader]:
-    """Read all settings; return them with a function that reads the same sources again. Raise ConfigError.
+    """Return the result of `load_settings`, and a function that loads the same sources again.
 
-    The function finds the file by its path, even if a link changed or the working directory is another one.
+    Both raise ConfigError. A reload opens the file by its absolute path, so it follows a changed symlink and
+    is not affected by a changed working directory. It keeps the addresses chosen at the start, and rejects a
+    file that is empty or not a regular file.
     """
     settings = load_settings(file, sets, options, choose_addresses=choose_addresses)
     chosen = settings.node.listen, settings.node.advertise
@@ -148,35 +156,38 @@ def load_reloadable_settings(
 
 
 def parse_setting(text: str) -> tuple[str, object]:
-    """Read `section.key=value`, and check the value by itself; raise ConfigError."""
+    """Parse `section.name=value` into `(key, value)`. Raises ConfigError.
+
+    Rules that involve other settings are not checked; see `check_relations`.
+    """
     given = _parse_assignment(text, "set")
     return given.setting.key, _validate(given)
 
 
 def validate_setting(key: str, value: object) -> Any:
-    """Return a setting's value as it would be read; raise ConfigError if it can't have this one."""
+    """Return `value` parsed and normalized for the setting `key`; raise ConfigError if either is invalid."""
     return _validate(_RawValue(_require_setting_type(key, key), value, format_setting(key, value)))
 
 
 def format_setting(key: str, value: object) -> str:
-    """Return a setting as an error names it: with its value, unless that may be a key."""
+    """Return `key = value` for an error message, or only the key for [notify], whose values hold secrets."""
     return key if key.startswith(_PRIVATE_PREFIX) else f"{key} = {format_value(value)}"
 
 
 def find_setting_type(key: str) -> SettingType | None:
-    """Return how to read a setting, or None if there is none. The user names tags and checks."""
+    """Return the type of the setting `key`, or None if unknown. Any name in [tags] or [checks] is valid."""
     table, _, name = key.partition(".")
     return open_table_setting_type(key) if table in OPEN_TABLES and name else SETTINGS.get(key)
 
 
 def get_setting_value(settings: Settings, key: str) -> Any:
-    """Return the value of a setting; a tag or check that isn't there is an empty text."""
+    """Return the value of the setting `key`. A missing tag or health check is the empty string."""
     table, _, name = key.partition(".")
     return getattr(settings, table).get(name, "") if table in OPEN_TABLES else attrgetter(key)(settings)
 
 
 class SettingRow(NamedTuple):
-    """A setting as people see it."""
+    """A setting's type, current value and default, for display."""
 
     type: SettingType
     value: object
@@ -184,7 +195,10 @@ class SettingRow(NamedTuple):
 
 
 def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
-    """Return all settings, in the order of the file, and then the tags; or that one, or a section."""
+    """Return a row for each setting in declaration order, followed by the tags.
+
+    A non-empty `name` selects one key or one section.
+    """
     types, usual = (
         [*SETTINGS.values(), *(open_table_setting_type(TAGS_PREFIX + tag) for tag in settings.tags)],
         Settings(),
@@ -197,7 +211,10 @@ def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
 
 
 def with_values(settings: Settings, values: Iterable[tuple[str, Any]]) -> Settings:
-    """Return a copy of the settings with some values replaced. An empty text takes a tag away."""
+    """Return a copy of `settings` with these `(key, value)` pairs applied, without validating them.
+
+    An empty string removes a tag or health check.
+    """
     sections: dict[str, dict[str, Any]] = {}
     for key, value in values:
         section, _, name = key.partition(".")
@@ -210,6 +227,7 @@ def with_values(settings: Settings, values: Iterable[tuple[str, Any]]) -> Settin
 
 
 def advertised_address(settings: Settings) -> Address:
+    """Return the address at which peers reach this node: `node.advertise`, or else `node.listen`."""
     return Address.parse(settings.node.advertise or settings.node.listen)
 
 
@@ -217,9 +235,10 @@ def advertised_address(settings: Settings) -> Address:
 
 
 def check_relations(settings: Settings, where: Mapping[str, str]) -> None:
-    """Check the rules between settings; raise ConfigError, which names the one that was given last.
+    """Raise ConfigError if the settings break a rule that involves several of them.
 
-    `where` has the start of an error message for each setting, in the order in which they were given.
+    `where` maps each key that was given to its error prefix, in the order given. The error names the
+    conflicting setting that was given last.
     """
     for problems in _conflicts(settings):
         blamed = [key for key in where if key in problems][-1]
@@ -227,7 +246,7 @@ def check_relations(settings: Settings, where: Mapping[str, str]) -> None:
 
 
 def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
-    """Yield each conflict: the settings that can end it, with what is wrong if that one is to blame."""
+    """Yield one mapping per broken rule: from each key involved to the message if that key is blamed."""
     node, log, allow = settings.node, settings.log, settings.gossip.allow
     for low, high in _ORDERED_PAIRS:
         least, most = attrgetter(low, high)(settings)
@@ -238,7 +257,7 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     if WILDCARD.match(node.listen) and not node.advertise:
         yield {"node.listen": "expected node.advertise too, the ip:port at which others reach this node"}
     networks = Networks(allow)
-    for item in node.join if allow else ():  # what a name stands for may change
+    for item in node.join if allow else ():  # names are skipped: their IPs may change
         address = try_parse_address(item)
         if address and item != (node.advertise or node.listen) and address.host not in networks:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
@@ -249,20 +268,21 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
-    # The sink moves its file away when it is full: what the log writes after that would be lost.
+    # A file sink rotates its file, so lines that `log.file` wrote to the same file afterwards would be lost.
     for sink in log.sinks if log.file not in ("", "-") else ():
         if sink_identity(sink) == file_identity(log.file):
             both = f"log.file = {format_value(log.file)} is that of the sink {format_value(sink)}"
             yield dict.fromkeys(["log.file", "log.sinks"], f"expected two files, but {both}")
 
 
-# Where settings come from, and what is wrong with each by itself.
+# Sources of settings, and validation of single values.
 
 
 def _from_file(file: str | Path | None, may_be_empty: bool) -> Iterator[_RawValue]:
+    """Read a settings file (None is the default file) and return its values. Raises ConfigError."""
     path = name = DEFAULT_FILE if file is None else file
     if file is None:
-        with suppress(ValueError, OSError):  # another folder, or the working directory is gone
+        with suppress(ValueError, OSError):  # it is elsewhere, or the working directory was deleted
             name = DEFAULT_FILE.relative_to(Path.cwd())
     origin = printable(str(name)) or '""'
     try:
@@ -273,18 +293,23 @@ def _from_file(file: str | Path | None, may_be_empty: bool) -> Iterator[_RawValu
 
 
 def flatten_tables(tables: Mapping[str, object], origin: str) -> dict[str, tuple[str, object]]:
+    """Turn nested `{section: {name: value}}` into `{"section.name": (origin, value)}`.
+
+    An entry that is not a known section with a table keeps its bare name, and is rejected when it is loaded.
+    """
     found: dict[str, tuple[str, object]] = {}
     for section, table in tables.items():
         if section in _SECTIONS and isinstance(table, dict):
             found |= {f"{section}.{normalize_text(name)}": (origin, value) for name, value in table.items()}
-        else:  # whatever it is, it is wrong
+        else:  # invalid; reported by `_from_options`
             found[section] = origin, table
     return found
 
 
 def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawValue]:
+    """Yield a raw value for each `key: (origin, value)`; raise ConfigError for an unknown key."""
     for key, (origin, given) in options.items():
-        value = "null" if given is None else given  # as Python has it, and nobody else
+        value = "null" if given is None else given  # only a Python program can pass None
         is_python = origin == FROM_PYTHON_OPTION
         where = f"{origin}: {format_setting(key, value)}"
         if is_python:
@@ -297,7 +322,7 @@ def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawVal
 
 
 def _from_environment() -> Iterator[_RawValue]:
-    """Yield the secret that the environment names, if it does: in our variable, or by systemd."""
+    """Yield `tls.secret` from GOSSIPD_SECRET_FILE, or else from a systemd credential, if either exists."""
     path, credentials = os.environ.get(_SECRET_FILE, ""), os.environ.get("CREDENTIALS_DIRECTORY", "")
     if not path and credentials and os.path.isfile(os.path.join(credentials, _CREDENTIAL)):
         path = os.path.join(credentials, _CREDENTIAL)
@@ -306,6 +331,7 @@ def _from_environment() -> Iterator[_RawValue]:
 
 
 def _parse_assignment(text: str, command: str) -> _RawValue:
+    """Parse `section.name=value`; raise ConfigError, prefixed with `command`, if the key is missing or bad."""
     key, equals, raw = text.partition("=")
     section, dot, name = map(normalize_text, key.partition("."))
     key, raw = f"{section}{dot}{name}", raw.strip()
@@ -318,7 +344,7 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
 
 
 def _parse_assigned_value(setting: SettingType, raw: str) -> object:
-    """Read a `--set` value as TOML, or as plain text if it isn't valid TOML."""
+    """Parse a `--set` value as TOML, falling back to a comma-separated list or a plain string."""
     try:
         parsed = tomllib.loads(f"value = {raw}")
     except (ValueError, RecursionError):
@@ -332,6 +358,7 @@ def _parse_assigned_value(setting: SettingType, raw: str) -> object:
 
 
 def _validate(given: _RawValue) -> object:
+    """Return the parsed value; raise ConfigError, prefixed with the value's source, if it is invalid."""
     setting, value, where = given
     try:
         return setting.parse(value)
@@ -343,7 +370,7 @@ def _validate(given: _RawValue) -> object:
 
 
 def _require_setting_type(key: str, where: str) -> SettingType:
-    """Return a setting; if there is none, raise a ConfigError that suggests one."""
+    """Return the type of the setting `key`; raise ConfigError, with a suggestion, if it is unknown."""
     setting = find_setting_type(key)
     if setting is not None:
         return setting
@@ -355,13 +382,16 @@ def _require_setting_type(key: str, where: str) -> SettingType:
 
 
 def find_keys_named(name: str) -> list[str]:
-    """Return the settings with this name, in whatever section; one of [node] goes before others."""
+    """Return the keys of all settings called `name` in any section, or only that in [node] if it exists."""
     keys = [key for key in SETTINGS if key.partition(".")[2] == name]
     return [key for key in keys if key.startswith("node.")] or keys
 
 
 def _suggestion(key: str) -> str:
-    """Suggest the most similar name, or list all choices. A key without a dot is a section, or lacks it."""
+    """Return a hint for an unknown key: the most similar name, or else all choices.
+
+    A key without a dot is treated as either a section or a setting whose section is missing.
+    """
     section, _, name = key.partition(".") if "." in key else ("", "", key)
     if section in OPEN_TABLES:
         return f"expected the name of a {section[:-1]}, such as {_OPEN_TABLE_EXAMPLES[section]}"

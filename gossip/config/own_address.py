@@ -1,4 +1,4 @@
-"""Which IP others can reach this machine at, and by which names hosts can be looked up."""
+"""Detect the IP at which other hosts can reach this one, and validate host names."""
 
 from __future__ import annotations
 
@@ -12,26 +12,27 @@ from contextlib import suppress
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import AddressError, normalize_ip_port, split_host_port
 
-normalize_node_address = normalize_ip_port  # for programs: reads an `ip:port` as their nodes do
+normalize_node_address = normalize_ip_port  # for the library: normalizes `ip:port` as a node does
 _DOCUMENTATION_ADDRESSES = (
     "192.0.2.1:9",
     "[2001:db8::1]:9",
-)  # addresses for documentation, which are nobody's
+)  # reserved for documentation (RFC 5737, RFC 3849)
 _LOOPBACK = "127.0.0.1"
-_SIOCGIFADDR = 0x8915 if sys.platform == "linux" else 0xC020_6921  # asks for the IPv4 address of an interface
+_SIOCGIFADDR = 0x8915 if sys.platform == "linux" else 0xC020_6921  # ioctl: get an interface's IPv4 address
 _IFREQ_BYTES, _IFREQ_IP = 40, slice(20, 24)  # net/if.h
 _NAME = re.compile(r"(?=.{1,253}\.?\Z)[\w-]{1,63}(?:\.[\w-]{1,63})*\.?", re.ASCII)
 _NAME_EXPECTED = (
     "expected a host's name of letters, digits, '-' and '_': at most 63 between dots, and at most 253 in all"
 )
-_IDNA_DEVIATIONS = re.compile("[ßẞς\u200c\u200d]")  # Python's `idna` has the rules before 2008
+_IDNA_DEVIATIONS = re.compile("[ßẞς\u200c\u200d]")  # Python's IDNA 2003 maps these differently from browsers
 
 
 def detect_own_ip(peers: Iterable[str] = ()) -> str:
-    """Return the IP from which this machine calls these peers (`host:port`), or else the rest of the world.
+    """Return this host's source IP for the first routable of `peers` (`host:port`), or for the Internet.
 
-    Nothing is sent: the system only looks up the way. Without one, it is that of the first interface with an
-    IP. Without any network, it is the loopback address.
+    Connecting a UDP socket only consults the routing table, so nothing is sent to the peers; resolving a
+    peer's name may block. Without a route, the result is the first non-loopback IPv4 address of an interface,
+    or else 127.0.0.1.
     """
     for peer in (*peers, *_DOCUMENTATION_ADDRESSES):
         with suppress(OSError, AddressError, UnicodeError):
@@ -46,13 +47,15 @@ def detect_own_ip(peers: Iterable[str] = ()) -> str:
 
 
 def is_offline() -> bool:
+    """Return whether this host has no address other than loopback."""
     return detect_own_ip() == _LOOPBACK
 
 
 def _interface_ips() -> Iterator[str]:
+    """Yield the IPv4 address of each network interface, except loopback addresses."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         for _, name in socket.if_nameindex():
-            with suppress(OSError):  # it has none
+            with suppress(OSError):  # the interface has no IPv4 address
                 found = fcntl.ioctl(sock, _SIOCGIFADDR, name.encode().ljust(_IFREQ_BYTES, b"\0"))
                 ip = socket.inet_ntoa(found[_IFREQ_IP])
                 if not ip.startswith("127."):
@@ -60,15 +63,16 @@ def _interface_ips() -> Iterator[str]:
 
 
 def wildcard_port(listen: str | None) -> str:
-    """Return the port of `:5001` or `*:5001`, which stand for all interfaces, or nothing."""
+    """Return the port if `listen` is `:PORT` or `*:PORT`, which mean all interfaces; otherwise ""."""
     host, colon, port = normalize_text(listen or "").rpartition(":")
     return port if colon and host in ("", "*") else ""
 
 
 def wildcard_addresses(port: str, peers: Iterable[str] = (), ip: str = "") -> tuple[str, str]:
-    """Return where to listen on every interface, and the address at which others then reach this machine.
+    """Return `(listen, advertise)` for listening on all interfaces at `port`.
 
-    They reach it at this IP, if there is one, or else where it calls these peers from.
+    The advertised IP is `ip`, or else `detect_own_ip(peers)`. If that is 127.0.0.1, both addresses are
+    loopback.
     """
     ip = ip or detect_own_ip(peers)
     if ip == _LOOPBACK:
@@ -77,7 +81,7 @@ def wildcard_addresses(port: str, peers: Iterable[str] = (), ip: str = "") -> tu
 
 
 def to_ascii_hostname(host: str) -> str:
-    """Return a host's name as name servers know it; raise ValueError if none can."""
+    """Return a host name in its ASCII (IDNA) form; raise ValueError if it is invalid or ambiguous."""
     if _IDNA_DEVIATIONS.search(host):
         raise ValueError("expected the host's name as browsers send it, which begins with xn--")
     try:

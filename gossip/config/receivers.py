@@ -1,4 +1,4 @@
-"""TODO: split from gossip/config/urls.py."""
+"""Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs."""
 
 from __future__ import annotations
 
@@ -10,10 +10,9 @@ from msgspec import Struct
 from gossip.config.urls import parse_command_line, parse_url
 from gossip.core.redaction import redact_to_hosts
 
-# The webhooks, ntfy topics and programs in `notify.urls`.
 
-# The longest text, in bytes of UTF-8, that all recipients take. Discord refuses more than 2,000 characters,
-# and Telegram more than 4,096. ntfy makes a file of more than 4,096 bytes. Slack and Mattermost take more.
+# The longest text, in UTF-8 bytes, that all receivers accept. Discord rejects more than 2,000 characters and
+# Telegram more than 4,096. ntfy turns more than 4,096 bytes into a file. Slack and Mattermost accept more.
 ALERT_TEXT_MAX_BYTES: Final = 2000
 _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TOPIC or exec:PROGRAM"
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
@@ -22,9 +21,10 @@ _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.po
 
 
 class ReceiverSpec(Struct, frozen=True):
-    """Where a message goes: as JSON, in Teams with a card, or as plain text to `url`, or to a program.
+    """A parsed alert receiver.
 
-    `name` is what people see of it, without keys.
+    `kind` selects the delivery: JSON, a Teams card or plain text (ntfy) posted to `url`, or running
+    `program`. `name` is for display and contains no credentials.
     """
 
     kind: Literal["json", "teams", "ntfy", "exec"]
@@ -34,7 +34,7 @@ class ReceiverSpec(Struct, frozen=True):
 
 
 def parse_receiver(text: str) -> ReceiverSpec:
-    """Read one of `notify.urls`; raise ValueError."""
+    """Parse one item of `notify.urls`, recognising ntfy, Discord and Teams by host. Raises ValueError."""
     if text.startswith("exec:"):
         expected = "expected a program, as in exec:/usr/local/bin/send-sms"
         program = parse_command_line(text.removeprefix("exec:"), expected)
@@ -50,12 +50,15 @@ def parse_receiver(text: str) -> ReceiverSpec:
         return ReceiverSpec("ntfy", redact_to_hosts(text), url.geturl())
     path = url.path.rstrip("/")
     if _DISCORD.fullmatch(host) and not path.endswith(("/slack", "/github")):
-        url = url._replace(path=f"{path}/slack")  # there it takes the messages of Slack
+        url = url._replace(path=f"{path}/slack")  # this endpoint accepts Slack's format
     return ReceiverSpec("teams" if _TEAMS.fullmatch(host) else "json", redact_to_hosts(text), url.geturl())
 
 
 def redact_receiver(text: str) -> str:
-    """Return what may be seen of a text that may be no URL: then its key is where nobody looks for one."""
+    """Return only the scheme and host, or the program, of a possibly malformed item of `notify.urls`.
+
+    In a malformed URL the credentials may be anywhere, so the host is omitted too if there is an `@`.
+    """
     if text.startswith("exec:"):
         return redact_to_hosts(text)
     begin, host, rest = re.findall(r"^((?:[\w+]*:/*)?)([^/\\?#\s]*)(.*)", text, re.DOTALL)[0]

@@ -1,6 +1,6 @@
-"""What every setting means: `reference.toml` beside this file, which holds all defaults, too.
+"""Read `reference.toml`, which documents every setting and its default.
 
-`gossipd settings` prints it, whole or in parts. `make docs` makes docs/SETTINGS.md from it.
+`gossipd settings` prints all or part of that file. `make docs` runs this module to update docs/SETTINGS.md.
 """
 
 from __future__ import annotations
@@ -16,22 +16,24 @@ from gossip.util.formatting import abbreviate
 REFERENCE_FILE: Final = Path(__file__).with_name("reference.toml")
 PAGE_FILE: Final = Path(__file__).resolve().parents[2] / "docs" / "SETTINGS.md"
 
-_SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")  # two sections
+_SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")
 _SECTION = re.compile(r"((?:#.*\n)*)\[(\w+)\]\n[\s\S]*")
-_OPEN_TABLES: Final = ("tags", "checks")  # sections whose names users choose
+_OPEN_TABLES: Final = ("tags", "checks")  # sections whose keys the user chooses
 _LIST = re.compile(r"(?:^- .*\n)+", re.MULTILINE)  # in docs/SETTINGS.md
 _SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
 
 
 class ReferenceSection(NamedTuple):
-    """A section of the file; `text` is all of it, with the comment above its name."""
+    """One section of reference.toml. `text` is the whole section, including the `comment` above its header."""
 
     name: str
     comment: str
     text: str
 
     def settings(self) -> Iterator[tuple[str, str, str]]:
-        """Yield the name of each setting, its comment, and both with the default as they are in the file."""
+        """Yield `(name, comment, text)` for each setting; `text` is the comment plus the line with the
+        default.
+        """
         return ((found[2], found[1], found[0]) for found in _SETTING.finditer(self.text))
 
 
@@ -40,19 +42,22 @@ def read_reference() -> str:
 
 
 def parse_sections() -> list[ReferenceSection]:
-    """Return all sections of the file, without the comment at its top."""
+    """Return all sections of reference.toml, without the file's introductory comment."""
     found = (_SECTION.fullmatch(f"{text.strip()}\n") for text in _SECTION_BOUNDARY.split(read_reference()))
     return [ReferenceSection(each[2], each[1], each[0]) for each in found if each is not None]
 
 
 def find_excerpt(wanted: str) -> str:
-    """Return a section or the settings of this name, as TOML; raise ValueError if there is none."""
+    """Return the TOML that documents a section, a `section.name`, or all settings with a bare name.
+
+    Raises ValueError, with a suggestion, if nothing matches.
+    """
     parts = {section.name: section.text for section in parse_sections()}
     for section in parse_sections():
         for name, _, text in section.settings():
             one = f"[{section.name}]\n\n{text}"
             parts[f"{section.name}.{name}"] = one
-            parts[name] = f"{parts[name]}\n{one}" if name in parts else one  # several have `listen`
+            parts[name] = f"{parts[name]}\n{one}" if name in parts else one  # as `listen`
     if wanted in parts:
         return parts[wanted]
     close = difflib.get_close_matches(wanted[:100], parts, 1)
@@ -62,7 +67,7 @@ def find_excerpt(wanted: str) -> str:
 
 
 def render_page() -> str:
-    """Return docs/SETTINGS.md with new lists: what people set, and the names of all others."""
+    """Return docs/SETTINGS.md with its two lists regenerated: common settings, and tuning parameters."""
     chosen, tuned = [], []
     for section in parse_sections():
         numbers = []
@@ -82,7 +87,7 @@ def render_page() -> str:
 
 
 def _summary(comment: str) -> str:
-    """Return what a comment begins with, up to the end of a sentence or a part of it."""
+    """Return the first clause of a TOML comment, with a lower-case first letter."""
     text = " ".join(line.removeprefix("#").strip() for line in comment.splitlines())
     text = re.split(r"[.,:;](?: |$)", text, maxsplit=1)[0]
     return text[0].lower() + text[1:]

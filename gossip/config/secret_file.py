@@ -1,6 +1,7 @@
-"""A cluster's secret as a text: a line for each secret that counts. The first one signs, all are accepted.
+"""The file format of a cluster secret, and the steps of a key rotation.
 
-Each has a number, one more than the secret that it replaces.
+The file has one line per secret. A node signs with the first secret and accepts all of them. Each secret has
+a generation number, one higher than that of the secret it replaces.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-PASS_PREFIX: Final = "-----BEGIN "  # a pass is in PEM
+PASS_PREFIX: Final = "-----BEGIN "  # a pass (node certificate) is a PEM file
 _HEADER_COMMENT: Final = "# Anybody who has this secret can join the cluster, and let others in."
 ROTATION_UNFINISHED_COMMENT: Final = (
     "# It isn't everywhere yet: `gossipd secret --replace` goes on with that.\n"
@@ -21,18 +22,22 @@ _LINE: Final = re.compile(SECRET_PREFIX + r"([1-9][0-9]{0,5})-([0-9a-f]{64})", r
 
 
 class Secret(NamedTuple):
+    """A cluster secret: its generation number and 32 random bytes."""
+
     number: int
     key: bytes
 
 
 def generate_secret(number: int = 1) -> Secret:
+    """Return a new random secret with this generation number."""
     return Secret(number, os.urandom(_KEY_BYTES))
 
 
 def next_rotation_step(secrets: Sequence[Secret]) -> Sequence[Secret]:
-    """Return the next step of a change: from the old secret to both, to both with the new first, to the new.
+    """Return the secrets for the next step of a key rotation.
 
-    At each step, a node understands those that are a step behind or ahead.
+    The steps are `[old]`, `[old, new]`, `[new, old]` and `[new]`; a single secret starts a rotation by
+    generating the new one. Nodes that are one step apart can still authenticate each other.
     """
     first, *others = secrets
     if not others:
@@ -42,17 +47,22 @@ def next_rotation_step(secrets: Sequence[Secret]) -> Sequence[Secret]:
 
 
 def rotation_step_number(secrets: Sequence[Secret]) -> int:
+    """Return the rotation step: 1 for `[old, new]`, 2 for `[new, old]`, 3 for a single secret."""
     return 3 if len(secrets) == 1 else 1 if secrets[0] < secrets[1] else 2
 
 
 def format_secrets(secrets: Iterable[Secret]) -> str:
+    """Return the contents of a secret file."""
     return "\n".join(
         [_HEADER_COMMENT, *(f"{SECRET_PREFIX}{number}-{key.hex()}" for number, key in secrets), ""]
     )
 
 
 def parse_secrets(text: str) -> Sequence[Secret]:
-    """Return the secrets in a file; raise ValueError, which says what is wrong without the text itself."""
+    """Return the distinct secrets in a file's text, in order.
+
+    Raises ValueError if a line is malformed or there is no secret. The message never quotes the text.
+    """
     secrets = []
     for count, line in enumerate(map(str.strip, text.splitlines()), 1):
         if line and not line.startswith("#"):

@@ -1,9 +1,10 @@
-"""The type of each setting: how its value is read, checked and described.
+"""Parse, validate and describe the value of each setting.
 
-`gossip/core/settings.py` declares types of Python, with bounds. What these can't say has a row in KINDS.
+`gossip/core/settings.py` declares a Python type and bounds for each setting. TEXT_RULES, at the end of this
+module, adds what a type cannot express, such as "an ip:port" or "a path".
 
-People write `"3s"`, `INFO`, `A,B` or `http://host:5001/`. Only what is certain is translated. Anything else
-stays as it is, and the checks say how to write it.
+Input is accepted leniently: `"3s"`, `INFO`, `A,B` and `http://host:5001/` all work. Only unambiguous forms
+are normalized. Anything else is left unchanged, and validation then reports the expected form.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from gossip.util.formatting import format_choices, format_value
 from gossip.util.paths import replace_home_variable
 from gossip.util.program import install_extra_command
 
-TAGS_PREFIX, CHECKS_PREFIX = "tags.", "checks."  # tables whose names the user makes up
+TAGS_PREFIX, CHECKS_PREFIX = "tags.", "checks."  # sections whose keys the user chooses
 WILDCARD: Final = re.compile(r"^(?:0\.0\.0\.0|\[::\]):")
 _OFF: Final = ("off", "none", "no", "false", "disabled", "null")
 _ON: Final = ("on", "yes", "true", "enabled")
@@ -53,7 +54,7 @@ _ADDRESS_LIST_MAX: Final = 20_000  # some clouds have 10,000 networks
 
 
 class VerbatimFloat(float):
-    """A number with a fraction, as it stands in a file: a tag says `1.10`, which is no `1.1`."""
+    """A TOML float that remembers its source text, so that the tag `version = 1.10` does not become `1.1`."""
 
     text: str
 
@@ -67,17 +68,17 @@ class VerbatimFloat(float):
 
 
 class TextRule(Struct, frozen=True):
-    """What no type of Python says about a text, or about each text in a list.
+    """How to normalize and validate a string setting, or each item of a list setting.
 
-    allowed: what it may be, as a help text.
-    check: raises ValueError for a text that won't do, which says what would.
-    tidy: returns what somebody means by a text.
-    also: other types that stand for a text, such as `true` for "true".
-    is_needed: whether an empty text is wrong, too.
-    split: returns the items of a list that somebody has written as one text.
-    items_max: how many items a list may have.
-    off_is_empty: whether `off` is an empty list. It isn't where that means everybody.
-    once: what there may be only one of in a list, and what two items that name the same have in common.
+    allowed: describes the valid values, for help.
+    check: raises ValueError, stating the expected form, if a string is invalid.
+    normalize: returns the canonical form of a string; runs before `check`.
+    coerced_types: other TOML types that are converted to a string, such as `true` to "true".
+    is_required: whether the empty string is checked, too, instead of meaning "not set".
+    split: splits a string that holds several list items.
+    items_max: the maximum length of a list.
+    off_is_empty: whether `off` means the empty list. False where an empty list would allow everybody.
+    unique_by: for lists without duplicates, a noun for the error and a function giving an item's identity.
     """
 
     allowed: str = ""
@@ -92,7 +93,10 @@ class TextRule(Struct, frozen=True):
 
 
 class SettingType(Struct, frozen=True):
-    """All about one setting, but its value and its meaning. `restart` is what a change needs."""
+    """The declaration of one setting: its key, Python type (`base`), bounds and rule for strings.
+
+    `restart` is None if the setting can change while the node runs.
+    """
 
     key: str
     base: Any
@@ -102,12 +106,12 @@ class SettingType(Struct, frozen=True):
 
     @property
     def is_private(self) -> bool:
-        """Whether nobody may see the value, as keys are in it."""
+        """Whether the value contains credentials and must never be displayed."""
         return self.key == "notify.urls"
 
     @property
     def allowed(self) -> str:
-        """What the value may be, as a help text."""
+        """A description of the valid values, for help and error messages."""
         if self.bounds is not None:
             number = "a whole number" if self.base is int else "a number"
             return f"{number} from {self.bounds.low:.12g} to {self.bounds.high:.12g}"
@@ -117,14 +121,18 @@ class SettingType(Struct, frozen=True):
 
     @property
     def choices(self) -> tuple[str, ...]:
-        if self.key in ("adversary.strategy", "attack"):  # the second is of a simulation
+        """The valid values if they form a closed set; otherwise empty."""
+        if self.key in ("adversary.strategy", "attack"):  # the second is a scenario's key
             return tuple(STRATEGIES)
         if get_origin(self.base) is Literal:
             return get_args(self.base)
         return ("true", "false") if self.base is bool else ()
 
     def parse(self, value: object) -> object:
-        """Return a value as the node uses it. Raise TypeError or ValueError, which say what is right."""
+        """Convert a value from TOML or the command line to the setting's type.
+
+        Raises TypeError or ValueError, whose message states the expected form.
+        """
         if self.base is str:
             return self._parse_text(value)
         if get_origin(self.base) is tuple:
@@ -136,12 +144,14 @@ class SettingType(Struct, frozen=True):
         return found
 
     def _parse_number(self, word: object, bounds: Range) -> float | None:
+        """Return the value as a number of the setting's type, or None if it is not one within `bounds`."""
         number = _parse_quantity(self.key, word) if isinstance(word, str) else word
         if isinstance(number, bool) or not isinstance(number, int if self.base is int else int | float):
             return None
         return self.base(number) if bounds.low <= number <= bounds.high else None
 
     def _parse_choice(self, word: object) -> str | bool | None:
+        """Return the boolean or the choice that the value or its synonym names, or None."""
         if not isinstance(word, str | bool):
             return None
         if self.base is bool:
@@ -150,12 +160,13 @@ class SettingType(Struct, frozen=True):
         return word if word in self.choices else None
 
     def _parse_text(self, value: object) -> str:
+        """Return the normalized value of a string setting. Raises TypeError or ValueError."""
         if type(value) in self.rule.coerced_types:
             value = str(value).lower() if isinstance(value, bool) else str(value)
         if not isinstance(value, str):
             raise TypeError("expected a text in quotes")
         if self.key.startswith((TAGS_PREFIX, "node.")) and not is_encodable(value):
-            raise ValueError("isn't valid UTF-8")  # only an argument can be so
+            raise ValueError("isn't valid UTF-8")  # possible only in a command-line argument
         text = self.rule.normalize(value)
         _check_length(text)
         if self.choices and text not in self.choices:
@@ -165,8 +176,11 @@ class SettingType(Struct, frozen=True):
         return text
 
     def _parse_list(self, value: object) -> Sequence[str]:
-        """Return a list: also for a single text, which may have several items where none can have a comma."""
-        if isinstance(value, list | tuple) and len(value) == 1:  # as `--set` makes one of `off`
+        """Return the normalized items of a list setting, given a list or one string to split.
+
+        Raises TypeError or ValueError.
+        """
+        if isinstance(value, list | tuple) and len(value) == 1:  # `--set` turns `off` into ["off"]
             value = value[0]
         if isinstance(value, str):
             value = [] if normalize_text(value).lower() in _OFF and self.rule.off_is_empty else [value]
@@ -199,6 +213,7 @@ def _check_length(text: str) -> None:
 
 
 def setting_types_of(section: Any, prefix: str = "", exclude: Container[str] = ()) -> dict[str, SettingType]:
+    """Return the type of each annotated field of the class `section`, keyed by `prefix` plus its name."""
     hints = get_type_hints(section, include_extras=True)
     return {
         prefix + name: _type_of(prefix + name, hint) for name, hint in hints.items() if name not in exclude
@@ -206,11 +221,12 @@ def setting_types_of(section: Any, prefix: str = "", exclude: Container[str] = (
 
 
 def open_table_setting_type(key: str) -> SettingType:
-    """Return the type of a tag or a check, which the user has named."""
+    """Return the type of a key in [tags] or [checks], whose names the user chooses."""
     return SettingType(key, str, rule=_TAG if key.startswith(TAGS_PREFIX) else _CHECK)
 
 
 def _type_of(key: str, hint: Any) -> SettingType:
+    """Build the type of the setting `key` from its annotation and its entry in TEXT_RULES."""
     base, *extras = get_args(hint) if get_origin(hint) is Annotated else (hint,)
     bounds = next((extra for extra in extras if isinstance(extra, Range)), None)
     restart = next((extra for extra in extras if isinstance(extra, Restart)), None)
@@ -232,13 +248,17 @@ _NUMBER: Final = re.compile(r"[+-]?[0-9]+(?:\.[0-9]+)?(?:e[+-]?[0-9]+)?", re.ASC
 
 
 def parse_seconds(text: str) -> float:
-    """Read a time such as `3`, `3s` or `5 min`, or any other number; raise ValueError if it is none."""
+    """Parse a duration such as `3s` or `5 min` into seconds, or any plain number. Raises ValueError."""
     found = _parse_quantity("_s", normalize_text(text).lower())
     return float(text) if found is None else found
 
 
 def _parse_quantity(key: str, word: str) -> float | None:
-    """Return a number, as an int if it is whole."""
+    """Parse a lower-case number with optional units, such as `1h 30m`; return None if it is invalid.
+
+    Time units are valid if `key` ends in `_s`, and size units if it ends in `bytes`. Whole numbers become
+    ints.
+    """
     units: Mapping[str, float] = (
         _TIME_UNITS if key.endswith("_s") else _SIZE_UNITS if key.endswith("bytes") else {}
     )
@@ -263,6 +283,7 @@ _SERVER_ALLOWED: Final = '"", :port for loopback, or ip:port'
 
 
 def _check_address(text: str, allowed: str = "ip:port") -> None:
+    """Raise ValueError, naming `allowed` as the expected form, unless `text` is a valid `ip:port`."""
     try:
         Address.parse(text)
     except MalformedAddressError as error:
@@ -272,23 +293,29 @@ def _check_address(text: str, allowed: str = "ip:port") -> None:
 
 
 def _normalize_server(text: str) -> str:
-    """Read a server's address, which may be a port alone; it has no usual one."""
+    """Normalize the listen address of the HTTP or DNS server: "off" becomes "", and `80` becomes `:80`.
+
+    These servers have no default port.
+    """
     text = normalize_ip_port(_STAR_HOST.sub("0.0.0.0", normalize_text(text)), None)
     return "" if text.lower() in _OFF else f":{text}" if text.isdigit() else text
 
 
 def _check_server(text: str) -> None:
+    """Raise ValueError unless `text` is `:port` or `ip:port`; the IP may be a wildcard."""
     full = f"127.0.0.1{text}" if text.startswith(":") else WILDCARD.sub("127.0.0.1:", text)
     _check_address(full, _SERVER_ALLOWED)
 
 
 def _check_dns(text: str) -> None:
+    """Raise ValueError unless dnspython is installed and `text` is a valid listen address."""
     if find_spec("dns") is None:
         raise ValueError(f"needs dnspython; {install_extra_command('dns')}")
     _check_server(text)
 
 
 def _check_member(text: str) -> None:
+    """Raise ValueError unless `text` is `host:port` with a valid IP or host name. Resolves nothing."""
     try:
         host, _ = split_host_port(text)
         if host.startswith("[") or _HOST_IS_IPV4.fullmatch(host):
@@ -301,6 +328,7 @@ def _check_member(text: str) -> None:
 
 
 def _check_network(text: str) -> None:
+    """Raise ValueError unless `text` is an IP or a network in CIDR notation."""
     with suppress(ValueError):
         ipaddress.ip_network(text)
         return
@@ -328,12 +356,16 @@ _RESERVED_WORDS: Final = (
 
 
 def _normalize_path(text: str) -> str:
+    """Strip a path and replace a leading `$HOME` with `~`. "off" and its synonyms become ""."""
     text = replace_home_variable(text.strip())
     return "" if text.lower() in _OFF else text
 
 
 def _check_path(text: str) -> None:
-    """Refuse a word that says something else than a path. (A NUL is found where the path is used.)"""
+    """Raise ValueError for a keyword such as "auto" or "stdout", which is unlikely to mean a file name.
+
+    A NUL character is reported later, when the path is used.
+    """
     if text.strip().lower() in _RESERVED_WORDS:
         raise ValueError(f"expected a path; a file of that name is written ./{text}")
 
@@ -356,6 +388,7 @@ def _normalize_socket(text: str) -> str:
 
 
 def _check_secret(text: str) -> None:
+    """Raise ValueError if `text` is a secret itself, or a keyword, instead of the path of a secret file."""
     if SECRET_PREFIX in text:
         raise ValueError(
             "expected the path of a file; a secret in an argument can be seen by all users, with `ps`"
@@ -363,7 +396,7 @@ def _check_secret(text: str) -> None:
     _check_path(text)
 
 
-# Others.
+# Other settings.
 
 _BEFORE_SINK: Final = re.compile(r"[,;\s]+(?=std(?:out|err)\b|file:|[a-z+]+://)")
 _BEFORE_RECEIVER: Final = re.compile(r"[,;\s]+(?=(?:ntfy\+)?https?://|exec:)", re.IGNORECASE)
@@ -379,18 +412,20 @@ def _check_name(text: str) -> None:
 
 
 def _normalize_level(text: str) -> str:
+    """Lower-case `MODULE=LEVEL` and expand abbreviations such as `warn`."""
     module, equals, level = normalize_text(text).lower().partition("=")
     return f"{module}{equals}{_ALIASES.get(level, level)}"
 
 
 def _normalize_sink(text: str) -> str:
+    """Normalize a log sink: `-` becomes `stdout`, and a path or a file URL becomes `file:PATH`."""
     path = replace_home_variable(re.sub(r"^file:(?://(?=/))?", "", text.strip()))
     is_path = text.startswith("file:") or path.startswith(("/", "~/", "./"))
     return "stdout" if text == "-" else f"file:{path}" if is_path else text
 
 
 def _require(is_right: Callable[[str], object], problem: str) -> Callable[[str], None]:
-    """Return a check that raises ValueError with this problem for all other texts."""
+    """Return a check that raises `ValueError(message)` for any string that `is_valid` rejects."""
 
     def check(text: str) -> None:
         if not is_right(text):

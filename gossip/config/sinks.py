@@ -1,8 +1,9 @@
-"""Read `log.sinks`: the URLs of the places that events go to besides `log.file`.
+"""Parse `log.sinks`: the URLs of the destinations that receive events in addition to `log.file`.
 
-- A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
-  query belongs to the collector and is sent, so the options come after a `#`, which is never sent.
-- The URL without the options identifies a sink. It also names the file with the sink's position in the spool.
+A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
+query belongs to the collector, so the options follow a `#`, which is never sent.
+
+The URL without its options identifies a sink, and names the sink's offset file in the spool.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ _EXAMPLES: Final = (
 
 
 class Sink(Struct, frozen=True):
-    """One sink. `target` is the path of a file, or the part of a URL after host and port."""
+    """A parsed log sink. `kind` is the URL's scheme; `target` is a file's path, or an HTTP path and query."""
 
     kind: str
     host: str = ""
@@ -80,7 +81,7 @@ class Sink(Struct, frozen=True):
 
     @property
     def is_local(self) -> bool:
-        """Whether this process writes the lines itself, instead of shipping them."""
+        """Whether the sink is a file or standard stream, which is written directly instead of via the spool."""
         return self.kind in LOCAL_KINDS
 
     @property
@@ -89,7 +90,7 @@ class Sink(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The URL without the options. It may have a secret in it, so show `unsecret(name)`."""
+        """The URL without its options. It may contain a secret; see `sink_display_names` for display."""
         if self.is_local:
             return f"{self.kind}:{self.target}" if self.target else self.kind
         host = f"[{self.host}]" if ":" in self.host else self.host
@@ -97,23 +98,26 @@ class Sink(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A file name for this sink, different from that of every other sink."""
+        """A file name that is unique to this sink and contains no secret."""
         readable = re.sub(r"[^A-Za-z0-9.]+", "-", redact_secrets(self.name))[:60].strip("-")
         return f"{readable}-{self.digest}"
 
     @property
     def digest(self) -> str:
+        """A short hash of `name`."""
         return hashlib.sha256(self.name.encode()).hexdigest()[:8]
 
     def option(self, name: str, default: str = "") -> str:
+        """Return the last value given for an option, or `default`."""
         return dict(self.options).get(name, default)
 
     def option_values(self, name: str) -> Sequence[str]:
+        """Return all values given for a repeatable option."""
         return [value for given, value in self.options if given == name]
 
 
 def parse_sink(text: str) -> Sink:
-    """Read a sink's URL; raise ValueError, which says what is right."""
+    """Parse one item of `log.sinks`; raise ValueError, stating the expected form, if it is invalid."""
     if text in ("stdout", "stderr"):
         return Sink(text)
     if text.startswith("file:"):
@@ -125,6 +129,7 @@ def parse_sink(text: str) -> Sink:
 
 
 def _parse_network_sink(text: str) -> Sink:
+    """Parse a collector's URL and validate its options. Raises ValueError."""
     has_own_query = text.lower().startswith(("http:", "https:"))
     place, _, given = text.partition("#" if has_own_query else "?")
     url = parse_url(place, _OPTIONS, f"expected {_EXAMPLES}")
@@ -150,6 +155,7 @@ def _parse_network_sink(text: str) -> Sink:
 
 
 def _check_option(kind: str, name: str, value: str) -> None:
+    """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
     if name not in _OPTIONS[kind]:
         raise ValueError(
             f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(_OPTIONS[kind]))}"
@@ -165,7 +171,7 @@ def _check_option(kind: str, name: str, value: str) -> None:
 
 
 def sink_display_names(sinks: Iterable[Sink]) -> list[str]:
-    """Return what people see of each sink: its URL without secrets, and a number if that isn't the first."""
+    """Return each sink's URL with secrets redacted. Names that would be equal get a number appended."""
     seen = Counter[str]()
     names = []
     for name in (redact_secrets(sink.name) for sink in sinks):
@@ -175,13 +181,13 @@ def sink_display_names(sinks: Iterable[Sink]) -> list[str]:
 
 
 def sink_identity(text: str) -> object:
-    """Return what a sink has in common with no other, however the two are spelt."""
+    """Return a value that is equal for two spellings of the same sink. Raises ValueError as `parse_sink`."""
     sink = parse_sink(text)
     return file_identity(sink.target) if sink.kind == "file" else sink.name
 
 
 def file_identity(path: str) -> object:
-    """Return what a file has in common with no other, by whichever path; it may not be there yet."""
+    """Return a value that is equal for two paths of the same file, which need not exist yet."""
     path = os.path.expanduser(path)
     try:
         found = os.stat(path)
@@ -191,10 +197,10 @@ def file_identity(path: str) -> object:
 
 
 def is_local_sink(name: str) -> bool:
-    """Tell whether a sink of this name is a file or a stream of this node, which needs no spool."""
+    """Return whether the sink with this name is a file or standard stream, which needs no spool."""
     return name.partition(":")[0] in LOCAL_KINDS
 
 
 def needs_spool(items: Sequence[str]) -> bool:
-    """Return whether any of these sinks is remote, because events for those are kept in a spool."""
+    """Return whether any of these `log.sinks` is remote, and so needs a spool."""
     return not all(parse_sink(item).is_local for item in items)

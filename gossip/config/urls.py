@@ -1,7 +1,6 @@
-"""Read the URLs and commands in the settings: checks, hooks, and who gets a message about an outage.
+"""Parse the URLs and command lines that occur in settings.
 
-Of URLs that people type or copy, what a browser would call is taken, and all else refused. Each error says
-what would be right.
+URLs are accepted if a browser would accept them. Each error states the expected form.
 """
 
 from __future__ import annotations
@@ -26,9 +25,10 @@ _PRINTABLE_ASCII: Final = "".join(map(chr, range(ord("!"), ord("~") + 1)))
 
 
 def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult:
-    """Return the parts of a URL in ASCII; raise ValueError, with `expected` if it has none of the schemes.
+    """Split a URL into ASCII parts: the host in IDNA form; user, path and query percent-encoded.
 
-    No error repeats a part of the URL, as each may be secret.
+    Raises ValueError; its message is `expected` if the host is missing or the scheme is not in `schemes`. No
+    error quotes the URL, because any part of it may be secret.
     """
     if found := _PASTED_DELIMITER.search(text):
         raise ValueError(f"expected a URL without the {found[0]} that was copied with it")
@@ -36,7 +36,7 @@ def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult
         raise ValueError("expected a URL without spaces, line ends and the like")
     try:
         parts = urlsplit(text)
-    except ValueError:  # a bracket is missing, or holds no IP
+    except ValueError:  # a bracket is missing, or the brackets hold no IP
         raise ValueError(_PASSWORD_EXPECTED if "@" in text else _IPV6_EXPECTED) from None
     user, at, place = parts.netloc.rpartition("@")
     if parts.scheme not in schemes or not place:
@@ -57,6 +57,7 @@ def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult
 
 
 def _parse_ipv6_host(place: str) -> str:
+    """Return the bracketed IPv6 address, with its zone, from `[ip]:port`. Raises ValueError."""
     ip, zone = found.groups("") if (found := _IPV6.fullmatch(place)) else ("", "")
     try:
         ipaddress.IPv6Address(ip)
@@ -66,6 +67,7 @@ def _parse_ipv6_host(place: str) -> str:
 
 
 def _parse_port(parts: SplitResult) -> int | None:
+    """Return a URL's port, or None if it has none; raise ValueError if the port is invalid."""
     try:
         port = parts.port
     except ValueError:
@@ -78,7 +80,10 @@ def _parse_port(parts: SplitResult) -> int | None:
 
 
 def parse_command_line(text: str, expected: str) -> tuple[str, ...]:
-    """Read a program with its arguments, as a shell does; raise ValueError, `expected` if there is none."""
+    """Split a command line with shell quoting, and expand `~` in the program's path.
+
+    Raises ValueError for unbalanced quotes, or with the message `expected` if there is no program.
+    """
     try:
         words = shlex.split(text)
     except ValueError as error:  # a quote is missing

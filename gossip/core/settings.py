@@ -1,8 +1,9 @@
-"""All settings, with their bounds and defaults: one class for each section of the TOML file.
+"""All settings with their bounds and defaults: one class for each section of the TOML file.
 
-To add one, declare it here and explain it in `gossip/config/reference.toml`; `gossip/config/` reads
-and checks it by its declaration. Durations end in `_s` (seconds) or `_rounds` (multiples of
-`gossip.interval_s`).
+Attribute names are the released TOML keys, so renaming an attribute breaks users' files.
+`gossip/config/reference.toml` documents each setting. To add one, declare it here and document it there;
+`gossip/config/` parses and validates it from its declaration. Durations end in `_s` (seconds) or `_rounds`
+(multiples of `gossip.interval_s`).
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from msgspec import Struct, field
 
 
 class Range(Struct, frozen=True):
-    """The lowest and highest value allowed for a number, or length for a text or list."""
+    """The inclusive bounds of a numeric setting."""
 
     low: float
     high: float
@@ -23,13 +24,15 @@ class Range(Struct, frozen=True):
 class Restart(Struct, frozen=True):
     """Marks a setting that takes effect only at the next start. All others can change while a node runs.
 
-    `instead` is the shell command that changes the same thing at once, if there is one.
+    `instead` is the shell command that makes the same change immediately, if there is one.
     """
 
     instead: str = ""
 
 
 class NodeSettings(Struct, frozen=True):
+    """[node]: this node's addresses, name, initial state, seeds and data directory."""
+
     listen: Annotated[str, Restart()] = "127.0.0.1:5001"
     advertise: Annotated[str, Restart()] = ""
     name: str = ""
@@ -41,6 +44,8 @@ class NodeSettings(Struct, frozen=True):
 
 
 class GossipSettings(Struct, frozen=True):
+    """[gossip]: the length of a round, the trust mode, and which nodes may become members."""
+
     interval_s: Annotated[float, Range(0.02, 3600)] = 3.0
     trust: Literal["verify", "hearsay"] = "verify"
     max_clock_skew_s: Annotated[float, Range(0, 86_400)] = 60.0
@@ -51,6 +56,8 @@ class GossipSettings(Struct, frozen=True):
 
 
 class AttentionSettings(Struct, frozen=True):
+    """[attention]: the rate of probes (called checks here), their back-off, and the probe queue's limits."""
+
     checks_per_round: Annotated[int, Range(1, 1_000)] = 4
     checks_per_round_joining: Annotated[int, Range(1, 1_000)] = 32
     joining_rounds: Annotated[int, Range(0, 10_000)] = 40
@@ -65,6 +72,8 @@ class AttentionSettings(Struct, frozen=True):
 
 
 class BlacklistSettings(Struct, frozen=True):
+    """[blacklist]: when a member becomes a tombstone, and how long tombstones are retried and kept."""
+
     failures_to_blacklist: Annotated[int, Range(1, 100)] = 5
     strikes_to_blacklist: Annotated[int, Range(1, 100)] = 3
     strike_decay_s: Annotated[float, Range(1, 604_800)] = 600.0
@@ -74,6 +83,8 @@ class BlacklistSettings(Struct, frozen=True):
 
 
 class PullSettings(Struct, frozen=True):
+    """[pull]: timeouts and size limits for reading a peer's reply."""
+
     pull_timeout_s: Annotated[float, Range(0.05, 60)] = 5.0
     quiet_s: Annotated[float, Range(0.01, 60)] = 0.5
     max_bytes: Annotated[int, Range(1024, 64 * 1024 * 1024)] = 1024 * 1024
@@ -83,6 +94,8 @@ class PullSettings(Struct, frozen=True):
 
 
 class StreamSettings(Struct, frozen=True):
+    """[streams]: the number of long-lived streams, their heartbeat timeout and their flow limits."""
+
     dialled: Annotated[int, Range(0, 32)] = 4
     accepted_max: Annotated[int, Range(0, 1000)] = 64
     renew_s: Annotated[float, Range(1, 86_400)] = 60.0
@@ -92,12 +105,16 @@ class StreamSettings(Struct, frozen=True):
 
 
 class SuspicionSettings(Struct, frozen=True):
+    """[suspicion]: the failure detector's base timeouts."""
+
     first_answer_s: Annotated[float, Range(0.05, 60)] = 0.5
     refused_s: Annotated[float, Range(0, 600)] = 2.0
     silent_s: Annotated[float, Range(0.1, 3600)] = 5.0
 
 
 class ListenerSettings(Struct, frozen=True):
+    """[listener]: limits for inbound connections on the gossip port."""
+
     backlog: Annotated[int, Range(1, 65_535), Restart()] = 1024
     answer_timeout_s: Annotated[float, Range(0.05, 300)] = 10.0
     max_callers: Annotated[int, Range(1, 100_000)] = 16_384
@@ -106,6 +123,8 @@ class ListenerSettings(Struct, frozen=True):
 
 
 class TlsSettings(Struct, frozen=True):
+    """[tls]: encryption and authentication, by a cluster secret or by certificates."""
+
     secret: Annotated[tuple[str, ...], Restart()] = ()
     mode: Annotated[Literal["off", "prefer", "require"], Restart()] = "off"
     cert: Annotated[str, Restart()] = ""
@@ -117,6 +136,8 @@ class TlsSettings(Struct, frozen=True):
 
 
 class AdversarySettings(Struct, frozen=True):
+    """[adversary]: make this node misbehave on purpose, to test other nodes."""
+
     strategy: str = "garbage"
     on: Annotated[bool, Restart("adversary on|off")] = False
     allow_remote: bool = False
@@ -124,21 +145,29 @@ class AdversarySettings(Struct, frozen=True):
 
 
 class ExplainSettings(Struct, frozen=True):
+    """[explain]: how many history entries are kept per member."""
+
     history: Annotated[int, Range(0, 1000)] = 12
 
 
 class ShellSettings(Struct, frozen=True):
+    """[shell]: the interactive shell's history file and key bindings."""
+
     history: Annotated[str, Restart()] = "~/.gossipd_history"
     keys: Annotated[Literal["inputrc", "emacs", "vi"], Restart()] = "inputrc"
 
 
 class ControlSettings(Struct, frozen=True):
+    """[control]: the Unix control socket."""
+
     socket: Annotated[str, Restart()] = "auto"
     max_clients: Annotated[int, Range(1, 1000)] = 16
     timeout_s: Annotated[float, Range(0.1, 600)] = 10.0
 
 
 class HttpSettings(Struct, frozen=True):
+    """[http]: the HTTP server for metrics, health, members and the web UI."""
+
     listen: Annotated[str, Restart()] = ""
     names: tuple[str, ...] = ()
     max_callers: Annotated[int, Range(1, 1000), Restart()] = 16
@@ -146,17 +175,23 @@ class HttpSettings(Struct, frozen=True):
 
 
 class DnsSettings(Struct, frozen=True):
+    """[dns]: the DNS server for service discovery."""
+
     listen: Annotated[str, Restart()] = ""
     domain: Annotated[str, Restart()] = "gossip"
 
 
 class HealthSettings(Struct, frozen=True):
+    """[health]: how the health checks in [checks] are run and applied."""
+
     every_s: Annotated[float, Range(0.5, 3600)] = 10.0
     timeout_s: Annotated[float, Range(0.1, 600)] = 5.0
     keep_ill: bool = False
 
 
 class HookSettings(Struct, frozen=True):
+    """[hooks]: programs that run on membership events, user events and queries."""
+
     run: Annotated[tuple[str, ...], Restart()] = ()
     accept_from: tuple[str, ...] = ()
     timeout_s: Annotated[float, Range(0.1, 86_400)] = 30.0
@@ -164,10 +199,14 @@ class HookSettings(Struct, frozen=True):
 
 
 class NotifySettings(Struct, frozen=True):
+    """[notify]: the receivers of alerts."""
+
     urls: tuple[str, ...] = ()
 
 
 class LogSettings(Struct, frozen=True):
+    """[log]: levels, repeat suppression, file rotation and shipping to collectors."""
+
     file: Annotated[str, Restart()] = ""
     level: Literal["debug", "info", "warning", "error"] = "info"
     levels: tuple[str, ...] = ()
@@ -217,16 +256,16 @@ class Settings(Struct, frozen=True):
 
 
 class LiveSettings(Struct):
-    """The settings of a running node. All its parts hold this object, so they see a change at once."""
+    """A mutable holder of a running node's settings. All components share it, so they see a reload at once."""
 
     current: Settings
 
 
-OPEN_TABLES = ("tags", "checks")  # the user makes up their names, and an empty text takes one away
+OPEN_TABLES = ("tags", "checks")  # the user chooses their keys; an empty string removes an entry
 
 
 class SettingDifference(NamedTuple):
-    """A setting (`section.key`) that has changed, and both values."""
+    """A changed setting: its key (`section.name`), and its old and new values."""
 
     setting: str
     previous: object
@@ -234,7 +273,7 @@ class SettingDifference(NamedTuple):
 
 
 def diff_settings(previous: Settings, settings: Settings) -> Iterator[SettingDifference]:
-    """Yield what differs, in the order of the file."""
+    """Yield each setting that differs: tags and health checks first, then the rest in declaration order."""
     for table in OPEN_TABLES:
         old_table, new_table = getattr(previous, table), getattr(settings, table)
         for name in sorted(old_table.keys() | new_table.keys()):
@@ -277,13 +316,17 @@ MODULES: Final[tuple[Module, ...]] = get_args(Module)
 
 
 def parse_log_levels(level: str, levels: Sequence[str]) -> dict[Module, Level]:
-    """Return the level of each module: `level`, unless `levels` has MODULE=LEVEL for it. Raise ValueError."""
+    """Return each module's log level: `level`, unless overridden by a `MODULE=LEVEL` item in `levels`.
+
+    Raises ValueError for an unknown module or level.
+    """
     return dict.fromkeys(MODULES, _require_choice("level", level, LEVELS)) | dict(
         map(parse_module_level, levels)
     )
 
 
 def parse_module_level(text: str) -> tuple[Module, Level]:
+    """Parse `MODULE=LEVEL`; raise ValueError if it is malformed or either part is unknown."""
     module, equals, level = text.partition("=")
     if not equals:
         raise ValueError("expected MODULE=LEVEL, such as pull=warning")
@@ -291,6 +334,7 @@ def parse_module_level(text: str) -> tuple[Module, Level]:
 
 
 def _require_choice(what: str, text: str, choices: Sequence[_Choice]) -> _Choice:
+    """Return the choice equal to `text`; raise ValueError, calling it an unknown `what`, if there is none."""
     for choice in choices:
         if choice == text:
             return choice

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/log/writer.py."""
+"""The blocking destinations of a LogWriter: file descriptors, and log files with optional rotation."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from gossip.log.ship.formats import parse_event_header, parse_timestamp_ns
 
 
 class Destination(Protocol):
-    """Where a Writer writes. Its thread calls `put` and `close`."""
+    """Where a LogWriter writes. `put` and `close` run in the writer's thread and may block."""
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Write lines until done, an error, or `stopped`; return how many were taken, and the error."""
+        """Write lines until done, an error, or `stopped()`; return how many were taken, and any error."""
 
     def reopen(self) -> None:
-        """Open the path again before the next line, if this is a file: somebody has moved it."""
+        """If this is a file, reopen its path before the next line, because the file was rotated externally."""
         return
 
     def close(self) -> None:
-        """Release everything."""
+        """Release the destination's resources."""
 
 
 _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
@@ -36,14 +36,14 @@ _native_poll: Callable[[], select.poll] = get_original("select", "poll")
 
 
 class DescriptorDestination(Destination):
-    """A file descriptor as a destination; `close` closes it."""
+    """Writes whole lines to a file descriptor, which `close` closes."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
-        self._unfinished_line = _missing_newline(fd, f"/dev/fd/{fd}")  # what a line lacks that was begun
+        self._unfinished_line = _missing_newline(fd, f"/dev/fd/{fd}")  # the rest of a partially written line
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Finish a line that was begun, then write others; a line that was cut counts as taken."""
+        """Complete any partially written line, then write `lines`. A partially written line counts as taken."""
         done = 0
         while self._unfinished_line or (done < len(lines) and not stopped()):
             chunk = self._unfinished_line
@@ -68,11 +68,11 @@ class DescriptorDestination(Destination):
         os.close(self._fd)
 
     def _prepare_write(self, size: int) -> None:
-        """Prepare for so many bytes; raises OSError."""
+        """Hook for subclasses, called before `size` bytes are written. May raise OSError."""
 
 
 class LogFile(DescriptorDestination):
-    """A file to append to. With `settings` it rotates: by size and age, `log` becomes `log.1` and so on."""
+    """A file to append to. With `settings` it rotates by size and age: `log` becomes `log.1`, and so on."""
 
     def __init__(
         self,
@@ -88,13 +88,14 @@ class LogFile(DescriptorDestination):
         self._is_stale = True
 
     def _open(self) -> None:
+        """Open or create the file in place of the current descriptor, and determine its age. Raises OSError."""
         self._is_stale = False  # first, as the file may be moved again meanwhile
         # Non-blocking only while opening: a named pipe without a reader then is an error instead of a hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
         try:
             fd = os.open(self._path, flags, 0o644)
         except OSError:
-            self._is_stale = True  # try again, or the next lines go into the file that was moved
+            self._is_stale = True  # retry later, or lines would go to the rotated file
             raise
         os.set_blocking(fd, True)
         if self._fd >= 0:
@@ -111,6 +112,7 @@ class LogFile(DescriptorDestination):
                 )
 
     def _prepare_write(self, size: int) -> None:
+        """Reopen the file if requested, or rotate it if it is too old or `size` more bytes would not fit."""
         if self._is_stale:
             self._open()
         elif self._limits is not None and (written := os.fstat(self._fd).st_size):
@@ -120,10 +122,11 @@ class LogFile(DescriptorDestination):
                 self._rotate(self._limits.rotate_keep)
 
     def _rotate(self, keep: int) -> None:
-        """Move each file to the next number, up to the first free one; if none is free, drop the oldest file.
+        """Shift each file to the next number, up to the first free one; if none is free, drop the oldest
+        file.
 
-        So if a rotation fails half-way, the next one completes it, and no file is lost. If the file can't be
-        moved, it keeps growing: events matter more than its size.
+        If a rotation fails half-way, the next one therefore completes it without losing a file. A file that
+        cannot be renamed keeps growing, because events matter more than its size.
         """
         if self._path.exists():
             path = self._path.resolve()  # the file, not a link to it
@@ -132,13 +135,13 @@ class LogFile(DescriptorDestination):
             try:
                 for number in range(free, 0, -1):
                     os.replace(names[number - 1], names[number])
-            except OSError:  # this user can't write to the folder
+            except OSError:  # the directory is not writable
                 return
         self._open()
 
 
 def _missing_newline(fd: int, name: str | Path) -> bytes:
-    """Return a newline if the last line of an open file lacks its own, because the disk was full or so."""
+    """Return a newline if the open file ends in a partial line, as after a full disk; otherwise b""."""
     size = os.fstat(fd).st_size  # 0 for a pipe or a terminal
     with suppress(OSError):
         if size and os.path.samestat(os.fstat(fd), os.stat(name)):
@@ -151,7 +154,9 @@ def _missing_newline(fd: int, name: str | Path) -> bytes:
 
 
 def _next_chunk(lines: Sequence[bytes], start: int) -> bytes:
-    """Return a run of lines within PIPE_BUF, which a pipe takes whole or not at all, or one longer line."""
+    """Join lines from `start` up to PIPE_BUF bytes, which a pipe writes atomically, or return one longer
+    line.
+    """
     end, size = start + 1, len(lines[start])
     while end < len(lines) and size + len(lines[end]) <= select.PIPE_BUF:
         size += len(lines[end])
@@ -160,7 +165,7 @@ def _next_chunk(lines: Sequence[bytes], start: int) -> bytes:
 
 
 def _write_all(fd: int, data: bytes, stopped: Callable[[], bool]) -> tuple[bytes, OSError | None]:
-    """Write `data`; return what was not written, and the error that prevented it."""
+    """Write `data` until done, an error, or `stopped()`; return the unwritten rest, and any error."""
     while data:
         try:
             data = data[os.write(fd, data) :]

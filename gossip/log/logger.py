@@ -1,4 +1,4 @@
-"""The event log: each event becomes one JSON object on a line of its own.
+"""Render each event as one JSON object on a line of its own.
 
 `NodeLog.processors` turns an event into a line. It is a plain list of structlog processors, so this is all it
 takes to add a key to every line:
@@ -6,12 +6,12 @@ takes to add a key to every line:
     def add_host(logger, level, event_dict):
         return event_dict | {"host": HOST}
 
-Put it into the list before `render`, and the key into the schema (`event_docs.py`).
+Insert the processor before `render`, and add the key to the schema (`event_docs.py`).
 
-- A line is printable ASCII whatever a peer sent, so it can't break or control a terminal.
-- structlog's global configuration is not used, because a demo runs many nodes in one process.
-- Of an event that repeats, the first few pass, and one line at the end counts the rest.
-- An event below its module's level costs one dictionary look-up and takes no number.
+- A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
+- structlog's global configuration is not used, because the demo runs many nodes in one process.
+- Repeated events are rate-limited: the first few in a time window are written, and one line counts the rest.
+- An event below its module's level costs one dictionary lookup and uses no line number.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from typing import Any
 
 import gevent
 import msgspec
-from structlog._base import BoundLoggerBase  # `structlog` itself would import all that it has
+from structlog._base import BoundLoggerBase  # avoids importing all of structlog
 from structlog._log_levels import add_log_level
 from structlog.exceptions import DropEvent
 from structlog.typing import EventDict, Processor
@@ -41,10 +41,12 @@ from gossip.log.catalogue import CATALOGUE, EventSpec
 from gossip.log.writer import LineSink
 from gossip.util.terminal import json_escape
 
-CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer that one can `stop`
+CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
 
 
 class _Window(msgspec.Struct):
+    """The rate-limiting window of one repeat key. `last` is the latest suppressed event."""
+
     spec: EventSpec
     ends_at: float
     passed: int = 0
@@ -53,7 +55,11 @@ class _Window(msgspec.Struct):
 
 
 class RepeatSampler:
-    """Decides which events to write at once: the first `burst` in each window, or all if `window_s` is 0."""
+    """A fixed-window rate limiter for repeated events: admits the first `burst` per key and window.
+
+    Each class of events has at most `max_keys` separate windows; further keys share one. A `window_s` of 0
+    admits everything.
+    """
 
     def __init__(self, window_s: float, burst: int, max_keys: int) -> None:
         self._window_s, self._burst, self._max_keys = window_s, burst, max_keys
@@ -61,7 +67,7 @@ class RepeatSampler:
         self._keys: Counter[str] = Counter()
 
     def admit(self, kind: EventSpec, event: Event, now: float) -> bool:
-        """Return whether to write an event at once; if not, count it. Call `due` first."""
+        """Return whether to write an event now; otherwise count it. Call `close_due_windows` first."""
         if not self._window_s or kind.repeat_key is None:
             return True
         key = kind.name, kind.repeat_key(event)
@@ -79,7 +85,7 @@ class RepeatSampler:
         return False
 
     def close_due_windows(self, now: float) -> list[tuple[EventSpec, Event, int]]:
-        """End the windows whose time is up; return the last event that each held back, and how many."""
+        """Close expired windows; return `(spec, last event, count)` for each that suppressed events."""
         repeats = []
         while self._windows:
             key, window = next(iter(self._windows.items()))
@@ -92,29 +98,33 @@ class RepeatSampler:
         return repeats
 
     def next_window_end(self) -> float | None:
-        """Return when the next window ends, or None if nothing is held back."""
+        """Return when the oldest window ends, or None if no window has suppressed an event."""
         is_holding = any(window.suppressed for window in self._windows.values())
         return next(iter(self._windows.values())).ends_at if is_holding else None
 
 
 def _call_later(after_s: float, function: Callable[[], None]) -> Any:
-    """Call a function that never waits from the event loop; an exception in it is logged as a `hub_error`."""
+    """Schedule a non-blocking function in the event loop; return the timer.
+
+    An exception in the function is logged as `hub_error`.
+    """
     timer = gevent.get_hub().loop.timer(after_s)
     timer.start(function)
     return timer
 
 
 def create_event_log(writer: LineSink | None, settings: LogSettings) -> EventLog:
+    """Return an EventLog that writes to `writer`, configured from the [log] settings."""
     log = EventLog(writer, settings.level)
     log.apply_settings(settings)
     return log
 
 
 class EventLog:
-    """The logs of all nodes in a process. They share one writer; without it nothing is logged.
+    """The logs of all nodes in a process. They share levels and one writer; without a writer nothing is
+    logged.
 
-    `sampling` is the window in seconds, the burst and the number of keys of each node's Sampler. By default
-    repeats are written, too.
+    `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
     """
 
     def __init__(
@@ -130,7 +140,7 @@ class EventLog:
         self.writer, self.sampling, self.call_later, self.clock = writer, sampling, call_later, clock
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
-        self.min_levels: Mapping[Module, int] = {}  # the levels that are written, as places in LEVELS
+        self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
         self._reports = 0
@@ -139,7 +149,9 @@ class EventLog:
             writer.render_dropped = self._render_dropped
 
     def set_levels(self, level: str, levels: Sequence[str] = ()) -> None:
-        """Apply new levels. If one is wrong, raise ValueError and change nothing."""
+        """Apply a default level and `MODULE=LEVEL` overrides. If one is invalid, raise ValueError and keep
+        all.
+        """
         self.min_levels = {
             module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
         }
@@ -148,13 +160,13 @@ class EventLog:
             self.enabled[kind.event] = kind if is_on and kind.name not in self._left_out else None
 
     def bind(self, node: str) -> NodeLog:
-        """Return the log of the node with this address, the same one each time."""
+        """Return the log of the node with this address, creating it on first use."""
         if node not in self._nodes:
             self._nodes[node] = NodeLog(node, self)
         return self._nodes[node]
 
     def apply_settings(self, settings: LogSettings) -> None:
-        """Apply other settings; the destination stays."""
+        """Apply new levels, omitted events and repeat limits. The destinations do not change."""
         self._left_out = settings.leave_out
         self.set_levels(settings.level, settings.levels)
         sampling = settings.repeat_window_s, settings.repeat_burst, settings.repeat_max_keys
@@ -165,14 +177,14 @@ class EventLog:
                 node.sampler = RepeatSampler(*sampling)
 
     def close(self) -> None:
-        """Write what is held back; call it before you close the writer."""
+        """Write the counts of all suppressed repeats. Call this before closing the writer."""
         for node in self._nodes.values():
             node.flush()
 
     def _render_dropped(self, count: int) -> bytes:
-        """Render the report of dropped lines; it names a node only if the log has just one.
+        """Render an `events_dropped` line, which names a node only if the process has exactly one.
 
-        It takes no number of a node, as only the destination that missed the lines gets it.
+        The line uses no node's line number, because only the destination that missed lines receives it.
         """
         self._reports += 1
         line: dict[str, object] = {
@@ -186,7 +198,7 @@ class EventLog:
 
 
 class NodeLog:
-    """The log of one node: it numbers the lines and holds repeats back."""
+    """The log of one node: filters events by level, suppresses repeats and numbers the lines."""
 
     def __init__(self, node: str, log: EventLog) -> None:
         self.processors: list[Processor] = [
@@ -194,7 +206,7 @@ class NodeLog:
             self._add_names,
             add_time,
             add_log_level,
-            add_fields,  # before it, the event is the object `fact`; after it, plain keys and values
+            add_fields,  # replaces the Event object under `fact` with plain keys and values
             render,
         ]
         # These keys come first in every line, in this order; the processors fill in the values.
@@ -209,7 +221,7 @@ class NodeLog:
         self._timer: Any = None
 
     def emit(self, event: Event) -> None:
-        """Log an event of the core or the daemon; raise KeyError if it is not in the catalogue."""
+        """Log an event without blocking; raise KeyError if its class is not in the catalogue."""
         kind = self._enabled[type(event)]
         if kind is None:
             return
@@ -224,10 +236,11 @@ class NodeLog:
         self._write(kind, event)
 
     def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
-        """Add names to each line from now on: of the node with the address `own`, and of members."""
+        """From now on, add `node_name` (of `own`) and `member_name` to lines, as `name_of` returns them."""
         self._own, self._name_of = own, name_of
 
     def flush(self) -> None:
+        """Write the counts of all suppressed repeats now, and stop the timer."""
         if self._timer is not None:
             self._timer.stop()
             self._timer = None
@@ -237,11 +250,13 @@ class NodeLog:
         self._logger.log(get_log_level(event), kind.name, fact=event, repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
+        """Processor: give the line its `id`, with the next line number."""
         self._number += 1
         event_dict["id"] = f"{self._id_prefix}{self._number}"
         return event_dict
 
     def _add_names(self, _: object, __: str, event_dict: EventDict) -> EventDict:
+        """Processor: add `node_name` and `member_name` if the names are known."""
         if self._own is not None:
             about = CATALOGUE[event_dict["event"]].member_field
             if name := self._name_of(self._own):
@@ -251,10 +266,12 @@ class NodeLog:
         return event_dict
 
     def _write_repeats(self, now: float) -> None:
+        """Write one summary line for each window that has ended by `now` with suppressed events."""
         for repeat in self.sampler.close_due_windows(now):
             self._write(*repeat)
 
     def _start_timer(self, now: float) -> None:
+        """Schedule the next summary of repeats, unless a timer is running or nothing is suppressed."""
         if self._timer is None and (end := self.sampler.next_window_end()) is not None:
             self._timer = self._log.call_later(max(0.0, end - now), self._on_timer)
 
@@ -269,6 +286,7 @@ class _Logger(BoundLoggerBase):
     """A structlog logger whose one method takes the level as an argument, and that writes to a LineSink."""
 
     def log(self, level: str, name: str, **values: object) -> None:
+        """Run the processors and write the resulting line, unless a processor drops the event."""
         try:
             (line,), _ = self._process_event(level, name, values)
         except DropEvent:
@@ -277,16 +295,17 @@ class _Logger(BoundLoggerBase):
 
 
 def add_time(_: object, __: str, event_dict: EventDict) -> EventDict:
+    """Processor: set `ts` to the current time."""
     event_dict["ts"] = format_timestamp(time.time_ns())
     return event_dict
 
 
 def add_fields(_: object, __: str, event_dict: EventDict) -> EventDict:
-    """Replace `fact` by its fields, converted for JSON; leave out those that are None."""
+    """Processor: replace the Event object under `fact` with its JSON fields, omitting those that are None."""
     fact, repeated = event_dict.pop("fact"), event_dict.pop("repeated")
     event_dict.update(to_json_fields(fact))
     if repeated is not None:
-        event_dict["repeated"] = repeated  # again, so that it is the last key
+        event_dict["repeated"] = repeated  # reinserted to make it the last key
     return event_dict
 
 
@@ -295,7 +314,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def render(_: object, __: str, event_dict: EventDict) -> bytes:
-    """Return the event as one line of JSON in printable ASCII."""
+    """Processor: return the event as one line of JSON in printable ASCII, with its newline."""
     try:
         data = _encode(event_dict)
     except UnicodeEncodeError:
@@ -306,7 +325,7 @@ def render(_: object, __: str, event_dict: EventDict) -> bytes:
 
 
 def format_timestamp(ns: int) -> str:
-    """Return nanoseconds since the epoch as UTC in ISO 8601, always with six decimals."""
+    """Format nanoseconds since the epoch as ISO 8601 in UTC, always with six decimals."""
     seconds, rest = divmod(ns, 1_000_000_000)
     return f"{_format_second(seconds)}.{rest // 1000:06d}Z"
 

@@ -1,4 +1,4 @@
-"""Write events to `log.file` and to every sink, with one `write` that never blocks."""
+"""Open `log.file` and all `log.sinks`, and fan each log line out to them without blocking."""
 
 from __future__ import annotations
 
@@ -27,10 +27,12 @@ if TYPE_CHECKING:
     from gossip.log.ship.shipper import Emit, Shipper, ShipperView
     from gossip.log.ship.spool import Spool
 
-_LINGER_S: Final = 0.02  # so lines share a trip to the spool; `kill -9` loses at most the lines of this time
+_LINGER_S: Final = 0.02  # batches writes to the spool; `kill -9` loses at most this much of the log
 
 
 class LogRouter:
+    """A LineSink that copies each line to all destinations, and owns their writers, spool and shippers."""
+
     def __init__(
         self, sinks: Sequence[LineSink], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
     ) -> None:
@@ -42,7 +44,7 @@ class LogRouter:
 
     @property
     def dropped(self) -> int:
-        """How many lines were dropped since the start, over all destinations."""
+        """The number of lines dropped since the start, summed over all destinations."""
         return sum(writer.dropped for writer in self._writers)
 
     def write(self, line: bytes) -> None:
@@ -50,7 +52,7 @@ class LogRouter:
             sink.write(line)
 
     def start_shipping(self, emit: Emit, on_crash: Callable[[Greenlet], None]) -> None:
-        """Start shipping. `emit` logs trouble; `crashed` gets every greenlet that a bug has stopped."""
+        """Start the shippers. `emit` logs delivery problems; `on_crash` receives any greenlet that crashes."""
 
         def tell(name: str, failure: OSError | None) -> None:
             emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
@@ -62,15 +64,18 @@ class LogRouter:
             shipper.start(emit).link_exception(on_crash)
 
     def reopen(self) -> None:
-        """Reopen all log files, because somebody has moved them; call it on SIGHUP."""
+        """Reopen all log files after external rotation. Call this on SIGHUP."""
         for writer in self._writers:
             writer.reopen()
 
     def shipper_views(self) -> Sequence[ShipperView]:
+        """Return the current progress of each remote sink."""
         return [shipper.view() for shipper in self._shippers]
 
     def close(self, timeout_s: float) -> None:
-        """Write and ship everything, for at most `timeout_s`; the next start ships the rest."""
+        """Write and ship pending lines for up to `timeout_s`, then stop. The next start ships what is
+        spooled.
+        """
         deadline = time.monotonic() + timeout_s
         gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in self._writers], raise_error=True)
         for shipper in self._shippers:
@@ -92,7 +97,8 @@ def open_log_router(
 ) -> LogRouter | None:
     """Open the destinations in `log.file` and `log.sinks`, or return None if there are none.
 
-    Lines that would be written over the prompt of a terminal go to `above_prompt`. Raises OutletError.
+    `above_prompt`, if given, receives every line and replaces the destinations that would write over the
+    shell's prompt. Shipping starts only with `LogRouter.start_shipping`. Raises LogOpenError.
     """
     log = settings.log
     check_event_names(log.leave_out, LogOpenError)
@@ -125,7 +131,7 @@ def open_log_router(
     ]
     remove_stale_offsets(
         spool.directory, [sink.key for sink in remote]
-    )  # now that positions have today's names
+    )  # after the shippers have renamed old files
     spool.readers = lambda: [shipper.saved_position for shipper in shippers]
 
     def notice() -> None:
@@ -138,21 +144,25 @@ def open_log_router(
 
 @contextmanager
 def _translate_open_errors(what: str) -> Iterator[None]:
+    """Re-raise an error from opening a destination as a LogOpenError that names `what`."""
     try:
         yield
-    except (OSError, RuntimeError) as error:  # it is a RuntimeError if there is no such ~user
+    except (OSError, RuntimeError) as error:  # RuntimeError: there is no such ~user
         raise LogOpenError(f"{what}: cannot be opened ({describe_error(error)})") from None
 
 
 def spool_directory(settings: Settings) -> Path:
-    """Return the spool's folder: `log.spool_dir`, or else a folder for this node in `node.data_dir`."""
+    """Return the spool's directory: `log.spool_dir`, or else this node's directory in `node.data_dir`."""
     if settings.log.spool_dir:
         return Path(settings.log.spool_dir)
     return Path(settings.node.data_dir, f"{advertised_address(settings).file_name}.spool")
 
 
 def is_on_terminal(file: str) -> bool:
-    """Return whether a `log.file` or a local sink is the same terminal as standard output."""
+    """Return whether a `log.file` or local sink writes to the same terminal as standard output.
+
+    Assumes that standard output is a terminal.
+    """
     if file == "":
         return False
     if file in ("-", "stdout"):

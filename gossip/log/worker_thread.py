@@ -1,4 +1,4 @@
-"""TODO: split from gossip/log/writer.py."""
+"""A dedicated native thread on which greenlets run blocking calls, such as disk I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _start_native_thread: Callable[..., int] = get_original("_thread", "start_new_th
 
 
 class WorkerThread:
-    """Runs from the start on, as no thread may start later. Calls have their turn in the order of coming."""
+    """Runs functions one at a time, in order of submission, on its own native thread.
+
+    The thread starts with the object, because the process may be unable to start threads later.
+    """
 
     def __init__(self) -> None:
         self._calls: SimpleQueue[tuple[Callable[[], object], Any] | None] = SimpleQueue()
@@ -26,7 +29,7 @@ class WorkerThread:
         _start_native_thread(self._run, ())
 
     def call(self, function: Callable[[], T]) -> T:
-        """Return what a function returns, or raise what it raises. Other greenlets run meanwhile."""
+        """Run `function` in the thread and return its result or raise its error. Blocks only this greenlet."""
         waiter = Waiter()
         if not self._pending:
             self._has_results.start(self._deliver)
@@ -35,10 +38,11 @@ class WorkerThread:
         return waiter.get()  # type: ignore[no-any-return]
 
     def stop(self) -> None:
-        """End the thread after all calls, without waiting."""
+        """Make the thread exit after the pending calls. Does not wait."""
         self._calls.put(None)
 
     def _run(self) -> None:
+        """In the thread: run submitted functions and signal each result to the hub."""
         while (call := self._calls.get()) is not None:
             function, waiter = call
             try:
@@ -48,6 +52,7 @@ class WorkerThread:
             self._has_results.send()
 
     def _deliver(self) -> None:
+        """In the hub: resume each greenlet whose call has finished."""
         while self._results:
             waiter, value, error = self._results.popleft()
             self._pending -= 1

@@ -1,9 +1,9 @@
-"""Write lines without blocking the event loop, by a bounded queue, a greenlet, and a native thread.
+"""Write log lines without blocking the event loop, using a bounded queue, a greenlet and a native thread.
 
 - `write` never blocks and never raises, and lines keep their order.
-- When the queue is full, new lines are dropped and counted. One line reports them once there is room.
+- When the queue is full, new lines are dropped and counted. One line reports the count once there is room.
 - Lines are written whole. The only exception is a line longer than PIPE_BUF (a huge traceback) if the process
-  ends while the reader stalls. What an earlier process left as half a line gets its end first.
+  exits while the reader is stalled. A partial line left by an earlier process is terminated first.
 """
 
 from __future__ import annotations
@@ -21,27 +21,27 @@ from gevent.event import Event as Flag
 from gossip.log.destinations import DescriptorDestination, Destination, LogFile
 from gossip.log.worker_thread import WorkerThread
 
-_BATCH_LINES = 512  # a trip to the thread and back costs about 40 us, so lines share it
+_BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are batched
 
 
 class LineSink(Protocol):
-    """Takes finished lines. `render_dropped` returns the line that reports this many dropped lines."""
+    """Receives rendered lines. The EventLog sets `render_dropped`, which renders a report of dropped lines."""
 
     render_dropped: Callable[[int], bytes] | None
 
     def write(self, line: bytes) -> None:
-        """Take one line, with its newline; return at once."""
+        """Accept one line, including its newline, without blocking."""
 
 
 class LogOpenError(Exception):
-    """A destination can't be opened; the text is one line for the user."""
+    """A log destination cannot be opened. The message is one line for the user."""
 
 
 class LogWriter:
-    """Writes lines to a destination or a file descriptor, which it owns, and never blocks the hub.
+    """Queues lines and writes them from a native thread to a Destination or file descriptor, which it owns.
 
-    With `linger_s`, a line may wait that long, so that several lines share one trip to the thread. `written`
-    is called after each trip. `name` is what people call the destination.
+    At most `max_events` lines are queued. A line may wait `linger_s` so that several lines are written
+    together. `on_written` is called after each batch. `name` is the destination's display name.
     """
 
     def __init__(
@@ -62,15 +62,15 @@ class LogWriter:
             DescriptorDestination(destination) if isinstance(destination, int) else destination
         )
         self._max_events, self._linger_s, self._on_written = max_events, linger_s, on_written
-        self._queue: deque[bytes | int] = deque()  # an int stands for the report of so many drops
+        self._queue: deque[bytes | int] = deque()  # an int is a pending report of that many drops
         self._wake = Flag()
         self._closing = self._abandoned = self._broken = False
-        # Not the hub's pool: name look-ups can hang there, and that is when the log is needed.
+        # Not the hub's thread pool: name lookups can hang there, which is when the log is needed most.
         self._thread = WorkerThread()
         self.greenlet = Greenlet.spawn(self._run)
 
     def write(self, line: bytes) -> None:
-        """Queue one line, with its newline, or drop it if there is no room; return at once."""
+        """Queue one line, including its newline, or drop it if the queue is full or closed. Never blocks."""
         if self._closing or self._broken or len(self._queue) >= self._max_events:
             self.dropped += 1
             self._unreported += 1
@@ -80,19 +80,23 @@ class LogWriter:
         self._wake.set()
 
     def reopen(self) -> None:
+        """Make the destination reopen its file before the next line."""
         self._destination.reopen()
 
     def watch_failures(self, on_change: Callable[[OSError | None], object]) -> None:
-        """Call `tell` with what keeps lines from being written, such as a full disk, and None after that."""
+        """Call `on_change` with the error when writes start failing, and with None when they succeed again.
+
+        If writes are already failing, `on_change` is called immediately.
+        """
         self._on_failure_change = on_change
         if self._failure is not None:
             on_change(self._failure)
 
     def close(self, timeout_s: float) -> None:
-        """Write what is queued, for at most `timeout_s`, and stop.
+        """Write the queued lines for at most `timeout_s`, drop the rest, and stop.
 
-        After the timeout the rest is dropped. If the thread is still stuck in a write, the process can end
-        anyway; the descriptor is closed once the write returns.
+        The process can exit even if the thread is stuck in a write; the descriptor is closed once that write
+        returns.
         """
         self._closing = True
         self._wake.set()
@@ -100,6 +104,7 @@ class LogWriter:
         self._abandoned = True
 
     def _run(self) -> None:
+        """Write batches until the writer is closed or the pipe breaks, then close the destination."""
         while not self._broken:
             if self._queue:
                 self._write_batch()
@@ -112,13 +117,16 @@ class LogWriter:
                     gevent.sleep(self._linger_s)
         if not self._broken:
             self._report_drops()
-            self._put(list(self._queue), lambda: False)  # also the end of a line that was cut
+            self._put(list(self._queue), lambda: False)  # also completes a partially written line
         self._queue.clear()
         self._broken = True
         self._thread.call(self._destination.close)
         self._thread.stop()
 
     def _write_batch(self) -> None:
+        """Write one batch from the head of the queue; count the lines that an error leaves unwritten as
+        dropped.
+        """
         batch = list(islice(self._queue, _BATCH_LINES))  # still in the queue, to count towards its limit
         taken, error = self._put(batch, lambda: self._abandoned)
         for _ in range(taken):
@@ -137,12 +145,14 @@ class LogWriter:
             self._on_failure_change(error)
 
     def _put(self, batch: Sequence[bytes | int], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
+        """Write queue items in the thread; return how many were taken, and any error."""
         lines = [item if isinstance(item, bytes) else self._render_drop_report(item) for item in batch]
         result = self._thread.call(lambda: self._destination.put(lines, stopped))
         self._on_written()
         return result
 
     def _report_drops(self) -> None:
+        """Queue a report of the lines dropped since the last report, if there are any."""
         if self._unreported and self.render_dropped is not None:
             self._queue.append(self._unreported)
             self._unreported = 0
@@ -152,6 +162,7 @@ class LogWriter:
         return self.render_dropped(dropped)
 
     def _discard(self, count: int) -> None:
+        """Drop the first `count` queue items. The count in a dropped report carries over to the next report."""
         for _ in range(count):
             item = self._queue.popleft()
             self.dropped += isinstance(item, bytes)
@@ -161,8 +172,8 @@ class LogWriter:
 def open_log_writer(file: str, *, no_shell: bool, at_terminal: bool, max_events: int) -> LogWriter | None:
     """Open the destination that `log.file` names, or return None if nothing is logged. Raises OSError.
 
-    "" is standard output without a shell, standard error when commands are piped in, and nowhere at a
-    terminal. "-" is standard output. Everything else is the path of a file to append to.
+    "" means standard output without a shell, standard error when commands are piped in, and no log when the
+    shell is at a terminal. "-" means standard output. Anything else is the path of a file to append to.
     """
     if file == "" and at_terminal and not no_shell:
         return None

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/terminal.py."""
+"""Format values for one-line messages: escaped, shortened and with secrets redacted."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from gossip.core.text import printable
 
 _HEAD_CHARS, _TAIL_CHARS = 50, 29  # the tail keeps the line number at the end of a TOML error
 _TOO_LONG: Final = "(too long to show)"
-_REPR_MAX: Final = 4_300  # Python shows numbers up to this length, but not tables of any depth
+_REPR_MAX: Final = 4_300  # Python's limit for the digits of an int; also bounds nested tables
 
 
 def format_value(value: object) -> str:
-    """Return a value roughly as TOML writes it, in one short line."""
+    """Return a value roughly in TOML syntax, abbreviated to one short line."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):
@@ -27,7 +27,7 @@ def format_value(value: object) -> str:
 
 
 def abbreviate(text: str) -> str:
-    """Escape a text, and leave out secrets and, if it is long, the middle."""
+    """Return `text` with secrets redacted, control characters escaped and, if long, the middle left out."""
     text = redact_secrets(text)
     if len(text) > _HEAD_CHARS + _TAIL_CHARS:
         return f"{printable(text[:_HEAD_CHARS])}…{printable(text[-_TAIL_CHARS:])}"
@@ -35,4 +35,5 @@ def abbreviate(text: str) -> str:
 
 
 def format_choices(choices: Iterable[str]) -> str:
+    """Return the choices quoted and joined with "or"."""
     return " or ".join(f'"{choice}"' for choice in choices)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/text_file.py."""
+"""Expand paths that users write in settings, where no shell does it for them."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ _HOME: Final = re.compile(r"^\$(?:HOME|\{HOME\})(?=/|$)")
 
 
 def replace_home_variable(path: str) -> str:
-    """Return a path with `~` at its beginning where it has `$HOME`, which only a shell knows."""
+    """Replace a leading `$HOME` or `${HOME}` with `~`."""
     return _HOME.sub("~", path)
 
 
 def expand_path(path: str) -> str:
-    """Return a path as the system takes it: `~` and `$HOME` at its beginning are the user's folder."""
+    """Expand a leading `~` or `$HOME`, and make the path usable in any locale (see `to_filesystem_text`)."""
     return to_filesystem_text(os.path.expanduser(replace_home_variable(path)))
 
 
 def to_filesystem_text(text: str) -> str:
-    """Return a path or an argument that any locale can give to the system: in UTF-8, if it lacks a letter."""
+    """Return a path or argument that system calls accept: as UTF-8 bytes if the locale cannot encode it."""
     try:
         os.fsencode(text)
     except UnicodeEncodeError:

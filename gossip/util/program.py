@@ -1,7 +1,9 @@
-"""How this program was started, which version it is, and where the files are that come with it.
+"""How this program was started, which version it is, and where its bundled files are.
 
-What names a command, an option or a file for the user asks here, because such a name has to work where the
-user is: in a clone, a package or an image, or in a Python program.
+Messages that name a command, an option or a file get the name from here, because it differs between a clone,
+an installed package, a container image and a Python program that embeds a node.
+
+The build (pyproject.toml) loads this file to call `full_version`, so it must not import third-party packages.
 """
 
 from __future__ import annotations
@@ -26,18 +28,18 @@ _VENV: Final = ROOT / ".venv" / "bin" / "python"  # in a clone, once `make` has 
 SHIPPED_DIR: Final = _INSTALLED if _IS_INSTALLED else ROOT / "config"
 MANUAL_DIR: Final = _PACKAGE / "manual" if _IS_INSTALLED else ROOT / "docs"
 EXTRAS: Final = {"dns": "dnspython", "templates": "jinja2", "plot": "matplotlib", "dask": "distributed"}
-_PACKAGE_BY_MODULE = {"nacl": "pynacl", "dns": "dnspython"}  # not named like their modules
+_PACKAGE_BY_MODULE = {"nacl": "pynacl", "dns": "dnspython"}  # where the two names differ
 _SCRIPT = "gossipd.py"
-# As our own texts name things: the program, a page of the manual, a file in SHIPPED.
+# How messages refer to the program, a manual page, and a file in SHIPPED_DIR.
 _CLONE_REFERENCE = re.compile(r"(?:python )?gossipd\.py\b|\bdocs/([A-Z]+\.md)|\bconfig/([\w/.-]*\w)")
-# The settings with an option of their own, which is also their name in Python.
+# Settings that have a dedicated option, whose name is also a keyword argument of `Cluster`.
 _SETTINGS_WITH_OPTION = ("node.listen", "node.join", "node.name", "node.state", "tls.secret")
-FROM_PYTHON_OPTION: Final = "--from-python"  # the option by which a Python program gives its node settings
+FROM_PYTHON_OPTION: Final = "--from-python"  # passes settings from a Python program to its node
 
 
 @cache
 def program_command() -> str:
-    """Return what a user types to start this program."""
+    """Return the shell command that starts this program, based on how this process was started."""
     started, name = sys.argv[0], os.path.basename(sys.argv[0])
     if sys.orig_argv[1:3] == ["-m", "gossipd"]:
         return f"{_python_command()} -m gossipd"
@@ -45,15 +47,20 @@ def program_command() -> str:
         return f"{_python_command()} {shlex.quote(started)}"
     if name == "gossipd":
         return name if _which(name) == started else shlex.quote(started)
-    return default_program_command()  # a test, or a module of ours
+    return default_program_command()  # started by a test, or as one of our modules
 
 
 def default_program_command() -> str:
+    """Return the documented command for this kind of installation: a package or a clone."""
     return "gossipd" if _IS_INSTALLED else f"python {_SCRIPT}"
 
 
 def _python_command() -> str:
-    """Return a Python that can run this program: any one where there is a .venv, or the one that does now."""
+    """Return a command for a Python that can run this program.
+
+    With a .venv any Python on the PATH will do, because gossipd.py switches to the .venv's. Otherwise this is
+    the running interpreter.
+    """
     usual = (name for name in ("python", "python3") if _VENV.exists() and _which(name))
     return next(usual, shlex.quote(sys.orig_argv[0]))
 
@@ -65,14 +72,14 @@ def _which(name: str) -> str | None:
 
 
 def option_for_setting(key: str) -> str:
-    """Return how a user here gives a setting."""
+    """Return how the user would set `key`: an option, `--set key`, or an argument of `Cluster`."""
     if any(word.startswith(FROM_PYTHON_OPTION) for word in sys.argv):
         return format_python_argument(key)
     return f"--{key.partition('.')[2]}" if key in _SETTINGS_WITH_OPTION else f"--set {key}"
 
 
 def format_python_argument(key: str, value: str = "") -> str:
-    """Return a setting as a program gives it to `Cluster`."""
+    """Return the keyword argument of `Cluster` that sets `key` to `value`, as source text for a message."""
     section, _, name = key.partition(".")
     if key in _SETTINGS_WITH_OPTION:
         return f"{name}={value}"
@@ -81,11 +88,12 @@ def format_python_argument(key: str, value: str = "") -> str:
 
 
 def list_shipped_directory(directory: str) -> dict[str, Path]:
+    """Return the files in a subdirectory of SHIPPED_DIR, keyed by name without suffix."""
     return {path.stem: path for path in sorted((SHIPPED_DIR / directory).iterdir())}
 
 
 def list_bundled_files() -> dict[str, Path]:
-    """Return all that comes with gossipd to be read or copied, by name: `templates/nginx.j2`, `TLS.md`."""
+    """Return all bundled files and manual pages, keyed by names such as `templates/nginx.j2` or `TLS.md`."""
     found = {
         str(path.relative_to(SHIPPED_DIR)): path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file()
     }
@@ -93,9 +101,10 @@ def list_bundled_files() -> dict[str, Path]:
 
 
 def read_bundled_file(name: str) -> str:
-    """Return the text of one of `files`, also by the end of its name; raise ValueError if there is none.
+    """Return the text of a bundled file, given its full name, file name or stem.
 
-    The unit for systemd names this program and its manual where they are.
+    Raises ValueError unless exactly one file matches. The systemd unit is returned with this installation's
+    paths.
     """
     found = {path for full, path in list_bundled_files().items() if name in (full, path.name, path.stem)}
     if len(found) != 1:
@@ -110,27 +119,29 @@ def read_bundled_file(name: str) -> str:
 
 
 def python_executable() -> Path:
-    """Return the Python that has what this program needs."""
+    """Return the interpreter that has gossipd's dependencies: the clone's .venv, or else the running one."""
     return _VENV if _VENV.exists() else Path(sys.executable)
 
 
 def render_systemd_unit(python: Path, program_dir: Path, manual_dir: Path) -> str:
+    """Return the shipped systemd unit with these paths in place of those under /opt/gossipd."""
     text = (SHIPPED_DIR / "gossipd.service").read_text("utf-8")
     text = text.replace("/opt/gossipd/.venv/bin/python /opt/gossipd/", f"{python} {program_dir}/")
     return text.replace("/opt/gossipd/docs", str(manual_dir))
 
 
 def manual_page_reference(name: str) -> str:
+    """Return how a message refers to a manual page: its path in a clone, else the command that prints it."""
     return f"`{program_command()} files {name}`" if _IS_INSTALLED else f"docs/{name}"
 
 
 def adapt_commands(text: str) -> str:
-    """Return a message with our commands as one types them here; it has them as `gossipd COMMAND`."""
+    """Rewrite each backquoted `gossipd COMMAND` in a message to use `program_command()`."""
     return text.replace("`gossipd ", f"`{program_command()} ")
 
 
 def adapt_references(text: str) -> str:
-    """Return a text of ours, which names things as they are in a clone, with the names that work here."""
+    """Rewrite references to gossipd.py, docs/ and config/ in a message to suit this installation."""
 
     def here(named: re.Match[str]) -> str:
         if named[1]:
@@ -143,12 +154,12 @@ def adapt_references(text: str) -> str:
 
 
 def install_extra_command(extra: str) -> str:
-    """Return the command that installs the packages which only a part of gossipd needs."""
+    """Return the shell command that installs the packages of an optional feature, a key of EXTRAS."""
     return _install_command(_requirements_argument(f"requirements/{extra}.txt") or EXTRAS[extra])
 
 
 def missing_module_hint(module: str) -> str:
-    """Return what to do if a module of another package is missing."""
+    """Return advice on how to install the third-party `module` that could not be imported."""
     package = _PACKAGE_BY_MODULE.get(module, module)
     for extra, packages in EXTRAS.items():
         if package in packages.split():
@@ -158,7 +169,7 @@ def missing_module_hint(module: str) -> str:
 
 
 def _requirements_argument(name: str) -> str:
-    """Return what installs the packages that a file of a clone lists, or nothing if there is no such file."""
+    """Return pip's `-r FILE` for a requirements file of the clone, or "" if there is no such file."""
     path = ROOT / name
     if _IS_INSTALLED or not path.is_file():
         return ""
@@ -167,10 +178,11 @@ def _requirements_argument(name: str) -> str:
 
 
 def _install_command(what: str) -> str:
+    """Return the pipx, uv or pip command that installs `requirement` into the running environment."""
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").is_file():
         return f"pipx inject gossipd {what}"
-    if find_spec("pip") is None:  # uv makes environments without it
+    if find_spec("pip") is None:  # uv creates environments without pip
         return f"uv pip install --python {shlex.quote(sys.prefix)} {what}"
     if os.environ.get("VIRTUAL_ENV") == sys.prefix:
         return f"pip install {what}"
@@ -179,11 +191,11 @@ def _install_command(what: str) -> str:
 
 # The version: the number in `gossip/__init__.py` and, for a later commit, a suffix.
 #
-# The commit that changes the line with the number is that version; to make it again later, change the date in
-# that line. What comes after it gets its time, so that pip and apt take it for newer than the number alone,
-# and for older than the next number.
+# The commit that changes the `__version__` line is the release; to redo a release, change the date in that
+# line. Later commits get their commit time as a suffix, so that pip and apt sort them after the release
+# and before the next one.
 
-# Prints the last commit if it is the one, also as a merge; nothing in a clone without history.
+# Prints HEAD if it changed the version, also as a merge; prints nothing in a clone without history.
 _GIT_VERSION_CHANGED: Final = (
     *("log", "--first-parent", "-m", "--format=%h", "-G^__version__", "HEAD~..HEAD", "--"),
     f"{_PACKAGE.name}/__init__.py",
@@ -192,7 +204,10 @@ _GIT_COMMIT_TIME: Final = ("log", "-1", "--format=%cd", "--date=format-local:+%Y
 
 
 def full_version() -> str:
-    """Return the version with its suffix; just the number where neither git nor pip knows more."""
+    """Return the version number, with a `+TIMESTAMP` suffix for a commit after the release.
+
+    Asks git in a clone, and the package metadata otherwise. Falls back to the bare number.
+    """
     from importlib.metadata import PackageNotFoundError, distribution
 
     if (ROOT / ".git").exists():
@@ -205,7 +220,7 @@ def full_version() -> str:
 
 
 def _git(*arguments: str) -> str:
-    """Return what git says about this folder, also if another user owns it; if there is no git, nothing."""
+    """Return the output of a git command in ROOT, even if another user owns it; return "" on failure."""
     import subprocess
 
     command = ("git", "-C", str(ROOT), "-c", "safe.directory=*", *arguments)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/terminal.py."""
+"""Lay out tables for terminals and for Markdown documents."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 
 def display_width(text: str) -> int:
-    """Return how many columns a terminal needs for a text: two for 東, none for a combining accent."""
+    """Return how many terminal columns `text` occupies: two for 東, none for a combining accent."""
     if text.isascii():
         return len(text)
     from wcwidth import wcswidth  # most clusters never need it: 20 ms
@@ -15,11 +15,12 @@ def display_width(text: str) -> int:
 
 
 def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Align rows in columns, two spaces apart; all rows need the same number of cells."""
+    """Return rows as lines with left-aligned columns, two spaces apart. Rows must be of equal length."""
     return list(iter_aligned_rows(rows))
 
 
 def iter_aligned_rows(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Yield the lines of `align_columns` one at a time."""
     columns = zip(*rows, strict=True)
     widths = [max(map(len if "".join(column).isascii() else display_width, column)) for column in columns]
     for row in rows:
@@ -31,10 +32,11 @@ def _pad_cell(cell: str, columns: int) -> str:
 
 
 def format_numeric_row(row: Iterable[str], widths: Sequence[int]) -> str:
-    """Return a row of a table whose columns have these widths: a name on the left, figures on the right."""
+    """Return a row with fixed column `widths`: the first cell left-aligned, the others right-aligned."""
     name, *others = row
     return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:]))
 
 
 def markdown_table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    """Return the lines of a Markdown table. Cells are not escaped."""
     return [f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows)]

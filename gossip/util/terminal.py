@@ -1,7 +1,7 @@
-"""The one way to write for the screen. No locale and no reader that leaves can make it fail.
+"""Write to standard output and standard error. All output for people goes through this module.
 
-What an encoding lacks is written as in JSON: `\u6771` for 東. So a line of JSON stays one. Tables are aligned
-for screens and for documents.
+Printing does not fail because of the locale or because the reader has closed the pipe. Characters that the
+stream's encoding lacks are replaced by ASCII look-alikes or JSON escapes, so a line of JSON stays valid.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ _ASCII_SUBSTITUTES: Final = {
     "█": "#",
     "░": ".",
 }
-_to_utf16: Final = codecs.getencoder("utf-16-be")  # loaded now: a name outside ASCII may come much later
+_to_utf16: Final = codecs.getencoder("utf-16-be")  # load the codec now; it may be needed much later
 _SUBSTITUTE, _ESCAPE = "gossipd.substitute", "gossipd.escape"
 
 
 def _substitute(error: UnicodeError) -> tuple[str, int]:
+    """Codec error handler: replace unencodable characters with ASCII look-alikes, or else JSON escapes."""
     assert isinstance(error, UnicodeEncodeError)
     text = error.object[error.start : error.end]
     return "".join(
@@ -39,12 +40,13 @@ def _substitute(error: UnicodeError) -> tuple[str, int]:
 
 
 def _escape(error: UnicodeError) -> tuple[str, int]:
+    """Codec error handler: replace unencodable characters with JSON escapes."""
     assert isinstance(error, UnicodeEncodeError)
     return json_escape(error.object[error.start : error.end]), error.end
 
 
 def json_escape(text: str) -> str:
-    """Escape characters as JSON does: as a surrogate pair beyond U+FFFF."""
+    """Return every character of `text` as a JSON Unicode escape, using surrogate pairs beyond U+FFFF."""
     units = _to_utf16(text, "surrogatepass")[0].hex()
     return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4))
 
@@ -54,11 +56,12 @@ codecs.register_error(_ESCAPE, _escape)
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    """Print lines. It is no error if the reader, such as `head`, has read enough."""
+    """Print lines on standard output. A reader that has exited, such as `head`, is not an error."""
     print_lines_to(sys.stdout, lines)
 
 
 def print_lines_to(stream: TextIO | None, lines: Iterable[str]) -> None:
+    """Like `write_lines`, but after a broken pipe, silently discard this and all later output."""
     try:
         write_lines(stream, lines)
     except BrokenPipeError:
@@ -66,19 +69,20 @@ def print_lines_to(stream: TextIO | None, lines: Iterable[str]) -> None:
 
 
 def print_error(text: object) -> None:
-    """Tell on standard error what is wrong, in a line that begins with the program's name."""
+    """Print `gossipd: TEXT` on standard error."""
     print_note(f"gossipd: {adapt_commands(str(text))}")
 
 
 def print_note(line: str) -> None:
-    """Print a line on standard error, where it doesn't get into a command's output."""
+    """Print a line on standard error, so that it stays out of a command's output."""
     print_lines_to(sys.stderr, [line])
 
 
 def write_lines(stream: TextIO | None, lines: Iterable[str]) -> None:
-    """Write lines; raise BrokenPipeError if nobody reads them. The stream is None if it is closed.
+    """Write and flush lines, adding newlines. Does nothing if `stream` is None, which means closed.
 
-    The program ends if its output has no room, as on a full disk.
+    Raises BrokenPipeError if the reader has exited. After any other error, such as a full disk, the stream is
+    redirected to the null device; if it is standard output, the program also exits with status 1.
     """
     if stream is None:
         return
@@ -98,7 +102,10 @@ def write_lines(stream: TextIO | None, lines: Iterable[str]) -> None:
 
 
 def make_encodable(text: str, encoding: str | None) -> str:
-    """Return a text as an encoding can write it. Programs expect JSON in UTF-8, so it is ASCII elsewhere."""
+    """Return `text` with substitutes for the characters that `encoding` lacks.
+
+    Programs expect JSON in UTF-8, so for any other encoding a line of JSON is escaped to pure ASCII.
+    """
     name = codecs.lookup(encoding or "utf-8").name
     if _is_json(text):
         name = "utf-8" if name == "utf-8" else "ascii"
@@ -111,12 +118,12 @@ def _is_json(line: str) -> bool:
 
 
 def redirect_to_null(stream: Any) -> None:
-    """Point a stream without a reader at the null device, because Python flushes it again at exit."""
+    """Point a broken stream at the null device, so that Python's flush at exit does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def flush_output() -> None:
-    """Write what is left. If nobody can read it, drop it, or Python tries again and exits with status 120."""
+    """Flush the standard streams, discarding what cannot be written; else Python exits with status 120."""
     for stream in filter(None, (sys.stdout, sys.stderr)):
         try:
             stream.flush()

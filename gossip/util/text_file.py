@@ -1,7 +1,8 @@
-"""The one door for text that people bring: files and streams, whatever program saved them.
+"""Read text files and streams that users supply, whichever program saved them.
 
-Out come UTF-8 and plain line ends. In may go UTF-8 with or without a byte-order mark, UTF-16 with one, CRLF,
-and a file packed by gzip, xz or bzip2. What can't be read is refused with its cause and its place.
+Input may be UTF-8 with or without a byte-order mark, or UTF-16 with one, and may have CRLF line endings.
+Files may be compressed with gzip, xz or bzip2. Output is UTF-8 with LF line endings. Size limits apply after
+decompression. Anything else raises UnreadableError, which names the cause and, if known, the line.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ from gossip.core.text import describe_error, format_size
 from gossip.util.paths import expand_path
 
 SETTINGS_MAX: Final = 4 << 20  # 50,000 addresses take 1 MiB
-SECRET_MAX: Final = 1 << 20  # a bundle of all public CAs has a quarter of that
+SECRET_MAX: Final = 1 << 20  # a bundle of all public CAs is a quarter of this size
 TEMPLATE_MAX: Final = 1 << 20
 LINE_MAX: Final = 1 << 20
 _CHUNK: Final = 1 << 18
 _UTF8_BOM: Final = codecs.BOM_UTF8
 _UTF16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _UTF32: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
-_COMPRESSION_MODULES: Final = {b"\x1f\x8b": "gzip", b"\xfd7zXZ\0": "lzma", b"BZh": "bz2"}  # by which module
+_COMPRESSION_MODULES: Final = {b"\x1f\x8b": "gzip", b"\xfd7zXZ\0": "lzma", b"BZh": "bz2"}
 _UNSUPPORTED_FORMATS: Final = {
     b"PK\x03\x04": "a ZIP archive, or a document of Excel or Word",
     b"\x28\xb5\x2f\xfd": "packed by zstd: unpack it first",
@@ -42,11 +43,11 @@ _MAGIC_NUMBERS: Final = (_UTF8_BOM, *_UTF16, *_UTF32, *_UNSUPPORTED_FORMATS)
 
 
 class UnreadableError(Exception):
-    """A text can't be read; the message says why, and where in the text."""
+    """Input cannot be read. The message gives the cause and position, but not the file's name."""
 
 
 def read_text(path: str | Path, limit: int) -> str:
-    """Return the text of a file, or raise Unreadable. It may have `limit` bytes, also when it is unpacked."""
+    """Return a file's text, of at most `limit` bytes after decompression. Raises UnreadableError."""
     data = _read_bytes(path, limit)
     try:
         text = data.decode("utf-8")
@@ -60,21 +61,24 @@ def read_text(path: str | Path, limit: int) -> str:
 
 
 def read_pem(path: str | Path) -> bytes:
-    """Return the content of a PEM file, or raise Unreadable. Any bytes may stand between its blocks."""
+    """Return a PEM file's bytes undecoded, as PEM allows any bytes between blocks. Raises UnreadableError."""
     return _read_bytes(path, SECRET_MAX)
 
 
 def read_verbatim(path: str | Path, limit: int) -> str:
-    """Return a file's text as it is, line ends and all; `surrogateescape` writes the same bytes again."""
+    """Return a file's text without any conversion; encoding it with `surrogateescape` restores the bytes.
+
+    Raises OSError, or UnreadableError if the file has more than `limit` bytes.
+    """
     with open(path, "rb") as file:
         data = b"".join(_limit_size(_chunks_of(file), limit))
     return data.decode("utf-8", "surrogateescape")
 
 
 def read_lines(path: str, limit: int, max_line_bytes: int = LINE_MAX) -> Iterator[bytes | None]:
-    """Yield the lines of a file, or of standard input for `-`; None stands for one that is too long.
+    """Yield the lines of a file, or of standard input for `-`, and None for each line that is too long.
 
-    Only a piece of the file is in memory. Raise Unreadable.
+    Reads in chunks, up to `limit` bytes in total. Raises UnreadableError.
     """
     try:
         if path == "-" and sys.stdin is None:
@@ -86,10 +90,13 @@ def read_lines(path: str, limit: int, max_line_bytes: int = LINE_MAX) -> Iterato
 
 
 def split_lines(chunks: Iterable[bytes], max_line_bytes: int) -> Iterator[bytes | None]:
-    """Yield each line of a stream as soon as it has come, or None if it is too long; raise Unreadable."""
+    """Yield each line of a stream, without its ending, as soon as it is complete; None if it is too long.
+
+    Raises UnreadableError for an unsupported format. UTF-8 input is not validated.
+    """
     pending, is_skipping = b"", False
     for chunk in _to_utf8(iter(chunks)):
-        # A log that was cut while its program wrote on begins with zero bytes.
+        # A log that was truncated while its writer kept its offset begins with zero bytes.
         *ended, pending = (line.lstrip(b"\0") for line in (pending + chunk).split(b"\n"))
         for line in ended:
             yield None if is_skipping or len(line) > max_line_bytes else line.removesuffix(b"\r")
@@ -103,16 +110,17 @@ def split_lines(chunks: Iterable[bytes], max_line_bytes: int) -> Iterator[bytes 
 
 
 def _reason(error: Exception) -> str:
-    """Return why a file can't be read; a service or a container may run as somebody else than its owner."""
+    """Describe a read error. Permission errors name the user ID, which may be unexpected in a service."""
     reason = describe_error(error)
     return f"{reason} for user {os.geteuid()}" if isinstance(error, PermissionError) else reason
 
 
 def _read_bytes(path: str | Path, limit: int) -> bytes:
+    """Return a file's contents, decompressed and converted from UTF-16 if needed. Raises UnreadableError."""
     try:
         with open(expand_path(str(path)), "rb") as file:
             data = b"".join(_to_utf8(_limit_size(_decompress(file), limit)))
-    except (OSError, ValueError) as error:  # ValueError: a NUL in the path, or what the locale can't write
+    except (OSError, ValueError) as error:  # ValueError: a NUL or an unencodable character in the path
         raise UnreadableError(f"cannot be read ({_reason(error)})") from None
     if data and not data.strip(b"\0"):
         raise UnreadableError("damaged: it has only zero bytes, as after a power cut")
@@ -125,7 +133,7 @@ def _chunks_of(file: Any) -> Iterator[bytes]:
 
 
 def _decompress(file: Any) -> Iterator[bytes]:
-    """Yield what is in a file, without what gzip, xz or bzip2 has made of it."""
+    """Yield the contents of a buffered binary file in chunks, decompressing gzip, xz and bzip2."""
     head = file.peek(1)
     packer = next((name for begins, name in _COMPRESSION_MODULES.items() if head.startswith(begins)), "")
     if not packer:
@@ -139,6 +147,7 @@ def _decompress(file: Any) -> Iterator[bytes]:
 
 
 def _limit_size(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
+    """Pass chunks through; raise UnreadableError once they exceed `limit` bytes in total."""
     size = 0
     for chunk in chunks:
         size += len(chunk)
@@ -148,7 +157,10 @@ def _limit_size(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
 
 
 def _peek_magic(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """Return enough of a stream to tell what it is, and all of it. Wait for no byte that isn't needed."""
+    """Return enough leading bytes to identify a stream's format, and an iterator over the whole stream.
+
+    Reads no more chunks than needed, so an interactive stream is not held up.
+    """
     head = b""
     for chunk in chunks:
         head += chunk
@@ -158,7 +170,7 @@ def _peek_magic(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
 
 
 def _to_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Take the byte-order mark off a stream, and turn UTF-16 into UTF-8."""
+    """Strip a byte-order mark and convert UTF-16 to UTF-8; raise UnreadableError for unsupported formats."""
     head, chunks = _peek_magic(chunks)
     for begins, what in _UNSUPPORTED_FORMATS.items():
         if head.startswith(begins):
@@ -175,6 +187,7 @@ def _to_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _from_utf16(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Convert a UTF-16 stream with a byte-order mark to UTF-8; raise UnreadableError if it is malformed."""
     decoder = codecs.getincrementaldecoder("utf-16")()
     try:
         for chunk in chunks:

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/text_file.py."""
+"""Read TOML, and explain common syntax errors such as missing or typographic quotes, or another format."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from gossip.util.formatting import abbreviate
 from gossip.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.util.typos import TYPOGRAPHIC_QUOTES
 
-# Reads TOML as people save it, and names the usual slips: another format, or a word processor's quotes.
 
 _ERROR_POSITION: Final = re.compile(r"\(at line (\d+), column (\d+)\)")
-# Python needs four times as long for a name with twice as many parts. No setting has three.
+# tomllib takes quadratic time in the parts of a dotted name. No setting has more than two parts.
 _MANY_PARTS: Final = re.compile(r"(?<![\w-])(?:[\w-]++[ \t]*+\.[ \t]*+){100}")
 _STRING: Final = re.compile(r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'""")
 _FORMATS: Final = {"{": "JSON", "<": "XML or HTML", "---": "YAML"}
-# What is usually meant by what the parser says and, after a tab, the line with ‸ where it goes wrong.
+# Hints for syntax errors. Each pattern is matched against tomllib's message, a tab, and the offending line
+# with ‸ at the error's position.
 _SYNTAX_HINTS: Final = (
     (r"Illegal character '\\n'.*\t", "a quote is missing at the end"),
     (r"Unclosed array.*\t", "a comma or ] is missing before"),
@@ -42,7 +42,10 @@ _SYNTAX_HINTS: Final = (
 def read_toml(
     path: str | Path, parse_float: Callable[[str], Any] = float, *, may_be_empty: bool = True
 ) -> dict[str, Any]:
-    """Return what a TOML file has, or raise Unreadable, which names the cause and the place."""
+    """Read and parse a TOML file; raise UnreadableError with the cause and position.
+
+    Unless `may_be_empty`, a file with only whitespace is an error.
+    """
     try:
         text = read_text(path, SETTINGS_MAX)
     except UnreadableError as error:
@@ -55,11 +58,12 @@ def read_toml(
 
 
 def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str, Any]:
+    """Parse TOML text; raise UnreadableError with the position and, if possible, a hint."""
     if _MANY_PARTS.search(text):
         raise UnreadableError("not valid TOML: a name has more than 100 parts")
     try:
         return tomllib.loads(text, parse_float=parse_float)
-    except (ValueError, RecursionError) as error:  # also for too long a number, or too deep nesting
+    except (ValueError, RecursionError) as error:  # also an over-long number or excessive nesting
         other = next((name for begins, name in _FORMATS.items() if text.lstrip().startswith(begins)), "")
         why = (
             f"this is {other}, not TOML"
@@ -70,11 +74,11 @@ def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str
 
 
 def _explain_syntax_error(text: str, message: str) -> str:
-    """Say what the parser says, or better what is wrong at that place."""
+    """Improve tomllib's error `message` for `text`: name a stray character, or append a hint."""
     found = _ERROR_POSITION.search(message)
     number, column = (int(found[1]), int(found[2])) if found else (0, 1)
     lines = text.split("\n")
-    # What isn't closed is only missed at the end of the file.
+    # An unclosed string or array is reported at the end of the file, without a line: search all lines.
     for at, line in [(number, lines[number - 1])] if number else enumerate(lines, 1):
         if stray := _describe_stray_character(line, column - 1 if number else 0):
             return f"line {at} has {stray}"
@@ -86,7 +90,10 @@ def _explain_syntax_error(text: str, message: str) -> str:
 
 
 def _describe_stray_character(line: str, column: int) -> str:
-    """Name the character that a word processor or a web page has put into a line, or return nothing."""
+    """Describe the first typographic quote or non-ASCII symbol in a line of TOML, or return "".
+
+    Looks at the character at `column`, then at everything outside strings and comments.
+    """
     code = _STRING.sub("", line).partition("#")[0]
     for character in line[column : column + 1] + code:
         if character in TYPOGRAPHIC_QUOTES:

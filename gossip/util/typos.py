@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/text_file.py."""
+"""Detect common typos in tags and other input: two tags in one, `:` for `=`, and typographic quotes."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ from typing import Final
 
 from gossip.core.text import printable, split_at_second_tag
 
-TYPOGRAPHIC_QUOTES: Final = frozenset("“”„‟‘’‚‛«»‹›`´′″＂＇")  # of people, but of no shell and no format
-
-
-# Slips in what people type: two tags in one, a colon for an equals sign, what word processors make of it.
+TYPOGRAPHIC_QUOTES: Final = frozenset(
+    "“”„‟‘’‚‛«»‹›`´′″＂＇"
+)  # no shell or file format treats these as quotes
 
 
 def find_tag_typo(tag: str) -> str:
-    """Say why a tag that nobody has may be a slip, or return nothing."""
+    """Return a hint if the tag or tag filter `KEY=VALUE` looks mistyped, otherwise ""."""
     name, equals, value = tag.partition("=")
     if (not equals and ":" in name) or value.startswith("="):
         return "a tag is written KEY=VALUE, such as role=web"
@@ -27,6 +26,6 @@ def find_tag_typo(tag: str) -> str:
 
 
 def find_quote_typo(text: str) -> str:
-    """Name a quote that quotes nothing, because shells and formats know only straight ones."""
+    """Return a hint if a word starts or ends with a typographic quote, which quotes nothing; otherwise ""."""
     found = [word[at] for word in text.split() for at in (0, -1) if word[at] in TYPOGRAPHIC_QUOTES]
     return f"{found[0]} is a part of it; quotes are written \" or '" if found else ""

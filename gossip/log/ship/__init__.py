@@ -1,1 +1,1 @@
-"""Send events to `log.sinks`: to rotating files, and to collectors, with a spool so that none is lost."""
+"""Ship events to the remote collectors in `log.sinks`, through a spool on disk that outlasts outages."""

@@ -1,4 +1,4 @@
-"""Encode lines of the spool in the formats that collectors expect. Pure."""
+"""Encode log lines in the formats that collectors expect: JSON lines, syslog and Loki. No I/O."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ _GZIP_LEVEL: Final = 1  # level 6 saves a fifth of the size, for three times the
 
 
 class EventHeader(msgspec.Struct):
+    """The fields of a log line that shipping and rotation need."""
+
     ts: str = ""
     level: str = ""
     event: str = ""
@@ -28,7 +30,7 @@ _decode_header = msgspec.json.Decoder(EventHeader).decode
 
 
 def parse_event_header(line: bytes) -> EventHeader:
-    """Return an event's time, level, name and node; they are empty if the line is not an event."""
+    """Return a log line's time, level, event name and node; all are empty if the line is not an event."""
     try:
         return _decode_header(line)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # a damaged file
@@ -36,7 +38,7 @@ def parse_event_header(line: bytes) -> EventHeader:
 
 
 def parse_timestamp_ns(ts: str) -> int:
-    """Return an event's time in nanoseconds since the epoch, or 0 if it has none."""
+    """Convert a line's `ts` to nanoseconds since the epoch; return 0 if it is missing or invalid."""
     try:
         return (datetime.fromisoformat(ts) - _EPOCH) // _MICROSECOND * 1000
     except (ValueError, TypeError):
@@ -46,12 +48,15 @@ def parse_timestamp_ns(ts: str) -> int:
 def encode_batch(
     sink: Sink, hostname: str, lines: Sequence[bytes], *, is_early: bool = False
 ) -> Sequence[bytes]:
-    """Return lines as a sink wants them: as datagrams, or in one piece. `is_early`: before their turn."""
+    """Encode lines for a sink: one message per line for UDP, otherwise a single payload.
+
+    `is_early` marks lines that are sent ahead of their order in the spool, which matters only to Loki.
+    """
     if sink.kind.startswith("syslog"):
         messages = _encode_syslog(sink, hostname, lines)
         if sink.kind == "syslog+udp":
             return messages
-        # Each has its length before it (RFC 6587, 3.4.1), so that the receiver knows where it ends.
+        # Octet-counting framing (RFC 6587, 3.4.1): each message is prefixed with its length.
         return [b"".join(b"%d %b" % (len(message), message) for message in messages)]
     if sink.kind.startswith("loki"):
         return [_gzip(msgspec.json.encode(_loki_push(sink, lines, is_early)))]
@@ -60,7 +65,7 @@ def encode_batch(
 
 
 def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
-    """Return events as RFC 5424 messages, with their JSON as the text and their names as the MSGID."""
+    """Return one RFC 5424 message per line, with the JSON as its text and the event's name as MSGID."""
     facility, app = FACILITIES.index(sink.option("facility", "daemon")), sink.option("app", "gossipd")
     host = "".join(char for char in hostname if "!" <= char <= "~")[:255] or "-"
     messages = []
@@ -73,10 +78,10 @@ def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequenc
 
 
 def _loki_push(sink: Sink, lines: Sequence[bytes], is_early: bool) -> dict[str, object]:
-    """Return the body of a push request. Loki expects the time of each line as text, in nanoseconds.
+    """Return the body of a Loki push request, with each line's time as a string of nanoseconds.
 
-    It refuses what is much older than the newest line of the same stream. So each node has its own, and so
-    has what is sent early.
+    Loki rejects lines that are much older than the newest line of the same stream. So each node has its own
+    streams, and so do lines that are sent early.
     """
     given = (label.partition(":") for label in sink.option_values("label"))
     labels = {name: value for name, _, value in given} or {"job": "gossipd"}

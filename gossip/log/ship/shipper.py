@@ -1,12 +1,14 @@
-"""Ship events from the spool to one sink, a batch at a time, and never give up.
+"""Ship events from the spool to one collector in batches, retrying indefinitely.
 
-- A collector gets every event at least once, and in order. Its position in the spool moves on, and is saved,
-  only when it has accepted a batch.
-- If a collector rejects a batch again and again, the shipper halves it until the offending event is alone. If
-  the collector takes others meanwhile, that one goes into a file. If it takes none, all wait.
-- Everything that is refused or lost is counted and logged.
-- If a collector takes too long, it gets smaller batches: so it finishes one before that is sent again.
-- A native thread reads the files and encodes the batches; the hub only sends.
+- Delivery is at-least-once and in order. The sink's position in the spool advances, and is saved, only when
+  the collector has accepted a batch. Failures are retried with exponential back-off and full jitter.
+- A rejected batch is bisected until the offending event (a poison message) is alone. The shipper then sends
+  another event as a control; this is the one exception to the order. If the collector accepts the control,
+  the offending event goes to a dead-letter file. If it accepts nothing, all events wait.
+- Every refused or lost event is counted and logged.
+- The batch size is halved after a timeout and grows slowly after a fast success, so that a slow collector
+  finishes a batch before it is sent again.
+- A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
 from __future__ import annotations
@@ -46,15 +48,18 @@ _LOOKAHEAD_LINES: Final = 10_000
 _DOUBLINGS_MAX: Final = 64
 _KILL_S: Final = 0.1
 _SHIPPING_EVENTS: Final = frozenset({"shipping_failed", "shipping_resumed", "event_refused"})
-# An event may be to blame after so many tries alone, and is if others are taken as often in between.
+# A single event becomes a suspect after this many refusals, or this many other failures.
 _REFUSALS_MAX, _FAILURES_MAX, _CONFIRMATIONS = 3, 5, 3
-_BUSY_STATUSES: Final = frozenset({429, 503})  # never caused by what is in an event
+_BUSY_STATUSES: Final = frozenset({429, 503})  # never caused by an event's content
 
 Emit = Callable[[Event], None]
 
 
 class Batch(NamedTuple):
-    """Lines of the spool, where they begin, and what is sent for them: nothing, if that was done early."""
+    """Consecutive spool lines, the position of the first, and their encoded form.
+
+    `payload` is empty if the lines were already sent, as a control or in an earlier batch.
+    """
 
     start: SpoolPosition
     lines: Sequence[bytes] = ()
@@ -62,7 +67,7 @@ class Batch(NamedTuple):
 
 
 class ShipperView(Struct, frozen=True):
-    """The progress of a sink. Counts begin at the start; `dropped` and `refused` survive restarts."""
+    """A sink's progress. `sent` and `retries` count from the start; `dropped` and `refused` survive restarts."""
 
     name: str
     lag_events: int
@@ -75,9 +80,10 @@ class ShipperView(Struct, frozen=True):
 
 
 class Shipper:
-    """Ships to one sink until it is closed; `name` is what people see of it."""
+    """Ships the spool to one sink until closed. `name` is the sink's display name, without secrets."""
 
     def __init__(self, name: str, sink: Sink, spool: Spool, settings: LogSettings) -> None:
+        """Load the sink's saved position. If it is missing or damaged, start at the oldest spooled event."""
         self._name, self._spool, self._settings = name, spool, settings
         self._encode, self._transport = (
             partial(encode_batch, sink, socket.gethostname()),
@@ -92,16 +98,14 @@ class Shipper:
             with suppress(OSError):
                 quarantine_file(self._path)
         kept = found or SinkOffset(name, *spool.segment_starts[0])
-        self.position = self.saved_position = SpoolPosition(
-            kept.byte, kept.line
-        )  # the spool keeps what is after the second
+        self.position = self.saved_position = SpoolPosition(kept.byte, kept.line)
         self._dropped, self._refused = kept.dropped, kept.refused
         self._sent = self._retries = self._failures = 0
         self._batch_size = settings.batch_max_events
-        self._tries = 0  # with the event that is alone now
-        self._refusal_statuses = set(REFUSAL_STATUSES)  # statuses that have turned out to be about the event
-        self._sent_early: set[int] = set()  # the numbers of lines that were sent before their turn
-        self._last_accepted: Batch | None = None  # an event that was accepted
+        self._tries = 0  # failed attempts with the current single event
+        self._refusal_statuses = set(REFUSAL_STATUSES)  # statuses known to be caused by an event
+        self._sent_early: set[int] = set()  # line numbers of events sent ahead of order, as controls
+        self._last_accepted: Batch | None = None  # usable as a control
         self._lookahead_level = 0
         self._is_failing = self._is_idle = self._closing = self._is_unsaved = False
         self._oldest_s = time.time()
@@ -112,7 +116,7 @@ class Shipper:
         self.greenlet: Any = None
 
     def start(self, emit: Emit) -> Greenlet:
-        """Start shipping, and log trouble by `emit`; return the greenlet."""
+        """Start and return the shipping greenlet. `emit` logs delivery problems."""
         self._emit = emit
         if self._is_damaged:
             emit(daemon_events.OffsetDamaged(self._name, str(self._path)))
@@ -121,7 +125,7 @@ class Shipper:
         return self.greenlet
 
     def on_spool_grown(self) -> None:
-        """Wake up if needed, because the spool has grown."""
+        """Wake the shipping greenlet if it is idle or a full batch is ready."""
         if self._is_idle:
             self._oldest_s = time.time()
         if self._is_idle or self._has_full_batch():
@@ -129,25 +133,27 @@ class Shipper:
             self._wake.set()
 
     def finish(self) -> None:
-        """Ship what is in the spool now, then stop; return at once."""
+        """Make the greenlet exit once it has shipped the whole spool. Does not wait."""
         self._closing = True
         self._wake.set()
 
     def close(self) -> None:
-        """Stop now; events that were not accepted stay in the spool."""
+        """Stop immediately. Events that were not accepted stay in the spool."""
         if self.greenlet is not None:
             self.greenlet.kill()
         self._transport.close()
-        gevent.spawn(self._thread.call, int).join(_KILL_S)  # let it finish, unless the disk hangs
+        gevent.spawn(self._thread.call, int).join(_KILL_S)  # wait for pending calls, unless the disk hangs
         self._thread.stop()
 
     def view(self) -> ShipperView:
+        """Return the sink's current lag and counters."""
         events, size = self._spool.end.line - self.position.line, self._spool.end.byte - self.position.byte
         lag_s = max(0.0, time.time() - self._oldest_s) if size > 0 else 0.0
         counts = self._sent, self._retries, self._dropped, self._refused
         return ShipperView(self._name, max(0, events), max(0, size), lag_s, *counts)
 
     def _run(self) -> None:
+        """Ship batches until finished, waiting up to `log.batch_wait_s` for each batch to fill."""
         while True:
             self._wake.clear()
             if self.position.byte < self._spool.end.byte:
@@ -166,7 +172,9 @@ class Shipper:
         return is_full or end.line - self.position.line >= self._batch_size
 
     def _ship_batch(self) -> None:
-        """Send one batch; if it was not accepted, wait before the next try."""
+        """Read and send the next batch, then advance or handle the failure. Counts events lost from the
+        spool.
+        """
         try:
             batch = self._thread.call(self._read_next_batch)
         except OSError as error:
@@ -196,11 +204,12 @@ class Shipper:
         self._on_accepted(batch)
 
     def _log_spool_damage(self) -> None:
+        """Log the SpoolDamaged events that the spool has queued."""
         while self._spool.damaged:
             self._emit(self._spool.damaged.popleft())
 
     def _try_send(self, batch: Batch) -> OSError | None:
-        """Send a batch; return None if it was accepted."""
+        """Send a batch once, within `log.ship_timeout_s`; return None if it was accepted, else the error."""
         timeout_s = self._settings.ship_timeout_s
         try:
             with Timeout(timeout_s, DeliveryTimeoutError(f"not accepted within {timeout_s:g} s")):
@@ -211,14 +220,18 @@ class Shipper:
         return None
 
     def _on_accepted(self, batch: Batch) -> None:
+        """Count an accepted batch, remember its last event as a control, and advance past it."""
         self._sent += len(batch.lines)
         self._last_accepted = Batch(batch.start.after(batch.lines[:-1]), batch.lines[-1:])
-        if self._tries:  # so its status said nothing about the event
+        if self._tries:  # the earlier failures were not caused by the event after all
             self._refusal_statuses = set(REFUSAL_STATUSES)
         self._on_success()
         self._advance_to(batch.start.after(batch.lines))
 
     def _on_failure(self, batch: Batch, failure: OSError) -> None:
+        """Handle a failed batch: halve the batch size or test a single suspect event, then back off if
+        needed.
+        """
         is_refusal, is_told = self._is_refusal(failure), True
         if len(batch.lines) > 1:
             is_again = self._is_http and self._failures > 0 and isinstance(failure, DeliveryError)
@@ -227,10 +240,10 @@ class Shipper:
             if is_refusal:
                 return
         elif is_refusal or self._may_be_caused_by_event(failure):
-            # To tell of a report that is refused would be another such event, and so on for ever.
+            # Logging the refusal of a shipping report would create another such report, endlessly.
             is_report = parse_event_header(batch.lines[0]).event in _SHIPPING_EVENTS
             tries_max = _REFUSALS_MAX if is_refusal or is_report else _FAILURES_MAX
-            if self._is_loki:  # it refuses what is too old, and will never take it
+            if self._is_loki:  # Loki refuses events that are too old, and will never accept them
                 tries_max = 1
             self._tries += 1
             if self._tries >= tries_max or isinstance(failure, DatagramTooLongError):
@@ -244,16 +257,25 @@ class Shipper:
         self._back_off(failure, is_told=is_told)
 
     def _is_refusal(self, failure: OSError) -> bool:
+        """Return whether the failure has a status known to mean that an event, not the collector, is at
+        fault.
+        """
         return isinstance(failure, DeliveryError) and failure.status in self._refusal_statuses
 
     def _may_be_caused_by_event(self, failure: OSError) -> bool:
+        """Return whether an event may have caused this failure of a plain HTTP collector (not Loki, not
+        busy).
+        """
         is_plain = self._is_http and not self._is_loki
         return is_plain and isinstance(failure, DeliveryError) and failure.status not in _BUSY_STATUSES
 
     def _resolve_suspect_event(self, batch: Batch, failure: OSError, *, is_report: bool) -> bool:
-        """Find out whether a single event is to blame, or the collector; return False if that is.
+        """Test whether the single event in `batch` is at fault, by alternating it with control events.
 
-        Raise OSError if the event is to blame, but can't be kept.
+        Returns True if shipping has advanced: the event was accepted after all, or was moved to the
+        dead-letter file. Returns False if the collector is at fault. Raises OSError if the spool or that file
+        cannot be used. `is_report` says that the event is itself about shipping; its refusal is then not
+        logged.
         """
         is_clear = is_report or (isinstance(failure, DeliveryError) and failure.status in REFUSAL_STATUSES)
         for _ in range(0 if isinstance(failure, DatagramTooLongError) else 1 if is_clear else _CONFIRMATIONS):
@@ -274,15 +296,16 @@ class Shipper:
         if not is_report:
             head, reason = parse_event_header(line), describe_error(failure)
             self._emit(daemon_events.EventRefused(self._name, reason, head.ts, head.event, str(path)))
-        self._on_success()  # of others
+        self._on_success()  # the collector accepts other events
         self._advance_to(batch.start.after(batch.lines))
         return True
 
     def _accepts_another(self, after: SpoolPosition) -> bool:
-        """Send a later event alone, or if none is left an earlier one; return whether it is accepted.
+        """Send a control event from beyond `after`, or else an earlier one; return whether it was accepted.
 
-        Many in a row may be refused, so each look goes about twice as far. Loki gets the earlier one first,
-        as it drops repeats. But after a long outage that is too old for it.
+        Many consecutive events may be refused, so each attempt looks about twice as far ahead. Loki gets the
+        earlier event first, because it drops duplicates; after a long outage, however, that event is too old
+        for Loki.
         """
         if self._is_loki and self._last_accepted is not None:
             failure = self._try_send(self._last_accepted)
@@ -309,9 +332,13 @@ class Shipper:
         self._lookahead_level = 0
         return self._last_accepted is not None and self._try_send(self._last_accepted) is None
 
-    # Called in the thread.
+    # The next two methods run in the worker thread.
 
     def _read_next_batch(self) -> Batch:
+        """Read and encode the next batch, stopping before any event that was sent early.
+
+        If the very next event was sent early, return it alone with an empty payload.
+        """
         begins, lines = self._spool.read(self.position, self._batch_size, self._settings.batch_max_bytes)
         self._sent_early = {number for number in self._sent_early if number >= begins.line}
         until = min({*self._sent_early, begins.line + len(lines)}) - begins.line
@@ -320,7 +347,11 @@ class Shipper:
         return Batch(begins, lines[:until], self._encode(lines[:until]))
 
     def _read_later_event(self, after: SpoolPosition, place: int) -> Batch | None:
-        """Return a single event that comes so many events later, or the last one; None if it was sent."""
+        """Return a batch of the one event `skip` events beyond `after`, or of the last event if there are
+        fewer.
+
+        Events that were already sent early are passed over. Returns None if that leaves no event.
+        """
         begins, lines = self._spool.read(after, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
         while place >= len(lines):
             ends = begins.after(lines)
@@ -335,9 +366,10 @@ class Shipper:
         one = lines[place : place + 1]
         return Batch(begins.after(lines[:place]), one, self._encode(one, is_early=True)) if one else None
 
-    # Called on the hub.
+    # The remaining methods run in the shipping greenlet.
 
     def _advance_to(self, point: SpoolPosition) -> None:
+        """Move the sink's position and save it. A failure to save is logged once and does not stop shipping."""
         self.position, self._tries = point, 0
         self._lookahead_level = max(0, self._lookahead_level - 2)
         offset = SinkOffset(self._name, *point, dropped=self._dropped, refused=self._refused)
@@ -351,13 +383,17 @@ class Shipper:
         self.saved_position = point
 
     def _on_success(self) -> None:
+        """Reset the back-off, and log ShippingResumed if a failure was logged."""
         self._failures = 0
         if self._is_failing:
             self._is_failing = False
             self._emit(daemon_events.ShippingResumed(self._name))
 
     def _back_off(self, failure: OSError, *, is_told: bool = True) -> None:
-        """Wait before the next try. Log only the first of several failures: the log itself is shipped."""
+        """Count a failure and sleep before the retry, at least as long as the collector's Retry-After.
+
+        Only the first of consecutive failures is logged, because the log itself is shipped.
+        """
         self._failures += 1
         self._retries += 1
         if is_told and not self._is_failing:
@@ -369,10 +405,10 @@ class Shipper:
 
 
 def backoff_s(failures: int, base_s: float, max_s: float, rng: Random) -> float:
-    """Return a random wait before the next try.
+    """Return a random delay before the next attempt, after `failures` consecutive failures.
 
-    Its limit is `base_s`, doubled for each further failure, up to `max_s`. The whole wait is random ("full
-    jitter": Marc Brooker, Exponential Backoff and Jitter, AWS Architecture Blog, 2015), so that the nodes of
-    a cluster don't all return to their collector at once.
+    The upper bound is `base_s`, doubled for each further failure up to `max_s`. The whole delay is random
+    ("full jitter": Marc Brooker, Exponential Backoff and Jitter, AWS Architecture Blog, 2015), so that the
+    nodes of a cluster do not all return to their collector at once.
     """
     return rng.uniform(0.0, min(max_s, base_s * 2.0 ** min(failures - 1, _DOUBLINGS_MAX)))

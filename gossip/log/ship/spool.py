@@ -1,13 +1,13 @@
-"""The spool keeps events on disk until every collector has them, up to a maximum size.
+"""The spool keeps events on disk until every collector has accepted them, up to a maximum size.
 
-It is an endless run of lines, cut into segment files. Beside them, each sink has a file with its position,
-and one with the events that it refused.
+It is an append-only log of lines, split into segment files that are named after their starting position. Next
+to the segments, each sink has an offset file with its position and a dead-letter file of refused events.
 
-- Only `put` changes segments, in the native thread of a Writer. Readers run in other threads. Both use `end`
-  and `bases`, so these are replaced and never changed in place.
-- A written line survives `kill -9`. It survives a power cut once it is synced: when its segment is complete,
-  or when the spool closes.
-- A killed process or a full disk can leave half a line after `end`. It is never read, and written over.
+- Only `put` writes segments, in a LogWriter's native thread. Readers run in other threads. Both use `end` and
+  `segment_starts`, so these are replaced and never mutated.
+- A written line survives `kill -9`. It survives a power cut once it is synced, which happens when its segment
+  is complete or the spool is closed.
+- A killed process or a full disk can leave a partial line after `end`. It is never read, and is overwritten.
 """
 
 from __future__ import annotations
@@ -46,33 +46,35 @@ _READ_BYTES: Final = 1024 * 1024
 
 
 class SpoolPosition(NamedTuple):
-    """A place between two lines, as the number of bytes and lines before it."""
+    """A position between two lines, as the number of bytes and lines written before it."""
 
     byte: int
     line: int
 
     def after(self, lines: Sequence[bytes]) -> SpoolPosition:
+        """Return the position after `lines`, if they start at this position."""
         return SpoolPosition(self.byte + sum(map(len, lines)), self.line + len(lines))
 
 
 class Spool(Destination):
-    """The spool of one process. It locks its folder until `release`."""
+    """The spool of one process. It holds a lock on its directory until `release`.
+
+    Set `readers` to a function that returns the sinks' saved positions; segments before all of them are
+    deleted.
+    """
 
     def __init__(self, directory: str | Path, max_bytes: int) -> None:
-        """Create the folder if needed, lock it, and go on after its last whole line.
-
-        Raise OutletError if that fails.
-        """
+        """Create and lock the directory, and resume after its last complete line. Raises LogOpenError."""
         self._max_bytes = max_bytes
         self._segment_bytes = min(_SEGMENT_MAX_BYTES, max_bytes // _SEGMENTS)
         self._fd = -1
         self._last_write_failed = False
-        self.segment_starts: tuple[SpoolPosition, ...] = ()  # where the segments begin
+        self.segment_starts: tuple[SpoolPosition, ...] = ()
         self.end = SpoolPosition(0, 0)
         self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[
             :1
-        ]  # nobody reads yet: keep all
-        self.damaged = deque[SpoolDamaged]()  # to be told
+        ]  # by default, keep everything
+        self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
         in_use = "another process ships from it; stop that one or choose another folder"
         with translate_directory_errors("log.spool_dir", str(directory), in_use, LogOpenError):
             self.directory = Path(directory).expanduser()
@@ -88,24 +90,27 @@ class Spool(Destination):
                 raise
 
     def release(self) -> None:
-        """Unlock the folder; call it after the last read."""
+        """Unlock the directory. Call this after the last read."""
         self._lock.release()
 
     def quarantine(self, path: Path, error: OSError) -> None:
-        """Rename a file that can't be used; raise the error if it isn't the file's fault."""
+        """Rename a file that failed with `error`, and queue a SpoolDamaged event.
+
+        Re-raises `error` if it means resource exhaustion instead of a bad file, or if the rename fails.
+        """
         if exhausted_resource(error):
             raise error
         try:
             self.damaged.append(SpoolDamaged(str(path), str(quarantine_file(path)), describe_error(error)))
-        except FileNotFoundError:  # another reader has done it
+        except FileNotFoundError:  # another reader has already renamed it
             pass
         except OSError:
             raise error from None
 
-    # Called in the Writer's thread.
+    # Called in the LogWriter's thread.
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Append lines, and delete segments that nobody needs; return how many are written, and the error."""
+        """Append lines and delete unneeded segments; return how many lines were written, and any error."""
         data, done, error = b"".join(lines), 0, None
         try:
             self._make_room()
@@ -120,7 +125,7 @@ class Spool(Destination):
         return count, error
 
     def close(self) -> None:
-        """Sync what was written, after the last `put`."""
+        """Sync and close the current segment. Call this after the last `put`."""
         if self._fd >= 0:
             with suppress(OSError):
                 os.fsync(self._fd)
@@ -128,10 +133,11 @@ class Spool(Destination):
             self._fd = -1
 
     def _make_room(self) -> None:
-        """Begin a new segment if it is time, and delete those that all have read, or that are too old.
+        """Start a new segment if one is due, and delete segments that all sinks have read or that exceed the
+        limit.
 
-        If the disk was full, a segment that all have read goes even if it is not complete. One that somebody
-        has removed, or a reader has set aside, is written no further.
+        After a failed write (a full disk), a fully read segment is deleted even if it is small. A segment
+        that was removed or quarantined is not written to again.
         """
         size = self.end.byte - self.segment_starts[-1].byte
         is_read = size > 0 and min(self.readers(), default=self.end).byte >= self.end.byte
@@ -154,6 +160,7 @@ class Spool(Destination):
         return False
 
     def _open_segment(self, base: SpoolPosition) -> None:
+        """Open or create the segment that begins at `start`, make it current, and set `end` to `start`."""
         fd = os.open(self._segment_path(base), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         if self._fd >= 0:
             os.close(self._fd)
@@ -161,7 +168,7 @@ class Spool(Destination):
         self.segment_starts = (*(known for known in self.segment_starts if known != base), base)
 
     def _recover(self) -> None:
-        """Find the segments, cut the last one after its last whole line, and continue there."""
+        """Find the segments on disk, truncate the last one after its last complete line, and resume there."""
         found = (_SEGMENT_NAME.fullmatch(name) for name in os.listdir(self.directory))
         self.segment_starts = tuple(
             sorted(SpoolPosition(int(match[1]), int(match[2])) for match in found if match)
@@ -193,7 +200,11 @@ class Spool(Destination):
     # Called in a reader's thread.
 
     def store_refused(self, path: Path, line: bytes) -> None:
-        """Append an event as it was written; raise OSError, and leave the file as it was, if that fails."""
+        """Append a line to the dead-letter file `path`, rotating a full file and quarantining an unusable
+        one.
+
+        Raises OSError on failure, without leaving a partial line.
+        """
         try:
             if path.exists() and path.stat().st_size + len(line) > REFUSED_MAX_BYTES:
                 os.replace(path, f"{path}.1")
@@ -203,9 +214,9 @@ class Spool(Destination):
             _write_file(path, line, at_end=True)
 
     def read(self, at: SpoolPosition, max_lines: int, max_bytes: int) -> tuple[SpoolPosition, list[bytes]]:
-        """Return whole lines and the point where they begin: `at`, or a later one if that is gone.
+        """Return the starting position and complete lines from `at`, or from later if `at` has been deleted.
 
-        There is always at least one line, however long, unless `at` is the end. Raises OSError.
+        At least one line is returned, however long, unless none is left. Raises OSError.
         """
         while at.byte < self.end.byte:
             bases, end = self.segment_starts, self.end
@@ -217,7 +228,7 @@ class Spool(Destination):
                     self._segment_path(base), at.byte - base.byte, max_bytes, following.byte - at.byte
                 )
             except FileNotFoundError:
-                if base in self.segment_starts:  # a user removed it: skip it, as if it had been too old
+                if base in self.segment_starts:  # deleted externally: skip it, as if it had expired
                     at = following
                 continue
             except OSError as error:
@@ -230,12 +241,15 @@ class Spool(Destination):
 
 
 def segment_name(base: SpoolPosition) -> str:
-    """Return the file name of the segment that begins at a point. Names sort like points."""
+    """Return the file name of the segment that begins at a position. Names sort in the order of positions."""
     return f"events-{base.byte:018d}-{base.line:015d}.jsonl"
 
 
 def _read_whole_lines(path: Path, offset: int, max_bytes: int, available: int) -> bytes:
-    """Return whole lines of at most `max_bytes`, or one longer line."""
+    """Read complete lines from `offset`: about `max_bytes`, more if the first line is longer.
+
+    Never reads more than `available` bytes.
+    """
     with path.open("rb", buffering=0) as file:
         file.seek(offset)
         data = file.read(min(max_bytes, available)) or b""
@@ -254,17 +268,20 @@ _OFFSET_BYTES: Final = 512  # or a multiple, so that later positions have room
 
 
 class SinkOffset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A sink's position: everything before it was accepted, refused or dropped. The last two are counted."""
+    """A sink's saved position and counters. Every earlier event was accepted, refused or dropped.
+
+    The field names are the keys of the offset file.
+    """
 
     sink: str
-    byte: Annotated[int, msgspec.Meta(ge=0, lt=10**18)]  # as many digits as fit the name of a segment
+    byte: Annotated[int, msgspec.Meta(ge=0, lt=10**18)]  # must fit into a segment's file name
     line: Annotated[int, msgspec.Meta(ge=0, lt=10**15)]
     dropped: int = 0
     refused: int = 0
 
 
 def offset_path(directory: Path, sink: Sink) -> Path:
-    """Return where a sink's position is. Its name had the URL's secrets before, and is mended here."""
+    """Return the path of a sink's offset file, first renaming one whose older name contained URL secrets."""
     path = directory / f"{sink.key}{OFFSET_SUFFIX}"
     older = next(directory.glob(f"*-{sink.digest}{OFFSET_SUFFIX}"), path)
     if older != path and not path.exists():
@@ -274,7 +291,7 @@ def offset_path(directory: Path, sink: Sink) -> Path:
 
 
 def load_offset(path: Path) -> SinkOffset | None:
-    """Return a saved position, or None if the file is missing or damaged; then everything is sent again."""
+    """Return a saved offset, or None if the file is missing or damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=SinkOffset)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
@@ -282,10 +299,10 @@ def load_offset(path: Path) -> SinkOffset | None:
 
 
 def save_offset(path: Path, offset: SinkOffset) -> None:
-    """Write over the same bytes, as a full disk has no others; raise OSError.
+    """Overwrite the offset file in place, which also works on a full disk. Raises OSError.
 
-    If that fails, no position is better than an old one, by which events would seem lost that have arrived.
-    It isn't synced. After a power cut, too, some events are sent again.
+    On failure the file is removed, because a stale offset would make delivered events look lost. The file is
+    not synced, so some events may be sent again after a power cut.
     """
     data = msgspec.json.encode(offset)
     data = data.ljust(len(data) + _OFFSET_BYTES - len(data) % _OFFSET_BYTES - 1) + b"\n"
@@ -298,7 +315,10 @@ def save_offset(path: Path, offset: SinkOffset) -> None:
 
 
 def _write_file(path: Path, data: bytes, *, at_end: bool = False) -> None:
-    """Write all at the beginning or, safe from a power cut, at the end; raise OSError."""
+    """Write `data` at the start of a file, or append and sync it if `at_end`. Raises OSError.
+
+    After a short write, the file is truncated to its former size.
+    """
     flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_APPEND if at_end else 0)
     fd = os.open(path, flags, 0o600)
     try:
@@ -313,6 +333,7 @@ def _write_file(path: Path, data: bytes, *, at_end: bool = False) -> None:
 
 
 def saved_positions(directory: Path) -> list[SpoolPosition]:
+    """Return the positions in all readable offset files of a spool directory."""
     return [
         SpoolPosition(each.byte, each.line)
         for each in map(load_offset, directory.glob(f"*{OFFSET_SUFFIX}"))
@@ -321,7 +342,7 @@ def saved_positions(directory: Path) -> list[SpoolPosition]:
 
 
 def remove_stale_offsets(directory: Path, keys: Iterable[str]) -> None:
-    """Try to remove the positions of sinks that are no longer in the settings."""
+    """Remove the offset files of all sinks other than `keys`, ignoring errors."""
     for path in {*directory.glob(f"*{OFFSET_SUFFIX}")} - {
         directory / f"{key}{OFFSET_SUFFIX}" for key in keys
     }:
@@ -332,22 +353,23 @@ def remove_stale_offsets(directory: Path, keys: Iterable[str]) -> None:
 # The events that a sink refused.
 
 REFUSED_SUFFIX: Final = ".refused.jsonl"
-REFUSED_MAX_BYTES: Final = 8 * 1024 * 1024  # then the file becomes `.1`, and the one before that is gone
+REFUSED_MAX_BYTES: Final = 8 * 1024 * 1024  # a full file is renamed to `.1`, replacing the previous one
 
 
-# Events that a node could not send before its IP changed: its spool has the former address in its name.
+# A spool's directory is named after the node's address, so a change of IP can leave unsent events behind.
 
 
 def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Sequence[Sink]) -> None:
-    """Bring what these sinks lack into the spool in `folder`; raise OutletError if that can't be used.
+    """Move unsent events from spools named after this node's former IPs into the spool in `directory`.
 
-    A crash meanwhile loses nothing, but some events may then be sent twice, with the same id.
+    Spools that are locked by a running node are skipped. Raises LogOpenError if `directory` cannot be used. A
+    crash in between loses nothing, but some events may then be sent twice, with the same id.
     """
     directory = Path(os.path.expanduser(directory))
     for former in find_files_of_former_address(directory.parent, own, directory.suffix):
         try:
             left = Spool(former, max_bytes)
-        except LogOpenError:  # that node runs
+        except LogOpenError:  # in use by a running node, or unusable
             continue
         try:
             if not directory.exists():
@@ -364,7 +386,10 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
 
 
 def _copy_unsent(left: Spool, folder: Path, max_bytes: int, sinks: Sequence[Sink]) -> bool:
-    """Append all that some sink lacks; return False if the disk is full."""
+    """Append the events of `source` that any sink still needs to the spool in `directory`.
+
+    Returns False if a write failed, for example on a full disk.
+    """
     spool, error = Spool(folder, max_bytes), None
     found = [load_offset(offset_path(left.directory, sink)) for sink in sinks]
     begins = min(SpoolPosition(each.byte, each.line) if each else left.segment_starts[0] for each in found)
@@ -374,6 +399,6 @@ def _copy_unsent(left: Spool, folder: Path, max_bytes: int, sinks: Sequence[Sink
             _, error = spool.put(lines, lambda: False)
             at, lines = left.read(at.after(lines), 10_000, _READ_BYTES)
     finally:
-        spool.close()  # which syncs it
+        spool.close()  # also syncs
         spool.release()
     return error is None

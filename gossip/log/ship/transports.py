@@ -1,13 +1,13 @@
-"""Send a batch to a collector, and find out whether it was accepted.
+"""Send a batch to a collector over TCP, UDP or HTTP, and find out whether it was accepted.
 
-`deliver` returns once the collector has accepted the batch. It raises Unsent if the collector was there, but
-did not accept it, and any other OSError if it could not be reached. The caller sets the deadline, and calls
-`close` after a failure.
+`deliver` returns once the collector has accepted the batch. It raises DeliveryError if the collector was
+reached but did not accept it, and another OSError if it could not be reached. The caller sets the deadline,
+and calls `close` after a failure.
 
-A plain stream has no acknowledgement, so we build one. After each batch we end our side. The collector ends
-its side once it has read everything. Then it must still accept a new connection, which the next batch uses. A
-collector that was killed or stopped in between resets the connection or doesn't answer, and the batch is sent
-again.
+A plain TCP stream has no application-level acknowledgement, so a half-close serves as one. After each batch
+the transport shuts down its side, and the collector closes its own once it has read everything. The collector
+must then accept a new connection, which the next batch uses. A collector that was killed or stopped in
+between resets the connection or does not respond, and the batch is sent again.
 """
 
 from __future__ import annotations
@@ -35,43 +35,43 @@ from gossip.util.paths import expand_path
 from gossip.util.system import try_setsockopt, unacknowledged_bytes
 from gossip.util.text_file import UnreadableError, read_pem, read_text
 
-REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; after other statuses, try again
+REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; other statuses are retried
 _BROKEN: Final = (ConnectionError, ssl.SSLError)
 _REASON_MAX_CHARS: Final = 200
 _RESPONSE_MAX_BYTES: Final = 65_536
 _DATAGRAM_MAX_BYTES: Final = 65_507
 _DATAGRAMS_IN_A_ROW: Final = 256
 _SECRET_MAX_BYTES: Final = 65_536
-# As curl takes it, or only the value: -H "Authorization: Bearer abc"
+# Accepts the bare header value, or curl's form: -H "Authorization: Bearer abc"
 _HEADER: Final = re.compile(r"""(?:-H\s*)?(["']?)(?:authorization\s*:\s*)?([ -~]+)\1""", re.IGNORECASE)
 _SECRETS: Final = re.compile(r"[^\s=&]{8,}")
 _POLL_S: Final = 0.005
 _LOOK_UP_EVERY_S: Final = 30.0
 _RETRY_AFTER_MAX_S: Final = 3600.0
-_CONNECT_S: Final = 3.0  # then the next address of a host has its turn
+_CONNECT_S: Final = 3.0  # then the host's next address is tried
 
 
 class DeliveryError(OSError):
-    """The batch was not accepted, or nobody knows; another try may work."""
+    """The collector did not accept the batch, or the outcome is unknown. A retry may succeed."""
 
-    retry_after_s = 0.0  # how long the collector wants to be left alone
-    status = 0  # of its answer over HTTP; 0 if it ended the connection instead
+    retry_after_s = 0.0  # from the Retry-After header
+    status = 0  # the HTTP status, or 0 if there was no response
 
 
 class DeliveryTimeoutError(DeliveryError):
-    """The collector took too long. It may have the batch, or still be at work on it."""
+    """The collector took too long. It may have stored the batch, or may still be processing it."""
 
     status = 408
 
 
 class DatagramTooLongError(DeliveryError):
-    """No datagram can hold one of these events."""
+    """An event in the batch does not fit into a UDP datagram."""
 
     status = 413
 
 
 class SinkTransport:
-    """A way to a collector, by a connection that is reused for the next batch."""
+    """Base class: delivers batches to one collector, reusing the connection between batches."""
 
     _sock: Any = None
 
@@ -79,7 +79,7 @@ class SinkTransport:
         self._sink = sink
 
     def deliver(self, payload: Sequence[bytes]) -> None:
-        """Send a batch, and return once it was accepted; raises OSError."""
+        """Send an encoded batch and return once it is accepted. Raises OSError."""
         raise NotImplementedError
 
     def close(self) -> None:
@@ -88,7 +88,7 @@ class SinkTransport:
             self._sock = None
 
     def _connected(self) -> Any:
-        """Return the open connection, or a new one if there is none or it has ended."""
+        """Return the open connection, reconnecting if there is none or the collector has closed it."""
         if self._sock is None or not is_open(self._sock):
             self.close()
             self._sock = connect(self._sink)
@@ -96,18 +96,20 @@ class SinkTransport:
 
 
 class StreamTransport(SinkTransport):
+    """Delivers over TCP or TLS, for `tcp`, `syslog+tcp` and `syslog+tls` sinks."""
+
     def deliver(self, payload: Sequence[bytes]) -> None:
-        """Send a batch, and wait for a sign that the collector has read it."""
+        """Send a batch and wait for the half-close handshake, or with `confirm=sent` only for TCP's ACKs."""
         sock = self._connected()
         sock.sendall(b"".join(payload))
         if self._sink.option("confirm") == "sent":
-            while unacknowledged_bytes(sock):  # the collector's system has everything; the collector may not
+            while unacknowledged_bytes(sock):  # ACKs come from the collector's kernel, not its process
                 gevent.sleep(_POLL_S)
             if not is_open(sock):
                 raise DeliveryError(errno.ECONNRESET, "the collector closed the connection")
             return
         shutdown_and_drain(sock)
-        following = connect(self._sink)  # so the collector is still there
+        following = connect(self._sink)  # proves that the collector is still running
         is_whole = not unacknowledged_bytes(sock) and not sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         self.close()
         self._sock = following
@@ -118,27 +120,30 @@ class StreamTransport(SinkTransport):
 
 
 class DatagramTransport(SinkTransport):
-    """Messages over UDP. Nobody knows whether they arrive."""
+    """Delivers over UDP, without any confirmation that messages arrive."""
 
     _resolve_at = 0.0
 
     def deliver(self, payload: Sequence[bytes]) -> None:
-        """Send each message as a datagram; if one is too long, send none and raise TooLong."""
+        """Send each message as a datagram; if one is too long, send none and raise DatagramTooLongError."""
         if max(map(len, payload)) > _DATAGRAM_MAX_BYTES:
             raise DatagramTooLongError(errno.EMSGSIZE, "too long for a datagram")
         self._refresh_address()
         for number, message in enumerate(payload, 1):
             self._sock.send(message)
             if number % _DATAGRAMS_IN_A_ROW == 0:
-                gevent.sleep(0)  # let others run: sending never waits, and there may be 100,000 messages
+                gevent.sleep(0)  # yield: sending never blocks, and there may be 100,000 messages
 
     def _refresh_address(self) -> None:
-        """Send to the address that the collector's name has now: no error tells that it has moved."""
+        """Resolve the collector's name periodically and reconnect, as UDP does not report that it has moved.
+
+        If resolution fails, the old address is kept; without one, raises OSError.
+        """
         if self._sock is not None and monotonic() < self._resolve_at:
             return
         try:
             family, kind, protocol, _, address = addresses(self._sink, socket.SOCK_DGRAM)[0]
-        except OSError:  # also when the time is up
+        except OSError:  # including the deadline
             if self._sock is None:
                 raise
         else:
@@ -149,10 +154,10 @@ class DatagramTransport(SinkTransport):
 
 
 class HttpTransport(SinkTransport):
-    """Requests over HTTP or HTTPS; a 2xx status acknowledges each.
+    """Delivers by HTTP or HTTPS POST; a 2xx status acknowledges a batch.
 
-    The standard library's client writes the request and reads the answer. It gets a gevent socket, so this
-    works without patched modules.
+    The standard library's client writes the request and parses the response. It is given a gevent socket, so
+    it works without monkey patching.
     """
 
     def __init__(self, sink: Sink) -> None:
@@ -167,7 +172,7 @@ class HttpTransport(SinkTransport):
             self._headers["Content-Encoding"] = "gzip"
 
     def deliver(self, payload: Sequence[bytes]) -> None:
-        """Post a batch, and wait for the answer. If the collector can't read gzip, do without from now on."""
+        """Post a batch; raise DeliveryError unless the status is 2xx. After a 415, stop using gzip and retry."""
         headers, body = self._all_headers(), b"".join(payload)
         if self._is_gzipped and "Content-Encoding" not in headers:
             body = gzip.decompress(body)
@@ -183,7 +188,7 @@ class HttpTransport(SinkTransport):
         for secret in _SECRETS.findall(
             f"{self._sink.target.partition('?')[2]} {headers.get('Authorization')}"
         ):
-            said = said.replace(secret, "…")  # some repeat the key that they don't know
+            said = said.replace(secret, "…")  # some collectors echo the credential that they reject
         status = f"{answer.status} {answer.reason[:_REASON_MAX_CHARS]}"
         reason = status + (f": {said[:_REASON_MAX_CHARS]}" if said else "")
         failure = DeliveryError(errno.EPROTO, reason)
@@ -192,13 +197,13 @@ class HttpTransport(SinkTransport):
         raise failure
 
     def _post(self, body: bytes, headers: Mapping[str, str]) -> tuple[HTTPResponse, bytes]:
-        """Send a request, and return the answer with the beginning of its text. Raises OSError."""
+        """Send one request; return the response and the start of its body. Raises OSError."""
         client = HTTPConnection(self._sink.host, self._sink.port)
-        client.default_port = 443 if self._sink.is_tls else 80  # which `Host` leaves out
+        client.default_port = 443 if self._sink.is_tls else 80  # omitted from the Host header
         client.response_class = BoundedResponse
         client.sock = self._connected()
         try:
-            with suppress(*_BROKEN):  # some answer that it is too much, and end before they have it
+            with suppress(*_BROKEN):  # some collectors respond and close before reading the whole body
                 client.request("POST", self._sink.target, body, headers)
             answer = client.getresponse()
             return answer, answer.read(_RESPONSE_MAX_BYTES)
@@ -215,32 +220,34 @@ class HttpTransport(SinkTransport):
             raise DeliveryError(error.errno, error.strerror) from None
 
     def _all_headers(self) -> dict[str, str]:
+        """Return the request headers, with Authorization freshly read from its file. Raises OSError."""
         path = self._sink.option("authorization")
         if not path:
             return self._headers
         with name_file_in_errors(path):
-            secret = _HEADER.fullmatch(read_text(path, _SECRET_MAX_BYTES).strip())  # it can change
+            secret = _HEADER.fullmatch(read_text(path, _SECRET_MAX_BYTES).strip())
         if secret is None:
             raise DeliveryError(errno.EINVAL, f"{path}: expected one line of printable ASCII")
         return {**self._headers, "Authorization": secret[2]}
 
 
 def _response_detail(answer: HTTPResponse, text: bytes) -> str:
-    """Return what an answer says beside its status, in one line."""
+    """Return one line that explains an error response: a hint, or its body unless that is HTML."""
     if answer.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
         return "see the option type"
     if 300 <= answer.status < 400 and (to := answer.getheader("Location")):
         return f"its address in log.sinks should be {to}"
-    is_page = "html" in answer.getheader("Content-Type", "")  # which says no more than the status
+    is_page = "html" in answer.getheader("Content-Type", "")  # an HTML page adds nothing to the status
     return "" if is_page else " ".join(text.decode("utf-8", "replace").split())
 
 
 def retry_after_s(value: str, now: float) -> float:
-    """Read the header Retry-After, which is a number of seconds or a date; return 0 if it is neither."""
+    """Return the delay in a Retry-After header (seconds or a date), at most an hour; 0 if it is invalid."""
     return min(max(0.0, parse_retry_after(value, now) or 0.0), _RETRY_AFTER_MAX_S)
 
 
 def create_transport(sink: Sink) -> SinkTransport:
+    """Return the transport for a remote sink. It connects on first use."""
     if "http" in sink.kind:
         return HttpTransport(sink)
     return DatagramTransport(sink) if sink.kind == "syslog+udp" else StreamTransport(sink)
@@ -254,7 +261,7 @@ _lookups: Final = resolver.SharedLookups()
 
 
 def connect(sink: Sink) -> Any:
-    """Return a connected socket; with TLS, its certificate is checked. Raises OSError."""
+    """Return a socket connected to a sink; with TLS, the certificate is verified. Raises OSError."""
     sock = _connect_to_first(addresses(sink, socket.SOCK_STREAM))
     try_setsockopt(
         sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1
@@ -263,12 +270,13 @@ def connect(sink: Sink) -> Any:
         return sock
     try:
         return start_tls(sock, sink.host, _tls_context(sink))
-    except BaseException:  # a timeout, too
+    except BaseException:  # including gevent's Timeout
         sock.close()
         raise
 
 
 def _tls_context(sink: Sink) -> ssl.SSLContext:
+    """Return a TLS client context with the sink's `ca`, `cert` and `key` options. Raises OSError."""
     ca, cert = sink.option("ca"), sink.option("cert")
     if not (ca or cert):
         return system_tls_context()
@@ -286,13 +294,13 @@ def _tls_context(sink: Sink) -> ssl.SSLContext:
 
 
 def addresses(sink: Sink, kind: int) -> list[Any]:
-    """Look up a sink's host, and return what `getaddrinfo` returns; raises OSError."""
+    """Resolve a sink's host for the socket type `kind`; return `getaddrinfo` tuples. Raises OSError."""
     look_up = partial(resolver.lookup_host, sink.host, sink.port, kind)
     return list(_lookups.result((sink.host, sink.port, kind), look_up))
 
 
 def _connect_to_first(found: list[Any]) -> Any:
-    """Connect to the first address that answers; if none does, raise the last error."""
+    """Try `getaddrinfo` tuples in order and return the first connected socket, or raise the last error."""
     for number, (family, kind, protocol, _, address) in enumerate(found, 1):
         sock = socket.socket(family, kind, protocol)
         is_last = number == len(found)
@@ -300,7 +308,7 @@ def _connect_to_first(found: list[Any]) -> Any:
             with Timeout(None if is_last else _CONNECT_S, TimeoutError(errno.ETIMEDOUT, "no answer")):
                 sock.connect(address)
             return sock
-        except BaseException as error:  # a timeout, too
+        except BaseException as error:  # including gevent's Timeout
             sock.close()
             if is_last or not isinstance(error, OSError) or isinstance(error, DeliveryError):
                 raise
@@ -309,7 +317,7 @@ def _connect_to_first(found: list[Any]) -> Any:
 
 @contextmanager
 def name_file_in_errors(path: str) -> Iterator[None]:
-    """Let an error about a file be an OSError that names it."""
+    """Re-raise an OSError or UnreadableError as an OSError whose message starts with `path`."""
     try:
         yield
     except OSError as error:
@@ -319,7 +327,7 @@ def name_file_in_errors(path: str) -> Iterator[None]:
 
 
 def is_open(sock: Any) -> bool:
-    """Return whether the other side still keeps the connection open; read and discard what it sent."""
+    """Return, without blocking, whether the peer has kept the connection open. Discards what it sent."""
     sock.settimeout(0.0)
     try:
         for _ in range(_READS_MAX):
@@ -335,9 +343,10 @@ def is_open(sock: Any) -> bool:
 
 
 def shutdown_and_drain(sock: Any) -> None:
-    """End our side, then read until the other side ends. Raises OSError, for example after a reset."""
+    """Half-close a connection, then read until the peer closes it. Raises OSError, as after a reset."""
     if isinstance(sock, ssl.SSLSocket):
-        # Don't wait for its answer: some Pythons (3.11.2) send a second end then. That resets the connection.
+        # Do not wait for the peer's close_notify: some Pythons (3.11.2) then send a second one, which resets
+        # the connection.
         sock.settimeout(0.0)
         with suppress(ssl.SSLWantReadError):
             while True:
