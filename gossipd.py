@@ -15,9 +15,8 @@ if os.name == "nt":
     sys.exit("gossipd runs on Linux, macOS and BSD; on Windows, run it in WSL")
 _IS_PROGRAM = __name__ == "__main__" or os.path.basename(sys.argv[0]) == "gossipd"
 if _IS_PROGRAM and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-    signal.signal(
-        signal.SIGINT, signal.SIG_DFL
-    )  # until `run`: a Ctrl-C during the imports prints no traceback
+    # Until `run` installs its handler, Ctrl-C ends the process without a traceback.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
 # Block SIGHUP until the node can handle it; otherwise a reload would kill a node that is still starting.
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
 gc.set_threshold(100_000)  # startup creates almost no garbage; this saves 40 ms

@@ -14,6 +14,7 @@ import stat
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from gossip.agent.tls_setup import load_tls
 from gossip.config.checks import parse_check
@@ -50,8 +51,10 @@ def find_exposed_keys(settings: Settings, file: str | None = None) -> Iterator[K
         with suppress(OSError, ValueError):  # unreadable files are reported where they are used
             path = Path(os.path.realpath(expand_path(name)))  # a symlink's own directory protects nothing
             # A certificate's key gets copied elsewhere with its mode, so a private directory is no excuse.
-            is_open = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(_CONTAINER_SECRETS_DIR)
-            if is_open and (setting == "tls.key" or all(map(_is_world_searchable, path.parents))):
+            is_world_readable = path.stat().st_mode & stat.S_IROTH and not path.is_relative_to(
+                _CONTAINER_SECRETS_DIR
+            )
+            if is_world_readable and (setting == "tls.key" or all(map(_is_world_searchable, path.parents))):
                 yield KeyExposed(setting, str(path), f"chmod o-rwx {shlex.quote(str(path))}")
 
 
@@ -68,8 +71,8 @@ def _key_files(settings: Settings) -> Iterator[tuple[str, str]]:
                 yield f"log.sinks, option {option}", file
 
 
-def _is_world_searchable(folder: Path) -> bool:
-    return bool(folder.stat().st_mode & stat.S_IXOTH)
+def _is_world_searchable(directory: Path) -> bool:
+    return bool(directory.stat().st_mode & stat.S_IXOTH)
 
 
 def _settings_file_with_secret(file: str | None, settings: Settings) -> Iterator[tuple[str, str]]:
@@ -102,15 +105,15 @@ def check_settings(settings: Settings, file: str | None = None) -> list[str]:
     check_event_names(settings.log.leave_out, ConfigError)
     own = advertised_address(settings)
     load_tls(settings.tls, own, lambda _: None)
-    for name, text, problem_of, what in _requirements(settings):
+    for requirement in _requirements(settings):
         try:
-            why = problem_of(what)
+            problem = requirement.find_problem(requirement.target)
         except (OSError, ValueError) as error:  # an inaccessible directory, or a NUL in the path
-            why = f"cannot be used ({describe_error(error)})"
+            problem = f"cannot be used ({describe_error(error)})"
         except RuntimeError as error:  # ~user doesn't exist
-            why = str(error)
-        if why:
-            raise ConfigError(f"{name} = {format_value(text)}: {why}")
+            problem = str(error)
+        if problem:
+            raise ConfigError(f"{requirement.setting} = {format_value(requirement.value)}: {problem}")
     changed = [
         f"{each.setting} = {format_setting(each.value)}" for each in diff_settings(Settings(), settings)
     ]
@@ -132,41 +135,50 @@ def enabled_discovery_settings(settings: Settings) -> list[str]:
 
 def is_open_to_all(settings: Settings) -> bool:
     """Return whether any host that can reach this node can join: no required TLS, allow list or loopback."""
-    is_closed = settings.tls.mode == "require" or settings.gossip.allow
-    return not (is_closed or advertised_address(settings).is_loopback)
+    is_restricted = settings.tls.mode == "require" or settings.gossip.allow
+    return not (is_restricted or advertised_address(settings).is_loopback)
 
 
 def describe_open_cluster(settings: Settings) -> str:
     """Return the warning for a node that anybody can join, naming the services that would be affected."""
-    found = "anybody who can reach this node can become a member"
-    if followed := enabled_discovery_settings(settings):
-        found += f", and other programs hear of it by {' and '.join(followed)}"
-    return found
+    warning = "anybody who can reach this node can become a member"
+    if discovery := enabled_discovery_settings(settings):
+        warning += f", and other programs hear of it by {' and '.join(discovery)}"
+    return warning
 
 
-def _requirements(settings: Settings) -> Iterator[tuple[str, str, Callable[[str], str], str]]:
+class _Requirement(NamedTuple):
+    """A path or program (`target`) that a setting needs. `setting` and `value` are for the error message."""
+
+    setting: str
+    value: str
+    find_problem: Callable[[str], str]  # returns why the target cannot be used, or ""
+    target: str
+
+
+def _requirements(settings: Settings) -> Iterator[_Requirement]:
     """Yield each file, directory, program and socket that the settings need."""
     if (file := settings.log.file) not in ("", "-"):
-        yield "log.file", file, _file_problem, file
+        yield _Requirement("log.file", file, _file_problem, file)
     for sink in map(parse_sink, settings.log.sinks):
         if sink.kind == "file":
-            yield "log.sinks", sink.target, _file_problem, sink.target
+            yield _Requirement("log.sinks", sink.target, _file_problem, sink.target)
         for option in ("ca", "cert", "key", "authorization"):
             if file := sink.option(option):
-                yield f"log.sinks, option {option}", file, _key_problem, file
-    if folder := settings.node.data_dir:
-        yield "node.data_dir", folder, _directory_problem, folder
-    if (folder := settings.log.spool_dir) and needs_spool(settings.log.sinks):
-        yield "log.spool_dir", folder, _directory_problem, folder
+                yield _Requirement(f"log.sinks, option {option}", file, _key_problem, file)
+    if directory := settings.node.data_dir:
+        yield _Requirement("node.data_dir", directory, _directory_problem, directory)
+    if (directory := settings.log.spool_dir) and needs_spool(settings.log.sinks):
+        yield _Requirement("log.spool_dir", directory, _directory_problem, directory)
     for text in settings.hooks.run:
-        yield "hooks.run", text, _program_problem, parse_hook(text).program[0]
-    for recipient in map(parse_receiver, settings.notify.urls):
-        yield "notify.urls", recipient.name, _program_problem, next(iter(recipient.program), "")
+        yield _Requirement("hooks.run", text, _program_problem, parse_hook(text).program[0])
+    for receiver in map(parse_receiver, settings.notify.urls):
+        yield _Requirement("notify.urls", receiver.name, _program_problem, next(iter(receiver.program), ""))
     for name, text in settings.checks.items():
         program = parse_check(text).program if text else ()
-        yield f"checks.{name}", text, _program_problem, next(iter(program), "")
+        yield _Requirement(f"checks.{name}", text, _program_problem, next(iter(program), ""))
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
-        yield "control.socket", socket, _socket_problem, socket
+        yield _Requirement("control.socket", socket, _socket_problem, socket)
 
 
 def _file_mode(path: Path) -> int:
@@ -180,9 +192,9 @@ def _file_mode(path: Path) -> int:
         return 0
 
 
-def _why_unwritable(folder: Path) -> str:
+def _why_unwritable(directory: Path) -> str:
     """Return why no file can be created in a directory that is known to be missing or unwritable."""
-    return "this user may not write in its folder" if folder.is_dir() else "its folder is missing"
+    return "this user may not write in its folder" if directory.is_dir() else "its folder is missing"
 
 
 def _file_problem(text: str) -> str:
@@ -206,18 +218,18 @@ def _key_problem(text: str) -> str:
 def _directory_problem(text: str) -> str:
     """Return why the directory at this path could be neither written to nor created, or ""."""
     path = Path(text).expanduser().absolute()
-    there = next(folder for folder in (path, *path.parents) if _file_mode(folder))
-    if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
+    existing = next(directory for directory in (path, *path.parents) if _file_mode(directory))
+    if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
         return ""
-    which = "it" if there == path else format_setting(str(there))
-    why = f"this user may not write in {which}" if there.is_dir() else f"{which} is not a folder"
+    which = "it" if existing == path else format_setting(str(existing))
+    why = f"this user may not write in {which}" if existing.is_dir() else f"{which} is not a folder"
     return f"cannot be used ({why})"
 
 
 def _program_problem(program: str) -> str:
     """Return why `program` could not be run, or "". An empty name is not a problem."""
-    is_there = not program or shutil.which(program) is not None
-    return "" if is_there else f"found no program {format_value(program)} that this user may run"
+    is_found = not program or shutil.which(program) is not None
+    return "" if is_found else f"found no program {format_value(program)} that this user may run"
 
 
 def _socket_problem(text: str) -> str:

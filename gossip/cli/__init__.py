@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""The command line: the table of subcommands in `main.py`, and the `doctor` and `events` subcommands."""

@@ -61,13 +61,16 @@ from gossip.util.terminal import print_lines
 if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
 
-_REPLY_TIMEOUT_S, _MEMBERS_CONTACTED, _MEMBERS_NAMED = 3.0, 3, 5
+_REPLY_TIMEOUT_S = 3.0
+_MEMBERS_CONTACTED = 3
+_MEMBERS_NAMED = 5
 _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
 _SET_CLOCK = "by NTP: `chronyc tracking`, or `timedatectl`"
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
-_DESCRIPTORS_MIN, _DESCRIPTORS_RESERVED = 1024, 128
+_DESCRIPTORS_MIN = 1024
+_DESCRIPTORS_RESERVED = 128
 
 
 Severity = Literal["ok", "note", "mend"]
@@ -113,7 +116,7 @@ class PeerReport(NamedTuple):
     lists_us: bool = False  # the peer's table has the examined node
     ahead_s: float = 0.0  # relative to this host's clock; never negative for a legacy peer
     is_loopback: bool = False  # the peer has a loopback address
-    lacks_source_ip: bool = False  # the examined node cannot connect to it from its advertised IP
+    has_no_source_ip: bool = False  # the examined node cannot connect to it from its advertised IP
     reason: str = ""  # the problem's code, as in `pull_failed`
 
 
@@ -136,10 +139,12 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
     if args.socket and options:
         parser.error("give either --socket or the options of a start")
     if len(options) == 1 and not options[0].startswith("-"):
-        args.socket, options = options[0], []
+        args.socket = options[0]
+        options = []
     with progress_note(lambda: "calling members and the nodes in node.join"):
         settings, running = _find_node(parser, args.socket, load_planned(options), is_planned=bool(options))
-        findings, own = list(examine(settings, running)), str(advertised_address(settings))
+        findings = list(examine(settings, running))
+        own = str(advertised_address(settings))
     if args.json:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
@@ -161,13 +166,13 @@ def _find_node(
     planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
     try:
         with closing(ControlClient(connect_to_node(planned if is_planned else where))) as node:
-            found = _read_running_node(node)
+            result = _read_running_node(node)
             with suppress(OSError):  # so that relative paths mean what they mean to the node
                 os.chdir(node.directory or ".")
-            return found
+            return result
     except SocketError as error:
-        is_closed = not is_planned and isinstance(error.__cause__, PermissionError)
-        if where or is_closed or isinstance(error, AmbiguousNodeError):
+        is_forbidden = not is_planned and isinstance(error.__cause__, PermissionError)
+        if where or is_forbidden or isinstance(error, AmbiguousNodeError):
             parser.exit(2, f"gossipd: {error}\n")
     return settings, None
 
@@ -181,7 +186,8 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
     values = {row["setting"]: row["value"] for row in ask("set --changed --json")}
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
-    status, rows = ask("status --json"), ask("members --json")
+    status = ask("status --json")
+    rows = ask("members --json")
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
     options = {key: ("the running node", value) for key, value in values.items()}
@@ -191,19 +197,19 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
     for row in live:
         named.setdefault(row["name"], []).append(row["address"])
     running = RunningNode(
-        node.pid,
-        [Address.parse(row["address"]) for row in others],
-        sum(row["status"] in ("dead", "unreachable") for row in rows),
-        status.get("failing_sinks", {}),
-        status.get("is_called", True),
-        status.get("clock_ahead_s"),
-        {name: addresses for name, addresses in named.items() if name and len(addresses) > 1},
-        status.get("unsaved") or "",
-        _belongs_to_other_user(node.pid),
-        any(row.get("notifies") for row in others),
-        status.get("secrets"),
-        status.get("in_plain_text") or (),
-        status.get("refused"),
+        pid=node.pid,
+        members=[Address.parse(row["address"]) for row in others],
+        lost=sum(row["status"] in ("dead", "unreachable") for row in rows),
+        failing_sinks=status.get("failing_sinks", {}),
+        is_contacted=status.get("is_called", True),
+        clock_ahead_s=status.get("clock_ahead_s"),
+        name_conflicts={name: addresses for name, addresses in named.items() if name and len(addresses) > 1},
+        save_error=status.get("unsaved") or "",
+        is_other_user=_belongs_to_other_user(node.pid),
+        others_notify=any(row.get("notifies") for row in others),
+        secrets=status.get("secrets"),
+        in_plain_text=status.get("in_plain_text") or (),
+        certificate_rejection=status.get("refused"),
     )
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
@@ -224,7 +230,8 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
 
     If a planned node's settings are invalid, that is the only finding.
     """
-    own, certificates = advertised_address(settings), list[Event]()
+    own = advertised_address(settings)
+    certificates = list[Event]()
     try:
         check_settings(settings)
     except ConfigError as error:
@@ -239,17 +246,20 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
         yield Finding(
             "ok", "settings", f"valid; {format_count(changed, 'differs', 'differ')} from the defaults"
         )
-    asked, can_ask = list[PeerReport](), False
+    reports = list[PeerReport]()
+    could_contact = False
     with suppress(ConfigError):  # already reported above
-        asked = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
-        can_ask = True
+        reports = _contact_peers(settings, own, load_tls(settings.tls, own, certificates.append), running)
+        could_contact = True
     yield from (
-        _check_listen_address(settings, own) if running is None else _check_reachability(own, asked, running)
+        _check_listen_address(settings, own)
+        if running is None
+        else _check_reachability(own, reports, running)
     )
-    if can_ask:
-        yield from _check_seeds(settings, own, asked, running)
-    yield from _check_cluster_name(settings, own, asked)
-    yield from _check_clock(asked, running)
+    if could_contact:
+        yield from _check_seeds(settings, own, reports, running)
+    yield from _check_cluster_name(settings, own, reports)
+    yield from _check_clock(reports, running)
     yield from _check_secrets(certificates, running)
     yield from _check_security(settings, own, certificates, running)
     if running is not None:
@@ -271,39 +281,45 @@ def _contact_peers(
     members = running.members[:_MEMBERS_CONTACTED] if running else ()
     names = {member: str(member) for member in members}
     unresolved = []
-    for name, meant in resolve_all(settings.node.join).items():
-        if isinstance(meant, str):
-            unresolved.append(PeerReport(name, meant))
+    for name, resolved in resolve_all(settings.node.join).items():
+        if isinstance(resolved, str):
+            unresolved.append(PeerReport(name, resolved))
         else:
-            names |= dict.fromkeys(meant, name)
+            names |= dict.fromkeys(resolved, name)
     names.pop(own, None)
     ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
-    calls = [gevent.spawn(_contact_peer, settings, own, ip, tls, peer, name) for peer, name in names.items()]
-    gevent.joinall(calls, raise_error=True)
-    return unresolved + [each.value for each in calls]
+    requests = [
+        gevent.spawn(_contact_peer, settings, own, ip, tls, peer, name) for peer, name in names.items()
+    ]
+    gevent.joinall(requests, raise_error=True)
+    return unresolved + [each.value for each in requests]
 
 
 def _contact_peer(
     settings: Settings, own: Address, ip: str, tls: TlsPolicy | None, peer: Address, name: str
 ) -> PeerReport:
-    """Pull a peer's table from the source `ip`, and report its cluster, its clock and whether it lists `own`."""
+    """Pull a peer's table from the source `ip`; report its cluster, its clock and whether it lists `own`."""
     limits = settings.pull
-    how = limits, min(_REPLY_TIMEOUT_S, limits.pull_timeout_s), source_ip_for(peer, ip), tls
-    answer = send_request(peer, b"", b"", *how)
-    if isinstance(answer, RequestFailure):
-        problem = f"{answer.reason}: {answer.detail}" if answer.detail else answer.reason
-        return PeerReport(name, problem, reason=answer.reason)
+    timeout_s = min(_REPLY_TIMEOUT_S, limits.pull_timeout_s)
+    source_ip = source_ip_for(peer, ip)
+    reply = send_request(peer, b"", b"", limits, timeout_s, source_ip, tls)
+    if isinstance(reply, RequestFailure):
+        problem = f"{reply.reason}: {reply.detail}" if reply.detail else reply.reason
+        return PeerReport(name, problem, reason=reply.reason)
     any_time = EntryRules(limits.max_line_bytes, inf, True)
-    table = inspect_table(answer, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
-    lists_us = any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts)
+    table = inspect_table(reply, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
     ahead_s = 0.0 if table.entry is None else max(0.0, table.entry.timestamp - time())
-    if RECORD_PREFIX + f"{peer} ".encode() in answer.data:  # a native peer, whose ack carries its time
-        again = send_request(peer, ASK, b"", *how)
-        signs = map(parse_ack, () if isinstance(again, RequestFailure) else again.data.splitlines())
-        ahead_s = next((sign.time_ms / 1000 - time() for sign in signs if sign is not None), ahead_s)
-    is_crossed = source_ip_for(peer, own.host) is None
+    if RECORD_PREFIX + f"{peer} ".encode() in reply.data:  # a native peer, whose ack carries its time
+        ack_reply = send_request(peer, ASK, b"", limits, timeout_s, source_ip, tls)
+        acks = map(parse_ack, () if isinstance(ack_reply, RequestFailure) else ack_reply.data.splitlines())
+        ahead_s = next((ack.time_ms / 1000 - time() for ack in acks if ack is not None), ahead_s)
     return PeerReport(
-        name, "", parse_cluster_name(answer.data), lists_us, ahead_s, peer.is_loopback, is_crossed
+        name=name,
+        cluster=parse_cluster_name(reply.data),
+        lists_us=any(verdict.subject is LineSubject.THIS_NODE for verdict in table.verdicts),
+        ahead_s=ahead_s,
+        is_loopback=peer.is_loopback,
+        has_no_source_ip=source_ip_for(peer, own.host) is None,
     )
 
 
@@ -339,91 +355,100 @@ def _leads_to(own: Address, sock: socket.socket) -> bool:
 def _tls_remedy(silent: Sequence[PeerReport]) -> str:
     """Return advice if any of these peers failed because of a secret or certificate, otherwise ""."""
     reasons = {each.reason for each in silent}
+    page = manual_page_reference("SECRET.md")
     if reasons & {TlsReason.OTHER_SECRET, TlsReason.REQUIRED}:
-        return f"copy the cluster's secret here, and `reload` or start with it: {manual_page_reference('SECRET.md')}"
-    return "" if reasons.isdisjoint(TlsReason) else f"see {manual_page_reference('SECRET.md')}"
+        return f"copy the cluster's secret here, and `reload` or start with it: {page}"
+    return "" if reasons.isdisjoint(TlsReason) else f"see {page}"
 
 
-def _check_reachability(own: Address, asked: Sequence[PeerReport], running: RunningNode) -> Iterator[Finding]:
+def _check_reachability(
+    own: Address, reports: Sequence[PeerReport], running: RunningNode
+) -> Iterator[Finding]:
     """Check that peers can reach a running node. A peer lists only nodes that it has contacted directly."""
-    answered = [each for each in asked if not each.problem]
+    answered = [each for each in reports if not each.problem]
     missing = [each.name for each in answered if not each.lists_us]
     if missing:
-        found = f"{own} is no member at {len(missing)} of {len(answered)} nodes asked: {', '.join(missing)}"
-        do = "check node.advertise, firewalls and the clock, and gossip.allow at those nodes"
-        if any(each.lacks_source_ip and not each.lists_us for each in answered):
-            do = f"it can't call them from {own.host}, so they need gossip.trust_advertised, or it another IP"
-        yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", found, do)
+        message = f"{own} is no member at {len(missing)} of {len(answered)} nodes asked: {', '.join(missing)}"
+        remedy = "check node.advertise, firewalls and the clock, and gossip.allow at those nodes"
+        if any(each.has_no_source_ip and not each.lists_us for each in answered):
+            remedy = (
+                f"it can't call them from {own.host}, so they need gossip.trust_advertised, or it another IP"
+            )
+        yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
     elif answered and not running.is_contacted:
-        found = f"others know {own}, but nobody calls this node there: another one may have that address"
-        yield Finding("mend", "address", found, "give it one of its own: --listen, or node.advertise")
+        message = f"others know {own}, but nobody calls this node there: another one may have that address"
+        yield Finding("mend", "address", message, "give it one of its own: --listen, or node.advertise")
     elif answered:
         yield Finding("ok", "address", f"{own} is a member at {len(answered)} of {len(answered)} nodes asked")
-    elif (running.members or running.certificate_rejection) and not asked:
-        do = "ask as root, who can read the secret" if running.is_other_user else "correct the settings first"
-        yield Finding("note", "address", f"nobody could be asked whether {own} can be reached", do)
+    elif (running.members or running.certificate_rejection) and not reports:
+        remedy = (
+            "ask as root, who can read the secret" if running.is_other_user else "correct the settings first"
+        )
+        yield Finding("note", "address", f"nobody could be asked whether {own} can be reached", remedy)
     elif running.members or running.lost:
-        found = f"no other member answers{(running.lost and f'; {running.lost} did before') or ''}"
-        do = _tls_remedy(asked) or f"look at this machine's network: does it have {own.host}?"
-        yield Finding("mend", "address", found, do)
+        message = f"no other member answers{(running.lost and f'; {running.lost} did before') or ''}"
+        remedy = _tls_remedy(reports) or f"look at this machine's network: does it have {own.host}?"
+        yield Finding("mend", "address", message, remedy)
     else:
-        do = f"start another node with --join {own}, then ask again"
-        yield Finding("note", "address", f"no other node says whether {own} can be reached", do)
+        remedy = f"start another node with --join {own}, then ask again"
+        yield Finding("note", "address", f"no other node says whether {own} can be reached", remedy)
 
 
 def _check_seeds(
-    settings: Settings, own: Address, asked: Sequence[PeerReport], running: RunningNode | None
+    settings: Settings, own: Address, reports: Sequence[PeerReport], running: RunningNode | None
 ) -> Iterator[Finding]:
     """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied."""
-    seeds = [each for each in asked if each.name in settings.node.join]
+    seeds = [each for each in reports if each.name in settings.node.join]
     answered = {each.name for each in seeds if not each.problem}
     silent = {each.name: each for each in seeds if each.name not in answered}
     far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
-        found = f"{', '.join(far)} can't call this node back at {own}"
-        yield Finding("mend", "seeds", found, "--listen with an IP of this machine that they can reach")
+        message = f"{', '.join(far)} can't call this node back at {own}"
+        yield Finding("mend", "seeds", message, "--listen with an IP of this machine that they can reach")
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
-        do = _tls_remedy([*silent.values()]) or "start it, open its port, or take it out of node.join"
-        is_alone = all(each.problem for each in asked)
-        yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", do)
+        remedy = _tls_remedy([*silent.values()]) or "start it, open its port, or take it out of node.join"
+        is_alone = all(each.problem for each in reports)
+        yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
     elif answered:
         yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
     elif running is None or not running.members:
-        do = "--join with the address of a member, unless this is the first node"
-        yield Finding("note", "seeds", "node.join names no other node: this one waits for others", do)
+        remedy = "--join with the address of a member, unless this is the first node"
+        yield Finding("note", "seeds", "node.join names no other node: this one waits for others", remedy)
 
 
-def _check_cluster_name(settings: Settings, own: Address, asked: Sequence[PeerReport]) -> Iterator[Finding]:
+def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[PeerReport]) -> Iterator[Finding]:
     """Check that all peers that replied have this node's cluster name, and note if the name is missing."""
-    ours = settings.node.cluster
-    for each in asked:
-        if not each.problem and each.cluster != ours:
-            found = f"{each.name} is of cluster {each.cluster or '(none)'}, this node of {ours or '(none)'}"
+    cluster = settings.node.cluster
+    for each in reports:
+        if not each.problem and each.cluster != cluster:
+            found = (
+                f"{each.name} is of cluster {each.cluster or '(none)'}, this node of {cluster or '(none)'}"
+            )
             yield Finding("mend", "cluster", found, "give both the same node.cluster")
             return
-    if ours:
-        yield Finding("ok", "cluster", ours)
+    if cluster:
+        yield Finding("ok", "cluster", cluster)
     elif not own.is_loopback and not settings.tls.secret:
         do = "set the same node.cluster at all nodes"
         yield Finding("note", "cluster", "without a name, this cluster merges with any other without one", do)
 
 
-def _check_clock(asked: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
+def _check_clock(reports: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
     """Compare this host's clock with the peers' clocks, and with the time at which gossipd was installed."""
-    answered = [each for each in asked if not each.problem]
+    answered = [each for each in reports if not each.problem]
     wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
     early_s = Path(__file__).stat().st_mtime - time()
     if running is not None and running.clock_ahead_s is not None:
         yield Finding("mend", "clock", format_clock_skew(running.clock_ahead_s), f"set it {_SET_CLOCK}")
     elif wrong:
-        one = max(wrong, key=lambda each: abs(each.ahead_s))
-        where = "ahead of" if one.ahead_s > 0 else "behind"
-        found = f"that of {one.name} is {format_duration(abs(one.ahead_s))} {where} this machine's"
-        most = 2 * len(wrong) > len(answered)
+        worst = max(wrong, key=lambda each: abs(each.ahead_s))
+        where = "ahead of" if worst.ahead_s > 0 else "behind"
+        found = f"that of {worst.name} is {format_duration(abs(worst.ahead_s))} {where} this machine's"
+        is_majority = 2 * len(wrong) > len(answered)
         is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
-        whose = "that clock" if not most else "this clock" if is_sure else "both clocks"
-        yield Finding("mend" if most else "note", "clock", found, f"set {whose} {_SET_CLOCK}")
+        whose = "that clock" if not is_majority else "this clock" if is_sure else "both clocks"
+        yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {_SET_CLOCK}")
     elif early_s > _MTIME_TOLERANCE_S:
         found = (
             f"this machine's clock is at least {format_duration(early_s)} behind: gossipd was installed later"
@@ -454,7 +479,7 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -
         found = f"half replaced: this node accepts {' and '.join(used)}"
         do = "go on with `gossipd.py secret --replace`, as it began: docs/SECRET.md"
         yield Finding("mend", "secret", found, adapt_references(do))
-    elif in_files and not {max(in_files, key=_secret_number)} <= {*used} <= {*in_files}:
+    elif in_files and (max(in_files, key=_secret_number) not in used or not set(used) <= set(in_files)):
         found = f"this node has {' and '.join(used) or 'none'}, and its file {' and '.join(in_files)}"
         yield Finding("mend", "secret", found, "`reload`, or restart the node if nothing changes then")
 
@@ -485,12 +510,16 @@ def _check_security(
     if settings.gossip.allow:
         yield Finding("ok", "allow", f"members come from {', '.join(settings.gossip.allow)}")
     if is_open_to_all(settings):
-        verdict: Severity = "mend" if enabled_discovery_settings(settings) else "note"
+        severity: Severity = "mend" if enabled_discovery_settings(settings) else "note"
         do = adapt_references(SECURE_CLUSTER_HINT)
         if settings.tls.secret:
-            lacking = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
-            do = f"bring the secret to {lacking}, too" if lacking else 'end tls.mode = "prefer" at each node'
-        yield Finding(verdict, "allow", describe_open_cluster(settings), do)
+            without_secret = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
+            do = (
+                f"bring the secret to {without_secret}, too"
+                if without_secret
+                else 'end tls.mode = "prefer" at each node'
+            )
+        yield Finding(severity, "allow", describe_open_cluster(settings), do)
     elif settings.tls.mode != "require":
         yield Finding(
             "note",
@@ -503,13 +532,15 @@ def _check_security(
 def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> Iterator[Finding]:
     """Report name conflicts, a lack of other members that send alerts, and failing log sinks."""
     for name, addresses in running.name_conflicts.items():
-        found = f"{format_count(len(addresses), 'member is', 'members are')} called {name}: {', '.join(addresses)}"
+        members = format_count(len(addresses), "member is", "members are")
+        found = f"{members} called {name}: {', '.join(addresses)}"
         yield Finding("mend", "names", printable(found), "give each a node.name of its own")
     if settings.notify.urls and running.members and not running.others_notify:
         found = "no other member has notify.urls: nobody tells people if this machine dies"
         yield Finding("note", "notify", found, "set it at some others, too")
     for sink, why in running.failing_sinks.items():
-        do = f"mend the collector or log.sinks; until then events wait in the spool: {manual_page_reference('LOGGING.md')}"
+        page = manual_page_reference("LOGGING.md")
+        do = f"mend the collector or log.sinks; until then events wait in the spool: {page}"
         if is_local_sink(sink):
             do = "make room there, or log elsewhere; until then events are lost"
         yield Finding("mend", "log", f"{sink} takes no events: {why}", do)
@@ -527,17 +558,17 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
         yield Finding("note", "disk", "a restart forgets members, blocked nodes and this node's key", do)
     if needs_spool(settings.log.sinks):
         needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
-    for what, (folder, needs) in needed.items():
-        folder = folder.expanduser().absolute()
-        for path in folder.glob("*.damaged-*"):
+    for what, (directory, needed_bytes) in needed.items():
+        directory = directory.expanduser().absolute()
+        for path in directory.glob("*.damaged-*"):
             found = f"{path} couldn't be read, and was set aside"
             yield Finding("mend", "disk", found, "see what is in it, then remove it")
-        there = next(path for path in (folder, *folder.parents) if path.exists())
-        has = sum(path.stat().st_size for path in folder.glob("*") if path.is_file())
-        free = shutil.disk_usage(there).free
-        found = f"{what} has {free / 2**20:,.0f} MiB free in {folder}"
-        if has + free < needs:
-            do = f"make room for {needs / 2**20:,.0f} MiB, or choose another disk"
+        existing = next(path for path in (directory, *directory.parents) if path.exists())
+        used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
+        free = shutil.disk_usage(existing).free
+        found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
+        if used_bytes + free < needed_bytes:
+            do = f"make room for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
             yield Finding("mend", "disk", found, do)
         else:
             yield Finding("ok", "disk", found)
@@ -545,26 +576,26 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
 
 def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
     """Check that the hard limit on file descriptors is high enough for `listener.max_callers`."""
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if running is not None:
         with suppress(AttributeError, OSError):  # Linux only, and not for a process in another namespace
-            most = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
-    callers = settings.listener.max_callers
-    if most == resource.RLIM_INFINITY or most >= callers + _DESCRIPTORS_RESERVED:
+            limit = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
+    max_clients = settings.listener.max_callers
+    if limit == resource.RLIM_INFINITY or limit >= max_clients + _DESCRIPTORS_RESERVED:
         yield Finding("ok", "limits", "enough descriptors for listener.max_callers")
     else:
-        found = f"{most} descriptors are too few for listener.max_callers = {callers}"
+        found = f"{limit} descriptors are too few for listener.max_callers = {max_clients}"
         do = "raise LimitNOFILE of the service, or `ulimit -Hn`"
-        yield Finding("mend" if most < _DESCRIPTORS_MIN else "note", "limits", found, do)
+        yield Finding("mend" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
 
 
 def _format_report(own: str, running: RunningNode | None, findings: Sequence[Finding]) -> Iterator[str]:
     """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
     yield f"{own} runs" if running else f"{own} doesn't run yet, or not as this user"
-    for verdict, about, found, do in findings:
-        yield f"  {verdict:4}  {about:9}  {found}"
-        if do:
-            yield f"{'':19}do: {do}"
+    for severity, topic, message, remedy in findings:
+        yield f"  {severity:4}  {topic:9}  {message}"
+        if remedy:
+            yield f"{'':19}do: {remedy}"
     bad = sum(finding.severity == "mend" for finding in findings)
     notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
     if bad or not notes:

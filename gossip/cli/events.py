@@ -20,10 +20,10 @@ def list_events() -> Iterator[str]:
     width = max(map(len, CATALOGUE))
     for module, about in MODULE_DOCS.items():
         yield f"{module}: {about}"
-        for kind in CATALOGUE.values():
-            if kind.module == module:
+        for spec in CATALOGUE.values():
+            if spec.module == module:
                 yield from _wrap(
-                    f"  {kind.name:{width}}  ", _description(kind).partition(". ")[0].rstrip(".")
+                    f"  {spec.name:{width}}  ", _description(spec).partition(". ")[0].rstrip(".")
                 )
         yield ""
     yield f"`{program_command()} events NAME` has the fields of an event, or of all in a module."
@@ -34,29 +34,29 @@ def explain_events(name: str) -> list[str]:
 
     Raises ValueError, with a suggestion, if there is neither.
     """
-    kinds = [kind for kind in CATALOGUE.values() if name in (kind.name, kind.module)]
-    if not kinds:
+    specs = [spec for spec in CATALOGUE.values() if name in (spec.name, spec.module)]
+    if not specs:
         close = get_close_matches(name[:100], [*CATALOGUE, *MODULE_DOCS], 1)
         hint = f"did you mean {close[0]}?" if close else f"`{program_command()} events` lists them"
         raise ValueError(f"no such event or module: {abbreviate(name)}; {hint}")
     lines: list[str] = []
-    for kind in kinds:
-        lines += ["", kind.name, *_wrap("  ", _description(kind))]
-        level = kind.level + "".join(
-            f", or {one} if `reason` is `{why}`" for why, one in kind.event.lower.items()
+    for spec in specs:
+        lines += ["", spec.name, *_wrap("  ", _description(spec))]
+        level = spec.level + "".join(
+            f", or {one} if `reason` is `{why}`" for why, one in spec.event.lower.items()
         )
-        same = " and ".join(f"`{name}`" for name in kind.repeats)
+        same = " and ".join(f"`{name}`" for name in spec.repeats)
         repeats = f"repeats have the same {same}" if same else "every one is written"
-        lines += _wrap("  ", f"Module {kind.module}, level {level}; {repeats}.")
-        for field, hint, is_optional in fields_of(kind.event):
-            meaning = describe_field(kind.name, field) + ("; can be missing" if is_optional else "")
+        lines += _wrap("  ", f"Module {spec.module}, level {level}; {repeats}.")
+        for field, hint, is_optional in fields_of(spec.event):
+            meaning = describe_field(spec.name, field) + ("; can be missing" if is_optional else "")
             lines += _wrap(f"  {field:12}  ", f"{meaning} ({describe_type(field, hint)})")
     return lines[1:]
 
 
-def _description(kind: EventSpec) -> str:
+def _description(spec: EventSpec) -> str:
     """Return the docstring of an event class as one line."""
-    return " ".join(inspect.cleandoc(kind.event.__doc__ or "").split())
+    return " ".join(inspect.cleandoc(spec.event.__doc__ or "").split())
 
 
 def _wrap(start: str, text: str) -> list[str]:

@@ -40,16 +40,8 @@ if TYPE_CHECKING:
 _LIGHTWEIGHT_COMMANDS = ("call", "follow", "settings", "events", "files")  # need neither gevent nor settings
 _WITHOUT_GEVENT = ("sim", "secret", "install", "uninstall", "roll", "inventory")  # need real threads
 _CLIENT_COMMANDS = ("attach", "watch", "call", "follow", "load", "sim", "replay", "lesson")
-_START_SYNONYMS = (
-    "start",
-    "run",
-    "serve",
-    "server",
-    "up",
-    "agent",
-    "node",
-    "daemon",
-)  # as in other programs
+# Subcommands with which other programs start a node.
+_START_SYNONYMS = ("start", "run", "serve", "server", "up", "agent", "node", "daemon")
 _FREE_TEXT_COMMANDS = {"event", "ask", "drain"}  # their free text may contain "#"
 _OPTION_BY_SETTING = {
     "node.listen": "--listen",
@@ -131,14 +123,12 @@ def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
     if argv == ["version"]:
         return ["--version"]
     if argv[:1] == ["help"] and argv[1:]:
-        return (
-            [argv[1], "--help"]
-            if argv[1] in _COMMANDS and argv[1] not in READ_ONLY_COMMANDS
-            else ["call", *argv]
-        )
+        is_subcommand = argv[1] in _COMMANDS and argv[1] not in READ_ONLY_COMMANDS
+        return [argv[1], "--help"] if is_subcommand else ["call", *argv]
     if argv[:2] == ["call", "watch"] or (argv[:1] == ["watch"] and not _is_legacy_invocation(argv)):
-        shown = argv[argv.index("watch") :]
-        return shown if all(file and file.isatty() for file in (sys.stdin, sys.stdout)) else ["call", *shown]
+        watch_argv = argv[argv.index("watch") :]
+        at_terminal = all(file and file.isatty() for file in (sys.stdin, sys.stdout))
+        return watch_argv if at_terminal else ["call", *watch_argv]
     return ["call", *argv] if _is_read_only_command(argv) else argv
 
 
@@ -157,13 +147,13 @@ def _is_legacy_invocation(argv: Sequence[str]) -> bool:
     return len(argv) > 2 and argv[1].isdigit() and argv[2].isdigit()
 
 
-def _run_print_command(command: str, what: str, names: str, argv: Sequence[str]) -> int:
+def _run_print_command(command: str, description: str, name_help: str, argv: Sequence[str]) -> int:
     """Run `settings`, `events` or `files`: print the item named in `argv`, or all items.
 
     `description` and `name_help` are texts for `--help`. Exits with status 2 if the name is unknown.
     """
-    parser = CommandLineParser(prog=f"gossipd.py {command}", description=what)
-    parser.add_argument("name", nargs="?", metavar="NAME", help=names)
+    parser = CommandLineParser(prog=f"gossipd.py {command}", description=description)
+    parser.add_argument("name", nargs="?", metavar="NAME", help=name_help)
     name = parser.parse_args(argv).name
     try:
         print_lines(_reference_lines(command, name))
@@ -184,11 +174,8 @@ def _reference_lines(command: str, name: str | None) -> Iterable[str]:
         return events.list_events() if name is None else events.explain_events(name)
     from gossip.config import reference
 
-    return [
-        program.adapt_references(
-            reference.read_reference() if name is None else reference.find_excerpt(name)
-        ).rstrip("\n")
-    ]
+    text = reference.read_reference() if name is None else reference.find_excerpt(name)
+    return [program.adapt_references(text).rstrip("\n")]
 
 
 def _run_call(argv: Sequence[str]) -> int:
@@ -202,8 +189,10 @@ def _run_attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
     from gossip.config.loader import load_settings
     from gossip.shell import attach
 
-    own = load_settings().shell
-    return attach.run_watch(argv, own.keys) if is_watch else attach.run_attach(argv, own.history, own.keys)
+    shell = load_settings().shell
+    return (
+        attach.run_watch(argv, shell.keys) if is_watch else attach.run_attach(argv, shell.history, shell.keys)
+    )
 
 
 def _parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
@@ -256,19 +245,19 @@ def _run_node(args: argparse.Namespace) -> int:
     """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     from gossip.config.lint import find_setting_warnings
 
-    settings, reread = _load_node_settings(args)
-    careful = [f"careful: {doubt}" for doubt in find_setting_warnings(settings)]
+    settings, reload_settings = _load_node_settings(args)
+    warnings = [f"careful: {warning}" for warning in find_setting_warnings(settings)]
     if args.check_config:
         from gossip.agent.check_config import check_settings
 
-        print_lines([*check_settings(settings, args.config), *careful])
+        print_lines([*check_settings(settings, args.config), *warnings])
         return 0
-    for line in careful:
+    for line in warnings:
         print_error(line)
     from gossip.agent import process
 
     shell = not (args.no_shell or args.until_eof)
-    return process.run_node(settings, reread, args.config, shell=shell, until_eof=args.until_eof)
+    return process.run_node(settings, reload_settings, args.config, shell=shell, until_eof=args.until_eof)
 
 
 def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:
@@ -289,15 +278,15 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
         parser.error(f"a node starts without {word}: {program.program_command()} --listen ADDRESS")
     if argv[1:] and argv[1].isdigit():  # a host and its port, but no state
         return
-    close = suggest_command(word, _COMMANDS)
-    if close or len(argv) != 3 or argv[1].startswith("-"):
-        parser.error(f"no such command: {word}{close and f'; did you mean {close}?'}")
+    suggestion = suggest_command(word, _COMMANDS)
+    if suggestion or len(argv) != 3 or argv[1].startswith("-"):
+        parser.error(f"no such command: {word}{suggestion and f'; did you mean {suggestion}?'}")
 
 
 def _run_demo(argv: Sequence[str]) -> int:
     """Parse the arguments of `demo`, run the demo cluster and return the exit status."""
     from gossip.config.loader import load_reloadable_settings
-    from gossip.demo import command as demo
+    from gossip.demo.command import MAX_DEMO_NODES, run_demo
 
     parser = CommandLineParser(
         prog="gossipd.py demo", description="Run a whole cluster, with a shell on node 1."
@@ -312,8 +301,8 @@ def _run_demo(argv: Sequence[str]) -> int:
     add("--log-file", metavar="PATH", help="the log, JSON lines; - is standard output")
     _add_common_options(parser)
     args = parser.parse_args(argv)
-    if not 1 <= args.nodes <= demo.MAX_DEMO_NODES:
-        parser.error(f"--nodes is from 1 to {demo.MAX_DEMO_NODES}, found {args.nodes}")
+    if not 1 <= args.nodes <= MAX_DEMO_NODES:
+        parser.error(f"--nodes is from 1 to {MAX_DEMO_NODES}, found {args.nodes}")
     if not 0 <= args.liars < args.nodes:
         parser.error(f"--liars is from 0 to {args.nodes - 1}, because node 1 is honest; found {args.liars}")
     if not 0 <= args.change_every_s < float("inf"):
@@ -321,8 +310,8 @@ def _run_demo(argv: Sequence[str]) -> int:
     options = _settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
         options["adversary.strategy"] = ("--liars", "forge")  # no node accepts the default, garbage
-    settings, reread = load_reloadable_settings(args.config, args.set, options)
-    return demo.run_demo(settings, reread, args.nodes, args.liars, args.change_every_s)
+    settings, reload_settings = load_reloadable_settings(args.config, args.set, options)
+    return run_demo(settings, reload_settings, args.nodes, args.liars, args.change_every_s)
 
 
 def _add_common_options(parser: argparse.ArgumentParser) -> None:
@@ -401,15 +390,15 @@ def _run_doctor(argv: Sequence[str]) -> int:
 
 
 def _run_load(argv: Sequence[str]) -> int:
-    from gossip.load import command as load_command
+    from gossip.load import command
 
-    return load_command.main(argv)
+    return command.main(argv)
 
 
 def _run_sim(argv: Sequence[str]) -> int:
-    from gossip.sim import command as sim_command
+    from gossip.sim import command
 
-    return sim_command.main(argv)
+    return command.main(argv)
 
 
 def _run_replay(argv: Sequence[str]) -> int:

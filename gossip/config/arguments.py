@@ -28,8 +28,8 @@ _DASHES = "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212"
 def suggest_option(word: str, names: Container[str]) -> str:
     """Return `--name` if `word` is one of the option `names` with a single or typographic dash, else ""."""
     name = word.lstrip(_DASHES).partition("=")[0]
-    is_slip = word[:1] in tuple(_DASHES) and not word.startswith("--") and name in names and len(name) > 1
-    return f"--{name}" if is_slip else ""
+    is_typo = word[:1] in tuple(_DASHES) and not word.startswith("--") and name in names and len(name) > 1
+    return f"--{name}" if is_typo else ""
 
 
 def _parse_float_argument(text: str) -> float:
@@ -79,10 +79,10 @@ def _hint_for_unknown_option(words: Sequence[str], unknown: str, options: Collec
         value = words[words.index(unknown) + 1]
         value = "" if value.startswith("--") else value
     name = option.removeprefix("--").replace("-", "_")
-    if (here := _OPTION_SYNONYMS.get(name, "")) in options:
+    if (equivalent := _OPTION_SYNONYMS.get(name, "")) in options:
         if name == "port":
-            return f"use {here} :{value if value.isdigit() else 'PORT'}"
-        return f"did you mean {here}?"
+            return f"use {equivalent} :{value if value.isdigit() else 'PORT'}"
+        return f"did you mean {equivalent}?"
     if "--set" in options:
         exact = [key for key in SETTINGS if name in (key, key.replace(".", "_"))]
         if keys := exact or find_keys_named(name):
@@ -97,8 +97,10 @@ def _format_set_option(key: str, value: str) -> str:
 
     if SETTINGS[key].base is bool:
         value = value if value in ("true", "false") else "true"
-    is_shown = value and len(value) <= _VALUE_MAX and redact_secrets(value) == value and "notify." not in key
-    return f"--set {shlex.quote(f'{key}={value}') if is_shown else f'{key}=VALUE'}"
+    is_displayable = (
+        value and len(value) <= _VALUE_MAX and redact_secrets(value) == value and "notify." not in key
+    )
+    return f"--set {shlex.quote(f'{key}={value}') if is_displayable else f'{key}=VALUE'}"
 
 
 class CommandLineParser(argparse.ArgumentParser):
@@ -121,8 +123,8 @@ class CommandLineParser(argparse.ArgumentParser):
         words = sys.argv[1:] if args is None else list(args)
         names = {option.removeprefix("--") for option in self._option_string_actions}
         for word in words:
-            if meant := suggest_option(word, names):
-                self.error(f"{word}: did you mean {meant}?")
+            if suggestion := suggest_option(word, names):
+                self.error(f"{word}: did you mean {suggestion}?")
         return super().parse_known_args(words, namespace)
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> argparse.Namespace:  # type: ignore[override]
@@ -132,8 +134,8 @@ class CommandLineParser(argparse.ArgumentParser):
         found, unknown = self.parse_known_args(words, namespace)
         if unknown:
             for word in unknown:
-                if instead := _hint_for_unknown_option(words, word, self._option_string_actions):
-                    self.error(f"{word}: no such option; {instead}")
+                if hint := _hint_for_unknown_option(words, word, self._option_string_actions):
+                    self.error(f"{word}: no such option; {hint}")
             self.error(f"unrecognized arguments: {' '.join(unknown)}")
         return found
 

@@ -8,7 +8,6 @@ from msgspec import Struct
 
 from gossip.config.urls import parse_command_line, parse_url
 
-
 _CHECK_EXPECTED: Final = "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT or exec:PROGRAM"
 
 

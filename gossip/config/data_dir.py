@@ -27,11 +27,11 @@ def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> 
     found = {
         path: Address.from_file_name(path.name.removesuffix(suffix)) for path in directory.glob(f"*{suffix}")
     }
-    moved = {path: address for path, address in found.items() if address and address.host != own.host}
-    left = [path for path, address in moved.items() if address.port == own.port]
-    if not left and len(moved) == 1 and not (directory / f"{own.file_name}{suffix}").exists():
-        left = [*moved]
-    return sorted(left, key=lambda path: -path.stat().st_mtime)
+    on_other_ips = {path: address for path, address in found.items() if address and address.host != own.host}
+    matches = [path for path, address in on_other_ips.items() if address.port == own.port]
+    if not matches and len(on_other_ips) == 1 and not (directory / f"{own.file_name}{suffix}").exists():
+        matches = [*on_other_ips]
+    return sorted(matches, key=lambda path: -path.stat().st_mtime)
 
 
 def make_private_directory(directory: Path) -> None:
@@ -47,9 +47,9 @@ def quarantine_file(path: Path) -> Path:
     Raises OSError.
     """
     names = (path.with_suffix(f".damaged-{number}") for number in count(1))
-    aside = next(name for name in names if not os.path.lexists(name))
-    os.replace(path, aside)
-    return aside
+    target = next(name for name in names if not os.path.lexists(name))
+    os.replace(path, target)
+    return target
 
 
 class FileLock:

@@ -11,7 +11,6 @@ from gossip.config.urls import parse_command_line
 from gossip.core.redaction import redact_secrets
 from gossip.util.formatting import format_value
 
-
 MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
 _NAMED_EVENTS: Final = ("user", "query")
 # The events come before the first `=`, unless that belongs to the program: /opt/notify --to=me

@@ -14,14 +14,14 @@ from gossip.util.typos import find_quote_typo, find_tag_typo
 def find_setting_warnings(settings: Settings) -> Iterator[str]:
     """Yield a warning for each likely typo in the tags, `node.name` and `hooks.run`."""
     for name, value in settings.tags.items():
-        if meant := _setting_mistaken_for_tag(name, value, settings):
-            yield f"{abbreviate(name)} = {format_value(value)} stands below [tags]; did you mean {meant}?"
-        if slip := find_tag_typo(f"{name}={value}"):
-            yield f"tags.{abbreviate(name)} = {format_value(value)}: {slip}"
+        if intended := _setting_mistaken_for_tag(name, value, settings):
+            yield f"{abbreviate(name)} = {format_value(value)} stands below [tags]; did you mean {intended}?"
+        if typo := find_tag_typo(f"{name}={value}"):
+            yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
         for text in texts:
-            if slip := find_quote_typo(text):
-                yield f"{key} = {format_value(text)}: {slip}"
+            if typo := find_quote_typo(text):
+                yield f"{key} = {format_value(text)}: {typo}"
 
 
 def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
@@ -33,10 +33,10 @@ def _setting_mistaken_for_tag(name: str, value: str, settings: Settings) -> str:
     for key in SETTINGS:
         section, _, own = key.partition(".")
         # `domain` and `level` are ordinary tags.
-        is_telling = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
+        is_distinctive = section == "node" or "_" in own or own in ("allow", "trust", "sinks")
         if (
             own == name
-            and is_telling
+            and is_distinctive
             and get_setting_value(settings, key) == get_setting_value(Settings(), key)
         ):
             with suppress(ConfigError):

@@ -54,7 +54,9 @@ SETTINGS = {
 }
 _OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web"}
 _PRIVATE_PREFIX = "notify."
-_SECRET, _SECRET_FILE, _CREDENTIAL = "tls.secret", "GOSSIPD_SECRET_FILE", "cluster.secret"
+_SECRET = "tls.secret"
+_SECRET_FILE = "GOSSIPD_SECRET_FILE"
+_CREDENTIAL = "cluster.secret"
 # Settings of earlier versions, and the error message for each.
 _REMOVED_SETTINGS: Final[Mapping[str, str]] = {
     "reply": "gone; take it out",
@@ -117,7 +119,8 @@ def load_settings(
         where.pop(key, None)  # keeps `where` in the order in which the settings were last given
         where[key] = given.where
     for given in [] if values.get(_SECRET) else _from_environment():
-        values[_SECRET], where[_SECRET] = _validate(given), given.where
+        values[_SECRET] = _validate(given)
+        where[_SECRET] = given.where
     settings = with_values(Settings(), values.items())
     if settings.tls.secret and "node.listen" not in values and choose_addresses is not None:
         listen, advertise = choose_addresses(settings.node.join)
@@ -146,13 +149,13 @@ def load_reloadable_settings(
     chosen = settings.node.listen, settings.node.advertise
     path = None if file is None else os.path.abspath(expand_path(file))
 
-    def reread() -> Settings:
+    def reload() -> Settings:
         if path is not None and os.path.exists(path) and not os.path.isfile(path):
             # A pipe is empty by now, and waiting for it would block the node.
             raise ConfigError(f"{printable(path)}: cannot be read again; expected a regular file")
         return load_settings(path, sets, options, may_be_empty=False, choose_addresses=lambda _: chosen)
 
-    return settings, reread
+    return settings, reload
 
 
 def parse_setting(text: str) -> tuple[str, object]:
@@ -199,13 +202,11 @@ def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
 
     A non-empty `name` selects one key or one section.
     """
-    types, usual = (
-        [*SETTINGS.values(), *(open_table_setting_type(TAGS_PREFIX + tag) for tag in settings.tags)],
-        Settings(),
-    )
+    types = [*SETTINGS.values(), *(open_table_setting_type(TAGS_PREFIX + tag) for tag in settings.tags)]
+    defaults = Settings()
     wanted = [each for each in types if name in ("", each.key, each.key.partition(".")[0])]
     return [
-        SettingRow(each, get_setting_value(settings, each.key), get_setting_value(usual, each.key))
+        SettingRow(each, get_setting_value(settings, each.key), get_setting_value(defaults, each.key))
         for each in wanted
     ]
 
@@ -247,11 +248,16 @@ def check_relations(settings: Settings, where: Mapping[str, str]) -> None:
 
 def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     """Yield one mapping per broken rule: from each key involved to the message if that key is blamed."""
-    node, log, allow = settings.node, settings.log, settings.gossip.allow
+    node = settings.node
+    log = settings.log
+    allow = settings.gossip.allow
     for low, high in _ORDERED_PAIRS:
-        least, most = attrgetter(low, high)(settings)
-        if least > most:
-            yield {low: f"expected at most {high} = {most}", high: f"expected at least {low} = {least}"}
+        low_value, high_value = attrgetter(low, high)(settings)
+        if low_value > high_value:
+            yield {
+                low: f"expected at most {high} = {high_value}",
+                high: f"expected at least {low} = {low_value}",
+            }
     if problem := check_tags_size(settings.tags, node.name):
         yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
     if WILDCARD.match(node.listen) and not node.advertise:
@@ -263,8 +269,8 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
             yield {"node.join": problem, "gossip.allow": problem}
     if needs_spool(log.sinks) and not (log.spool_dir or node.data_dir):
-        folder = "for a folder that keeps events until shipped"
-        yield {"log.sinks": f"expected log.spool_dir or node.data_dir too, {folder}"}
+        purpose = "for a folder that keeps events until shipped"
+        yield {"log.sinks": f"expected log.spool_dir or node.data_dir too, {purpose}"}
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
@@ -323,7 +329,8 @@ def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawVal
 
 def _from_environment() -> Iterator[_RawValue]:
     """Yield `tls.secret` from GOSSIPD_SECRET_FILE, or else from a systemd credential, if either exists."""
-    path, credentials = os.environ.get(_SECRET_FILE, ""), os.environ.get("CREDENTIALS_DIRECTORY", "")
+    path = os.environ.get(_SECRET_FILE, "")
+    credentials = os.environ.get("CREDENTIALS_DIRECTORY", "")
     if not path and credentials and os.path.isfile(os.path.join(credentials, _CREDENTIAL)):
         path = os.path.join(credentials, _CREDENTIAL)
     if path:
@@ -331,10 +338,11 @@ def _from_environment() -> Iterator[_RawValue]:
 
 
 def _parse_assignment(text: str, command: str) -> _RawValue:
-    """Parse `section.name=value`; raise ConfigError, prefixed with `command`, if the key is missing or bad."""
+    """Parse `section.name=value`; raise ConfigError, prefixed with `command`, for a bad or missing key."""
     key, equals, raw = text.partition("=")
     section, dot, name = map(normalize_text, key.partition("."))
-    key, raw = f"{section}{dot}{name}", raw.strip()
+    key = f"{section}{dot}{name}"
+    raw = raw.strip()
     where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else text)}"
     if not equals or not dot:
         same = f"; {_suggestion(section)}" if equals and find_keys_named(section) else ""
@@ -375,8 +383,8 @@ def _require_setting_type(key: str, where: str) -> SettingType:
     if setting is not None:
         return setting
     section = key.partition(".")[0]
-    if gone := _REMOVED_SETTINGS.get(key) or _REMOVED_SETTINGS.get(section):
-        raise ConfigError(f"{where}: {gone}")
+    if removed := _REMOVED_SETTINGS.get(key) or _REMOVED_SETTINGS.get(section):
+        raise ConfigError(f"{where}: {removed}")
     unknown = "unknown setting" if section in _SECTIONS else "unknown section"
     raise ConfigError(f"{where}: {unknown}; {_suggestion(key)}")
 

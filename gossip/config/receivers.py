@@ -10,7 +10,6 @@ from msgspec import Struct
 from gossip.config.urls import parse_command_line, parse_url
 from gossip.core.redaction import redact_to_hosts
 
-
 # The longest text, in UTF-8 bytes, that all receivers accept. Discord rejects more than 2,000 characters and
 # Telegram more than 4,096. ntfy turns more than 4,096 bytes into a file. Slack and Mattermost accept more.
 ALERT_TEXT_MAX_BYTES: Final = 2000

@@ -24,16 +24,14 @@ _SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
 
 
 class ReferenceSection(NamedTuple):
-    """One section of reference.toml. `text` is the whole section, including the `comment` above its header."""
+    """One section of reference.toml. `text` is all of it, including the `comment` above its header."""
 
     name: str
     comment: str
     text: str
 
     def settings(self) -> Iterator[tuple[str, str, str]]:
-        """Yield `(name, comment, text)` for each setting; `text` is the comment plus the line with the
-        default.
-        """
+        """Yield `(name, comment, text)` per setting; `text` is the comment plus the line with the default."""
         return ((found[2], found[1], found[0]) for found in _SETTING.finditer(self.text))
 
 
@@ -68,7 +66,8 @@ def find_excerpt(wanted: str) -> str:
 
 def render_page() -> str:
     """Return docs/SETTINGS.md with its two lists regenerated: common settings, and tuning parameters."""
-    chosen, tuned = [], []
+    common = []
+    tuning = []
     for section in parse_sections():
         numbers = []
         for _, comment, text in section.settings():
@@ -76,13 +75,13 @@ def render_page() -> str:
             if "Lower: " in comment:
                 numbers.append(f"`{default}`")
             else:
-                shown = default.removesuffix('=""').removesuffix("=[]")
-                chosen.append(f"- `{section.name}.{shown}`: {_summary(comment)}")
+                label = default.removesuffix('=""').removesuffix("=[]")
+                common.append(f"- `{section.name}.{label}`: {_summary(comment)}")
         if numbers:
-            tuned.append(f"- **{section.name}:** {', '.join(numbers)}")
+            tuning.append(f"- **{section.name}:** {', '.join(numbers)}")
         if section.name in _OPEN_TABLES:
-            chosen.append(f"- `[{section.name}]`: {_summary(section.comment)}")
-    lists = iter((chosen, tuned))
+            common.append(f"- `[{section.name}]`: {_summary(section.comment)}")
+    lists = iter((common, tuning))
     return _LIST.sub(lambda _: "\n".join([*next(lists), ""]), PAGE_FILE.read_text("utf-8"))
 
 

@@ -137,27 +137,27 @@ class SettingType(Struct, frozen=True):
             return self._parse_text(value)
         if get_origin(self.base) is tuple:
             return tuple(map(SecretUrls if self.is_private else str, self._parse_list(value)))
-        word = normalize_text(value).lower() if isinstance(value, str) else value
-        found = self._parse_choice(word) if self.bounds is None else self._parse_number(word, self.bounds)
+        token = normalize_text(value).lower() if isinstance(value, str) else value
+        found = self._parse_choice(token) if self.bounds is None else self._parse_number(token, self.bounds)
         if found is None:
             raise TypeError(f"expected {self.allowed}")
         return found
 
-    def _parse_number(self, word: object, bounds: Range) -> float | None:
+    def _parse_number(self, token: object, bounds: Range) -> float | None:
         """Return the value as a number of the setting's type, or None if it is not one within `bounds`."""
-        number = _parse_quantity(self.key, word) if isinstance(word, str) else word
+        number = _parse_quantity(self.key, token) if isinstance(token, str) else token
         if isinstance(number, bool) or not isinstance(number, int if self.base is int else int | float):
             return None
         return self.base(number) if bounds.low <= number <= bounds.high else None
 
-    def _parse_choice(self, word: object) -> str | bool | None:
+    def _parse_choice(self, token: object) -> str | bool | None:
         """Return the boolean or the choice that the value or its synonym names, or None."""
-        if not isinstance(word, str | bool):
+        if not isinstance(token, str | bool):
             return None
         if self.base is bool:
-            return _SWITCH.get(str(word).lower())
-        word = "off" if word is False else _ALIASES.get(str(word), word)
-        return word if word in self.choices else None
+            return _SWITCH.get(str(token).lower())
+        token = "off" if token is False else _ALIASES.get(str(token), token)
+        return token if token in self.choices else None
 
     def _parse_text(self, value: object) -> str:
         """Return the normalized value of a string setting. Raises TypeError or ValueError."""
@@ -253,7 +253,7 @@ def parse_seconds(text: str) -> float:
     return float(text) if found is None else found
 
 
-def _parse_quantity(key: str, word: str) -> float | None:
+def _parse_quantity(key: str, token: str) -> float | None:
     """Parse a lower-case number with optional units, such as `1h 30m`; return None if it is invalid.
 
     Time units are valid if `key` ends in `_s`, and size units if it ends in `bytes`. Whole numbers become
@@ -262,11 +262,11 @@ def _parse_quantity(key: str, word: str) -> float | None:
     units: Mapping[str, float] = (
         _TIME_UNITS if key.endswith("_s") else _SIZE_UNITS if key.endswith("bytes") else {}
     )
-    if _NUMBER.fullmatch(word):
-        number = float(word)
+    if _NUMBER.fullmatch(token):
+        number = float(token)
     else:
-        parts = _QUANTITY.findall(word)
-        if not parts or _QUANTITY.sub("", word) or any(unit not in units for _, unit in parts):
+        parts = _QUANTITY.findall(token)
+        if not parts or _QUANTITY.sub("", token) or any(unit not in units for _, unit in parts):
             return None
         number = sum(float(number) * units[unit] for number, unit in parts)
     return int(number) if number.is_integer() else number
@@ -332,10 +332,10 @@ def _check_network(text: str) -> None:
     with suppress(ValueError):
         ipaddress.ip_network(text)
         return
-    meant = ""
+    hint = ""
     with suppress(ValueError):
-        meant = f"; did you mean {ipaddress.ip_network(text, strict=False)}?"
-    raise ValueError(f"expected a network, such as 10.0.0.0/8 or fd00::/8, or an IP{meant}")
+        hint = f"; did you mean {ipaddress.ip_network(text, strict=False)}?"
+    raise ValueError(f"expected a network, such as 10.0.0.0/8 or fd00::/8, or an IP{hint}")
 
 
 # Files.
@@ -371,8 +371,8 @@ def _check_path(text: str) -> None:
 
 
 def _normalize_log_file(text: str) -> str:
-    word = text.strip().lower()
-    return "-" if word == "stdout" else "/dev/null" if word in _OFF else _normalize_path(text)
+    token = text.strip().lower()
+    return "-" if token == "stdout" else "/dev/null" if token in _OFF else _normalize_path(text)
 
 
 def _check_log_file(text: str) -> None:
@@ -424,12 +424,12 @@ def _normalize_sink(text: str) -> str:
     return "stdout" if text == "-" else f"file:{path}" if is_path else text
 
 
-def _require(is_right: Callable[[str], object], problem: str) -> Callable[[str], None]:
+def _require(is_valid: Callable[[str], object], message: str) -> Callable[[str], None]:
     """Return a check that raises `ValueError(message)` for any string that `is_valid` rejects."""
 
     def check(text: str) -> None:
-        if not is_right(text):
-            raise ValueError(problem)
+        if not is_valid(text):
+            raise ValueError(message)
 
     return check
 

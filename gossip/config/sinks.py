@@ -71,7 +71,7 @@ _EXAMPLES: Final = (
 
 
 class Sink(Struct, frozen=True):
-    """A parsed log sink. `kind` is the URL's scheme; `target` is a file's path, or an HTTP path and query."""
+    """A parsed log sink. `kind` is the URL's scheme; `target` is a file's path or an HTTP path and query."""
 
     kind: str
     host: str = ""
@@ -81,7 +81,7 @@ class Sink(Struct, frozen=True):
 
     @property
     def is_local(self) -> bool:
-        """Whether the sink is a file or standard stream, which is written directly instead of via the spool."""
+        """Whether the sink is a file or standard stream, which is written directly without the spool."""
         return self.kind in LOCAL_KINDS
 
     @property
@@ -131,8 +131,8 @@ def parse_sink(text: str) -> Sink:
 def _parse_network_sink(text: str) -> Sink:
     """Parse a collector's URL and validate its options. Raises ValueError."""
     has_own_query = text.lower().startswith(("http:", "https:"))
-    place, _, given = text.partition("#" if has_own_query else "?")
-    url = parse_url(place, _OPTIONS, f"expected {_EXAMPLES}")
+    base_url, _, option_text = text.partition("#" if has_own_query else "?")
+    url = parse_url(base_url, _OPTIONS, f"expected {_EXAMPLES}")
     port = url.port or _HTTP_PORTS.get(url.scheme)
     if port is None:
         raise ValueError(f"expected {url.scheme}://host:port")
@@ -145,7 +145,7 @@ def _parse_network_sink(text: str) -> Sink:
         target = (url.path or "/") + (url.query and f"?{url.query}")
     elif url.path not in ("", "/"):
         raise ValueError(f"expected {url.scheme}://host:port with no path, found {format_value(url.path)}")
-    options = tuple(parse_qsl(given, keep_blank_values=True))
+    options = tuple(parse_qsl(option_text, keep_blank_values=True))
     for name, value in options:
         _check_option(url.scheme, name, value)
     sink = Sink(url.scheme, str(url.hostname), port, target, options)

@@ -38,14 +38,14 @@ def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult
         parts = urlsplit(text)
     except ValueError:  # a bracket is missing, or the brackets hold no IP
         raise ValueError(_PASSWORD_EXPECTED if "@" in text else _IPV6_EXPECTED) from None
-    user, at, place = parts.netloc.rpartition("@")
-    if parts.scheme not in schemes or not place:
+    user, at, host_port = parts.netloc.rpartition("@")
+    if parts.scheme not in schemes or not host_port:
         raise ValueError(expected)
     if parts.hostname in ("http", "https") and parts.path.startswith("//"):
         raise ValueError("expected a URL that begins with http:// or https:// once, not twice")
     host = (
-        _parse_ipv6_host(place)
-        if place.startswith("[") or place.count(":") > 1
+        _parse_ipv6_host(host_port)
+        if host_port.startswith("[") or host_port.count(":") > 1
         else to_ascii_hostname(parts.hostname or "")
     )
     port = _parse_port(parts)
@@ -56,9 +56,9 @@ def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult
     )
 
 
-def _parse_ipv6_host(place: str) -> str:
+def _parse_ipv6_host(host_port: str) -> str:
     """Return the bracketed IPv6 address, with its zone, from `[ip]:port`. Raises ValueError."""
-    ip, zone = found.groups("") if (found := _IPV6.fullmatch(place)) else ("", "")
+    ip, zone = found.groups("") if (found := _IPV6.fullmatch(host_port)) else ("", "")
     try:
         ipaddress.IPv6Address(ip)
     except ipaddress.AddressValueError:

@@ -256,7 +256,7 @@ class Settings(Struct, frozen=True):
 
 
 class LiveSettings(Struct):
-    """A mutable holder of a running node's settings. All components share it, so they see a reload at once."""
+    """The mutable holder of a running node's settings. All components share it, so all see a reload."""
 
     current: Settings
 
@@ -275,17 +275,21 @@ class SettingDifference(NamedTuple):
 def diff_settings(previous: Settings, settings: Settings) -> Iterator[SettingDifference]:
     """Yield each setting that differs: tags and health checks first, then the rest in declaration order."""
     for table in OPEN_TABLES:
-        old_table, new_table = getattr(previous, table), getattr(settings, table)
+        old_table = getattr(previous, table)
+        new_table = getattr(settings, table)
         for name in sorted(old_table.keys() | new_table.keys()):
-            before, after = old_table.get(name, ""), new_table.get(name, "")
+            before = old_table.get(name, "")
+            after = new_table.get(name, "")
             if before != after:
                 yield SettingDifference(f"{table}.{name}", before, after)
     for section in Settings.__struct_fields__:
         if section in OPEN_TABLES:
             continue
-        before, after = getattr(previous, section), getattr(settings, section)
+        before = getattr(previous, section)
+        after = getattr(settings, section)
         for name in before.__struct_fields__ if before != after else ():
-            old, new = getattr(before, name), getattr(after, name)
+            old = getattr(before, name)
+            new = getattr(after, name)
             if old != new:
                 yield SettingDifference(f"{section}.{name}", old, new)
 
@@ -334,7 +338,7 @@ def parse_module_level(text: str) -> tuple[Module, Level]:
 
 
 def _require_choice(what: str, text: str, choices: Sequence[_Choice]) -> _Choice:
-    """Return the choice equal to `text`; raise ValueError, calling it an unknown `what`, if there is none."""
+    """Return the choice equal to `text`; if there is none, raise ValueError about an unknown `what`."""
     for choice in choices:
         if choice == text:
             return choice

@@ -23,7 +23,7 @@ class Destination(Protocol):
         """Write lines until done, an error, or `stopped()`; return how many were taken, and any error."""
 
     def reopen(self) -> None:
-        """If this is a file, reopen its path before the next line, because the file was rotated externally."""
+        """If this is a file, reopen its path before the next line: the file was rotated externally."""
         return
 
     def close(self) -> None:
@@ -43,7 +43,7 @@ class DescriptorDestination(Destination):
         self._unfinished_line = _missing_newline(fd, f"/dev/fd/{fd}")  # the rest of a partially written line
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Complete any partially written line, then write `lines`. A partially written line counts as taken."""
+        """Complete any partial line, then write `lines`. A partially written line counts as taken."""
         done = 0
         while self._unfinished_line or (done < len(lines) and not stopped()):
             chunk = self._unfinished_line
@@ -80,7 +80,9 @@ class LogFile(DescriptorDestination):
         settings: LogSettings | None = None,
         now: Callable[[], float] = time.time,
     ) -> None:
-        self._path, self._settings, self._now = Path(path).expanduser(), settings, now
+        self._path = Path(path).expanduser()
+        self._settings = settings
+        self._now = now
         self._fd = -1
         self._open()
 
@@ -88,7 +90,7 @@ class LogFile(DescriptorDestination):
         self._is_stale = True
 
     def _open(self) -> None:
-        """Open or create the file in place of the current descriptor, and determine its age. Raises OSError."""
+        """Open or create the file, replacing the current descriptor, and find its age. Raises OSError."""
         self._is_stale = False  # first, as the file may be moved again meanwhile
         # Non-blocking only while opening: a named pipe without a reader then is an error instead of a hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
@@ -100,11 +102,12 @@ class LogFile(DescriptorDestination):
         os.set_blocking(fd, True)
         if self._fd >= 0:
             os.close(self._fd)
-        self._fd, self._unfinished_line = fd, _missing_newline(fd, self._path)
+        self._fd = fd
+        self._unfinished_line = _missing_newline(fd, self._path)
         self._created_at = self._now()
         # /dev/stdout may be a regular file, but not one that we may move.
-        is_ours = self._path.is_file() and not self._path.is_relative_to("/dev")
-        self._limits = self._settings if is_ours else None
+        is_rotatable = self._path.is_file() and not self._path.is_relative_to("/dev")
+        self._limits = self._settings if is_rotatable else None
         if self._limits is not None:
             with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
                 self._created_at = (
@@ -116,7 +119,8 @@ class LogFile(DescriptorDestination):
         if self._is_stale:
             self._open()
         elif self._limits is not None and (written := os.fstat(self._fd).st_size):
-            now, max_age_s = self._now(), self._limits.rotate_max_age_s
+            now = self._now()
+            max_age_s = self._limits.rotate_max_age_s
             self._created_at = min(self._created_at, now)  # if the clock was set back, don't wait for years
             if written + size > self._limits.rotate_max_bytes or 0 < max_age_s <= now - self._created_at:
                 self._rotate(self._limits.rotate_keep)
@@ -157,7 +161,8 @@ def _next_chunk(lines: Sequence[bytes], start: int) -> bytes:
     """Join lines from `start` up to PIPE_BUF bytes, which a pipe writes atomically, or return one longer
     line.
     """
-    end, size = start + 1, len(lines[start])
+    end = start + 1
+    size = len(lines[start])
     while end < len(lines) and size + len(lines[end]) <= select.PIPE_BUF:
         size += len(lines[end])
         end += 1

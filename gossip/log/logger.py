@@ -49,7 +49,7 @@ class _Window(msgspec.Struct):
 
     spec: EventSpec
     ends_at: float
-    passed: int = 0
+    admitted: int = 0
     suppressed: int = 0
     last: Event | None = None
 
@@ -62,23 +62,25 @@ class RepeatSampler:
     """
 
     def __init__(self, window_s: float, burst: int, max_keys: int) -> None:
-        self._window_s, self._burst, self._max_keys = window_s, burst, max_keys
+        self._window_s = window_s
+        self._burst = burst
+        self._max_keys = max_keys
         self._windows: dict[tuple[str, object], _Window] = {}  # in the order in which they began
         self._keys: Counter[str] = Counter()
 
-    def admit(self, kind: EventSpec, event: Event, now: float) -> bool:
+    def admit(self, spec: EventSpec, event: Event, now: float) -> bool:
         """Return whether to write an event now; otherwise count it. Call `close_due_windows` first."""
-        if not self._window_s or kind.repeat_key is None:
+        if not self._window_s or spec.repeat_key is None:
             return True
-        key = kind.name, kind.repeat_key(event)
-        if key not in self._windows and self._keys[kind.name] >= self._max_keys:
-            key = kind.name, None
+        key = spec.name, spec.repeat_key(event)
+        if key not in self._windows and self._keys[spec.name] >= self._max_keys:
+            key = spec.name, None
         window = self._windows.get(key)
         if window is None:
-            window = self._windows[key] = _Window(kind, now + self._window_s)
-            self._keys[kind.name] += 1
-        if window.passed < self._burst:
-            window.passed += 1
+            window = self._windows[key] = _Window(spec, now + self._window_s)
+            self._keys[spec.name] += 1
+        if window.admitted < self._burst:
+            window.admitted += 1
             return True
         window.suppressed += 1
         window.last = event
@@ -99,8 +101,8 @@ class RepeatSampler:
 
     def next_window_end(self) -> float | None:
         """Return when the oldest window ends, or None if no window has suppressed an event."""
-        is_holding = any(window.suppressed for window in self._windows.values())
-        return next(iter(self._windows.values())).ends_at if is_holding else None
+        has_suppressed = any(window.suppressed for window in self._windows.values())
+        return next(iter(self._windows.values())).ends_at if has_suppressed else None
 
 
 def _call_later(after_s: float, function: Callable[[], None]) -> Any:
@@ -137,13 +139,16 @@ class EventLog:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
-        self.writer, self.sampling, self.call_later, self.clock = writer, sampling, call_later, clock
+        self.writer = writer
+        self.sampling = sampling
+        self.call_later = call_later
+        self.clock = clock
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
         self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
-        self._reports = 0
+        self._drop_reports = 0
         self.set_levels(level, levels)
         if writer is not None:
             writer.render_dropped = self._render_dropped
@@ -155,9 +160,9 @@ class EventLog:
         self.min_levels = {
             module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
         }
-        for kind in CATALOGUE.values():
-            is_on = self.writer is not None and LEVELS.index(kind.level) >= self.min_levels[kind.module]
-            self.enabled[kind.event] = kind if is_on and kind.name not in self._left_out else None
+        for spec in CATALOGUE.values():
+            is_on = self.writer is not None and LEVELS.index(spec.level) >= self.min_levels[spec.module]
+            self.enabled[spec.event] = spec if is_on and spec.name not in self._left_out else None
 
     def bind(self, node: str) -> NodeLog:
         """Return the log of the node with this address, creating it on first use."""
@@ -186,7 +191,7 @@ class EventLog:
 
         The line uses no node's line number, because only the destination that missed lines receives it.
         """
-        self._reports += 1
+        self._drop_reports += 1
         line: dict[str, object] = {
             "ts": format_timestamp(time.time_ns()),
             "level": "warning",
@@ -194,7 +199,9 @@ class EventLog:
         }
         if len(self._nodes) == 1:
             line["node"] = next(iter(self._nodes))
-        return render(None, "warning", line | {"id": f"*/{self.boot_id}/{self._reports}", "count": count})
+        return render(
+            None, "warning", line | {"id": f"*/{self.boot_id}/{self._drop_reports}", "count": count}
+        )
 
 
 class NodeLog:
@@ -213,31 +220,33 @@ class NodeLog:
         context = {"ts": None, "level": None, "event": None, "node": node, "id": None}
         self._logger = _Logger(log.writer, self.processors, context)
         self.sampler = RepeatSampler(*log.sampling)
-        self._log, self._enabled = log, log.enabled
+        self._log = log
+        self._enabled = log.enabled
         self._id_prefix = f"{node}/{log.boot_id}/"
         self._own: Address | None = None
         self._name_of: Callable[[Address], str] = str
-        self._number = 0
+        self._line_number = 0
         self._timer: Any = None
 
     def emit(self, event: Event) -> None:
         """Log an event without blocking; raise KeyError if its class is not in the catalogue."""
-        kind = self._enabled[type(event)]
-        if kind is None:
+        spec = self._enabled[type(event)]
+        if spec is None:
             return
-        if event.lower and LEVELS.index(get_log_level(event)) < self._log.min_levels[kind.module]:
+        if event.lower and LEVELS.index(get_log_level(event)) < self._log.min_levels[spec.module]:
             return
-        if kind.repeat_key is not None:
+        if spec.repeat_key is not None:
             now = self._log.clock()
             self._write_repeats(now)
-            if not self.sampler.admit(kind, event, now):
+            if not self.sampler.admit(spec, event, now):
                 self._start_timer(now)
                 return
-        self._write(kind, event)
+        self._write(spec, event)
 
     def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
         """From now on, add `node_name` (of `own`) and `member_name` to lines, as `name_of` returns them."""
-        self._own, self._name_of = own, name_of
+        self._own = own
+        self._name_of = name_of
 
     def flush(self) -> None:
         """Write the counts of all suppressed repeats now, and stop the timer."""
@@ -246,22 +255,22 @@ class NodeLog:
             self._timer = None
         self._write_repeats(inf)
 
-    def _write(self, kind: EventSpec, event: Event, repeated: int | None = None) -> None:
-        self._logger.log(get_log_level(event), kind.name, fact=event, repeated=repeated)
+    def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
+        self._logger.log(get_log_level(event), spec.name, fact=event, repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         """Processor: give the line its `id`, with the next line number."""
-        self._number += 1
-        event_dict["id"] = f"{self._id_prefix}{self._number}"
+        self._line_number += 1
+        event_dict["id"] = f"{self._id_prefix}{self._line_number}"
         return event_dict
 
     def _add_names(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         """Processor: add `node_name` and `member_name` if the names are known."""
         if self._own is not None:
-            about = CATALOGUE[event_dict["event"]].member_field
+            member_field = CATALOGUE[event_dict["event"]].member_field
             if name := self._name_of(self._own):
                 event_dict["node_name"] = name
-            if about and (name := self._name_of(getattr(event_dict["fact"], about))):
+            if member_field and (name := self._name_of(getattr(event_dict["fact"], member_field))):
                 event_dict["member_name"] = name
         return event_dict
 
@@ -302,8 +311,9 @@ def add_time(_: object, __: str, event_dict: EventDict) -> EventDict:
 
 def add_fields(_: object, __: str, event_dict: EventDict) -> EventDict:
     """Processor: replace the Event object under `fact` with its JSON fields, omitting those that are None."""
-    fact, repeated = event_dict.pop("fact"), event_dict.pop("repeated")
-    event_dict.update(to_json_fields(fact))
+    event = event_dict.pop("fact")
+    repeated = event_dict.pop("repeated")
+    event_dict.update(to_json_fields(event))
     if repeated is not None:
         event_dict["repeated"] = repeated  # reinserted to make it the last key
     return event_dict

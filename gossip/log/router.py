@@ -37,7 +37,9 @@ class LogRouter:
         self, sinks: Sequence[LineSink], spool: Spool | None = None, shippers: Sequence[Shipper] = ()
     ) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
-        self._sinks, self._spool, self._shippers = sinks, spool, shippers
+        self._sinks = sinks
+        self._spool = spool
+        self._shippers = shippers
         self._writers = [sink for sink in sinks if isinstance(sink, LogWriter)]
         for writer in self._writers:
             writer.render_dropped = self._render_drop_report
@@ -52,14 +54,14 @@ class LogRouter:
             sink.write(line)
 
     def start_shipping(self, emit: Emit, on_crash: Callable[[Greenlet], None]) -> None:
-        """Start the shippers. `emit` logs delivery problems; `on_crash` receives any greenlet that crashes."""
+        """Start the shippers. `emit` logs delivery problems; `on_crash` gets any greenlet that crashes."""
 
-        def tell(name: str, failure: OSError | None) -> None:
+        def log_status(name: str, failure: OSError | None) -> None:
             emit(ShippingFailed(name, describe_error(failure)) if failure else ShippingResumed(name))
 
         for writer in self._writers:
             writer.greenlet.link_exception(on_crash)
-            writer.watch_failures(partial(tell, writer.name))
+            writer.watch_failures(partial(log_status, writer.name))
         for shipper in self._shippers:
             shipper.start(emit).link_exception(on_crash)
 
@@ -103,43 +105,52 @@ def open_log_router(
     log = settings.log
     check_event_names(log.leave_out, LogOpenError)
     sinks = [parse_sink(text) for text in log.sinks]
-    into: list[LineSink] = [] if above_prompt is None else [above_prompt]
+    line_sinks: list[LineSink] = [] if above_prompt is None else [above_prompt]
     if (log.file or not sinks) and not (above_prompt is not None and is_on_terminal(log.file)):
         with _translate_open_errors(f"log.file = {log.file!r}"):
             writer = open_log_writer(
                 log.file, no_shell=no_shell, at_terminal=at_terminal, max_events=log.buffer_max_events
             )
-        into += [] if writer is None else [writer]
+        line_sinks += [] if writer is None else [writer]
     for sink in sinks:
         if sink.is_local and not (above_prompt is not None and is_on_terminal(sink.name)):
             with _translate_open_errors(f"log.sinks: {sink.name!r}"):
-                is_file, number = sink.kind == "file", 1 if sink.kind == "stdout" else 2
-                to = LogFile(sink.target, log) if is_file else os.dup(number)
-            into.append(LogWriter(to, log.buffer_max_events, name=sink.name))
+                if sink.kind == "file":
+                    destination: LogFile | int = LogFile(sink.target, log)
+                else:
+                    destination = os.dup(1 if sink.kind == "stdout" else 2)
+            line_sinks.append(LogWriter(destination, log.buffer_max_events, name=sink.name))
     remote = [sink for sink in sinks if not sink.is_local]
     if not remote:
-        return LogRouter(into) if into else None
+        return LogRouter(line_sinks) if line_sinks else None
     from gossip.log.ship.shipper import Shipper
     from gossip.log.ship.spool import Spool, adopt_former_spools, remove_stale_offsets
 
-    folder = spool_directory(settings)
+    directory = spool_directory(settings)
     if not log.spool_dir:
-        adopt_former_spools(folder, advertised_address(settings), log.spool_max_bytes, remote)
-    spool = Spool(folder, log.spool_max_bytes)
+        adopt_former_spools(directory, advertised_address(settings), log.spool_max_bytes, remote)
+    spool = Spool(directory, log.spool_max_bytes)
     shippers = [
         Shipper(name, sink, spool, log) for name, sink in zip(sink_display_names(remote), remote, strict=True)
     ]
-    remove_stale_offsets(
-        spool.directory, [sink.key for sink in remote]
-    )  # after the shippers have renamed old files
+    # Only now, because a new Shipper may have renamed its sink's offset file.
+    remove_stale_offsets(spool.directory, [sink.key for sink in remote])
     spool.readers = lambda: [shipper.saved_position for shipper in shippers]
 
-    def notice() -> None:
+    def wake_shippers() -> None:
         for shipper in shippers:
             shipper.on_spool_grown()
 
-    into.append(LogWriter(spool, log.buffer_max_events, _LINGER_S, notice, f"file:{folder}"))
-    return LogRouter(into, spool, shippers)
+    line_sinks.append(
+        LogWriter(
+            spool,
+            log.buffer_max_events,
+            linger_s=_LINGER_S,
+            on_written=wake_shippers,
+            name=f"file:{directory}",
+        )
+    )
+    return LogRouter(line_sinks, spool, shippers)
 
 
 @contextmanager

@@ -29,13 +29,17 @@ class WorkerThread:
         _start_native_thread(self._run, ())
 
     def call(self, function: Callable[[], T]) -> T:
-        """Run `function` in the thread and return its result or raise its error. Blocks only this greenlet."""
+        """Run `function` in the thread; return its result or raise its error. Blocks only this greenlet."""
         waiter = Waiter()
         if not self._pending:
             self._has_results.start(self._deliver)
         self._pending += 1
         self._calls.put((function, waiter))
         return waiter.get()  # type: ignore[no-any-return]
+
+    def wait_until_idle(self) -> None:
+        """Block this greenlet until all calls submitted so far have finished."""
+        self.call(lambda: None)
 
     def stop(self) -> None:
         """Make the thread exit after the pending calls. Does not wait."""

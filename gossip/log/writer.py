@@ -25,7 +25,7 @@ _BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are
 
 
 class LineSink(Protocol):
-    """Receives rendered lines. The EventLog sets `render_dropped`, which renders a report of dropped lines."""
+    """Receives rendered lines. The EventLog sets `render_dropped`, which renders a report of drops."""
 
     render_dropped: Callable[[int], bytes] | None
 
@@ -61,7 +61,9 @@ class LogWriter:
         self._destination = (
             DescriptorDestination(destination) if isinstance(destination, int) else destination
         )
-        self._max_events, self._linger_s, self._on_written = max_events, linger_s, on_written
+        self._max_events = max_events
+        self._linger_s = linger_s
+        self._on_written = on_written
         self._queue: deque[bytes | int] = deque()  # an int is a pending report of that many drops
         self._wake = Flag()
         self._closing = self._abandoned = self._broken = False
@@ -140,7 +142,8 @@ class LogWriter:
             self._discard(len(batch) - taken)
         else:
             self._report_drops()
-        before, self._failure = self._failure, error
+        before = self._failure
+        self._failure = error
         if (before is None) != (error is None):
             self._on_failure_change(error)
 
@@ -162,7 +165,7 @@ class LogWriter:
         return self.render_dropped(dropped)
 
     def _discard(self, count: int) -> None:
-        """Drop the first `count` queue items. The count in a dropped report carries over to the next report."""
+        """Drop the first `count` queue items. The count in a dropped report carries over to the next one."""
         for _ in range(count):
             item = self._queue.popleft()
             self.dropped += isinstance(item, bytes)
@@ -178,6 +181,6 @@ def open_log_writer(file: str, *, no_shell: bool, at_terminal: bool, max_events:
     if file == "" and at_terminal and not no_shell:
         return None
     if file in ("", "-"):
-        number = 1 if file or no_shell else 2
-        return LogWriter(os.dup(number), max_events, name="stdout" if number == 1 else "stderr")
+        fd = 1 if file or no_shell else 2
+        return LogWriter(os.dup(fd), max_events, name="stdout" if fd == 1 else "stderr")
     return LogWriter(LogFile(file), max_events, name=f"file:{file}")

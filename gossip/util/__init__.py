@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""General-purpose helpers: terminal output, text files, paths, processes. They import only `gossip.core`."""

@@ -40,7 +40,8 @@ FROM_PYTHON_OPTION: Final = "--from-python"  # passes settings from a Python pro
 @cache
 def program_command() -> str:
     """Return the shell command that starts this program, based on how this process was started."""
-    started, name = sys.argv[0], os.path.basename(sys.argv[0])
+    started = sys.argv[0]
+    name = os.path.basename(sys.argv[0])
     if sys.orig_argv[1:3] == ["-m", "gossipd"]:
         return f"{_python_command()} -m gossipd"
     if name == _SCRIPT:
@@ -143,14 +144,14 @@ def adapt_commands(text: str) -> str:
 def adapt_references(text: str) -> str:
     """Rewrite references to gossipd.py, docs/ and config/ in a message to suit this installation."""
 
-    def here(named: re.Match[str]) -> str:
-        if named[1]:
-            return manual_page_reference(named[1])
-        if named[2]:
-            return str(SHIPPED_DIR / named[2]) if _IS_INSTALLED else named[0]
+    def adapt(reference: re.Match[str]) -> str:
+        if reference[1]:
+            return manual_page_reference(reference[1])
+        if reference[2]:
+            return str(SHIPPED_DIR / reference[2]) if _IS_INSTALLED else reference[0]
         return program_command()
 
-    return _CLONE_REFERENCE.sub(here, text)
+    return _CLONE_REFERENCE.sub(adapt, text)
 
 
 def install_extra_command(extra: str) -> str:
@@ -177,16 +178,16 @@ def _requirements_argument(name: str) -> str:
     return f"-r {name if is_here else shlex.quote(str(path))}"
 
 
-def _install_command(what: str) -> str:
+def _install_command(requirement: str) -> str:
     """Return the pipx, uv or pip command that installs `requirement` into the running environment."""
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").is_file():
-        return f"pipx inject gossipd {what}"
+        return f"pipx inject gossipd {requirement}"
     if find_spec("pip") is None:  # uv creates environments without pip
-        return f"uv pip install --python {shlex.quote(sys.prefix)} {what}"
+        return f"uv pip install --python {shlex.quote(sys.prefix)} {requirement}"
     if os.environ.get("VIRTUAL_ENV") == sys.prefix:
-        return f"pip install {what}"
-    return f"{shlex.quote(sys.executable)} -m pip install {what}"
+        return f"pip install {requirement}"
+    return f"{shlex.quote(sys.executable)} -m pip install {requirement}"
 
 
 # The version: the number in `gossip/__init__.py` and, for a later commit, a suffix.

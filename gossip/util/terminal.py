@@ -27,7 +27,8 @@ _ASCII_SUBSTITUTES: Final = {
     "░": ".",
 }
 _to_utf16: Final = codecs.getencoder("utf-16-be")  # load the codec now; it may be needed much later
-_SUBSTITUTE, _ESCAPE = "gossipd.substitute", "gossipd.escape"
+_SUBSTITUTE = "gossipd.substitute"
+_ESCAPE = "gossipd.escape"
 
 
 def _substitute(error: UnicodeError) -> tuple[str, int]:
@@ -86,11 +87,11 @@ def write_lines(stream: TextIO | None, lines: Iterable[str]) -> None:
     """
     if stream is None:
         return
-    shown = (make_encodable(line, stream.encoding) for line in lines)
+    output = (make_encodable(line, stream.encoding) for line in lines)
     if stream.isatty():
-        shown = (line if _is_json(line) else isolate_rtl(line) for line in shown)
+        output = (line if _is_json(line) else isolate_rtl(line) for line in output)
     try:
-        stream.write("".join(f"{line}\n" for line in shown))
+        stream.write("".join(f"{line}\n" for line in output))
         stream.flush()
     except BrokenPipeError:
         raise

@@ -54,8 +54,8 @@ def read_text(path: str | Path, limit: int) -> str:
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         byte = data[error.start]
-        meant = bytes([byte]).decode("cp1252", "replace")
-        seen = f", {meant} in Latin-1" if meant.isalpha() else ""
+        latin1 = bytes([byte]).decode("cp1252", "replace")
+        seen = f", {latin1} in Latin-1" if latin1.isalpha() else ""
         raise UnreadableError(f"not UTF-8 at line {line} (byte {byte:02X}{seen})") from None
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
@@ -94,7 +94,8 @@ def split_lines(chunks: Iterable[bytes], max_line_bytes: int) -> Iterator[bytes 
 
     Raises UnreadableError for an unsupported format. UTF-8 input is not validated.
     """
-    pending, is_skipping = b"", False
+    pending = b""
+    is_skipping = False
     for chunk in _to_utf8(iter(chunks)):
         # A log that was truncated while its writer kept its offset begins with zero bytes.
         *ended, pending = (line.lstrip(b"\0") for line in (pending + chunk).split(b"\n"))
@@ -135,11 +136,11 @@ def _chunks_of(file: Any) -> Iterator[bytes]:
 def _decompress(file: Any) -> Iterator[bytes]:
     """Yield the contents of a buffered binary file in chunks, decompressing gzip, xz and bzip2."""
     head = file.peek(1)
-    packer = next((name for begins, name in _COMPRESSION_MODULES.items() if head.startswith(begins)), "")
-    if not packer:
+    module_name = next((name for magic, name in _COMPRESSION_MODULES.items() if head.startswith(magic)), "")
+    if not module_name:
         yield from _chunks_of(file)
         return
-    module = import_module(packer)
+    module = import_module(module_name)
     try:
         yield from _chunks_of(module.open(file))
     except (EOFError, OSError, zlib.error, getattr(module, "LZMAError", OSError)) as error:
@@ -172,8 +173,8 @@ def _peek_magic(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
 def _to_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
     """Strip a byte-order mark and convert UTF-16 to UTF-8; raise UnreadableError for unsupported formats."""
     head, chunks = _peek_magic(chunks)
-    for begins, what in _UNSUPPORTED_FORMATS.items():
-        if head.startswith(begins):
+    for magic, what in _UNSUPPORTED_FORMATS.items():
+        if head.startswith(magic):
             raise UnreadableError(f"this is {what}")
     if head.startswith(_UTF32):
         raise UnreadableError("this is UTF-32; save it as UTF-8")

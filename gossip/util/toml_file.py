@@ -13,7 +13,6 @@ from gossip.util.formatting import abbreviate
 from gossip.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.util.typos import TYPOGRAPHIC_QUOTES
 
-
 _ERROR_POSITION: Final = re.compile(r"\(at line (\d+), column (\d+)\)")
 # tomllib takes quadratic time in the parts of a dotted name. No setting has more than two parts.
 _MANY_PARTS: Final = re.compile(r"(?<![\w-])(?:[\w-]++[ \t]*+\.[ \t]*+){100}")
@@ -64,7 +63,7 @@ def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str
     try:
         return tomllib.loads(text, parse_float=parse_float)
     except (ValueError, RecursionError) as error:  # also an over-long number or excessive nesting
-        other = next((name for begins, name in _FORMATS.items() if text.lstrip().startswith(begins)), "")
+        other = next((name for prefix, name in _FORMATS.items() if text.lstrip().startswith(prefix)), "")
         why = (
             f"this is {other}, not TOML"
             if other
@@ -83,9 +82,10 @@ def _explain_syntax_error(text: str, message: str) -> str:
         if stray := _describe_stray_character(line, column - 1 if number else 0):
             return f"line {at} has {stray}"
     line = lines[number - 1] if number else ""
-    before, rest = line[: column - 1][-99:], line[column - 1 :].strip()[:99]
-    place = f"{message}\t{before}‸{rest}"
-    hint = next((hint.format(rest[:1]) for slip, hint in _SYNTAX_HINTS if re.search(slip, place)), "")
+    before = line[: column - 1][-99:]
+    rest = line[column - 1 :].strip()[:99]
+    context = f"{message}\t{before}‸{rest}"
+    hint = next((hint.format(rest[:1]) for pattern, hint in _SYNTAX_HINTS if re.search(pattern, context)), "")
     return f"{abbreviate(message)}; {hint}" if hint else abbreviate(message)
 
 

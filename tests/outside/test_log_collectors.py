@@ -42,13 +42,13 @@ def ship() -> Iterator[ShippingLogFactory]:
 
 
 def program(name: str) -> str:
-    """Return the path of a program that only its makers have."""
+    """Return the path of a program that is only available from its vendor."""
     found = shutil.which(name, path=f"{os.environ['PATH']}:/opt/{name}/bin:/usr/local/bin")
     return found or pytest.skip(f"{name} is missing; its makers have packages")
 
 
 class Search:
-    """An OpenSearch that runs."""
+    """A running OpenSearch."""
 
     def __init__(self, port: int) -> None:
         self.port = port
@@ -60,14 +60,14 @@ class Search:
             return json.load(answer)
 
     def install(self, **types: Mapping[str, str]) -> None:
-        """Install our types, and begin anew."""
+        """Install the shipped index template, and start with no data."""
         template = json.loads((SAMPLES / "elasticsearch.json").read_text("utf-8"))
         template["template"]["mappings"]["properties"] |= types
         self.ask("PUT", "_index_template/gossipd", json.dumps(template).encode())
         self.ask("DELETE", "gossipd*")
 
     def refused(self, events: list[dict[str, Any]]) -> list[str]:
-        """Store events, and return what it has against those that it refuses."""
+        """Index events, and return the errors for those that are rejected."""
         bulk = b"".join(b'{"index":{}}\n' + line for line in as_lines(events))
         done = self.ask("POST", "gossipd/_bulk?refresh=true", bulk)
         return [item["index"]["error"]["reason"] for item in done["items"] if "error" in item["index"]]
@@ -82,7 +82,7 @@ class Search:
 
 @pytest.fixture(scope="module")
 def search() -> Iterator[Search]:
-    """Run one as an ordinary user: it refuses to be root's."""
+    """Run OpenSearch as an ordinary user, because it refuses to run as root."""
     opensearch = conda("opensearch", "opensearch")
     home = CACHE_DIR / "opensearch" / "libexec" / "opensearch"
     (home / "plugins").mkdir(exist_ok=True)
@@ -148,8 +148,8 @@ def test_tags_with_dots_need_the_type_that_logging_md_names(search: Search) -> N
 
 
 @pytest.mark.long
-def test_what_comes_by_vector_fits_them_too(search: Search) -> None:
-    """Its `timestamp` is the time of an event, and ours is `state_set`."""
+def test_events_sent_through_vector_fit_the_types(search: Search) -> None:
+    """Vector's `timestamp` is the time of an event, and gossipd's becomes `state_set`."""
     search.install(**TAGGED)
     events = [
         {**event, "timestamp": event["ts"]}
@@ -160,7 +160,7 @@ def test_what_comes_by_vector_fits_them_too(search: Search) -> None:
 
 
 class FluentBit:
-    """A real one with our sample, or with another output."""
+    """A real Fluent Bit with the shipped configuration, optionally with another output."""
 
     def __init__(self, folder: Path, output: str = "") -> None:
         (self.port,) = free_ports(1)
@@ -222,7 +222,7 @@ def test_fluent_bit_brings_each_event_to_elasticsearch(
 
 @pytest.fixture
 def victoria_logs(tmp_path: Path) -> Iterator[int]:
-    """Give the port of one that runs, and keeps what is older than a week, too."""
+    """Run VictoriaLogs with a retention of more than a week; yield its port."""
     (port,) = free_ports(1)
     options = [f"-storageDataPath={tmp_path}/data", f"-httpListenAddr={HOST}:{port}", "-retentionPeriod=100y"]
     running = subprocess.Popen([program("victoria-logs"), *options], stderr=subprocess.DEVNULL)

@@ -1,4 +1,4 @@
-"""What the tests of the settings share."""
+"""Helpers for tests of the settings."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ def declared_range(key: str) -> Range | None:
 
 
 def error_of(file: Path | str | None = None, sets: list[str] | None = None, **options: Any) -> str:
+    """Load invalid settings and return the one-line error. In `options`, `__` stands for the dot in a key."""
     with pytest.raises(ConfigError) as caught:
         load_settings(file, sets or [], {key.replace("__", "."): found for key, found in options.items()})
     message = str(caught.value)
@@ -38,7 +39,7 @@ def error_of(file: Path | str | None = None, sets: list[str] | None = None, **op
 def refused_in_one_line(
     parse: Callable[[list[str]], object], args: list[str], capsys: pytest.CaptureFixture[str]
 ) -> str:
-    """Parse arguments that are wrong, and return the one line that says so; the exit status is 2."""
+    """Parse invalid arguments, assert exit status 2, and return the one-line error."""
     with pytest.raises(SystemExit) as ended:
         parse(args)
     assert ended.value.code == 2

@@ -66,7 +66,8 @@ def encode_batch(
 
 def _encode_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
     """Return one RFC 5424 message per line, with the JSON as its text and the event's name as MSGID."""
-    facility, app = FACILITIES.index(sink.option("facility", "daemon")), sink.option("app", "gossipd")
+    facility = FACILITIES.index(sink.option("facility", "daemon"))
+    app = sink.option("app", "gossipd")
     host = "".join(char for char in hostname if "!" <= char <= "~")[:255] or "-"
     messages = []
     for line in lines:

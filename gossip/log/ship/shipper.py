@@ -32,9 +32,16 @@ from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import describe_error
 from gossip.log import daemon_events
-from gossip.log.ship import spool as files
 from gossip.log.ship.formats import encode_batch, parse_event_header, parse_timestamp_ns
-from gossip.log.ship.spool import SinkOffset, Spool, SpoolPosition
+from gossip.log.ship.spool import (
+    REFUSED_SUFFIX,
+    SinkOffset,
+    Spool,
+    SpoolPosition,
+    load_offset,
+    offset_path,
+    save_offset,
+)
 from gossip.log.ship.transports import (
     REFUSAL_STATUSES,
     DatagramTooLongError,
@@ -48,8 +55,9 @@ _LOOKAHEAD_LINES: Final = 10_000
 _DOUBLINGS_MAX: Final = 64
 _KILL_S: Final = 0.1
 _SHIPPING_EVENTS: Final = frozenset({"shipping_failed", "shipping_resumed", "event_refused"})
-# A single event becomes a suspect after this many refusals, or this many other failures.
-_REFUSALS_MAX, _FAILURES_MAX, _CONFIRMATIONS = 3, 5, 3
+_REFUSALS_MAX: Final = 3  # a single event becomes a suspect after this many refusals,
+_FAILURES_MAX: Final = 5  # or after this many other failures
+_CONFIRMATIONS: Final = 3  # rounds with a control event that confirm an ambiguous failure
 _BUSY_STATUSES: Final = frozenset({429, 503})  # never caused by an event's content
 
 Emit = Callable[[Event], None]
@@ -58,7 +66,7 @@ Emit = Callable[[Event], None]
 class Batch(NamedTuple):
     """Consecutive spool lines, the position of the first, and their encoded form.
 
-    `payload` is empty if the lines were already sent, as a control or in an earlier batch.
+    If `payload` is empty, the line has been sent before; it is encoded on demand if needed as a control.
     """
 
     start: SpoolPosition
@@ -67,7 +75,7 @@ class Batch(NamedTuple):
 
 
 class ShipperView(Struct, frozen=True):
-    """A sink's progress. `sent` and `retries` count from the start; `dropped` and `refused` survive restarts."""
+    """A sink's progress. `sent` and `retries` start at 0; `dropped` and `refused` survive restarts."""
 
     name: str
     lag_events: int
@@ -84,22 +92,25 @@ class Shipper:
 
     def __init__(self, name: str, sink: Sink, spool: Spool, settings: LogSettings) -> None:
         """Load the sink's saved position. If it is missing or damaged, start at the oldest spooled event."""
-        self._name, self._spool, self._settings = name, spool, settings
-        self._encode, self._transport = (
-            partial(encode_batch, sink, socket.gethostname()),
-            create_transport(sink),
-        )
-        self._is_http, self._is_loki = "http" in sink.kind, sink.kind.startswith("loki")
-        self._path = files.offset_path(spool.directory, sink)
-        self._refused_path = spool.directory / f"{sink.key}{files.REFUSED_SUFFIX}"
-        found = files.load_offset(self._path)
-        self._is_damaged = found is None and self._path.exists()
-        if self._is_damaged:
+        self._name = name
+        self._spool = spool
+        self._settings = settings
+        self._encode = partial(encode_batch, sink, socket.gethostname())
+        self._transport = create_transport(sink)
+        self._is_http = "http" in sink.kind
+        self._is_loki = sink.kind.startswith("loki")
+        self._offset_path = offset_path(spool.directory, sink)
+        self._refused_path = spool.directory / f"{sink.key}{REFUSED_SUFFIX}"
+        found = load_offset(self._offset_path)
+        self._is_offset_damaged = found is None and self._offset_path.exists()
+        if self._is_offset_damaged:
             with suppress(OSError):
-                quarantine_file(self._path)
-        kept = found or SinkOffset(name, *spool.segment_starts[0])
-        self.position = self.saved_position = SpoolPosition(kept.byte, kept.line)
-        self._dropped, self._refused = kept.dropped, kept.refused
+                quarantine_file(self._offset_path)
+        saved = found or SinkOffset(name, *spool.segment_starts[0])
+        self.position = SpoolPosition(saved.byte, saved.line)
+        self.saved_position = self.position  # the spool keeps everything after this
+        self._dropped = saved.dropped
+        self._refused = saved.refused
         self._sent = self._retries = self._failures = 0
         self._batch_size = settings.batch_max_events
         self._tries = 0  # failed attempts with the current single event
@@ -118,8 +129,8 @@ class Shipper:
     def start(self, emit: Emit) -> Greenlet:
         """Start and return the shipping greenlet. `emit` logs delivery problems."""
         self._emit = emit
-        if self._is_damaged:
-            emit(daemon_events.OffsetDamaged(self._name, str(self._path)))
+        if self._is_offset_damaged:
+            emit(daemon_events.OffsetDamaged(self._name, str(self._offset_path)))
         self._log_spool_damage()
         self.greenlet = Greenlet.spawn(self._run)
         return self.greenlet
@@ -142,15 +153,22 @@ class Shipper:
         if self.greenlet is not None:
             self.greenlet.kill()
         self._transport.close()
-        gevent.spawn(self._thread.call, int).join(_KILL_S)  # wait for pending calls, unless the disk hangs
+        gevent.spawn(self._thread.wait_until_idle).join(_KILL_S)  # bounded, because the disk may hang
         self._thread.stop()
 
     def view(self) -> ShipperView:
         """Return the sink's current lag and counters."""
-        events, size = self._spool.end.line - self.position.line, self._spool.end.byte - self.position.byte
-        lag_s = max(0.0, time.time() - self._oldest_s) if size > 0 else 0.0
-        counts = self._sent, self._retries, self._dropped, self._refused
-        return ShipperView(self._name, max(0, events), max(0, size), lag_s, *counts)
+        lag_bytes = self._spool.end.byte - self.position.byte
+        return ShipperView(
+            name=self._name,
+            lag_events=max(0, self._spool.end.line - self.position.line),
+            lag_bytes=max(0, lag_bytes),
+            lag_s=max(0.0, time.time() - self._oldest_s) if lag_bytes > 0 else 0.0,
+            sent=self._sent,
+            retries=self._retries,
+            dropped=self._dropped,
+            refused=self._refused,
+        )
 
     def _run(self) -> None:
         """Ship batches until finished, waiting up to `log.batch_wait_s` for each batch to fill."""
@@ -232,10 +250,11 @@ class Shipper:
         """Handle a failed batch: halve the batch size or test a single suspect event, then back off if
         needed.
         """
-        is_refusal, is_told = self._is_refusal(failure), True
+        is_refusal = self._is_refusal(failure)
+        should_log = True
         if len(batch.lines) > 1:
-            is_again = self._is_http and self._failures > 0 and isinstance(failure, DeliveryError)
-            if is_refusal or is_again or isinstance(failure, DeliveryTimeoutError):
+            is_repeated_failure = self._is_http and self._failures > 0 and isinstance(failure, DeliveryError)
+            if is_refusal or is_repeated_failure or isinstance(failure, DeliveryTimeoutError):
                 self._batch_size = len(batch.lines) // 2
             if is_refusal:
                 return
@@ -253,8 +272,8 @@ class Shipper:
                 except OSError as error:  # a full disk: the event stays in the spool
                     failure = error
             else:
-                is_told = tries_max == _FAILURES_MAX
-        self._back_off(failure, is_told=is_told)
+                should_log = tries_max == _FAILURES_MAX
+        self._back_off(failure, should_log=should_log)
 
     def _is_refusal(self, failure: OSError) -> bool:
         """Return whether the failure has a status known to mean that an event, not the collector, is at
@@ -277,8 +296,13 @@ class Shipper:
         cannot be used. `is_report` says that the event is itself about shipping; its refusal is then not
         logged.
         """
-        is_clear = is_report or (isinstance(failure, DeliveryError) and failure.status in REFUSAL_STATUSES)
-        for _ in range(0 if isinstance(failure, DatagramTooLongError) else 1 if is_clear else _CONFIRMATIONS):
+        if isinstance(failure, DatagramTooLongError):
+            rounds = 0  # certain without asking the collector
+        elif is_report or (isinstance(failure, DeliveryError) and failure.status in REFUSAL_STATUSES):
+            rounds = 1
+        else:
+            rounds = _CONFIRMATIONS
+        for _ in range(rounds):
             if not self._accepts_another(batch.start.after(batch.lines)):
                 return False
             again = self._try_send(batch)
@@ -288,13 +312,15 @@ class Shipper:
             if not (self._is_refusal(again) or self._may_be_caused_by_event(again)):
                 return False
             failure = again
-        line, path = batch.lines[0], self._refused_path
+        line = batch.lines[0]
+        path = self._refused_path
         self._thread.call(partial(self._spool.store_refused, path, line))
         self._refused += 1
         if isinstance(failure, DeliveryError):
             self._refusal_statuses.add(failure.status)
         if not is_report:
-            head, reason = parse_event_header(line), describe_error(failure)
+            head = parse_event_header(line)
+            reason = describe_error(failure)
             self._emit(daemon_events.EventRefused(self._name, reason, head.ts, head.event, str(path)))
         self._on_success()  # the collector accepts other events
         self._advance_to(batch.start.after(batch.lines))
@@ -315,8 +341,8 @@ class Shipper:
         tried = None
         while True:
             near = 2**self._lookahead_level - 1
-            place = self._rng.randint(near, 2 * near)
-            batch = self._thread.call(partial(self._read_later_event, after, place))
+            skip = self._rng.randint(near, 2 * near)
+            batch = self._thread.call(partial(self._read_later_event, after, skip))
             if batch is None or batch == tried:
                 break
             tried = batch
@@ -339,48 +365,50 @@ class Shipper:
 
         If the very next event was sent early, return it alone with an empty payload.
         """
-        begins, lines = self._spool.read(self.position, self._batch_size, self._settings.batch_max_bytes)
-        self._sent_early = {number for number in self._sent_early if number >= begins.line}
-        until = min({*self._sent_early, begins.line + len(lines)}) - begins.line
+        start, lines = self._spool.read(self.position, self._batch_size, self._settings.batch_max_bytes)
+        self._sent_early = {number for number in self._sent_early if number >= start.line}
+        until = min({*self._sent_early, start.line + len(lines)}) - start.line
         if until == 0:
-            return Batch(begins, lines[:1])
-        return Batch(begins, lines[:until], self._encode(lines[:until]))
+            return Batch(start, lines[:1])
+        return Batch(start, lines[:until], self._encode(lines[:until]))
 
-    def _read_later_event(self, after: SpoolPosition, place: int) -> Batch | None:
+    def _read_later_event(self, after: SpoolPosition, skip: int) -> Batch | None:
         """Return a batch of the one event `skip` events beyond `after`, or of the last event if there are
         fewer.
 
         Events that were already sent early are passed over. Returns None if that leaves no event.
         """
-        begins, lines = self._spool.read(after, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
-        while place >= len(lines):
-            ends = begins.after(lines)
+        start, lines = self._spool.read(after, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
+        while skip >= len(lines):
+            ends = start.after(lines)
             further, more = self._spool.read(ends, _LOOKAHEAD_LINES, self._settings.batch_max_bytes)
             if not more:
-                place = max(0, len(lines) - 1)
+                skip = max(0, len(lines) - 1)
                 break
-            place -= len(lines)
-            begins, lines = further, more
-        while begins.line + place in self._sent_early:
-            place += 1
-        one = lines[place : place + 1]
-        return Batch(begins.after(lines[:place]), one, self._encode(one, is_early=True)) if one else None
+            skip -= len(lines)
+            start = further
+            lines = more
+        while start.line + skip in self._sent_early:
+            skip += 1
+        one = lines[skip : skip + 1]
+        return Batch(start.after(lines[:skip]), one, self._encode(one, is_early=True)) if one else None
 
     # The remaining methods run in the shipping greenlet.
 
-    def _advance_to(self, point: SpoolPosition) -> None:
-        """Move the sink's position and save it. A failure to save is logged once and does not stop shipping."""
-        self.position, self._tries = point, 0
+    def _advance_to(self, position: SpoolPosition) -> None:
+        """Move and save the sink's position. A failure to save is logged once; shipping continues."""
+        self.position = position
+        self._tries = 0
         self._lookahead_level = max(0, self._lookahead_level - 2)
-        offset = SinkOffset(self._name, *point, dropped=self._dropped, refused=self._refused)
+        offset = SinkOffset(self._name, *position, dropped=self._dropped, refused=self._refused)
         try:
-            self._thread.call(lambda: files.save_offset(self._path, offset))
+            self._thread.call(lambda: save_offset(self._offset_path, offset))
             self._is_unsaved = False
         except OSError as error:  # a full disk: after a crash, some events are sent again
             if not self._is_unsaved:
                 self._is_unsaved = True
                 self._emit(daemon_events.OffsetUnsaved(self._name, describe_error(error)))
-        self.saved_position = point
+        self.saved_position = position
 
     def _on_success(self) -> None:
         """Reset the back-off, and log ShippingResumed if a failure was logged."""
@@ -389,14 +417,14 @@ class Shipper:
             self._is_failing = False
             self._emit(daemon_events.ShippingResumed(self._name))
 
-    def _back_off(self, failure: OSError, *, is_told: bool = True) -> None:
+    def _back_off(self, failure: OSError, *, should_log: bool = True) -> None:
         """Count a failure and sleep before the retry, at least as long as the collector's Retry-After.
 
         Only the first of consecutive failures is logged, because the log itself is shipped.
         """
         self._failures += 1
         self._retries += 1
-        if is_told and not self._is_failing:
+        if should_log and not self._is_failing:
             self._is_failing = True
             self._emit(daemon_events.ShippingFailed(self._name, describe_error(failure)))
         after_s = failure.retry_after_s if isinstance(failure, DeliveryError) else 0.0

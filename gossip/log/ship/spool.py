@@ -40,7 +40,8 @@ from gossip.log.writer import LogOpenError
 from gossip.util.exhaustion import exhausted_resource
 
 _SEGMENTS: Final = 16  # in a full spool; to make room, the whole oldest one is deleted
-_SEGMENT_MIN_BYTES, _SEGMENT_MAX_BYTES = 64 * 1024, 8 * 1024 * 1024
+_SEGMENT_MIN_BYTES = 64 * 1024
+_SEGMENT_MAX_BYTES = 8 * 1024 * 1024
 _SEGMENT_NAME: Final = re.compile(r"events-(\d{18})-(\d{15})\.jsonl", re.ASCII)
 _READ_BYTES: Final = 1024 * 1024
 
@@ -111,7 +112,9 @@ class Spool(Destination):
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Append lines and delete unneeded segments; return how many lines were written, and any error."""
-        data, done, error = b"".join(lines), 0, None
+        data = b"".join(lines)
+        done = 0
+        error = None
         try:
             self._make_room()
             while done < len(data):
@@ -146,26 +149,27 @@ class Spool(Destination):
             if not is_read:
                 os.fsync(self._fd)
             self._open_segment(self.end)
-        passed = min(self.readers(), default=self.end).byte
-        for base, following in pairwise(self.segment_starts):
-            if following.byte <= passed or self.end.byte - base.byte > self._max_bytes:
-                self.segment_starts = tuple(other for other in self.segment_starts if other != base)
-                self._segment_path(base).unlink(missing_ok=True)
+        read_up_to = min(self.readers(), default=self.end).byte
+        for start, following in pairwise(self.segment_starts):
+            if following.byte <= read_up_to or self.end.byte - start.byte > self._max_bytes:
+                self.segment_starts = tuple(other for other in self.segment_starts if other != start)
+                self._segment_path(start).unlink(missing_ok=True)
 
-    def _is_segment_missing(self, base: SpoolPosition) -> bool:
+    def _is_segment_missing(self, start: SpoolPosition) -> bool:
         try:
-            self._segment_path(base).stat()
+            self._segment_path(start).stat()
         except OSError as error:
             return isinstance(error, FileNotFoundError)
         return False
 
-    def _open_segment(self, base: SpoolPosition) -> None:
+    def _open_segment(self, start: SpoolPosition) -> None:
         """Open or create the segment that begins at `start`, make it current, and set `end` to `start`."""
-        fd = os.open(self._segment_path(base), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        fd = os.open(self._segment_path(start), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         if self._fd >= 0:
             os.close(self._fd)
-        self._fd, self.end = fd, base
-        self.segment_starts = (*(known for known in self.segment_starts if known != base), base)
+        self._fd = fd
+        self.end = start
+        self.segment_starts = (*(known for known in self.segment_starts if known != start), start)
 
     def _recover(self) -> None:
         """Find the segments on disk, truncate the last one after its last complete line, and resume there."""
@@ -174,18 +178,21 @@ class Spool(Destination):
             sorted(SpoolPosition(int(match[1]), int(match[2])) for match in found if match)
         )
         while self.segment_starts:
-            base, size, lines, whole = self.segment_starts[-1], 0, 0, 0
+            start = self.segment_starts[-1]
+            size = 0
+            lines = 0
+            complete_bytes = 0
             try:
-                self._open_segment(base)
+                self._open_segment(start)
                 while data := os.pread(self._fd, _READ_BYTES, size):
-                    whole = size + data.rfind(b"\n") + 1 if b"\n" in data else whole
+                    complete_bytes = size + data.rfind(b"\n") + 1 if b"\n" in data else complete_bytes
                     lines += data.count(b"\n")
                     size += len(data)
-                os.ftruncate(self._fd, whole)
-                self.end = SpoolPosition(base.byte + whole, base.line + lines)
+                os.ftruncate(self._fd, complete_bytes)
+                self.end = SpoolPosition(start.byte + complete_bytes, start.line + lines)
                 break
             except OSError as error:
-                self.quarantine(self._segment_path(base), error)
+                self.quarantine(self._segment_path(start), error)
                 self.segment_starts = self.segment_starts[:-1]
         # A power cut or a user may have removed shipped lines. New lines must not get their numbers.
         shipped = max(saved_positions(self.directory), default=self.end)
@@ -194,8 +201,8 @@ class Spool(Destination):
                 SpoolPosition(max(shipped.byte, self.end.byte), max(shipped.line, self.end.line))
             )
 
-    def _segment_path(self, base: SpoolPosition) -> Path:
-        return self.directory / segment_name(base)
+    def _segment_path(self, start: SpoolPosition) -> Path:
+        return self.directory / segment_name(start)
 
     # Called in a reader's thread.
 
@@ -219,20 +226,21 @@ class Spool(Destination):
         At least one line is returned, however long, unless none is left. Raises OSError.
         """
         while at.byte < self.end.byte:
-            bases, end = self.segment_starts, self.end
-            base = next((base for base in reversed(bases) if base.byte <= at.byte), bases[0])
-            following = next((other for other in bases if other > base), end)
-            at = max(at, base)
+            starts = self.segment_starts
+            end = self.end
+            start = next((start for start in reversed(starts) if start.byte <= at.byte), starts[0])
+            following = next((other for other in starts if other > start), end)
+            at = max(at, start)
             try:
                 data = _read_whole_lines(
-                    self._segment_path(base), at.byte - base.byte, max_bytes, following.byte - at.byte
+                    self._segment_path(start), at.byte - start.byte, max_bytes, following.byte - at.byte
                 )
             except FileNotFoundError:
-                if base in self.segment_starts:  # deleted externally: skip it, as if it had expired
+                if start in self.segment_starts:  # deleted externally: skip it, as if it had expired
                     at = following
                 continue
             except OSError as error:
-                self.quarantine(self._segment_path(base), error)
+                self.quarantine(self._segment_path(start), error)
                 continue
             if data:
                 return at, data.splitlines(keepends=True)[:max_lines]
@@ -240,9 +248,9 @@ class Spool(Destination):
         return at, []
 
 
-def segment_name(base: SpoolPosition) -> str:
+def segment_name(start: SpoolPosition) -> str:
     """Return the file name of the segment that begins at a position. Names sort in the order of positions."""
-    return f"events-{base.byte:018d}-{base.line:015d}.jsonl"
+    return f"events-{start.byte:018d}-{start.line:015d}.jsonl"
 
 
 def _read_whole_lines(path: Path, offset: int, max_bytes: int, available: int) -> bytes:
@@ -368,36 +376,37 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
     directory = Path(os.path.expanduser(directory))
     for former in find_files_of_former_address(directory.parent, own, directory.suffix):
         try:
-            left = Spool(former, max_bytes)
+            former_spool = Spool(former, max_bytes)
         except LogOpenError:  # in use by a running node, or unusable
             continue
         try:
             if not directory.exists():
                 former.rename(directory)
-            elif _copy_unsent(left, directory, max_bytes, sinks):
+            elif _copy_unsent(former_spool, directory, max_bytes, sinks):
                 with suppress(OSError):  # the disk is full: the next start tries again
                     for path in former.glob(f"*{REFUSED_SUFFIX}*"):
                         with (directory / path.name).open("ab") as file:
                             file.write(path.read_bytes())
                     shutil.rmtree(former)
         finally:
-            left.close()
-            left.release()
+            former_spool.close()
+            former_spool.release()
 
 
-def _copy_unsent(left: Spool, folder: Path, max_bytes: int, sinks: Sequence[Sink]) -> bool:
+def _copy_unsent(source: Spool, directory: Path, max_bytes: int, sinks: Sequence[Sink]) -> bool:
     """Append the events of `source` that any sink still needs to the spool in `directory`.
 
     Returns False if a write failed, for example on a full disk.
     """
-    spool, error = Spool(folder, max_bytes), None
-    found = [load_offset(offset_path(left.directory, sink)) for sink in sinks]
-    begins = min(SpoolPosition(each.byte, each.line) if each else left.segment_starts[0] for each in found)
+    spool = Spool(directory, max_bytes)
+    error = None
+    found = [load_offset(offset_path(source.directory, sink)) for sink in sinks]
+    start = min(SpoolPosition(each.byte, each.line) if each else source.segment_starts[0] for each in found)
     try:
-        at, lines = left.read(begins, 10_000, _READ_BYTES)
+        at, lines = source.read(start, 10_000, _READ_BYTES)
         while lines and error is None:
             _, error = spool.put(lines, lambda: False)
-            at, lines = left.read(at.after(lines), 10_000, _READ_BYTES)
+            at, lines = source.read(at.after(lines), 10_000, _READ_BYTES)
     finally:
         spool.close()  # also syncs
         spool.release()

@@ -172,28 +172,29 @@ class HttpTransport(SinkTransport):
             self._headers["Content-Encoding"] = "gzip"
 
     def deliver(self, payload: Sequence[bytes]) -> None:
-        """Post a batch; raise DeliveryError unless the status is 2xx. After a 415, stop using gzip and retry."""
-        headers, body = self._all_headers(), b"".join(payload)
+        """Post a batch; raise DeliveryError unless the status is 2xx. After a 415, retry without gzip."""
+        headers = self._all_headers()
+        body = b"".join(payload)
         if self._is_gzipped and "Content-Encoding" not in headers:
             body = gzip.decompress(body)
-        answer, text = self._post(body, headers)
-        if not answer.isclosed() or answer.will_close:
+        response, text = self._post(body, headers)
+        if not response.isclosed() or response.will_close:
             self.close()
-        if 200 <= answer.status < 300:
+        if 200 <= response.status < 300:
             return
-        if answer.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE and self._headers.pop("Content-Encoding", ""):
+        if response.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE and self._headers.pop("Content-Encoding", ""):
             self.deliver(payload)
             return
-        said = _response_detail(answer, text)
+        detail = _response_detail(response, text)
         for secret in _SECRETS.findall(
             f"{self._sink.target.partition('?')[2]} {headers.get('Authorization')}"
         ):
-            said = said.replace(secret, "…")  # some collectors echo the credential that they reject
-        status = f"{answer.status} {answer.reason[:_REASON_MAX_CHARS]}"
-        reason = status + (f": {said[:_REASON_MAX_CHARS]}" if said else "")
+            detail = detail.replace(secret, "…")  # some collectors echo the credential that they reject
+        status = f"{response.status} {response.reason[:_REASON_MAX_CHARS]}"
+        reason = status + (f": {detail[:_REASON_MAX_CHARS]}" if detail else "")
         failure = DeliveryError(errno.EPROTO, reason)
-        failure.status = answer.status
-        failure.retry_after_s = retry_after_s(answer.getheader("Retry-After", ""), time())
+        failure.status = response.status
+        failure.retry_after_s = retry_after_s(response.getheader("Retry-After", ""), time())
         raise failure
 
     def _post(self, body: bytes, headers: Mapping[str, str]) -> tuple[HTTPResponse, bytes]:
@@ -205,8 +206,8 @@ class HttpTransport(SinkTransport):
         try:
             with suppress(*_BROKEN):  # some collectors respond and close before reading the whole body
                 client.request("POST", self._sink.target, body, headers)
-            answer = client.getresponse()
-            return answer, answer.read(_RESPONSE_MAX_BYTES)
+            response = client.getresponse()
+            return response, response.read(_RESPONSE_MAX_BYTES)
         except RemoteDisconnected:
             raise DeliveryError(
                 errno.ECONNRESET, "the collector closed the connection without an answer"
@@ -231,13 +232,13 @@ class HttpTransport(SinkTransport):
         return {**self._headers, "Authorization": secret[2]}
 
 
-def _response_detail(answer: HTTPResponse, text: bytes) -> str:
+def _response_detail(response: HTTPResponse, text: bytes) -> str:
     """Return one line that explains an error response: a hint, or its body unless that is HTML."""
-    if answer.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
+    if response.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:
         return "see the option type"
-    if 300 <= answer.status < 400 and (to := answer.getheader("Location")):
+    if 300 <= response.status < 400 and (to := response.getheader("Location")):
         return f"its address in log.sinks should be {to}"
-    is_page = "html" in answer.getheader("Content-Type", "")  # an HTML page adds nothing to the status
+    is_page = "html" in response.getheader("Content-Type", "")  # an HTML page adds nothing to the status
     return "" if is_page else " ".join(text.decode("utf-8", "replace").split())
 
 
@@ -277,7 +278,8 @@ def connect(sink: Sink) -> Any:
 
 def _tls_context(sink: Sink) -> ssl.SSLContext:
     """Return a TLS client context with the sink's `ca`, `cert` and `key` options. Raises OSError."""
-    ca, cert = sink.option("ca"), sink.option("cert")
+    ca = sink.option("ca")
+    cert = sink.option("cert")
     if not (ca or cert):
         return system_tls_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

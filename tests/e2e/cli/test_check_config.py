@@ -1,4 +1,4 @@
-"""`--check-config`: it says what a start would say, of everything that a start reads, and changes nothing."""
+"""`--check-config` reports the same errors as a start would, and changes nothing."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ import pytest
 from gossip.agent.check_config import check_settings
 from gossip.cli.main import main
 from gossip.config.loader import ConfigError, load_settings
-from gossip.config.secret_file import format_secrets as written_secrets
-from gossip.config.secret_file import generate_secret
+from gossip.config.secret_file import format_secrets, generate_secret
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, HOST, HeadlessNode, free_ports, settings, starting, wait_until
 from tests.support.tls import NOW, write_tls_files
@@ -41,7 +40,7 @@ def files_in(folder: Path) -> list[str]:
     return sorted(str(path.relative_to(folder)) for path in folder.rglob("*"))
 
 
-def test_it_says_ok_and_what_is_not_as_by_default(capsys: Capture, tmp_path: Path) -> None:
+def test_prints_ok_and_the_non_default_settings(capsys: Capture, tmp_path: Path) -> None:
     args = ["127.0.0.7", "5001", "7", "--join", "10.0.0.8:5001", "--set", f"node.data_dir={tmp_path}/a/b"]
     assert run(args, capsys) == (
         0,
@@ -55,13 +54,13 @@ def test_it_says_ok_and_what_is_not_as_by_default(capsys: Capture, tmp_path: Pat
     assert files_in(tmp_path) == []
 
 
-def test_it_warns_if_strangers_can_become_members_and_says_how_to_close_the_node(tmp_path: Path) -> None:
+def test_warns_if_anybody_can_join_and_explains_how_to_secure_the_node(tmp_path: Path) -> None:
     alone = ("node.listen=10.0.0.7:5001",)
     followed = (*alone, "dns.listen=:5301")
     warning = "careful: anybody who can reach this node can become a member"
     assert checked(*alone)[-1].startswith(f"{warning}; close it with a secret: ")
     assert checked(*followed)[-1].startswith(f"{warning}, and other programs hear of it by dns.listen; ")
-    (tmp_path / "secret").write_text(written_secrets([generate_secret()]))
+    (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
     assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"
     assert checked(*followed, 'gossip.allow=["10.0.0.0/24"]')[-1] == "dns.listen = :5301"
     assert checked("dns.listen=:5301")[-1] == "dns.listen = :5301"
@@ -89,7 +88,7 @@ def test_a_name_and_tags_are_given_as_options(capsys: Capture) -> None:
         ),
     ],
 )
-def test_a_mistake_is_the_one_line_of_a_start_and_status_2(
+def test_an_error_prints_the_same_line_as_a_start_and_exits_with_2(
     args: list[str], line: str, capsys: Capture
 ) -> None:
     status, out, err = run(args, capsys)
@@ -97,7 +96,7 @@ def test_a_mistake_is_the_one_line_of_a_start_and_status_2(
     assert err.startswith("gossipd: ") and line in err
 
 
-def test_certificates_are_proved(tmp_path: Path) -> None:
+def test_certificates_are_validated(tmp_path: Path) -> None:
     good = write_tls_files(tmp_path / "good")
     files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
     assert checked(*files)[0].startswith("OK: ")
@@ -107,7 +106,7 @@ def test_certificates_are_proved(tmp_path: Path) -> None:
     assert "expired on 2021-" in problem(*files[:1], f"tls.cert={old.cert}", f"tls.key={old.key}", files[3])
 
 
-def test_files_and_folders_have_to_be_usable(tmp_path: Path) -> None:
+def test_files_and_directories_must_be_usable(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("")
     spool = "log.sinks=https://h/x#authorization=/missing"
@@ -129,25 +128,25 @@ def test_a_hook_needs_its_program() -> None:
     assert checked('hooks.run=["member-join=sh -c x"]')[1] == "hooks.run = member-join=sh -c x"
 
 
-def test_a_check_needs_its_program() -> None:
+def test_a_health_check_needs_its_program() -> None:
     found = problem("checks.disk=exec:/nowhere/x --all")
     assert found.startswith('checks.disk = "exec:/nowhere/x --all": found no program "/nowhere/x"')
     assert checked("checks.disk=exec:true", "checks.web=http://127.0.0.1/")[0].startswith("OK: ")
 
 
-def test_a_message_to_people_needs_its_program_whose_arguments_stay_secret(tmp_path: Path) -> None:
+def test_an_alert_receiver_needs_its_program_and_its_arguments_are_redacted(tmp_path: Path) -> None:
     program = tmp_path / "send"
     wrong = f'": found no program "{program}" that this user may run'
     urls = f'notify.urls=["https://ntfy.sh/x", "exec:{program} --to key"]'
     for _ in range(2):
-        found = problem(urls)  # it shortens a long path
+        found = problem(urls)  # long paths are abbreviated
         assert found.startswith('notify.urls = "exec:/') and found.endswith(wrong) and "--to" not in found
         program.touch(0o600)
     program.chmod(0o700)
     assert checked(urls)[0].startswith("OK: ")
 
 
-def test_what_nobody_may_write_is_found() -> None:
+def test_unwritable_paths_are_reported() -> None:
     assert "(this user may not write in /proc/self)" in problem("node.data_dir=/proc/self/a/b")
     assert "(this user may not write in it)" in problem("log.spool_dir=/proc/self", "log.sinks=tcp://h:1")
     assert "(this user may not write in its folder)" in problem("log.file=/proc/self/x")
@@ -157,10 +156,10 @@ def test_what_nobody_may_write_is_found() -> None:
 @pytest.mark.parametrize(
     "name", ["node.data_dir", "log.file", "control.socket", "log.sinks", "log.spool_dir"]
 )
-def test_a_path_that_cannot_be_looked_at_is_one_line_too(
+def test_an_inaccessible_path_is_a_one_line_error(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As in the folder of another user, where the service's user looks."""
+    """For example, a service's user looks into another user's directory."""
 
     def refused(path: object, *args: object, **others: object) -> object:
         raise PermissionError(errno.EACCES, "Permission denied", str(path))
@@ -176,7 +175,7 @@ def test_a_path_that_cannot_be_looked_at_is_one_line_too(
     assert str(caught.value) == f'{name} = "{path}": cannot be used (Permission denied)'
 
 
-def test_beside_the_running_node_it_disturbs_nothing_and_starts_nothing(tmp_path: Path) -> None:
+def test_does_not_disturb_a_running_node_or_start_another(tmp_path: Path) -> None:
     port = free_ports(1)[0]
     own = settings(node__data_dir=tmp_path / "data", control__socket=tmp_path / "s")
     with starting(tmp_path) as start:

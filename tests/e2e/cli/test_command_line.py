@@ -127,7 +127,7 @@ def test_wrong_arguments_are_refused_in_one_line(line: str, capfd: pytest.Captur
 
 
 @pytest.mark.parametrize("line", ["--state", "--set gossip.interval_s=0", "demo --nodes 0"])
-def test_the_process_refuses_them_as_well(tmp_path: Path, line: str) -> None:
+def test_a_real_process_rejects_wrong_arguments(tmp_path: Path, line: str) -> None:
     ended = _run(tmp_path, *line.split(" "))
     assert (ended.returncode, ended.stdout, ended.stderr) == (2, "", f"gossipd: {REFUSED[line]}\n")
 
@@ -139,13 +139,13 @@ def test_the_version_is_one_line(tmp_path: Path, args: list[str]) -> None:
 
 
 @pytest.mark.parametrize("args", [["--help"], ["help"], ["demo", "--help"], ["help", "demo"]])
-def test_help_ends_well(tmp_path: Path, args: list[str]) -> None:
+def test_help_exits_successfully(tmp_path: Path, args: list[str]) -> None:
     ended = _run(tmp_path, *args)
     assert (ended.returncode, ended.stderr) == (0, "")
     assert "--set SECTION.KEY=VALUE" in ended.stdout
 
 
-def test_the_seeds_call_listens_there_in_that_state(spawn: Spawn) -> None:
+def test_legacy_invocation_sets_address_and_state(spawn: Spawn) -> None:
     port = free_ports(1)[0]
     node = spawn(Process, HOST, str(port), "7")
     wait_until(lambda: answers(port), "an answer")
@@ -169,7 +169,7 @@ def test_named_options_win_over_set_and_set_over_the_file(spawn: Spawn, tmp_path
 
 
 @pytest.mark.parametrize("demo", [False, True])
-def test_a_port_in_use_is_told_in_one_line(tmp_path: Path, demo: bool) -> None:
+def test_a_port_in_use_is_a_one_line_error(tmp_path: Path, demo: bool) -> None:
     ports = free_ports(3)
     taken, args = (ports[2], ["demo", "--nodes", "3"]) if demo else (ports[0], [])
     with socket.socket() as other:
@@ -183,7 +183,7 @@ def test_a_port_in_use_is_told_in_one_line(tmp_path: Path, demo: bool) -> None:
     assert (ended.returncode, ended.stdout) == (1, "")
 
 
-def test_an_address_of_another_machine_is_told_in_one_line(tmp_path: Path) -> None:
+def test_an_address_of_another_host_is_a_one_line_error(tmp_path: Path) -> None:
     ended = _run(tmp_path, "--listen", "192.0.2.1:5001")
     assert ended.stderr == (
         "gossipd: 192.0.2.1:5001: this machine has no such address; choose one of its own with --listen\n"
@@ -191,7 +191,7 @@ def test_an_address_of_another_machine_is_told_in_one_line(tmp_path: Path) -> No
     assert (ended.returncode, ended.stdout) == (1, "")
 
 
-def test_a_log_file_that_cannot_be_opened_is_told_in_one_line(tmp_path: Path) -> None:
+def test_an_unopenable_log_file_is_a_one_line_error(tmp_path: Path) -> None:
     path = str(tmp_path / "no" / "log")
     ended = _run(tmp_path, "--log-file", path)
     assert ended.stderr == f"gossipd: log.file = '{path}': cannot be opened (No such file or directory)\n"
@@ -208,18 +208,18 @@ def test_a_log_file_that_cannot_be_opened_is_told_in_one_line(tmp_path: Path) ->
         "sim --scorecard --worst",
     ],
 )
-def test_a_path_that_the_system_refuses_is_told_in_one_line(tmp_path: Path, line: str) -> None:
+def test_an_invalid_path_is_a_one_line_error(tmp_path: Path, line: str) -> None:
     ended = _run(tmp_path, *line.split(), "x" * 300)
     assert re.fullmatch("gossipd: .+\n", ended.stderr) and ended.returncode in (1, 2, 3)
 
 
-def test_a_message_names_commands_as_one_types_them_here(tmp_path: Path) -> None:
+def test_messages_name_commands_as_this_installation_runs_them(tmp_path: Path) -> None:
     ended = _run(tmp_path, "--listen", f"{HOST}:{free_ports(1)[0]}", "--secret", "/no/such")
     typed = r"`\S+ \S*gossipd\.py"
     assert re.search(f"expected what {typed} secret` or {typed} pass` printed\n$", ended.stderr)
 
 
-def test_a_data_dir_that_cannot_be_used_is_told_in_one_line(tmp_path: Path) -> None:
+def test_an_unusable_data_dir_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     folder = str(tmp_path / "file" / "Übung")
     ended = _run(tmp_path, "--listen", f"{HOST}:{free_ports(1)[0]}", "--set", f"node.data_dir={folder}")
@@ -240,7 +240,7 @@ def test_without_a_package_there_is_a_one_line_hint(tmp_path: Path) -> None:
     assert ended.stderr.endswith(" -r requirements/templates.txt\n")
 
 
-def test_windows_is_told_of_wsl() -> None:
+def test_windows_users_are_referred_to_wsl() -> None:
     for start in ("runpy.run_path('gossipd.py', run_name='__main__')", "import gossip"):
         program = f"import os, runpy; os.name = 'nt'; {start}"
         ended = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
@@ -260,7 +260,7 @@ def test_ctrl_c_ends_a_start_without_a_traceback(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("step", ["import part", "patch()"])
 def test_ctrl_c_lets_an_import_and_the_patch_finish(tmp_path: Path, step: str) -> None:
-    """Broken off in one, Python can crash, and in the other hang at its end."""
+    """An interrupted import can crash Python, and an interrupted patch can make it hang at exit."""
     (tmp_path / "part.py").write_text("import __main__\n__main__.interrupted()\n")
     program = f"""
 import signal, sys, time
@@ -291,7 +291,7 @@ sys.exit(gossipd.run())
 @pytest.mark.parametrize(
     "line", ["files nginx.j2", "sim --nodes 3 --rounds 1", "inventory", "doctor --listen 127.0.0.1:{port}"]
 )
-def test_a_command_whose_streams_were_closed_ends_as_others_do(tmp_path: Path, line: str) -> None:
+def test_a_command_with_closed_standard_streams_exits_normally(tmp_path: Path, line: str) -> None:
     program = f"{shlex.join(GOSSIPD)} {line.format(port=free_ports(1)[0])}"
     ended = [
         subprocess.run(["sh", "-c", f"{program} {closed}"], env=environment(tmp_path), capture_output=True)
@@ -302,7 +302,7 @@ def test_a_command_whose_streams_were_closed_ends_as_others_do(tmp_path: Path, l
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_stops_a_node_in_order(spawn: Spawn, number: signal.Signals) -> None:
+def test_a_signal_stops_a_node_gracefully(spawn: Spawn, number: signal.Signals) -> None:
     node = spawn(HeadlessNode, free_ports(1)[0])
     node.wait_event("listener_started")
     node.popen.send_signal(number)
@@ -311,8 +311,8 @@ def test_a_signal_stops_a_node_in_order(spawn: Spawn, number: signal.Signals) ->
     assert node.stderr == ""
 
 
-def test_a_node_in_the_background_of_a_script_outlives_a_ctrl_c_and_needs_no_path(spawn: Spawn) -> None:
-    """A script's `&` has SIGINT ignored, and PYTHONSAFEPATH leaves out the folder of `gossipd.py`."""
+def test_a_background_node_survives_ctrl_c_and_works_with_a_safe_path(spawn: Spawn) -> None:
+    """A script's `&` ignores SIGINT, and PYTHONSAFEPATH omits the directory of `gossipd.py`."""
     script = ["sh", "-c", 'trap "" INT; export PYTHONSAFEPATH=1; exec "$@"', "sh"]
     node = spawn(Node, free_ports(1)[0], prefix=script)
     node.wait_event("control_opened")
@@ -335,7 +335,7 @@ def test_sigterm_does_not_wait_for_input(spawn: Spawn) -> None:
 
 
 @pytest.mark.parametrize("signals", [1, 2])
-def test_a_pull_that_hangs_holds_up_the_stop_for_shutdown_s_at_most(
+def test_a_hanging_pull_delays_shutdown_by_at_most_shutdown_s(
     spawn: Spawn, silent: Peer, signals: int
 ) -> None:
     slow = settings(node__shutdown_s=0.5, pull__pull_timeout_s=60)
@@ -350,7 +350,7 @@ def test_a_pull_that_hangs_holds_up_the_stop_for_shutdown_s_at_most(
     assert node.events()[-1]["event"] == "node_stopped"
 
 
-def test_sigint_with_a_piped_shell_stops_in_order(spawn: Spawn) -> None:
+def test_sigint_with_a_piped_shell_stops_gracefully(spawn: Spawn) -> None:
     node = spawn(Node, free_ports(1)[0])
     node.wait_event("listener_started")
     node.popen.send_signal(signal.SIGINT)

@@ -1,4 +1,4 @@
-"""The IP at which others reach this machine, in networks of all kinds."""
+"""Detection of the IP to advertise, in various network setups."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ LAN_6 = "ip link add lan0 type bridge; ip link set lan0 up; ip addr add fd00::7/
     ],
     ids=["no route", "a route", "IPv6 alone", "no network"],
 )
-def test_all_interfaces_are_known_by_one_that_others_reach(setup: str, found: str) -> None:
+def test_a_wildcard_listener_advertises_a_reachable_ip(setup: str, found: str) -> None:
     if reason := find_skip_reason():
         pytest.skip(reason)
     script = f'ip link set lo up; {setup}; exec "$@"'
@@ -41,7 +41,7 @@ def test_all_interfaces_are_known_by_one_that_others_reach(setup: str, found: st
     assert done.stdout.strip() == found, done.stderr
 
 
-def test_a_service_waits_for_the_network_of_its_machine(tmp_path: Path) -> None:
+def test_a_service_waits_for_the_network(tmp_path: Path) -> None:
     if reason := find_skip_reason():
         pytest.skip(reason)
     later = f"(until grep -q waiting {tmp_path}/said; do sleep 0.1; done; {LAN}) &"
@@ -68,11 +68,11 @@ def test_a_service_waits_for_the_network_of_its_machine(tmp_path: Path) -> None:
     assert done.stdout.startswith("OK: a node known as 10.77.0.7:5001\n")
 
 
-def test_a_service_whose_machine_has_no_network_yet_is_started_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the address of loopback it would stay alone for good, or have a pass for another one."""
+def test_a_service_without_a_network_exits_to_be_restarted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On loopback the node would stay isolated, or its certificate would be for another address."""
     monkeypatch.setattr(own_address, "is_offline", lambda: True)
     monkeypatch.setattr(main, "_NETWORK_S", 0.0)
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
     with pytest.raises(SystemExit) as ended:
         main.main(["--listen", ":5001"])
-    assert ended.value.code == 1  # with 2, it wouldn't be
+    assert ended.value.code == 1  # status 2 would prevent the restart

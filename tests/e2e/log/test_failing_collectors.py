@@ -1,4 +1,4 @@
-"""When a collector takes no events, the log can't tell: so the node's own output and `doctor` do."""
+"""A failing collector cannot receive its own failure, so the node's output and `doctor` report it."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from tests.support.peers import free_addresses
 from tests.support.processes import Process, Spawn, free_ports, settings, wait_until
 
 
-def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
+def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(
     spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
+    monkeypatch.chdir(".")  # restored afterwards: doctor changes to the node's directory
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with running_collector(*["401"] * 100_000) as collector:
         own = settings(
@@ -46,7 +46,7 @@ def test_a_node_names_the_collector_and_the_reason_once_and_again_when_it_works(
     ]
 
 
-def test_a_node_says_that_its_log_file_has_no_room(spawn: Spawn) -> None:
+def test_a_node_reports_a_full_disk_for_its_log_file(spawn: Spawn) -> None:
     node = spawn(Process, "--listen", f"127.0.0.1:{free_ports(1)[0]}", *settings(log__file="/dev/full"))
     lost = "file:/dev/full takes no events: No space left on device; they are lost"
     wait_until(lambda: f"gossipd: {lost}\n" in node.stderr, "the warning")
@@ -55,7 +55,7 @@ def test_a_node_says_that_its_log_file_has_no_room(spawn: Spawn) -> None:
     }
 
 
-def test_the_doctor_names_them(tmp_path: Path) -> None:
+def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
     own = load_settings(
         sets=[
             f"node.listen={free_addresses(1)[0]}",

@@ -1,6 +1,6 @@
-"""The alerts and the dashboard for Loki, run on real events by logcli, which has Loki's own engine.
+"""Run the shipped Loki alerts and dashboard on real events with logcli, which embeds Loki's engine.
 
-It runs what chooses and writes lines. Of what counts them it can only check the grammar.
+logcli executes log queries. For metric queries it can only check the syntax.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def panels() -> Mapping[str, str]:
 
 @cache
 def log() -> bytes:
-    """Return what a node with names writes."""
+    """Return the log of a node whose members have names."""
     lines = RecordingSink()
     node = EventLog(lines, "info").bind(str(OWN))
     node.set_name_lookup(OWN, {DB: "db-1", WEB: "web-1", OWN: "own"}.__getitem__)
@@ -73,7 +73,7 @@ def logcli(*args: str, stdin: bytes) -> bytes:
 
 
 def chosen(query: str) -> list[dict[str, str]]:
-    """Return the events that a query chooses, which may count them afterwards."""
+    """Return the events that a query selects, ignoring any aggregation."""
     selector = re.findall(r"\{job=.*?(?= \[\w+\])", f"{query} [1m]", re.DOTALL)[0].partition("| unwrap")[0]
     found = logcli("--quiet", "--stdin", "--output=raw", "query", selector, stdin=log())
     return [json.loads(line) for line in reversed(found.splitlines())]
@@ -81,7 +81,7 @@ def chosen(query: str) -> list[dict[str, str]]:
 
 @needs_logcli
 @pytest.mark.parametrize("name", [*alerts(), *panels()])
-def test_loki_can_read_each_query(name: str) -> None:
+def test_loki_parses_each_query(name: str) -> None:
     assert logcli("fmt", stdin=({**alerts(), **panels()})[name].encode())
 
 
@@ -103,7 +103,7 @@ def test_each_query_finds_its_events_and_no_others(name: str, events: list[str])
 
 
 @needs_logcli
-def test_the_story_of_a_member_is_told_by_name() -> None:
+def test_a_members_history_is_selected_by_name() -> None:
     told = logcli("--quiet", "--stdin", "--output=raw", "query", panels()["What happened"], stdin=log())
     assert sorted(told.decode().splitlines()) == [
         "own: db-1 member_added ",

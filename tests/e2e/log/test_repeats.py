@@ -1,4 +1,4 @@
-"""A flood of one fault, at a real node: a few lines, and one that counts the rest."""
+"""A real node that is flooded with one fault logs a few lines, and one line that counts the rest."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ CALLS = 40
 
 
 def ask_for_a_stream(hello: bytes, port: int) -> None:
-    """Say a first line that is refused, until the node hears it. A late one is answered by the table."""
+    """Send an invalid hello until the node reads it. If it arrives late, the node replies with its table."""
     for _ in range(100):
         with socket.socket() as sock:
             sock.settimeout(60)
-            # As our nodes do: the node accepts the call only once the line has come.
+            # As nodes do: the connection is accepted only once the first line has arrived.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
             sock.connect((HOST, port))
             sock.sendall(hello + b"\n")
@@ -27,7 +27,7 @@ def ask_for_a_stream(hello: bytes, port: int) -> None:
     raise AssertionError("the node heard none of a hundred first lines")
 
 
-def test_a_flood_of_refused_callers_takes_a_few_lines_and_every_one_is_counted(tmp_path: Path) -> None:
+def test_a_flood_of_refused_clients_is_logged_in_a_few_lines_and_fully_counted(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
         node = start(HeadlessNode, free_ports(1)[0], *settings(log__repeat_window_s=3600))
         node.wait_event("listener_started")
@@ -35,7 +35,7 @@ def test_a_flood_of_refused_callers_takes_a_few_lines_and_every_one_is_counted(t
             ask_for_a_stream(b"#stream nonsense", node.port)
         unsigned = f"#stream {HOST}:9 {node.address} 1 {'0' * 64} {'0' * 128}"
         ask_for_a_stream(unsigned.encode(), node.port)
-        node.wait_event("caller_refused", reason="bad_signature")  # so those before it were heard, too
+        node.wait_event("caller_refused", reason="bad_signature")  # so the earlier ones were handled too
         assert node.stop() == 0
         refused = node.events("caller_refused", reason="bad_hello")
         assert [event.get("repeated", 1) for event in refused] == [1, 1, 1, 1, 1, CALLS - 5]

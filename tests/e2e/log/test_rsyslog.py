@@ -1,4 +1,4 @@
-"""A real rsyslogd, with the shipped configuration: stopped, killed and started again, it gets everything."""
+"""A real rsyslogd with the shipped configuration receives every event, despite stops, kills and restarts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def rsyslogd(tmp_path: Path) -> Iterator[Rsyslogd]:
     one.stop()
 
 
-def test_fifty_thousand_events_reach_one_that_is_killed_and_stopped_meanwhile(
+def test_fifty_thousand_events_arrive_although_rsyslogd_is_killed_and_stopped(
     rsyslogd: Rsyslogd, tmp_path: Path
 ) -> None:
     with shipping_logs() as start:
@@ -49,10 +49,10 @@ def test_fifty_thousand_events_reach_one_that_is_killed_and_stopped_meanwhile(
         until(lambda: ship.router.shipper_views()[0].lag_events == 0, "all of them shipped")
         (view,) = ship.router.shipper_views()
     assert (view.sent, view.dropped, view.refused, ship.router.dropped) == (EVENTS, 0, 0, 0)
-    # The one that was killed may have left half a line, on which the next one went on.
+    # The killed process may have left a partial line, which its successor continued.
     received = event_numbers([line[line.rindex(b'{"ts"') :] for line in rsyslogd.lines()])
     assert set(received) == set(range(EVENTS))
-    assert len(received) < 1.2 * EVENTS  # what was sent again is not everything
+    assert len(received) < 1.2 * EVENTS  # only a part was sent twice
 
 
 def test_a_message_arrives_as_it_was_written_over_tcp_and_udp(rsyslogd: Rsyslogd, tmp_path: Path) -> None:
@@ -70,8 +70,8 @@ def test_a_message_arrives_as_it_was_written_over_tcp_and_udp(rsyslogd: Rsyslogd
     assert texts == [hostile, "x" * 100_000, hostile]
 
 
-def test_each_event_arrives_once_as_it_was_however_long(rsyslogd: Rsyslogd, tmp_path: Path) -> None:
-    """By itself, rsyslogd loses what follows an event of more than 200,000 bytes."""
+def test_each_event_arrives_once_and_intact_however_long(rsyslogd: Rsyslogd, tmp_path: Path) -> None:
+    """By default, rsyslogd loses what follows an event of more than 200,000 bytes."""
     events = sample_events()
     assert max(map(len, as_lines(events))) > 200_000
     rsyslogd.start()

@@ -1,4 +1,4 @@
-"""`kill -9` of a node that ships: what its spool had arrives after the next start, and no line is torn."""
+"""After `kill -9`, the next start ships the spooled events, and no line is partial."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ def has_all(collector: FailingCollector, lines: list[str]) -> bool:
     return set(lines) <= {json.dumps(event, separators=(",", ":")) for event in collector.accepted}
 
 
-def test_what_arrived_from_a_full_disk_is_not_called_lost_after_a_kill(disk: Path, tmp_path: Path) -> None:
+def test_events_delivered_from_a_full_disk_are_not_reported_lost_after_a_kill(
+    disk: Path, tmp_path: Path
+) -> None:
     (port,) = free_ports(1)
     with running_collector() as collector, starting(tmp_path) as start:
         options = settings(
@@ -84,4 +86,4 @@ def test_a_killed_node_ships_the_rest_after_its_next_start(tmp_path: Path) -> No
         assert node.stop() == 0
         wait_until(lambda: has_all(collector, spooled(folder)), "the end, too")
         assert collector.accepted[-1]["event"] == "node_stopped"
-    assert not node.stdout  # with sinks, "" is nowhere else
+    assert not node.stdout  # with sinks, "" disables log.file

@@ -1,4 +1,4 @@
-"""`gossipd doctor`: what it finds wrong with running and planned nodes, and what to do about it."""
+"""`gossipd doctor`: its findings and remedies for running and planned nodes."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, setti
 from tests.support.tls import TlsParty, running_tls_listener, write_tls_files
 
 Capture = pytest.CaptureFixture[str]
-FAR = "node.listen=192.0.2.1:5001"  # an address for documentation; only its `address` is found wrong
+FAR = "node.listen=192.0.2.1:5001"  # reserved for documentation; only the `address` check fails
 
 
 def found(*sets: str) -> dict[str, Finding]:
-    """Examine a node; return what is found about each subject."""
+    """Examine a node; return its findings by topic."""
     settings = load_settings(sets=[f"node.listen={free_addresses(1)[0]}", *sets])
     findings = list(examine(settings, None))
     assert all(finding.remedy or finding.severity == "ok" for finding in findings)
     return {finding.topic: finding for finding in findings}
 
 
-def saying(text: str) -> FakePeer:
-    """Return a node that lists itself with a timestamp, which `text` gives as seconds from now, and more."""
+def fake_peer(text: str) -> FakePeer:
+    """Return a peer that lists itself with a timestamp, given in `text` as seconds from now, and other lines."""
     ahead_s, _, first = text.partition(" ")
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -53,27 +53,31 @@ def saying(text: str) -> FakePeer:
     return FakePeer(behave)
 
 
-def test_a_plain_node_is_well(capsys: Capture) -> None:
+def test_a_default_node_is_healthy(capsys: Capture) -> None:
     assert main(["doctor", "--listen", str(free_addresses(1)[0])]) == 0
     notes = "address, seeds, clock, disk"
     assert capsys.readouterr().out.endswith(f"\nnothing is broken, but see the notes on {notes}\n")
 
 
-def test_all_is_well_only_if_there_is_nothing_else_to_say() -> None:
-    well, note, bad = Finding("ok", "a", "x"), Finding("note", "b", "y", "z"), Finding("mend", "c", "y", "z")
+def test_the_summary_is_all_clear_only_without_notes_or_problems() -> None:
+    healthy, note, bad = (
+        Finding("ok", "a", "x"),
+        Finding("note", "b", "y", "z"),
+        Finding("mend", "c", "y", "z"),
+    )
     last = {
         number: [*doctor._format_report("n", None, found)][-1]
-        for number, found in enumerate(([well], [well, note, note], [well, note, bad]))
+        for number, found in enumerate(([healthy], [healthy, note, note], [healthy, note, bad]))
     }
     assert last == {0: "all is well", 1: "nothing is broken, but see the notes on b", 2: "1 thing to mend"}
 
 
-def test_a_mistake_in_the_settings_comes_alone() -> None:
+def test_a_settings_error_is_the_only_finding() -> None:
     assert found("control.socket=/missing/x").keys() == {"settings"}
 
 
-def test_a_port_that_is_taken_is_found() -> None:
-    with saying("0") as peer:
+def test_a_port_in_use_is_reported() -> None:
+    with fake_peer("0") as peer:
         finding = found(f"node.listen={peer.address}")["address"]
     assert (finding.severity, finding.message) == ("mend", f"{peer.address}: the port is in use")
 
@@ -87,13 +91,13 @@ def test_seeds_have_to_answer() -> None:
     gone = free_addresses(1, "127.0.0.2")[0]  # another IP, as the node itself takes any free port
     finding = found(f"node.join={gone}")["seeds"]
     assert (finding.severity, finding.message) == ("mend", f"no answer: {gone} (refused)")
-    with saying("0") as peer:
+    with fake_peer("0") as peer:
         assert found(f"node.join={gone},{peer.address}")["seeds"].severity == "note"
         assert found(f"node.join={peer.address}")["seeds"].severity == "ok"
 
 
 def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
-    with saying("90") as ahead, saying("0 #cluster shop\n") as shop:
+    with fake_peer("90") as ahead, fake_peer("0 #cluster shop\n") as shop:
         finding = found(f"node.join={ahead.address}")["clock"]
         assert finding.severity == "mend" and finding.message.startswith(f"that of {ahead.address} is ")
         both = found(f"node.join={ahead.address},{shop.address}", "node.cluster=shop")
@@ -103,7 +107,7 @@ def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
 
 
 @pytest.mark.parametrize(("ahead_s", "how"), [(-400 * 86_400, "behind"), (400 * 86_400 + 9, "ahead of")])
-def test_nodes_of_ours_say_what_time_it_is_there(ahead_s: int, how: str) -> None:
+def test_native_peers_report_their_time(ahead_s: int, how: str) -> None:
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         sign = f"#alive {peer.address} {int(1000 * (time.time() + ahead_s))} {'A' * 86}"
         conn.sendall(f"#word {peer.address} \n{sign}\n{peer.address},1630281124,3\n".encode())
@@ -114,7 +118,9 @@ def test_nodes_of_ours_say_what_time_it_is_there(ahead_s: int, how: str) -> None
     assert finding.remedy.startswith("set both clocks by NTP")
 
 
-def test_alone_a_clock_is_compared_with_the_day_of_the_installation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_peers_the_clock_is_compared_with_the_installation_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     (finding,) = _check_clock([], None)
     assert finding.severity == "note" and "no other node says whether that is right" in finding.message
     monkeypatch.setattr(doctor, "time", lambda: 0.0)
@@ -124,7 +130,7 @@ def test_alone_a_clock_is_compared_with_the_day_of_the_installation(monkeypatch:
     assert finding.remedy.startswith("set this clock by NTP")
 
 
-def test_members_that_reach_other_programs_should_be_limited_to_networks() -> None:
+def test_an_open_cluster_with_service_discovery_must_be_restricted() -> None:
     assert "allow" not in found("http.listen=:5101")
     assert found(FAR)["allow"].severity == "note"
     followed = found(FAR, "http.listen=:5101", "dns.listen=:5353")["allow"]
@@ -132,7 +138,7 @@ def test_members_that_reach_other_programs_should_be_limited_to_networks() -> No
     assert found(FAR, "http.listen=:5101", "gossip.allow=192.0.2.0/24")["allow"].severity == "ok"
 
 
-def test_the_end_of_a_certificate_is_told(tmp_path: Path) -> None:
+def test_an_expiring_certificate_is_reported(tmp_path: Path) -> None:
     good = write_tls_files(tmp_path / "good")
     files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
     assert found(*files)["tls"].message.endswith("is good until 3000-01-01T00:00:00Z")
@@ -146,7 +152,7 @@ def test_the_spool_needs_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert finding.severity == "mend" and finding.message.startswith("the spool has 200 MiB free")
 
 
-def test_what_was_set_aside_is_named(tmp_path: Path) -> None:
+def test_quarantined_files_are_reported(tmp_path: Path) -> None:
     (tmp_path / "127.0.0.1_5001.damaged-1").write_bytes(b"")
     (tmp_path / "events-0.damaged-2").mkdir()
     listen = f"node.listen={free_addresses(1)[0]}"
@@ -156,15 +162,15 @@ def test_what_was_set_aside_is_named(tmp_path: Path) -> None:
         assert f"{path} couldn't be read, and was set aside" in named
 
 
-def test_a_node_that_lies_is_not_well() -> None:
+def test_an_adversary_is_reported() -> None:
     assert found("adversary.on=true")["adversary"].message == "this node lies; its attack is garbage"
 
 
 @pytest.mark.parametrize(
     ("reason", "do"), [("tls_other_secret", "copy the cluster's secret"), ("timeout", "look at")]
 )
-def test_a_running_node_to_which_nobody_answers_is_not_well(reason: str, do: str) -> None:
-    """Even in the first seconds, while it still takes the others for alive: they may have another secret."""
+def test_a_running_node_without_replies_is_reported(reason: str, do: str) -> None:
+    """Even in the first seconds, while it still considers its peers alive: they may have another secret."""
     node = load_settings(sets=[f"node.join={HOST}:5002"])
     silent = [PeerReport(f"{HOST}:{port}", reason, reason=reason) for port in (5002, 5003)]
     running = RunningNode(1, [Address(HOST, 5002), Address(HOST, 5003)])
@@ -178,7 +184,7 @@ def test_a_running_node_to_which_nobody_answers_is_not_well(reason: str, do: str
     assert seeds.severity == "note"
 
 
-def test_a_user_that_may_not_read_the_secret_learns_that_nobody_was_asked(tmp_path: Path) -> None:
+def test_a_user_who_cannot_read_the_secret_learns_that_no_peer_was_contacted(tmp_path: Path) -> None:
     """Such as a member of the service's group."""
     node = load_settings(sets=[FAR, f"tls.secret={tmp_path}/missing"])
     for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "mend")):
@@ -198,7 +204,7 @@ def test_a_user_that_may_not_read_the_secret_learns_that_nobody_was_asked(tmp_pa
         ([True, False, False], 0, "mend", "127.0.0.1:5001 is no member at 2 of 3 nodes asked: n1, n2"),
     ],
 )
-def test_members_tell_whether_a_node_can_be_reached(
+def test_members_show_whether_a_node_is_reachable(
     listing: list[bool], lost: int, verdict: str, found: str
 ) -> None:
     asked = [PeerReport(f"n{number}", lists_us=lists_us) for number, lists_us in enumerate(listing)]
@@ -208,7 +214,7 @@ def test_members_tell_whether_a_node_can_be_reached(
     assert finding[:3] == (verdict, "address", found)
 
 
-def test_a_node_that_nobody_calls_where_it_is_known_has_anothers_address() -> None:
+def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
     (finding,) = _check_reachability(
         Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNode(1, [], is_contacted=False)
     )
@@ -216,7 +222,7 @@ def test_a_node_that_nobody_calls_where_it_is_known_has_anothers_address() -> No
     assert "another one may have that address" in finding.message
 
 
-def test_a_node_that_others_refuse_for_its_clock_says_so() -> None:
+def test_a_node_rejected_for_clock_skew_is_reported() -> None:
     (finding,) = _check_clock([PeerReport("n1")], RunningNode(1, [], clock_ahead_s=3600.0))
     assert finding.severity == "mend" and "clock is 1h00m ahead" in finding.message
 
@@ -224,7 +230,7 @@ def test_a_node_that_others_refuse_for_its_clock_says_so() -> None:
 def test_a_running_node_is_judged_by_its_members(
     spawn: Spawn, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(".")  # and back again afterwards: doctor goes into the node's folder
+    monkeypatch.chdir(".")  # restored afterwards: doctor changes to the node's directory
     first, second, lost, nowhere = free_ports(4)
     in_its_folder = settings(hooks__run='["member-failed=./here"]')
     prepare = ["sh", "-c", 'echo >here; chmod +x here; exec "$@"', "sh"]
@@ -262,13 +268,13 @@ def test_a_running_node_is_judged_by_its_members(
     assert status == 1 and wrong["address"].startswith(f"{HOST}:{nowhere} is no member at ")
 
 
-def test_who_is_called_from_another_ip_has_to_trust_what_is_advertised() -> None:
+def test_a_different_source_ip_needs_trust_advertised() -> None:
     asked = [PeerReport("four", lacks_source_ip=True)]
     (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNode(1, [], 0))
     assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("mend", True)
 
 
-def test_a_half_replaced_secret_and_one_that_the_node_has_not_read_are_told(tmp_path: Path) -> None:
+def test_an_unfinished_rotation_and_an_unloaded_secret_are_reported(tmp_path: Path) -> None:
     old, new = (secret_file.generate_secret(number) for number in (1, 2))
     file = tmp_path / "secret"
     file.write_text(secret_file.format_secrets([old, new]))
@@ -284,10 +290,10 @@ def test_a_half_replaced_secret_and_one_that_the_node_has_not_read_are_told(tmp_
     assert finding.message.endswith("has 1 (11111111), and its file 1 (11111111) and 2 (00000000)")
     assert not [
         *_check_secrets([half], RunningNode(1, [], secrets=["2 (00000000)"]))
-    ]  # a pass gives the old one up
+    ]  # a pass drops the old secret
 
 
-def test_a_certificate_that_others_refuse_is_told_though_its_files_are_good_by_now(tmp_path: Path) -> None:
+def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_path: Path) -> None:
     files = write_tls_files(tmp_path, HOST)
     node = load_settings(
         sets=[f"tls.{name}={getattr(files, name)}" for name in ("mode", "cert", "key", "ca")]
@@ -301,7 +307,7 @@ def test_a_certificate_that_others_refuse_is_told_though_its_files_are_good_by_n
     assert told[0].remedy.startswith("`reload` it")
 
 
-def test_it_tells_of_another_secret_and_where_to_copy_the_right_one(tmp_path: Path) -> None:
+def test_a_secret_mismatch_is_reported_with_its_remedy(tmp_path: Path) -> None:
     ours, other = tmp_path / "ours", tmp_path / "other"
     for file in (ours, other):
         file.write_text(secret_file.format_secrets([secret_file.generate_secret()]))

@@ -1,4 +1,4 @@
-"""What people bring has stated limits. Up to them, time grows with the size and no faster."""
+"""User input has documented size limits, and takes linear time up to those limits."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def listing(file: Path, **lists: Sequence[str]) -> Path:
     return file
 
 
-def test_as_many_addresses_and_networks_as_may_be_are_read_at_once(tmp_path: Path) -> None:
-    """Each address is looked up in all networks: one by one, that would take an hour."""
+def test_the_maximum_number_of_addresses_and_networks_loads_quickly(tmp_path: Path) -> None:
+    """Each address is looked up in all networks; a linear search would take an hour."""
     join = [f"10.{i >> 8}.{i & 255}.9:5001" for i in range(20_000)]
     allow = [f"10.{i >> 8}.{i & 255}.0/24" for i in reversed(range(20_000))]
     file = listing(tmp_path / "s.toml", node__join=join, gossip__allow=allow)
@@ -31,7 +31,7 @@ def test_as_many_addresses_and_networks_as_may_be_are_read_at_once(tmp_path: Pat
         load_settings(listing(file, node__join=join, gossip__allow=allow[:-1]))
 
 
-def test_tags_without_an_end_are_refused_at_once(tmp_path: Path) -> None:
+def test_too_many_tags_are_rejected_quickly(tmp_path: Path) -> None:
     (tmp_path / "s.toml").write_text("[tags]\n" + "\n".join(f't{i} = "x"' for i in range(20_000)))
     with pytest.raises(ConfigError, match="expected at most 512 bytes for all tags, not 168889"):
         load_settings(tmp_path / "s.toml")
@@ -46,12 +46,12 @@ def test_tags_without_an_end_are_refused_at_once(tmp_path: Path) -> None:
         ("hooks__run", ["member-join," * 9999], "expected at most 16,384 characters, not 119,988"),
     ],
 )
-def test_a_limit_is_named(key: str, items: Sequence[str], problem: str, tmp_path: Path) -> None:
+def test_the_error_names_the_limit(key: str, items: Sequence[str], problem: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=problem):
         load_settings(listing(tmp_path / "s.toml", **{key: items}))
 
 
-def test_a_hosts_file_may_have_any_number_of_marks() -> None:
+def test_a_hosts_file_may_have_any_number_of_markers() -> None:
     begin, end = "# gossipd: begin\n", "# gossipd: end\n"
     assert strip_managed_blocks(begin * 99_999) == begin * 99_999
     assert strip_managed_blocks((begin + "10.0.0.1 x\n" + end + "y\n") * 99_999) == "y\n" * 99_999
@@ -60,7 +60,7 @@ def test_a_hosts_file_may_have_any_number_of_marks() -> None:
 @pytest.mark.parametrize(
     "text", ["{% if 1 %}" * 150 + "{% endif %}" * 150, "{{ " + "(" * 99_999, "{{ x }}" * 2001, " \n"]
 )
-def test_a_template_that_jinja_cannot_take_is_refused(text: str, tmp_path: Path) -> None:
+def test_a_template_that_jinja_cannot_compile_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_text(text)
     with pytest.raises(TemplateError, match=r"t\.j2: "):
         Template(str(tmp_path / "t.j2"), {})

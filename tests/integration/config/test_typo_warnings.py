@@ -1,4 +1,4 @@
-"""What is valid but hardly meant is named, where it does harm: at the start, and when nobody matches."""
+"""Valid but probably mistyped input is reported where it matters: at startup, and when nothing matches."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.support.fake_node import FakeNodeApi
         ("motto=it’s ours", ""),
     ],
 )
-def test_slips_in_tags(tag: str, slip: str) -> None:
+def test_typos_in_tags(tag: str, slip: str) -> None:
     assert find_tag_typo(tag) == slip
 
 
@@ -51,7 +51,7 @@ def test_slips_in_tags(tag: str, slip: str) -> None:
         ),
     ],
 )
-def test_doubts_about_settings(sets: list[str], found: list[str]) -> None:
+def test_warnings_about_settings(sets: list[str], found: list[str]) -> None:
     assert list(find_setting_warnings(load_settings("/dev/null", sets))) == found
 
 
@@ -63,12 +63,12 @@ def test_doubts_about_settings(sets: list[str], found: list[str]) -> None:
         ("event deploy --tag role=db,zone=eu", "no member has role=db,zone=eu: this is one tag; two are"),
     ],
 )
-def test_a_slip_that_leaves_nobody_is_refused(line: str, problem: str) -> None:
+def test_a_mistyped_filter_that_matches_nothing_is_rejected(line: str, problem: str) -> None:
     result = run_command(FakeNodeApi(), line)
     assert not result.ok and result.lines[0].startswith(problem)
 
 
-def test_a_slip_in_a_new_tag_is_named() -> None:
+def test_a_typo_in_a_new_tag_is_reported() -> None:
     result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
     assert result.lines == (
         "role=db,zone=eu",
@@ -76,7 +76,7 @@ def test_a_slip_in_a_new_tag_is_named() -> None:
     )
 
 
-def test_a_tag_with_such_a_value_is_found_all_the_same() -> None:
+def test_a_tag_that_looks_mistyped_still_matches() -> None:
     console = FakeNodeApi()
     console.own_tags = {"role": "“db”"}
     assert run_command(console, "members --tag role=“db”").ok

@@ -1,4 +1,4 @@
-"""A log on its way to collectors, and a real rsyslogd, for the tests of shipping."""
+"""Helpers for log shipping tests: a log with sinks, sample events, and a real rsyslogd."""
 
 from __future__ import annotations
 
@@ -37,21 +37,21 @@ def with_sinks(*sinks: str, **log: Any) -> Settings:
 
 
 class ShippingLog:
-    """A log that numbers what it says, and its outlet."""
+    """A log that emits numbered events to its sinks, and records the shippers' reports."""
 
     def __init__(self, directory: Path, *sinks: str, **log: Any) -> None:
         settings = with_sinks(*sinks, spool_dir=str(directory), **log)
-        outlet = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
-        assert outlet is not None
-        self.router: LogRouter = outlet
-        self.log = EventLog(outlet, "debug").bind("n")
+        router = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
+        assert router is not None
+        self.router: LogRouter = router
+        self.log = EventLog(router, "debug").bind("n")
         self.reports: list[tuple[str, dict[str, object]]] = []
         self.crashes: list[object] = []
         self.emitted = 0
         self.router.start_shipping(self._record_report, self.crashes.append)
 
     def emit_numbered(self, count: int, text: str = "") -> None:
-        """Log so many events, each with the next number as a value."""
+        """Log `count` events, each with the next number as its value."""
         for _ in range(count):
             self.log.emit(SettingChanged("number", text, self.emitted))
             self.emitted += 1
@@ -59,7 +59,7 @@ class ShippingLog:
                 gevent.sleep(0)
 
     def reports_named(self, name: str) -> list[dict[str, object]]:
-        """Return what was told under a name."""
+        """Return the fields of each recorded report with this event name."""
         return [fields for told, fields in self.reports if told == name]
 
     def _record_report(self, event: Event) -> None:
@@ -73,7 +73,7 @@ ShippingLogFactory = Callable[..., ShippingLog]
 
 @contextmanager
 def shipping_logs() -> Iterator[ShippingLogFactory]:
-    """Give what opens such logs; close them at the end, and fail when a shipper died."""
+    """Yield a factory for ShippingLogs; close them at the end, and fail if a shipper crashed."""
     opened: list[ShippingLog] = []
 
     def start(folder: Path, *sinks: str, **log: Any) -> ShippingLog:
@@ -93,7 +93,7 @@ def event_numbers(lines: list[bytes]) -> Numbers:
 
 
 class Rsyslogd:
-    """A real one in the foreground, configured by the shipped sample."""
+    """A real rsyslogd in the foreground, with the shipped configuration."""
 
     def __init__(self, directory: Path) -> None:
         if RSYSLOGD is None:
@@ -111,7 +111,7 @@ class Rsyslogd:
 
     def start(self) -> None:
         assert RSYSLOGD is not None
-        self._pid_file.unlink(missing_ok=True)  # one that was killed leaves it
+        self._pid_file.unlink(missing_ok=True)  # left behind by a killed process
         self._popen = subprocess.Popen(
             [RSYSLOGD, "-n", "-f", str(self._conf), "-i", str(self._pid_file)], stderr=subprocess.DEVNULL
         )
@@ -134,7 +134,7 @@ class Rsyslogd:
         return self.out.read_bytes().splitlines()
 
 
-# One text of each kind that somebody's collector may take for something else.
+# Strings that a collector might misinterpret.
 _TEXTS = ("plain", 'Größe 💥 "%s"\r\n\t\\', "2026-12-17", "12.5", "true", "", "x" * 40_000)
 _TAGS = ({"app": "web", "größe [m]": "ü"}, {"app.kubernetes.io/name": "web-1"}, {"1": "a b"}, {})
 
@@ -154,7 +154,7 @@ def sample_events() -> list[dict[str, Any]]:
 
 
 def _value(schema: Mapping[str, Any], shape: Mapping[str, Any], turn: int, text: str) -> Any:
-    """Return what a shape allows, another one at each turn."""
+    """Return a value that is valid for the schema `shape`, varying with `turn`."""
     if "$ref" in shape:
         name = shape["$ref"].rpartition("/")[2]
         return "[2001:db8::7]:5001" if name == "address" else _value(schema, schema[name], turn, text)

@@ -1,4 +1,4 @@
-"""An HTTP collector in real threads that fails on purpose, in the ways it is told to."""
+"""An HTTP collector, running in native threads, that injects configurable faults."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FAULTS = ("500", "429", "reset", "half", "silent", "rubbish", "closed")
 
 
 class FailingCollector:
-    """Fails once for each of `faults`, in this order, then takes everything but what holds `poison`."""
+    """Fails once for each of `faults` in order, then accepts every batch that does not contain `poison`."""
 
     def __init__(
         self, *faults: str, poison: str = "", max_lines: int = 1_000_000, event_s: float = 0.0
@@ -28,9 +28,9 @@ class FailingCollector:
         self.faults = list(faults)
         self.poison = poison
         self.max_lines = max_lines
-        self.event_s = event_s  # what it takes to store one
+        self.event_s = event_s  # the time to store one event
         self.accepted: list[dict[str, Any]] = []
-        self.seen: list[dict[str, Any]] = []  # of batches that were not taken, too
+        self.seen: list[dict[str, Any]] = []  # including those of rejected batches
         self.headers: list[dict[str, str]] = []
         self.answers: Counter[int] = Counter()
         self.ended = threading.Event()
@@ -74,7 +74,7 @@ class _Handler(BaseHTTPRequestHandler):
         events = [json.loads(line) for line in body.splitlines()]
         owner.headers.append(dict(self.headers) | {"path": self.path})
         owner.seen += events
-        if fault in ("half", "closed"):  # it may have kept some, but does not say so
+        if fault in ("half", "closed"):  # may store some events without acknowledging them
             owner.accepted += events[: len(events) // 2] if fault == "half" else []
             self.close_connection = True
         elif fault == "silent":
@@ -107,12 +107,12 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(b"for fun\n")
 
     def log_message(self, format: str, *args: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 class _Server(ThreadingHTTPServer):
     def handle_error(self, request: object, client_address: object) -> None:
-        """Say nothing of nodes that were killed."""
+        """Ignore errors from nodes that were killed."""
 
 
 @contextmanager

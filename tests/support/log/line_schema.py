@@ -1,7 +1,7 @@
-"""Holds lines of the log against `config/events.schema.json`: all that the tests make a node write.
+"""Validate every log line that tests produce against `config/events.schema.json`.
 
-`jsonschema` reads 2020-12, as quicker ones do not; it takes 130 us a line, so lines
-that differ in nothing but digits are checked once.
+`jsonschema` supports draft 2020-12, which faster validators do not. It takes 130 us per line, so lines that
+differ only in digits are checked once.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 from jsonschema import Draft202012Validator
 
-from gossip.log import logger as log_events
+from gossip.log import logger
 from gossip.log.event_docs import SCHEMA_FILE
 
 _ONE_DIGIT = bytes.maketrans(b"023456789", b"111111111")
@@ -32,7 +32,7 @@ def _validator(name: str) -> Draft202012Validator:
 
 
 def schema_violation(line: bytes) -> str | None:
-    """Return what the schema says against a line, or None."""
+    """Return how a line violates the schema, or None."""
     shape = line.translate(_ONE_DIGIT)
     if shape in _checked:
         return None
@@ -47,21 +47,21 @@ def schema_violation(line: bytes) -> str | None:
 
 
 def check_all_rendered() -> None:
-    """Check every line that is rendered in this process from now on; `take_problems` has what is wrong."""
-    render = log_events.render
+    """Validate every line rendered in this process from now on; `take_problems` returns violations."""
+    render = logger.render
 
-    def render_and_check(logger: object, level: str, event_dict: Any) -> bytes:
-        line = render(logger, level, event_dict)
+    def render_and_check(wrapped: object, level: str, event_dict: Any) -> bytes:
+        line = render(wrapped, level, event_dict)
         problem = schema_violation(line)
         if problem is not None:
             _problems.append(problem)
         return line
 
-    log_events.render = render_and_check
+    logger.render = render_and_check
 
 
 def take_problems() -> list[str]:
-    """Return what was wrong since the last call."""
+    """Return the violations found since the last call."""
     found = list(_problems)
     _problems.clear()
     return found

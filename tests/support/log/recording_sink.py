@@ -1,4 +1,4 @@
-"""TODO: split from tests/unit/log/test_logger.py."""
+"""A LineSink for tests that records lines in memory."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 class RecordingSink:
-    """Keeps lines in place of a writer."""
+    """Records lines instead of writing them."""
 
     def __init__(self) -> None:
         self.lines: list[bytes] = []

@@ -1,4 +1,4 @@
-"""TODO: split from tests/unit/log/ship/test_spool.py."""
+"""Helpers for spool tests: numbered lines of a fixed length, and reading them back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said at the start."""
+"""The startup banner."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gossip.config.loader import load_settings
 
 
 @pytest.mark.parametrize(
-    ("sets", "said"),
+    ("sets", "expected"),
     [
         ([], "other machines can't reach it"),
         (["http.listen=:5101"], "other machines can't reach it"),
@@ -24,5 +24,5 @@ from gossip.config.loader import load_settings
         ),
     ],
 )
-def test_it_says_in_words_what_others_can_reach(sets: list[str], said: str) -> None:
-    assert describe_exposure(load_settings(sets=sets)) == said
+def test_banner_describes_what_other_hosts_can_reach(sets: list[str], expected: str) -> None:
+    assert describe_exposure(load_settings(sets=sets)) == expected

@@ -1,4 +1,4 @@
-"""The settings: their reference, the short file, and what overrides what."""
+"""Settings: reference.toml, the shipped settings file, and the precedence of sources."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "my.toml"
 
 
-# --- the file that most people need, and the reference ---
+# --- the shipped settings file, and the reference ---
 
 
-def test_the_short_file_has_only_defaults_and_takes_a_minute() -> None:
+def test_the_shipped_file_is_short_and_has_only_defaults() -> None:
     assert load_settings() == Settings()
     assert len(DEFAULT_FILE.read_text("utf-8").splitlines()) <= 30
 
@@ -97,7 +97,7 @@ def test_the_command_settings_suggests_a_name(capsys: pytest.CaptureFixture[str]
     )
 
 
-# --- what overrides what ---
+# --- precedence ---
 
 
 def test_options_override_sets_which_override_the_file(file: Path) -> None:
@@ -156,14 +156,14 @@ def test_set_reads_toml_or_bare_text(text: str, key: str, value: object) -> None
     assert getattr(getattr(load_settings(sets=[text]), section), name) == value
 
 
-def test_tags_come_from_the_file_and_are_added_replaced_and_taken_away_by_sets(file: Path) -> None:
+def test_sets_add_replace_and_remove_the_files_tags(file: Path) -> None:
     file.write_text('[tags]\nrole = "db"\nzone = "eu"\n"a b" = "1"\n')
     sets = ["tags.role=web", "tags.zone=", "tags.port=5001", "tags.note=a=b & c"]
     assert load_settings(file, sets).tags == {"role": "web", "a b": "1", "port": "5001", "note": "a=b & c"}
     assert load_settings(file).tags == {"role": "db", "zone": "eu", "a b": "1"}
 
 
-def test_name_and_tags_may_be_as_long_as_a_word_has_room() -> None:
+def test_name_and_tags_may_fill_a_record() -> None:
     settings = load_settings(sets=[f"node.name={'n' * 64}", f"tags.a={'x' * 510}"])
     assert (len(settings.node.name), len(settings.tags["a"])) == (64, 510)
 

@@ -221,7 +221,7 @@ def test_mistake_in_a_set(text: str, expected: str) -> None:
         ({"notify": {"urls": ["x/KEY"]}}, 'settings={"notify": {"urls": ...}}: "x/…": expected the URL'),
     ],
 )
-def test_a_program_hears_of_its_mistakes_in_python(given: dict[str, object], expected: str) -> None:
+def test_errors_for_a_python_program_use_python_syntax(given: dict[str, object], expected: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load_settings("/dev/null", options=flatten_tables(given, FROM_PYTHON_OPTION))
     assert expected in str(caught.value)
@@ -241,7 +241,7 @@ def test_mistake_in_an_option() -> None:
     assert message == '--state: node.state = "x": expected a whole number from 0 to 9'
 
 
-def test_a_node_that_may_not_be_a_member_cannot_be_joined() -> None:
+def test_a_seed_outside_gossip_allow_is_rejected() -> None:
     join, allow = "node.join=a:1,[fd00::1]:2,10.0.0.7:1", "gossip.allow=10.0.0.0/8"
     expected = "expected [fd00::1]:2, in node.join, to be in gossip.allow, too"
     assert error_of(sets=[join, allow]) == f"--set {allow}: {expected}"

@@ -1,4 +1,4 @@
-"""Values as people write them mean what they say, wherever it is certain."""
+"""Unambiguous human spellings of values are normalized."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ MEANT = {
 
 
 @pytest.mark.parametrize(("key", "written", "value"), [each for group in MEANT.values() for each in group])
-def test_a_value_means_what_it_says(key: str, written: str, value: object, tmp_path: Path) -> None:
+def test_lenient_spellings_are_normalized(key: str, written: str, value: object, tmp_path: Path) -> None:
     section, _, name = key.partition(".")
     (tmp_path / "s.toml").write_text(f"[{section}]\n{name} = {written}\n", "utf-8")
     found = get_setting_value(load_settings(tmp_path / "s.toml"), key)
@@ -83,7 +83,7 @@ def test_a_value_means_what_it_says(key: str, written: str, value: object, tmp_p
     assert get_setting_value(load_settings("/dev/null", [f"{key}={written}"]), key) == value
 
 
-def test_what_a_relation_needs_is_read_in_the_same_way() -> None:
+def test_rules_between_settings_use_normalized_values() -> None:
     allow = ["gossip.allow=10.0.0.0/8", "node.listen=10.0.0.1", "node.join=http://10.0.0.7/"]
     assert load_settings("/dev/null", allow).node.join == ("10.0.0.7:5001",)
 
@@ -101,7 +101,7 @@ def test_spaces_around_the_name_of_a_tag_do_not_count() -> None:
     assert load_settings("/dev/null", ["tags. role = web "]).tags == {"role": "web"}
 
 
-def test_a_text_that_is_none_is_refused() -> None:
-    """An argument in another encoding than the locale's."""
+def test_undecodable_text_is_rejected() -> None:
+    """For example, an argument in an encoding other than the locale's."""
     with pytest.raises(ConfigError, match=r"--name: node.name = .*: isn't valid UTF-8"):
         load_settings("/dev/null", [], {"node.name": ("--name", "K\udcf6ln")})

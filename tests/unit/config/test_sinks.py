@@ -1,4 +1,4 @@
-"""The sinks of the settings: what a URL means, and one helpful line for each that is wrong."""
+"""Parsing of `log.sinks`, and the one-line error for each invalid URL."""
 
 from __future__ import annotations
 
@@ -71,13 +71,13 @@ def test_a_url_names_a_sink(text: str, sink: Sink) -> None:
         ("tcp://h\n:9", "expected a URL without spaces, line ends"),
     ],
 )
-def test_one_that_is_wrong_is_told_what_is_right(text: str, expected: str) -> None:
+def test_an_invalid_sink_error_states_the_expected_form(text: str, expected: str) -> None:
     with pytest.raises(ValueError, match="expected ") as caught:
         parse_sink(text)
     assert expected in str(caught.value)
 
 
-def test_the_settings_take_any_number_of_them_from_a_file_or_the_command_line() -> None:
+def test_any_number_of_sinks_can_come_from_a_file_or_the_command_line() -> None:
     assert load_settings(sets=["log.sinks=stdout,file:a,stderr"]).log.sinks == ("stdout", "file:a", "stderr")
     assert load_settings(sets=['log.sinks=["tcp://h:1"]', SPOOL]).log.sinks == ("tcp://h:1",)
     assert load_settings(sets=["log.sinks=tcp://h:1", "node.data_dir=x"]).log.spool_dir == ""
@@ -106,8 +106,8 @@ def spellings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.mark.parametrize("is_there", [False, True])
-def test_one_file_is_no_two_sinks_however_it_is_spelt(spellings: list[str], is_there: bool) -> None:
-    """Each would rotate it, and the other go on writing into what was moved away."""
+def test_two_spellings_of_one_file_are_rejected(spellings: list[str], is_there: bool) -> None:
+    """Each sink would rotate the file while the other kept writing to the rotated one."""
     if is_there:
         Path("b.log").touch()
         Path("hard").hardlink_to("b.log")
@@ -124,8 +124,8 @@ def test_one_file_is_no_two_sinks_however_it_is_spelt(spellings: list[str], is_t
 
 
 @pytest.mark.parametrize("sample", sorted(SAMPLES.iterdir()), ids=lambda path: path.name)
-def test_each_sample_names_sinks_that_there_are(sample: Path) -> None:
-    """One that is for no sink says so by naming none."""
+def test_each_collector_sample_names_valid_sinks(sample: Path) -> None:
+    """A sample that is not for a sink names none."""
     for url in re.findall(r'log\.sinks = \["(.*)"\]', sample.read_text("utf-8")):
         assert not parse_sink(url).is_local
 
@@ -146,7 +146,7 @@ def test_keys_are_names_of_files_and_differ_with_the_target_but_not_with_the_opt
 
 
 def test_each_field_has_one_type_for_elasticsearch() -> None:
-    """It would take the type of a field from the first event, and refuse those that don't fit."""
+    """Elasticsearch infers a field's type from the first event, and rejects events that do not fit."""
     template = json.loads((SAMPLES / "elasticsearch.json").read_text())["template"]["mappings"]["properties"]
     schema = json.loads((ROOT / "config" / "events.schema.json").read_text())["$defs"]
     types: dict[str, set[str]] = {}
@@ -170,7 +170,7 @@ def test_the_manual_names_all_fields_whose_names_with_dots_elasticsearch_may_ref
     assert named_by_users == set(re.findall(r'`"(\w+)"`', paragraph))
 
 
-def test_what_is_seen_of_sinks_has_no_secret_and_still_differs(tmp_path: Path) -> None:
+def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
     sinks = [parse_sink(f"https://h/in?key=SECRET-{number}") for number in range(2)]
     assert sink_display_names(sinks) == ["https://h:443/in?key=…", "https://h:443/in?key=… (2)"]
     before = tmp_path / f"https-h-443-in-key-SECRET-1-{sinks[1].digest}.offset"  # as older versions called it

@@ -1,4 +1,4 @@
-"""URLs as people type and copy them: each works as in a browser, or is refused with what would be right."""
+"""Typed or pasted URLs either work as in a browser, or are rejected with the expected form."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LONG = "a" * 64
         ("http://127.1/", "http://127.1/"),
     ],
 )
-def test_what_a_browser_takes_is_read_as_it_does(text: str, url: str) -> None:
+def test_urls_are_parsed_as_a_browser_does(text: str, url: str) -> None:
     assert parse_url(text, SCHEMES, "").geturl() == url
 
 
@@ -61,15 +61,15 @@ def test_what_a_browser_takes_is_read_as_it_does(text: str, url: str) -> None:
         ("http://[10.0.0.7]/", "in brackets"),
     ],
 )
-def test_all_else_is_refused_and_says_what_is_right(text: str, expected: str) -> None:
+def test_invalid_urls_are_rejected_with_the_expected_form(text: str, expected: str) -> None:
     with pytest.raises(ValueError, match="expected ") as caught:
         parse_url(text, SCHEMES, "expected a web address")
     assert expected in str(caught.value)
 
 
 @given(st.text(st.sampled_from("ab.:/@[]%#?-_ü€ß。\u200d\x00 12"), max_size=30) | st.text(max_size=30))
-def test_what_is_read_can_be_sent(rest: str) -> None:
-    """`http.client` takes only ASCII, and look-ups only what fits into DNS."""
+def test_every_accepted_url_can_be_requested(rest: str) -> None:
+    """`http.client` accepts only ASCII, and the resolver only names that fit into DNS."""
     try:
         url = parse_url(f"http://{rest}", SCHEMES, "")
     except ValueError as error:
@@ -82,17 +82,17 @@ def test_what_is_read_can_be_sent(rest: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["a..b", f"{LONG}.example", "ä ö", "a/b"])
-def test_a_name_that_no_name_server_can_know_is_refused(name: str) -> None:
+def test_an_invalid_host_name_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match="expected a host's name"):
         to_ascii_hostname(name)
 
 
 @pytest.mark.parametrize("url", ["http://a..b/KEY", "http://h:80a/KEY", "“http://h/KEY”", "http:/h/KEY"])
 @pytest.mark.parametrize("setting", ["notify.urls", "checks.web", "log.sinks"])
-def test_no_setting_takes_what_cannot_be_called(setting: str, url: str) -> None:
+def test_no_setting_accepts_an_unusable_url(setting: str, url: str) -> None:
     assert "expected " in error_of(sets=[f"{setting}={url}"])
 
 
 @pytest.mark.parametrize("name", ["a..b", f"{LONG}.example"])
-def test_nor_does_a_node_join_through_it(name: str) -> None:
+def test_node_join_rejects_an_invalid_host_name(name: str) -> None:
     assert "at most 63 between dots" in error_of(sets=[f"node.join={name}:5001"])

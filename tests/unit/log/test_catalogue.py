@@ -21,6 +21,7 @@ from gossip.log.catalogue import CATALOGUE, EventSpec
 from gossip.log.event_docs import (
     _EVENT_FIELD_DOCS,
     FIELD_DOCS,
+    MODULE_DOCS,
     PAGE_FILE,
     SCHEMA_FILE,
     build_event_schema,
@@ -29,7 +30,6 @@ from gossip.log.event_docs import (
     render_page,
     render_schema,
 )
-from gossip.log.event_docs import MODULE_DOCS as MEANT
 from gossip.log.logger import EventLog
 from tests.support.log.line_schema import schema_violation
 
@@ -55,16 +55,16 @@ def test_an_event_is_documented_and_its_fields_are_of_known_types(kind: EventSpe
 
 
 @pytest.mark.parametrize("kind", ALL)
-def test_what_repeats_have_in_common_is_fields_that_are_always_there(kind: EventSpec) -> None:
+def test_repeat_keys_use_only_required_fields(kind: EventSpec) -> None:
     always = {name for name, _, is_optional in fields_of(kind.event) if not is_optional}
     assert set(kind.repeats) <= always
 
 
-def test_every_meaning_is_used() -> None:
+def test_every_description_is_used() -> None:
     used = {(kind.name, name) for kind in CATALOGUE.values() for name in kind.event.__struct_encode_fields__}
     assert set(FIELD_DOCS) == {name for _, name in used}
     assert set(_EVENT_FIELD_DOCS) <= {f"{event}.{name}" for event, name in used}
-    assert set(MEANT) == set(MODULES) == {kind.module for kind in CATALOGUE.values()}
+    assert set(MODULE_DOCS) == set(MODULES) == {kind.module for kind in CATALOGUE.values()}
 
 
 def test_the_generated_files_are_up_to_date() -> None:
@@ -159,7 +159,7 @@ def line(**changed: object) -> bytes:
     return json.dumps({key: value for key, value in event.items() if value is not None}).encode()
 
 
-def test_the_schema_refuses_what_is_missing_unknown_or_of_another_type() -> None:
+def test_the_schema_rejects_missing_unknown_and_mistyped_fields() -> None:
     assert schema_violation(line()) is None
     for changed in (
         {"round": None},

@@ -1,4 +1,4 @@
-"""A file that rotates: by size, by age, on request; whole lines only, and none lost."""
+"""Log files rotate by size and age, and reopen on request, without losing or splitting a line."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Clock:
         return self.now
 
 
-def test_it_turns_by_size_and_keeps_as_many_as_asked(tmp_path: Path) -> None:
+def test_rotates_by_size_and_keeps_the_configured_number_of_files(tmp_path: Path) -> None:
     path = tmp_path / "log"
     file = LogFile(str(path), LogSettings(rotate_max_bytes=4096, rotate_keep=2))
     per_file = 4096 // SIZE
@@ -55,7 +55,7 @@ def test_it_turns_by_size_and_keeps_as_many_as_asked(tmp_path: Path) -> None:
     assert [number for part in found for number in part] == list(range(2 * per_file, 5 * per_file))
 
 
-def test_a_line_longer_than_a_file_has_one_of_its_own(tmp_path: Path) -> None:
+def test_a_line_above_the_size_limit_gets_its_own_file(tmp_path: Path) -> None:
     file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_bytes=4096))
     file.put([b"a\n", b"x" * 9000 + b"\n", b"b\n"], never)
     file.close()
@@ -63,7 +63,7 @@ def test_a_line_longer_than_a_file_has_one_of_its_own(tmp_path: Path) -> None:
     assert sizes == [2, 9001, 2]
 
 
-def test_it_turns_by_age_which_a_restart_does_not_take_back(tmp_path: Path) -> None:
+def test_rotates_by_age_across_restarts(tmp_path: Path) -> None:
     clock, settings = Clock(), LogSettings(rotate_max_age_s=100)
     path = tmp_path / "log"
     first = LogFile(str(path), settings, clock)
@@ -80,7 +80,7 @@ def test_it_turns_by_age_which_a_restart_does_not_take_back(tmp_path: Path) -> N
     assert event_numbers(path.read_bytes().splitlines()) == [3]
 
 
-def test_a_clock_that_is_set_back_does_not_make_it_young_for_years(tmp_path: Path) -> None:
+def test_setting_the_clock_back_does_not_postpone_rotation_for_years(tmp_path: Path) -> None:
     clock = Clock()
     file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_age_s=100), clock)
     file.put(lines(0, 1), never)
@@ -94,7 +94,7 @@ def test_a_clock_that_is_set_back_does_not_make_it_young_for_years(tmp_path: Pat
     assert (tmp_path / "log.1").exists()
 
 
-def test_without_an_age_it_turns_by_size_only(tmp_path: Path) -> None:
+def test_without_an_age_limit_rotates_by_size_only(tmp_path: Path) -> None:
     clock = Clock()
     file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_age_s=0), clock)
     file.put(lines(0, 1), never)
@@ -105,7 +105,7 @@ def test_without_an_age_it_turns_by_size_only(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_sink", [True, False])
-def test_it_is_reopened_where_somebody_moved_it_away(tmp_path: Path, is_sink: bool) -> None:
+def test_reopens_after_external_rotation(tmp_path: Path, is_sink: bool) -> None:
     path = tmp_path / "log"
     settings = with_sinks(f"file:{path}") if is_sink else with_sinks(file=str(path))
     outlet = open_log_router(settings, no_shell=True, at_terminal=False, above_prompt=None)
@@ -123,7 +123,7 @@ def test_it_is_reopened_where_somebody_moved_it_away(tmp_path: Path, is_sink: bo
     assert event_numbers(path.read_bytes().splitlines()) == [2]
 
 
-def test_what_cannot_be_renamed_or_opened_costs_events_only(tmp_path: Path) -> None:
+def test_a_failed_rename_or_open_only_drops_events(tmp_path: Path) -> None:
     folder = tmp_path / "gone"
     folder.mkdir()
     file = LogFile(str(folder / "log"), LogSettings(rotate_max_bytes=4096))
@@ -141,7 +141,7 @@ def test_what_cannot_be_renamed_or_opened_costs_events_only(tmp_path: Path) -> N
 
 def test_a_file_that_may_not_be_moved_grows_and_no_event_is_lost(tmp_path: Path) -> None:
     path = tmp_path / "log"
-    in_the_way = tmp_path / "log.1" / "x"  # a file never takes the place of a folder
+    in_the_way = tmp_path / "log.1" / "x"  # a file cannot replace a directory
     in_the_way.parent.mkdir()
     in_the_way.touch()
     file = LogFile(str(path), LogSettings(rotate_max_bytes=4096, rotate_keep=1))
@@ -155,7 +155,7 @@ def test_a_file_that_may_not_be_moved_grows_and_no_event_is_lost(tmp_path: Path)
     assert event_numbers(path.read_bytes().splitlines()) == [200]
 
 
-def test_a_path_that_cannot_be_opened_is_one_line(tmp_path: Path) -> None:
+def test_an_unopenable_path_is_a_one_line_error(tmp_path: Path) -> None:
     for path in (tmp_path, tmp_path / "no" / "log"):
         with pytest.raises(LogOpenError, match=f"log.sinks: 'file:{path}': cannot be opened"):
             open_log_router(with_sinks(f"file:{path}"), no_shell=True, at_terminal=False, above_prompt=None)
@@ -172,7 +172,7 @@ def test_a_local_sink_and_the_log_file_each_get_every_line(tmp_path: Path) -> No
     assert outlet.shipper_views() == [] and outlet.dropped == 0
 
 
-def test_a_pipe_is_written_to_and_never_turns(tmp_path: Path) -> None:
+def test_a_pipe_is_written_to_and_never_rotated(tmp_path: Path) -> None:
     path = tmp_path / "pipe"
     os.mkfifo(path)
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
@@ -194,7 +194,7 @@ def no_descriptor_free() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_turns_that_fail_for_want_of_a_descriptor_cost_no_old_file(tmp_path: Path) -> None:
+def test_rotations_that_run_out_of_descriptors_lose_no_old_file(tmp_path: Path) -> None:
     path = tmp_path / "log"
     for number in (1, 2):
         (tmp_path / f"log.{number}").write_text(f"{number}\n")
@@ -215,7 +215,7 @@ def test_turns_that_fail_for_want_of_a_descriptor_cost_no_old_file(tmp_path: Pat
     }
 
 
-def test_a_file_that_cannot_be_reopened_yet_is_later(tmp_path: Path) -> None:
+def test_a_failed_reopen_is_retried(tmp_path: Path) -> None:
     path = tmp_path / "log"
     file = LogFile(str(path), LogSettings())
     path.rename(tmp_path / "moved")
@@ -227,7 +227,7 @@ def test_a_file_that_cannot_be_reopened_yet_is_later(tmp_path: Path) -> None:
     assert path.read_bytes() == LINE % 1 and not (tmp_path / "moved").read_bytes()
 
 
-def test_a_link_stays_and_the_file_that_it_leads_to_turns(tmp_path: Path) -> None:
+def test_a_symlink_stays_and_its_target_rotates(tmp_path: Path) -> None:
     path, there = tmp_path / "log", tmp_path / "disk" / "log"
     there.parent.mkdir()
     path.symlink_to(there)
@@ -246,7 +246,7 @@ def test_a_file_whose_first_line_is_damaged_is_written_to(tmp_path: Path) -> Non
     file.close()
 
 
-def test_one_that_is_the_terminal_is_written_above_the_prompt_and_not_over_it(
+def test_a_terminal_destination_is_written_above_the_prompt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     above = PromptLogSink()

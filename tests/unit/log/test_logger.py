@@ -1,4 +1,4 @@
-"""The log: what a line looks like."""
+"""The format of log lines, level filtering, line numbers and summaries of repeats."""
 
 from __future__ import annotations
 
@@ -202,12 +202,12 @@ def test_lines_have_the_names_of_the_node_and_of_the_member() -> None:
     ]
 
 
-def test_an_event_that_the_catalogue_lacks_is_a_bug() -> None:
-    class Unheard(Event):
+def test_an_event_missing_from_the_catalogue_is_a_bug() -> None:
+    class Uncatalogued(Event):
         """Nobody has heard of it."""
 
     with pytest.raises(KeyError):
-        EventLog(None, "error").bind("n").emit(Unheard())
+        EventLog(None, "error").bind("n").emit(Uncatalogued())
 
 
 def test_lines_of_a_node_are_numbered_without_gaps_and_filtered_events_take_no_number() -> None:
@@ -224,7 +224,7 @@ def test_lines_of_a_node_are_numbered_without_gaps_and_filtered_events_take_no_n
     assert again.read()[0]["id"] != sink.read()[0]["id"]
 
 
-def test_the_report_of_drops_takes_no_number_of_a_node_for_other_destinations_lack_it() -> None:
+def test_the_drop_report_uses_no_line_number_of_a_node() -> None:
     sink = RecordingSink()
     logs = EventLog(sink, "error")
     logs.bind("a").emit(GreenletCrashed("", ""))
@@ -238,7 +238,7 @@ def test_the_report_of_drops_takes_no_number_of_a_node_for_other_destinations_la
 
 
 class Clock:
-    """A clock that stands still, and what is to be called later."""
+    """A manual clock that records scheduled calls."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -261,7 +261,7 @@ class Clock:
         return EventLog(sink, "debug", (), (10.0, 2, 8), self.call_later, lambda: self.now)
 
 
-def test_repeats_are_told_of_in_one_line_when_their_time_is_over() -> None:
+def test_repeats_are_summarized_in_one_line_when_their_window_ends() -> None:
     sink, clock = RecordingSink(), Clock()
     log = clock.sampled(sink).bind("n")
     for _ in range(43):
@@ -280,7 +280,7 @@ def test_repeats_are_told_of_in_one_line_when_their_time_is_over() -> None:
     assert not clock.waiting, "nothing is held back, so nothing is waited for"
 
 
-def test_repeats_that_are_held_back_at_the_end_are_told_of() -> None:
+def test_suppressed_repeats_are_summarized_at_close() -> None:
     sink, clock = RecordingSink(), Clock()
     logs = clock.sampled(sink)
     for node in ("a", "b"):
@@ -291,7 +291,7 @@ def test_repeats_that_are_held_back_at_the_end_are_told_of() -> None:
     assert not clock.waiting
 
 
-def test_the_real_timer_tells_of_repeats_too() -> None:
+def test_the_real_timer_summarizes_repeats() -> None:
     sink = RecordingSink()
     log = create_event_log(sink, LogSettings(repeat_window_s=0.05, repeat_burst=1)).bind("n")
     for _ in range(4):
@@ -301,7 +301,7 @@ def test_the_real_timer_tells_of_repeats_too() -> None:
             gevent.sleep(0.01)
 
 
-def test_repeats_do_not_wait_for_the_end_of_a_window_of_the_length_before() -> None:
+def test_changing_the_window_flushes_suppressed_repeats() -> None:
     sink, clock = RecordingSink(), Clock()
     logs = EventLog(sink, "debug", (), (3600.0, 1, 8), clock.call_later, lambda: clock.now)
     log = logs.bind("n")

@@ -1,4 +1,4 @@
-"""Repeats: what passes, what is counted, and that neither lines nor memory grow with a flood."""
+"""Repeat suppression: which events are admitted or counted, and that a flood is bounded in lines and memory."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def test_the_first_few_pass_and_the_last_one_stands_for_the_rest() -> None:
     assert sampler.next_window_end() is None, "nothing is held back"
 
 
-def test_no_report_of_a_loss_is_held_back_for_its_count_would_be_lost() -> None:
+def test_loss_reports_are_never_suppressed() -> None:
     losses = [kind for kind in CATALOGUE.values() if "count" in kind.event.__struct_encode_fields__]
     assert {kind.name for kind in losses} >= {"events_dropped", "spool_dropped"}
     assert [kind.name for kind in losses if kind.repeats] == []
 
 
-def test_other_callers_and_other_reasons_are_other_faults() -> None:
+def test_different_clients_and_reasons_are_not_repeats() -> None:
     sampler = RepeatSampler(10.0, 1, 8)
     events = [refused("a"), refused("b"), refused("a", TlsReason.WRONG_CA)]
     assert [offer(sampler, event, 0.0) for event in events] == [True] * 3
@@ -51,17 +51,17 @@ def test_other_callers_and_other_reasons_are_other_faults() -> None:
     ]
 
 
-def test_the_story_of_the_node_is_never_held_back() -> None:
+def test_events_without_a_repeat_key_are_never_suppressed() -> None:
     sampler = RepeatSampler(10.0, 1, 8)
     assert all(offer(sampler, MemberAdded(Address("10.0.0.2", 1), 1, 2, "pull"), 0.0) for _ in range(99))
 
 
-def test_a_window_of_no_length_lets_all_pass() -> None:
+def test_a_zero_window_admits_everything() -> None:
     sampler = RepeatSampler(0.0, 1, 8)
     assert all(offer(sampler, refused("a"), 0.0) for _ in range(99))
 
 
-def test_a_flood_from_many_callers_takes_a_bounded_number_of_lines_and_windows() -> None:
+def test_a_flood_from_many_clients_uses_a_bounded_number_of_lines_and_windows() -> None:
     sampler = RepeatSampler(10.0, 5, 8)
     passed = sum(offer(sampler, refused(n % 5000), n / 1000) for n in range(9_999))
     assert passed == 8 * 2 + 5, "two of each of the first eight callers, and five of all others"

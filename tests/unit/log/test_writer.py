@@ -1,4 +1,4 @@
-"""The writer: order, no torn line, no waiting, whatever the reader does."""
+"""LogWriter keeps lines whole and in order, and never blocks, whatever the reader does."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Reader(threading.Thread):
 
 
 def counted(number: int, padding: int = 0) -> SnapshotDamaged:
-    """Make an event of which each one is written, with a number, as long as wanted."""
+    """Return a numbered event of the given length that is never suppressed as a repeat."""
     return SnapshotDamaged(str(number), "x" * padding, "")
 
 
@@ -77,7 +77,7 @@ def test_ten_thousand_events_reach_a_slow_reader_in_order(pipe: tuple[int, int])
     assert writer.dropped == 0
 
 
-def test_a_reader_that_never_reads_costs_events_but_no_time(pipe: tuple[int, int]) -> None:
+def test_a_stalled_reader_drops_events_but_never_blocks(pipe: tuple[int, int]) -> None:
     writer = LogWriter(pipe[1], 100)
     log = EventLog(writer, "debug").bind("n")
     for number in range(1000):
@@ -115,7 +115,7 @@ def test_drops_are_reported_once_there_is_room(pipe: tuple[int, int]) -> None:
     assert received[50]["count"] == writer.dropped == 30
 
 
-def test_a_report_of_several_nodes_names_none(pipe: tuple[int, int]) -> None:
+def test_a_drop_report_names_no_node_if_there_are_several(pipe: tuple[int, int]) -> None:
     writer = LogWriter(pipe[1], 1)
     logs = EventLog(writer, "debug")
     for node in ("a", "b"):
@@ -141,7 +141,7 @@ def test_a_closed_pipe_stops_the_writer_for_good() -> None:
         os.fstat(write_fd)
 
 
-def test_a_full_disk_costs_events_only() -> None:
+def test_a_full_disk_only_drops_events() -> None:
     writer = LogWriter(os.open("/dev/full", os.O_WRONLY), 100)
     log = EventLog(writer, "debug").bind("n")
     for _ in range(3):
@@ -181,7 +181,7 @@ def _written(file: str, events: int, limit: int, stdout: int | None = None) -> N
 
 
 @pytest.mark.parametrize("is_stdout", [False, True])
-def test_the_half_line_of_an_earlier_process_swallows_no_event(tmp_path: Path, is_stdout: bool) -> None:
+def test_a_partial_line_of_an_earlier_process_corrupts_no_event(tmp_path: Path, is_stdout: bool) -> None:
     path = tmp_path / "log"
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND  # as the shell has it for >>
     fd = os.open(path, flags)
@@ -194,7 +194,7 @@ def test_the_half_line_of_an_earlier_process_swallows_no_event(tmp_path: Path, i
     assert lines == [f"{0:062}", "0" * 37, f"{0:062}", f"{1:062}"]
 
 
-def test_a_half_line_in_a_file_that_took_the_place_of_another_swallows_no_event(tmp_path: Path) -> None:
+def test_a_partial_line_in_a_reopened_file_corrupts_no_event(tmp_path: Path) -> None:
     path = tmp_path / "log"
     writer = LogWriter(LogFile(path), 100)
     path.unlink()
@@ -309,7 +309,7 @@ def test_an_error_comes_back_to_the_caller_and_the_thread_goes_on() -> None:
     thread.stop()
 
 
-def test_nobody_minds_a_caller_that_was_killed() -> None:
+def test_a_killed_caller_does_not_disturb_the_thread() -> None:
     thread, go_on = WorkerThread(), threading.Event()
     caller = gevent.spawn(thread.call, lambda: go_on.wait(WAIT_TIMEOUT_S))
     gevent.sleep(0)
@@ -329,7 +329,7 @@ def test_the_thread_ends_after_the_last_call() -> None:
     until(lambda: ran[0] not in sys._current_frames())
 
 
-def test_it_tells_once_that_the_disk_is_full_and_once_that_it_has_room_again() -> None:
+def test_a_full_disk_and_its_recovery_are_each_reported_once() -> None:
     class Disk(Destination):
         failure: OSError | None = OSError(errno.ENOSPC, "No space left on device")
 
@@ -346,7 +346,7 @@ def test_it_tells_once_that_the_disk_is_full_and_once_that_it_has_room_again() -
 
     writer.write(b"0\n")
     until(lambda: writer.dropped == 1, "the first loss")
-    writer.watch_failures(told.append)  # somebody listens only now
+    writer.watch_failures(told.append)  # the watcher is registered only now
     write_two()
     until(lambda: writer.dropped == 3, "more losses")
     full, disk.failure = disk.failure, None

@@ -33,7 +33,7 @@ def _version(folder: Path) -> str:
 
 @pytest.fixture
 def clone(tmp_path: Path) -> Path:
-    """What the version needs of a clone, with a release and, on another branch, what is in it."""
+    """The parts of a clone that the version needs, with a release that merges a branch."""
     (tmp_path / "gossip").mkdir()
     (tmp_path / "gossip" / "config").mkdir()
     shutil.copy(ROOT / "gossip" / "config" / "program.py", tmp_path / "gossip" / "config")
@@ -48,7 +48,7 @@ def clone(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_the_commit_that_changes_the_number_has_it_alone(clone: Path) -> None:
+def test_the_commit_that_changes_the_number_has_no_suffix(clone: Path) -> None:
     assert _version(clone) == "1.10.0"
     _git(clone, "commit", "--allow-empty", "-m", "more")
     assert _version(clone) == "1.10.0+20261224070005"
@@ -59,7 +59,7 @@ def test_the_commit_that_changes_the_number_has_it_alone(clone: Path) -> None:
     assert _version(clone) == "1.10.0+20261224080000"
 
 
-def test_a_release_can_be_made_again_by_a_word_behind_the_number(clone: Path) -> None:
+def test_a_release_can_be_redone_by_editing_the_version_line(clone: Path) -> None:
     _git(clone, "commit", "--allow-empty", "-m", "more")
     own = clone / "gossip" / "__init__.py"
     own.write_text(own.read_text().rstrip() + "  # 24 December 2026\n")

@@ -1,4 +1,4 @@
-"""One way to write for the screen: any text, in any locale, also if the reader has left."""
+"""Terminal output works for any text, in any locale, and after the reader has exited."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ EVERYTHING = 'web-1 Köln 東京 😀 \udcf6 …’ "'
         ("ascii", "web-1 K\\u00f6ln \\u6771\\u4eac \\ud83d\\ude00 \\udcf6 ...' \""),
     ],
 )
-def test_what_an_encoding_lacks_is_substituted(encoding: str, written: str) -> None:
+def test_unencodable_characters_are_substituted(encoding: str, written: str) -> None:
     stream = io.TextIOWrapper(io.BytesIO(), encoding)
     terminal.write_lines(stream, [EVERYTHING, "next"])
     assert stream.buffer.getvalue().decode(encoding) == f"{written}\nnext\n"
@@ -50,7 +50,7 @@ def test_a_closed_stream_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "arguments", [["settings"], ["--help"], ["--check-config", "--name", "東京"], ["x…"]]
 )
-def test_commands_work_in_a_locale_of_few_letters(arguments: list[str], tmp_path: Path) -> None:
+def test_commands_work_in_a_limited_locale(arguments: list[str], tmp_path: Path) -> None:
     env = os.environ | {"PYTHONIOENCODING": "latin-1:strict", "LC_ALL": "C.UTF-8", "HOME": str(tmp_path)}
     done = subprocess.run([*GOSSIPD, *arguments], env=env, capture_output=True, check=False)
     assert b"Traceback" not in done.stderr
@@ -58,7 +58,7 @@ def test_commands_work_in_a_locale_of_few_letters(arguments: list[str], tmp_path
     assert b"\\u6771\\u4eac" in done.stdout or "東京" not in arguments
 
 
-def test_a_reader_may_leave(tmp_path: Path) -> None:
+def test_the_reader_may_exit_early(tmp_path: Path) -> None:
     """As `head` does."""
     reading, writing = os.pipe()
     os.close(reading)
@@ -68,7 +68,7 @@ def test_a_reader_may_leave(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("arguments", [["settings"], ["--help"], ["secret"]])
-def test_a_full_disk_is_told_in_one_line(arguments: list[str]) -> None:
+def test_a_full_disk_is_a_one_line_error(arguments: list[str]) -> None:
     with open("/dev/full", "wb") as full:
         done = subprocess.run([*GOSSIPD, *arguments], stdout=full, stderr=subprocess.PIPE, check=False)
     assert done.stderr == b"gossipd: the output can't be written (No space left on device)\n"
@@ -77,7 +77,7 @@ def test_a_full_disk_is_told_in_one_line(arguments: list[str]) -> None:
 
 @pytest.fixture(scope="module")
 def latin1(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """Make the locale of a machine that was set up long ago. From Python 3.15, UTF-8 is used all the same."""
+    """Build a Latin-1 locale. From Python 3.15, UTF-8 is used regardless."""
     folder = tmp_path_factory.mktemp("locale")
     localedef = shutil.which("localedef")
     command = [str(localedef), "-i", "en_US", "-f", "ISO-8859-1", str(folder / "en_US.ISO-8859-1")]
@@ -86,8 +86,8 @@ def latin1(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return os.environ | {"LOCPATH": str(folder), "LC_ALL": "en_US.ISO-8859-1", "PYTHONUTF8": "0"}
 
 
-def test_the_system_gets_what_the_locale_lacks(latin1: dict[str, str], tmp_path: Path) -> None:
-    """A hook hears of a member called 東京, and the files in the settings may be called so, too."""
+def test_hooks_and_paths_get_characters_outside_the_locale(latin1: dict[str, str], tmp_path: Path) -> None:
+    """A hook may be run for a member called 東京, and paths in the settings may have such names too."""
     (tmp_path / "東京.toml").write_text("[node]\nname = '東京'\n", "utf-8")
     (tmp_path / "try.py").write_text(
         r"""

@@ -1,4 +1,4 @@
-"""One door for text from people: the same text comes out however it was saved, or the cause is named."""
+"""Text files read the same however they were saved; otherwise the error names the cause."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_a_text_is_the_same_however_it_was_saved(how: str, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("reason", UNREADABLE)
-def test_what_cannot_be_read_is_named(reason: str, tmp_path: Path) -> None:
+def test_unreadable_input_is_explained(reason: str, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(UNREADABLE[reason])
     with pytest.raises(UnreadableError) as refused:
         read_text(tmp_path / "file", 1000)
@@ -69,7 +69,7 @@ def test_a_path_that_cannot_be_opened(path: str) -> None:
         read_text(path, 1000)
 
 
-def test_a_file_without_an_end_is_left_at_the_limit() -> None:
+def test_an_endless_file_stops_at_the_limit() -> None:
     with pytest.raises(UnreadableError, match="longer than 1 MiB"):
         read_text("/dev/zero", 1 << 20)
 
@@ -82,7 +82,7 @@ def test_home_is_found_however_it_is_written(monkeypatch: pytest.MonkeyPatch, tm
     assert expand_path("$HOMER/file") == "$HOMER/file" and expand_path("a/$HOME") == "a/$HOME"
 
 
-def test_other_bytes_are_kept_where_a_file_is_written_back(tmp_path: Path) -> None:
+def test_read_verbatim_preserves_all_bytes(tmp_path: Path) -> None:
     data = b"\xef\xbb\xbf127.0.0.1 localhost\r\n# gr\xf6\xdfe\n"
     (tmp_path / "hosts").write_bytes(data)
     assert read_verbatim(tmp_path / "hosts", 1000).encode("utf-8", "surrogateescape") == data
@@ -93,8 +93,8 @@ def test_a_pem_file_may_have_any_text_between_its_blocks(tmp_path: Path) -> None
     assert read_pem(tmp_path / "ca.pem") == b"S=K\xf6ln\n-----BEGIN"
 
 
-def test_a_line_comes_before_the_stream_has_ended() -> None:
-    """Somebody types commands into a pipe, and each is answered at once."""
+def test_a_line_is_yielded_before_the_stream_ends() -> None:
+    """Commands typed into a pipe must be answered immediately."""
     asked = []
 
     def typed() -> Iterator[bytes]:
@@ -119,7 +119,7 @@ def test_too_long_a_line_is_left_out(pack: Callable[[bytes], bytes], tmp_path: P
     ]
 
 
-def test_a_log_that_was_cut_while_its_program_wrote_on(tmp_path: Path) -> None:
+def test_a_log_truncated_while_it_was_written_is_readable(tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(bytes(5_000_000) + b"a\nb")
     assert list(read_lines(str(tmp_path / "log"), 10_000_000, max_line_bytes=1000)) == [b"a", b"b"]
 

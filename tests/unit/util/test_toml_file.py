@@ -1,4 +1,4 @@
-"""TOML as people save it: the usual slips are named."""
+"""Common TOML syntax errors get a hint."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from gossip.util.toml_file import parse_toml
         ("a." * 101 + "b = 1", "a name has more than 100 parts"),
     ],
 )
-def test_a_slip_is_named(text: str, reason: str) -> None:
+def test_a_syntax_error_gets_a_hint(text: str, reason: str) -> None:
     with pytest.raises(UnreadableError) as refused:
         parse_toml(text)
     assert str(refused.value).startswith("not valid TOML: ") and str(refused.value).endswith(reason)

@@ -1,4 +1,4 @@
-"""Events are found in the logs of all programs that pass them on."""
+"""`replay` finds events in the output of programs that forward logs."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_an_event_is_found_in_what_another_program_wrote(program: str) -> None:
         ("2026-12-18T16:51:31.978302123Z", "2026-12-18T16:51:31.978302Z"),
     ],
 )
-def test_all_times_become_the_same(ts: str, usual: str) -> None:
+def test_all_time_formats_are_normalized(ts: str, usual: str) -> None:
     (event,) = found(json.dumps(EVENT | {"ts": ts}))
     assert isinstance(event, LogEvent) and event.ts == usual == json.loads(event.line)["ts"]
 
@@ -80,5 +80,5 @@ def test_all_times_become_the_same(ts: str, usual: str) -> None:
         ("{" + '"event":{' * 9999, FOREIGN),
     ],
 )
-def test_what_is_no_event_is_named(line: str, reason: str) -> None:
+def test_lines_that_are_not_events_are_classified(line: str, reason: str) -> None:
     assert found(line) == [reason]

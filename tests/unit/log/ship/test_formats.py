@@ -25,7 +25,7 @@ def test_a_syslog_message_carries_time_level_name_and_the_json() -> None:
     assert message == b"<156>1 2026-11-23T02:21:59.711244Z myhost g - pull_failed - " + LINE.rstrip()
 
 
-def test_a_stream_of_messages_is_counted() -> None:
+def test_syslog_over_tcp_uses_octet_counting() -> None:
     (stream,) = encode_batch(parse_sink("syslog+tcp://h:1"), "h", [LINE, DEBUG])
     first, rest = stream.split(b" ", 1)
     message = b"<28>1 2026-11-23T02:21:59.711244Z h gossipd - pull_failed - " + LINE.rstrip()
@@ -33,7 +33,7 @@ def test_a_stream_of_messages_is_counted() -> None:
     assert rest[int(first) :].startswith(b"%d <31>1 " % (len(message) - 2))
 
 
-def test_what_is_no_event_is_still_a_message() -> None:
+def test_a_line_that_is_not_an_event_is_still_a_message() -> None:
     (message,) = encode_batch(parse_sink("syslog+udp://h:1"), "", [b"nonsense\n"])
     assert message == b"<30>1 - - gossipd - - - nonsense"
 
@@ -50,7 +50,7 @@ def test_loki_gets_nanoseconds_as_text_and_a_stream_for_each_node_and_level() ->
     assert json.loads(gzip.decompress(default))["streams"][0]["stream"] == {"job": "gossipd", "level": "info"}
 
 
-def test_times_are_exact_and_none_is_zero() -> None:
+def test_timestamps_are_exact_and_a_missing_one_is_zero() -> None:
     assert parse_timestamp_ns("2021-08-29T23:52:04.000007Z") == 1_630_281_124_000_007_000
     assert (
         parse_timestamp_ns("")
@@ -72,7 +72,7 @@ def test_the_back_off_is_random_and_bounded(failures: int, seed: int) -> None:
     assert 0 <= wait <= min(30.0, 0.5 * 2 ** min(failures - 1, 10))
 
 
-def test_the_back_off_uses_all_of_its_room() -> None:
+def test_the_back_off_covers_its_whole_range() -> None:
     waits = [backoff_s(4, 0.5, 30.0, Random(seed)) for seed in range(200)]
     assert min(waits) < 0.2 and 3.8 < max(waits) <= 4.0
 

@@ -1,4 +1,4 @@
-"""Shipping by HTTP loses nothing: collectors that are down, slow, reset, refuse, or take half in silence."""
+"""HTTP shipping loses nothing when a collector is down, slow, resets, rejects or drops half a batch."""
 
 from __future__ import annotations
 
@@ -41,7 +41,9 @@ def test_a_collector_that_fails_twice_gets_everything(
     assert [name for name, _ in one.reports] == ["shipping_failed", "shipping_resumed"]  # once, not twice
 
 
-def test_one_that_is_down_at_first_gets_everything_in_order(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_a_collector_that_is_down_at_first_gets_everything_in_order(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     collector = FailingCollector()
     one = ship(tmp_path, collector.url)
     one.emit_numbered(1000)
@@ -56,7 +58,7 @@ def test_one_that_is_down_at_first_gets_everything_in_order(ship: ShippingLogFac
     assert one.reports_named("shipping_failed")[0]["reason"] == "Connection refused"
 
 
-def test_what_was_not_shipped_is_shipped_by_the_next_start(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_unshipped_events_are_shipped_after_a_restart(ship: ShippingLogFactory, tmp_path: Path) -> None:
     collector = FailingCollector()
     first = ship(tmp_path, collector.url)
     first.emit_numbered(300)
@@ -72,7 +74,7 @@ def test_what_was_not_shipped_is_shipped_by_the_next_start(ship: ShippingLogFact
     assert collector.numbers() == [*range(300), 0]  # nothing of the first 300 again
 
 
-def test_what_all_have_taken_leaves_the_disk(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_events_that_all_sinks_accepted_are_deleted(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector() as collector:
         one = ship(tmp_path, collector.url)
         for _ in range(2):
@@ -88,8 +90,8 @@ def test_what_all_have_taken_leaves_the_disk(ship: ShippingLogFactory, tmp_path:
         assert sum(path.stat().st_size for path in tmp_path.glob("events-*")) < 65_536
 
 
-def place_after_three(ship: ShippingLogFactory, folder: Path, url: str) -> Path:
-    """Ship three events, stop, and return the file with the collector's place."""
+def offset_file_after_three(ship: ShippingLogFactory, folder: Path, url: str) -> Path:
+    """Ship three events, stop, and return the sink's offset file."""
     first = ship(folder, url)
     first.emit_numbered(3)
     until(lambda: first.router.shipper_views()[0].sent == 3, "all sent")
@@ -98,11 +100,9 @@ def place_after_three(ship: ShippingLogFactory, folder: Path, url: str) -> Path:
     return path
 
 
-def test_a_position_that_has_the_name_of_an_older_version_counts(
-    ship: ShippingLogFactory, tmp_path: Path
-) -> None:
+def test_an_offset_file_with_an_older_versions_name_is_used(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector() as collector:
-        path = place_after_three(ship, tmp_path, collector.url)
+        path = offset_file_after_three(ship, tmp_path, collector.url)
         path.rename(path.with_name(f"with-a-secret-{path.name.rpartition('-')[2]}"))
         second = ship(tmp_path, collector.url)
         second.emit_numbered(1)
@@ -110,7 +110,7 @@ def test_a_position_that_has_the_name_of_an_older_version_counts(
     assert collector.numbers() == [0, 1, 2, 0]
 
 
-def test_the_request_is_what_collectors_take(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_the_request_has_the_expected_format(ship: ShippingLogFactory, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_bytes(b"\xef\xbb\xbfAuthorization: Bearer abc\r\n")  # copied from curl, on Windows
     with running_collector() as collector:
@@ -144,7 +144,7 @@ def test_a_secret_is_the_same_however_it_was_saved(
     ("content", "reason"),
     [(None, "cannot be read (No such file or directory)"), (b"a\nb", "expected one line of printable")],
 )
-def test_a_secret_that_cannot_be_used_is_told(
+def test_an_unusable_authorization_file_is_reported(
     content: bytes | None, reason: str, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     secret = tmp_path / "secret"
@@ -159,9 +159,7 @@ def test_a_secret_that_cannot_be_used_is_told(
         until(lambda: len(collector.accepted) == 1, "the event, once it can be used")
 
 
-def test_an_event_that_is_refused_is_found_and_given_up_alone(
-    ship: ShippingLogFactory, tmp_path: Path
-) -> None:
+def test_a_refused_event_is_isolated_and_skipped(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector(poison='"value":37}') as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(100, text="x")
@@ -173,7 +171,7 @@ def test_an_event_that_is_refused_is_found_and_given_up_alone(
     assert (refused["event_of_refused"], refused["reason"]) == ("setting_changed", "400 Bad Request: for fun")
 
 
-def test_one_that_takes_little_at_once_is_given_little(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_a_collector_with_a_size_limit_gets_small_batches(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector(max_lines=10) as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(200)
@@ -193,7 +191,7 @@ def test_a_slow_collector_gets_all_events_in_smaller_batches(
     assert len(collector.accepted) < 4000
 
 
-def test_a_collector_is_left_alone_for_as_long_as_it_asks(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_retry_after_is_honoured(ship: ShippingLogFactory, tmp_path: Path) -> None:
     with running_collector("429 1") as collector:
         one = ship(tmp_path, collector.url)
         one.emit_numbered(1)
@@ -230,7 +228,7 @@ def test_a_wrong_path_costs_no_event(ship: ShippingLogFactory, tmp_path: Path) -
     assert one.reports_named("shipping_failed")[0]["reason"] == "404 Not Found: for fun"
 
 
-def test_a_full_spool_drops_the_oldest_counts_them_and_says_so(
+def test_a_full_spool_drops_counts_and_reports_the_oldest_events(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     collector = FailingCollector()
@@ -256,7 +254,7 @@ def test_a_full_spool_drops_the_oldest_counts_them_and_says_so(
     assert kept is not None and kept.dropped == view.dropped
 
 
-def test_a_file_that_can_not_be_read_holds_up_no_other(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_an_unreadable_segment_does_not_block_the_others(ship: ShippingLogFactory, tmp_path: Path) -> None:
     collector, collector_2 = FailingCollector(), FailingCollector()
     one = ship(tmp_path, collector.url, collector_2.url, spool_max_bytes=1_048_576)
     for _ in range(3):
@@ -278,7 +276,7 @@ def test_a_file_that_can_not_be_read_holds_up_no_other(ship: ShippingLogFactory,
     assert [told["count"] for told in one.reports_named("spool_dropped")] == [len(of_bad)] * 2
 
 
-def test_events_are_refused_although_the_file_for_them_can_not_be_used(
+def test_events_are_refused_although_the_dead_letter_file_is_unusable(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with running_collector(poison='"value":3}') as collector:
@@ -305,11 +303,11 @@ def test_a_slow_collector_delays_neither_another_nor_the_hub(
         slow.ended.set()
 
 
-def test_a_damaged_record_of_the_place_is_told_and_all_is_sent_again(
+def test_a_damaged_offset_is_reported_and_everything_is_resent(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with running_collector() as collector:
-        path = place_after_three(ship, tmp_path, collector.url)
+        path = offset_file_after_three(ship, tmp_path, collector.url)
         path.write_bytes(b"\xff" * 40)
         second = ship(tmp_path, collector.url)
         until(lambda: second.router.shipper_views()[0].sent == 3, "all sent again")
@@ -317,7 +315,7 @@ def test_a_damaged_record_of_the_place_is_told_and_all_is_sent_again(
     assert collector.numbers() == [0, 1, 2] * 2
 
 
-def test_a_bug_in_a_writer_is_told(tmp_path: Path) -> None:
+def test_a_crash_in_a_writer_is_reported(tmp_path: Path) -> None:
     crashes: list[object] = []
     outlet = open_log_router(
         with_sinks(f"file:{tmp_path / 'log'}"), no_shell=True, at_terminal=False, above_prompt=None

@@ -1,4 +1,4 @@
-"""An event that a collector never takes ends in a file, and others arrive once. An outage costs nothing."""
+"""A poison event goes to the dead-letter file, and all others arrive once. An outage loses nothing."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ RESET = 0
 Judge = Callable[[list[dict[str, Any]]], int]
 
 
-class Judging:
-    """A collector in real threads that answers what `judge` says of each batch, and keeps it after a 2xx."""
+class ScriptedCollector:
+    """A threaded collector that responds with the status `judge` returns, and stores a batch after a 2xx."""
 
     def __init__(self, judge: Judge) -> None:
         self.judge = judge
@@ -76,8 +76,8 @@ class Judging:
 
 
 @contextmanager
-def judging(judge: Judge) -> Iterator[Judging]:
-    collector = Judging(judge)
+def judging(judge: Judge) -> Iterator[ScriptedCollector]:
+    collector = ScriptedCollector(judge)
     yield collector
     collector.stop()
 
@@ -89,18 +89,18 @@ def ship(closes_its_sockets: None) -> Iterator[ShippingLogFactory]:
 
 
 def refusing(status: int, *numbers: int) -> Judge:
-    """Return what refuses batches with any of these events, and accepts all others."""
+    """Return a judge that rejects batches with any of these events, and accepts all others."""
     return lambda events: status if any(event.get("value") in numbers for event in events) else 204
 
 
-def kept(folder: Path) -> list[int]:
-    """Return the numbers of the events in the file of refused ones."""
+def dead_letters(folder: Path) -> list[int]:
+    """Return the numbers of the events in the dead-letter file."""
     (path,) = folder.glob(f"*{REFUSED_SUFFIX}")
     return [json.loads(line)["value"] for line in path.read_bytes().splitlines()]
 
 
 def is_done(one: ShippingLog) -> Callable[[], bool]:
-    """Return what tells whether all that was said has been sent or refused."""
+    """Return a predicate for whether every emitted event has been sent or refused."""
 
     def holds() -> bool:
         (view,) = one.router.shipper_views()
@@ -119,7 +119,7 @@ def is_done(one: ShippingLog) -> Callable[[], bool]:
     ],
     ids=str,
 )
-def test_what_is_never_taken_is_kept_and_all_others_arrive(
+def test_poison_events_are_dead_lettered_and_all_others_arrive(
     status: int, bad: tuple[int, ...], ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with judging(refusing(status, *bad)) as collector:
@@ -130,15 +130,17 @@ def test_what_is_never_taken_is_kept_and_all_others_arrive(
     taken = collector.numbers()
     assert set(taken) == set(range(40)) - set(bad)
     repeats = len(taken) - len(set(taken))
-    assert repeats <= 3 * (39 in bad)  # if no later one is left to try, an earlier one is
+    assert repeats <= 3 * (39 in bad)  # without a later event, an earlier one is the control
     assert (view.sent, view.refused, view.dropped) == (40 - len(bad), len(bad), 0)
-    assert kept(tmp_path) == list(bad)
+    assert dead_letters(tmp_path) == list(bad)
     told = one.reports_named("event_refused")
     assert len(told) == len(bad) and Path(str(told[0]["path"])).parent == tmp_path
 
 
 @pytest.mark.parametrize("status", [400, 429, RESET])
-def test_while_none_is_taken_none_is_to_blame(status: int, ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_no_event_is_blamed_while_the_collector_accepts_none(
+    status: int, ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     with judging(lambda events: status) as collector:
         one = ship(tmp_path, collector.url, retry_max_s=0.01)
         one.emit_numbered(40)
@@ -191,7 +193,7 @@ def test_loki_gets_the_rest_although_many_events_became_too_old(
         collector.judge = loki.judge
         until(is_done(one), "everything decided")
     assert loki.taken == {*range(before), *range(80, 110 + before)}
-    assert kept(tmp_path) == [*range(before, 80)]
+    assert dead_letters(tmp_path) == [*range(before, 80)]
 
 
 def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(
@@ -205,7 +207,9 @@ def test_a_pair_of_servers_of_which_one_is_broken_gets_everything(
     assert set(collector.numbers()) == set(range(60))
 
 
-def test_one_that_cannot_read_gzip_gets_everything_plain(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_a_collector_without_gzip_gets_everything_uncompressed(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     with judging(lambda events: 204) as collector:
         collector.reads_gzip = False
         one = ship(tmp_path, collector.url, batch_max_events=10)
@@ -214,7 +218,7 @@ def test_one_that_cannot_read_gzip_gets_everything_plain(ship: ShippingLogFactor
     assert (collector.numbers(), one.reports) == (list(range(30)), [])
 
 
-def test_the_only_event_waits_until_another_shows_that_it_is_to_blame(
+def test_a_lone_event_waits_until_a_control_event_confirms_it_is_at_fault(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with judging(refusing(400, 0)) as collector:
@@ -224,12 +228,12 @@ def test_the_only_event_waits_until_another_shows_that_it_is_to_blame(
         assert one.router.shipper_views()[0].refused == 0
         one.emit_numbered(1)
         until(is_done(one), "both decided")
-    assert (collector.numbers(), kept(tmp_path)) == ([1], [0])
+    assert (collector.numbers(), dead_letters(tmp_path)) == ([1], [0])
     assert [name for name, _ in one.reports] == ["shipping_failed", "event_refused", "shipping_resumed"]
 
 
 @pytest.mark.parametrize("status", [400, RESET])
-def test_what_we_log_of_a_collector_that_refuses_it_comes_to_an_end(
+def test_refused_shipping_reports_do_not_cause_endless_reports(
     status: int, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     reports = {"event_refused", "shipping_failed", "shipping_resumed"}
@@ -253,7 +257,7 @@ def test_what_we_log_of_a_collector_that_refuses_it_comes_to_an_end(
     assert set(collector.numbers()) == set(range(31))
 
 
-def test_the_file_of_refused_events_has_a_bound(tmp_path: Path) -> None:
+def test_the_dead_letter_file_is_bounded(tmp_path: Path) -> None:
     path, spool = tmp_path / f"sink{REFUSED_SUFFIX}", Spool(tmp_path, 2**20)
     line = b"x" * (REFUSED_MAX_BYTES // 4) + b"\n"
     for _ in range(12):

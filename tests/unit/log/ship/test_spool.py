@@ -1,4 +1,4 @@
-"""The spool: whole lines, in order, whatever ended the process that wrote them; and its bound."""
+"""The spool returns complete lines in order, however the writing process ended, and is bounded in size."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def spool(tmp_path: Path) -> Iterator[Spool]:
     one.release()
 
 
-def again(spool: Spool) -> Spool:
-    """Open the folder as the next process does, after this one is gone."""
+def reopen(spool: Spool) -> Spool:
+    """Reopen the spool's directory, as the next process would."""
     spool.close()
     spool.release()
     return Spool(spool.directory, MIB)
@@ -54,7 +54,7 @@ def test_files_of_other_names_are_left_alone(spool: Spool) -> None:
     spool.put(numbered_lines(0, 10), never)
     for name in ("events-1-2.jsonl", "notes"):
         (spool.directory / name).write_text("x")
-    spool = again(spool)
+    spool = reopen(spool)
     assert read_all(spool) == list(range(10))
     assert (spool.directory / "notes").exists()
     spool.close()
@@ -82,13 +82,13 @@ def test_a_line_longer_than_a_read_comes_whole_and_alone(spool: Spool) -> None:
 
 @given(cut=st.integers(0, 10 * 63))
 @settings(max_examples=25)
-def test_a_crash_at_any_byte_leaves_whole_lines_that_are_gone_on_from(
+def test_after_a_crash_at_any_byte_the_spool_resumes_after_the_last_complete_line(
     cut: int, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     spool = Spool(tmp_path_factory.mktemp("spool"), MIB)
     spool.put(numbered_lines(0, 10), never)
     os.truncate(spool.directory / segment_name(spool.segment_starts[-1]), cut)
-    spool = again(spool)
+    spool = reopen(spool)
     whole = cut // 63
     assert spool.end == SpoolPosition(63 * whole, whole)
     spool.put(numbered_lines(whole, 20), never)
@@ -97,7 +97,7 @@ def test_a_crash_at_any_byte_leaves_whole_lines_that_are_gone_on_from(
     spool.release()
 
 
-def test_a_line_that_a_full_disk_cut_is_never_read_and_others_take_its_place(spool: Spool) -> None:
+def test_a_partial_line_from_a_full_disk_is_overwritten_and_never_read(spool: Spool) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
     try:
@@ -110,14 +110,14 @@ def test_a_line_that_a_full_disk_cut_is_never_read_and_others_take_its_place(spo
     ]
     assert spool.end == SpoolPosition(79 * 63, 79) and read_all(spool) == list(range(79))
     assert spool.put([b"7\n"], never) == (1, None)  # shorter than the half line
-    spool = again(spool)
+    spool = reopen(spool)
     assert spool.put(numbered_lines(100, 110), never) == (10, None)
     assert read_all(spool) == [*range(79), 7, *range(100, 110)]
     spool.close()
     spool.release()
 
 
-def test_what_every_reader_has_passed_is_deleted(spool: Spool) -> None:
+def test_segments_that_all_readers_have_passed_are_deleted(spool: Spool) -> None:
     spool.readers = lambda: [SpoolPosition(400_000, 6349), SpoolPosition(130_000, 2063)]
     for start in range(0, 6000, 1000):
         spool.put(numbered_lines(start, start + 1000), never)
@@ -126,7 +126,7 @@ def test_what_every_reader_has_passed_is_deleted(spool: Spool) -> None:
     assert [base.byte for base in spool.segment_starts] == [126_000, 252_000]
 
 
-def test_a_full_disk_is_emptied_of_what_was_read_by_all(spool: Spool) -> None:
+def test_a_full_disk_frees_segments_that_all_readers_have_read(spool: Spool) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
     try:
@@ -153,12 +153,12 @@ def test_a_full_spool_drops_the_oldest_segments_only(spool: Spool) -> None:
     assert read_all(spool, begins) == list(range(begins.line, 30_000))
 
 
-def test_lines_never_get_numbers_that_were_shipped(spool: Spool) -> None:
+def test_new_lines_never_reuse_shipped_positions(spool: Spool) -> None:
     spool.put(numbered_lines(0, 10), never)
     save_offset(
         spool.directory / "a.offset", SinkOffset("a", 50 * 63, 50)
     )  # a power cut took the lines after 10
-    spool = again(spool)
+    spool = reopen(spool)
     assert spool.end == SpoolPosition(50 * 63, 50)
     spool.put(numbered_lines(50, 60), never)
     assert read_all(spool, SpoolPosition(50 * 63, 50)) == list(range(50, 60))
@@ -167,7 +167,7 @@ def test_lines_never_get_numbers_that_were_shipped(spool: Spool) -> None:
     spool.release()
 
 
-def test_a_segment_that_somebody_removed_is_passed_over(spool: Spool) -> None:
+def test_a_removed_segment_is_skipped(spool: Spool) -> None:
     spool.put(numbered_lines(0, 2000), never)
     spool.put(numbered_lines(2000, 2010), never)
     (spool.directory / segment_name(spool.segment_starts[0])).unlink()
@@ -178,12 +178,12 @@ def test_a_segment_that_somebody_removed_is_passed_over(spool: Spool) -> None:
     "damaged",
     [b'{"sink":"\xff"}', b'{"sink":"a","byte":1%018d,"line":0}' % 0],  # no segment can have that name
 )
-def test_a_damaged_offset_keeps_nobody_from_the_start(damaged: bytes, spool: Spool) -> None:
+def test_a_damaged_offset_does_not_prevent_the_start(damaged: bytes, spool: Spool) -> None:
     spool.put(numbered_lines(0, 10), never)
     (spool.directory / "a.offset").write_bytes(damaged)
-    second = again(spool)
+    second = reopen(spool)
     second.put(numbered_lines(10, 20), never)
-    third = again(second)
+    third = reopen(second)
     assert read_all(third) == list(range(20))
     third.close()
     third.release()
@@ -200,12 +200,12 @@ def test_a_damaged_offset_is_none(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-def test_a_folder_is_of_one_process(spool: Spool) -> None:
+def test_a_directory_is_locked_by_one_process(spool: Spool) -> None:
     with pytest.raises(LogOpenError, match="another process ships from it; stop that one"):
         Spool(spool.directory, MIB)
 
 
-def test_a_folder_that_cannot_be_is_one_line(tmp_path: Path) -> None:
+def test_an_unusable_directory_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(LogOpenError, match=r"cannot be used .* is not a folder"):
         Spool(tmp_path / "file", MIB)
@@ -213,9 +213,7 @@ def test_a_folder_that_cannot_be_is_one_line(tmp_path: Path) -> None:
         Spool("~nobody-of-this-name/x", MIB)
 
 
-def test_a_folder_that_could_not_be_read_is_free_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_unreadable_directory_is_unlocked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path) -> list[str]:
         raise PermissionError(errno.EACCES, "Permission denied")
 
@@ -226,31 +224,31 @@ def test_a_folder_that_could_not_be_read_is_free_again(
 
 
 def spoil(path: Path) -> None:
-    """Put a folder in the place of a file."""
+    """Replace a file with a directory."""
     path.unlink()
     path.mkdir()
 
 
-def test_the_last_segment_is_set_aside_if_it_can_not_be_gone_on_from(spool: Spool) -> None:
+def test_an_unusable_last_segment_is_quarantined(spool: Spool) -> None:
     spool.put(numbered_lines(0, 2000), never)
     spool.put(numbered_lines(2000, 2010), never)
     save_offset(spool.directory / "a.offset", SinkOffset("a", 63 * 2005, 2005))
     path = spool.directory / segment_name(spool.segment_starts[-1])
     spoil(path)
-    second = again(spool)
+    second = reopen(spool)
     assert [*second.damaged] == [
         SpoolDamaged(str(path), str(path.with_suffix(".damaged-1")), "Is a directory")
     ]
     second.put(numbered_lines(3000, 3010), never)
     assert read_all(second) == [*range(2000), *range(3000, 3010)]
     assert second.end.line == 2015, "no number is given twice"
-    third = again(second)
+    third = reopen(second)
     assert read_all(third) == [*range(2000), *range(3000, 3010)]
     third.close()
     third.release()
 
 
-def test_a_segment_that_goes_while_it_is_written_costs_no_later_line(spool: Spool) -> None:
+def test_removing_the_current_segment_loses_no_later_line(spool: Spool) -> None:
     spool.put(numbered_lines(0, 10), never)
     spoil(spool.directory / segment_name(spool.segment_starts[-1]))
     assert read_all(spool) == []
@@ -267,7 +265,7 @@ def test_a_read_that_fails_for_another_reason_is_no_damage(spool: Spool) -> None
     assert read_all(spool) == [*range(10)]
 
 
-def test_a_position_that_can_not_be_saved_is_forgotten(tmp_path: Path) -> None:
+def test_an_offset_that_cannot_be_saved_is_removed(tmp_path: Path) -> None:
     path, limits = tmp_path / "a.offset", resource.getrlimit(resource.RLIMIT_FSIZE)
     save_offset(path, SinkOffset("a", 7, 1))
     size = path.stat().st_size

@@ -1,4 +1,4 @@
-"""Unsent events come along when a node's IP changes, also into a spool that has some already."""
+"""When a node's IP changes, its unsent events move to the new spool, even if that is not empty."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def taken(home: Path) -> list[int]:
     return found
 
 
-def test_all_that_was_left_under_other_ips_comes_along_but_nothing_of_other_nodes(tmp_path: Path) -> None:
+def test_spools_of_former_ips_are_adopted_but_not_those_of_other_nodes(tmp_path: Path) -> None:
     for node, start in ((OTHER_PORT, 0), (FORMER, 100), (EARLIER, 200)):
         close(fill(tmp_path, node, start, start + 100))
     assert sorted(taken(tmp_path)) == [*range(100, 300)]
@@ -57,7 +57,7 @@ def test_all_that_was_left_under_other_ips_comes_along_but_nothing_of_other_node
     assert sorted(taken(tmp_path)) == [*range(100, 300)]
 
 
-def test_only_what_some_sink_lacks_is_added_to_newer_events(tmp_path: Path) -> None:
+def test_only_unsent_events_are_appended_to_an_existing_spool(tmp_path: Path) -> None:
     former = fill(tmp_path, FORMER, 0, 100)
     for sink, line in zip(SINKS, (40, 70), strict=True):
         save_offset(
@@ -68,7 +68,7 @@ def test_only_what_some_sink_lacks_is_added_to_newer_events(tmp_path: Path) -> N
     assert taken(tmp_path) == [*range(100, 110), *range(40, 100)]
 
 
-def test_a_sink_that_never_took_any_lacks_all(tmp_path: Path) -> None:
+def test_a_sink_without_an_offset_needs_all_events(tmp_path: Path) -> None:
     former = fill(tmp_path, FORMER, 0, 100)
     save_offset(
         offset_path(former.directory, SINKS[0]), SinkOffset(SINKS[0].name, *SpoolPosition(63 * 100, 100))

@@ -1,4 +1,4 @@
-"""What HTTP collectors answer, when they mean ill: each answer is a failure or a success, within bounds."""
+"""Malicious or broken HTTP responses end as a failure or a success, in bounded time and memory."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ GIVE_UP_BYTES = 64 * 1024 * 1024
 native_socket = get_original("socket", "socket")
 
 
-class Talker:
-    """Says something, then something else again and again for as long as it is heard, in a real thread."""
+class RawServer:
+    """A threaded server that sends one string, then repeats another until the client disconnects."""
 
     def __init__(self, first: bytes, further: bytes) -> None:
         self._first, self._further = first, further
@@ -53,8 +53,8 @@ class Talker:
                 self.said += len(self._further)
 
 
-def deliver(talker: Talker, payload: bytes = b"{}\n") -> str:
-    """Deliver a batch, and return what became of it."""
+def deliver(talker: RawServer, payload: bytes = b"{}\n") -> str:
+    """Deliver a batch, and return the outcome."""
     with talker.running():
         way = create_transport(parse_sink(f"{talker.url}#gzip=no"))
         try:
@@ -67,12 +67,12 @@ def deliver(talker: Talker, payload: bytes = b"{}\n") -> str:
 
 
 def test_a_long_reason_phrase_is_truncated():
-    problem = deliver(Talker(b"HTTP/1.1 500 " + b"x" * 60_000 + b"\r\nContent-Length: 0\r\n\r\n", b""))
+    problem = deliver(RawServer(b"HTTP/1.1 500 " + b"x" * 60_000 + b"\r\nContent-Length: 0\r\n\r\n", b""))
     assert problem.endswith("500 " + "x" * 200)
 
 
-def test_a_chunk_of_a_size_below_nothing_is_a_failure_and_no_bug() -> None:
-    assert "the answer is not HTTP" in deliver(Talker(CHUNKED + b"-5\r\nabc\r\n", b""))
+def test_a_negative_chunk_size_is_a_failure_and_not_a_crash() -> None:
+    assert "the answer is not HTTP" in deliver(RawServer(CHUNKED + b"-5\r\nabc\r\n", b""))
 
 
 @pytest.mark.parametrize(
@@ -80,15 +80,15 @@ def test_a_chunk_of_a_size_below_nothing_is_a_failure_and_no_bug() -> None:
     [
         (b"", b"HTTP/1.1 100 Continue\r\n\r\n" * 4000, "the answer is not HTTP"),
         (CHUNKED + b"-1\r\n", b"x" * 100_000, "the answer is not HTTP"),
-        (CHUNKED + b"0\r\n", b"a: b\r\n" * 20_000, ""),  # its status was said; no more is asked of it
+        (CHUNKED + b"0\r\n", b"a: b\r\n" * 20_000, ""),  # the status was received, which is enough
         (OK + b"\r\n", b"x" * 100_000, ""),
     ],
     ids=["continue", "chunk", "trailers", "body"],
 )
-def test_one_without_an_end_is_cut_off_and_others_have_their_turn(
+def test_an_endless_response_is_aborted_without_blocking_the_hub(
     first: bytes, further: bytes, problem: str
 ) -> None:
-    talker = Talker(first, further)
+    talker = RawServer(first, further)
     turns = 0
 
     def count() -> None:
@@ -104,11 +104,11 @@ def test_one_without_an_end_is_cut_off_and_others_have_their_turn(
     assert turns > 3
 
 
-def test_one_that_ends_in_the_middle_is_heard_if_it_says_why() -> None:
+def test_a_response_sent_before_an_early_close_is_read() -> None:
     large = b"x" * 32 * 1024 * 1024
     too_large = b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n"
-    assert "413 Content Too Large" in deliver(Talker(too_large, b""), large)
-    assert "closed the connection" in deliver(Talker(b"", b""), large)
+    assert "413 Content Too Large" in deliver(RawServer(too_large, b""), large)
+    assert "closed the connection" in deliver(RawServer(b"", b""), large)
 
 
 @pytest.mark.parametrize(
@@ -118,11 +118,11 @@ def test_one_that_ends_in_the_middle_is_heard_if_it_says_why() -> None:
         (b"415 Unsupported Media Type", "see the option type"),
     ],
 )
-def test_a_failure_that_settings_can_mend_names_them(answer: bytes, advice: str) -> None:
-    assert advice in deliver(Talker(b"HTTP/1.1 " + answer + b"\r\nContent-Length: 0\r\n\r\n", b""))
+def test_a_failure_caused_by_settings_names_them(answer: bytes, advice: str) -> None:
+    assert advice in deliver(RawServer(b"HTTP/1.1 " + answer + b"\r\nContent-Length: 0\r\n\r\n", b""))
 
 
-def test_one_that_never_says_hello_leaves_no_descriptor_open(closes_its_sockets: None) -> None:
+def test_a_stalled_tls_handshake_leaks_no_descriptor(closes_its_sockets: None) -> None:
     with native_socket() as silent:
         silent.bind((HOST, 0))
         silent.listen()
@@ -143,7 +143,7 @@ def test_one_that_never_says_hello_leaves_no_descriptor_open(closes_its_sockets:
         ("soon", 0),
     ],
 )
-def test_how_long_a_collector_wants_to_be_left_alone(value: str, wait_s: float) -> None:
+def test_retry_after_is_parsed(value: str, wait_s: float) -> None:
     assert retry_after_s(value, 1_797_897_600.0) == wait_s
 
 
@@ -154,7 +154,7 @@ def test_an_address_that_does_not_answer_leaves_time_for_the_next(monkeypatch: p
         for listener in (full, open_):
             listener.bind((HOST, 0))
             listener.listen(0 if listener is full else 5)
-        for _ in range(4):  # its queue is full, so the system answers nobody else
+        for _ in range(4):  # its backlog is full, so the kernel ignores further connections
             waiting = opened.enter_context(socket.socket())
             waiting.setblocking(False)
             waiting.connect_ex(full.getsockname())

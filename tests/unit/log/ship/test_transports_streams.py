@@ -1,4 +1,4 @@
-"""Shipping by streams and datagrams: a batch counts once it was read, of which TCP itself says nothing."""
+"""Shipping over TCP and UDP. A batch counts as delivered once it is read, which TCP does not report."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Reader:
             sock.shutdown(socket.SHUT_WR)
             gevent.sleep(0.2)
             return
-        if mood == "dies":  # with what was sent in its buffers, which its system has acknowledged
+        if mood == "dies":  # with unread data in its buffers, which its kernel has acknowledged
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             return
         while part := sock.recv(65_536):
@@ -76,7 +76,7 @@ class Reader:
 
 
 @pytest.mark.parametrize("mood", ["dies", "cuts"])
-def test_what_a_dead_collector_had_not_read_is_sent_again(
+def test_events_that_a_dead_collector_had_not_read_are_resent(
     mood: str, ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     reader = Reader()
@@ -89,7 +89,9 @@ def test_what_a_dead_collector_had_not_read_is_sent_again(
     assert event_numbers(reader.data.splitlines()) == list(range(2000))
 
 
-def test_without_a_handshake_one_connection_serves_all(ship: ShippingLogFactory, tmp_path: Path) -> None:
+def test_without_the_close_handshake_one_connection_is_reused(
+    ship: ShippingLogFactory, tmp_path: Path
+) -> None:
     reader = Reader()
     with reader.running():
         one = ship(tmp_path, f"tcp://{HOST}:{reader.port}?confirm=sent", batch_max_events=10)
@@ -101,7 +103,7 @@ def test_without_a_handshake_one_connection_serves_all(ship: ShippingLogFactory,
     assert event_numbers(reader.data.splitlines()) == list(range(100))
 
 
-def test_one_that_ends_before_it_has_everything_has_taken_nothing(
+def test_a_batch_is_not_accepted_if_the_collector_closes_early(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     reader = Reader()
@@ -200,7 +202,7 @@ def test_the_end_of_tls_waits_for_a_collector_that_is_slow_to_read(certificate: 
     assert received.rpartition(b"x" * 1000)[2].startswith(b"\x17\x03\x03\0\x13"), "an alert"
 
 
-def test_datagrams_go_one_by_one_and_one_too_long_is_given_up(
+def test_datagrams_are_sent_singly_and_an_oversized_one_is_refused(
     ship: ShippingLogFactory, tmp_path: Path
 ) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -241,7 +243,7 @@ def test_datagrams_follow_a_name_that_moves(monkeypatch: pytest.MonkeyPatch) -> 
     way.close()
 
 
-def test_others_have_their_turn_between_datagrams() -> None:
+def test_other_greenlets_run_between_datagrams() -> None:
     sock = gevent.socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind((HOST, 0))
     way = create_transport(parse_sink(f"syslog+udp://{HOST}:{sock.getsockname()[1]}"))
@@ -255,7 +257,7 @@ def test_others_have_their_turn_between_datagrams() -> None:
     assert turns
 
 
-def test_a_name_that_hangs_holds_one_thread_however_often_it_is_tried(
+def test_a_hanging_lookup_uses_one_thread_however_often_it_is_retried(
     ship: ShippingLogFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_up: list[object] = []
