@@ -330,7 +330,7 @@ def _load_node_settings(args: argparse.Namespace) -> tuple[Settings, SettingsLoa
 
     options: dict[str, tuple[str, object]] = {}
     if args.from_python is not None:
-        import json  # see `import_late`
+        import json  # deferred; see `install_lazy_imports`
 
         options |= flatten_tables(json.loads(args.from_python), program.FROM_PYTHON_OPTION)
     if args.seed:

@@ -68,7 +68,7 @@ def _hint_for_unknown_option(words: Sequence[str], unknown: str, options: Collec
     The hint names gossipd's equivalent of another program's option, the matching `--set`, or the most similar
     of the parser's `options`.
     """
-    import difflib  # see `import_late`
+    import difflib  # deferred; see `install_lazy_imports`
 
     from gossip.config.loader import SETTINGS, find_keys_named
 

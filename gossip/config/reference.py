@@ -67,7 +67,7 @@ def find_excerpt(wanted: str) -> str:
 def render_page() -> str:
     """Return docs/SETTINGS.md with its two lists regenerated: common settings, and tuning parameters."""
     common = []
-    tuning = []
+    parameters = []
     for section in parse_sections():
         numbers = []
         for _, comment, text in section.settings():
@@ -78,10 +78,10 @@ def render_page() -> str:
                 label = default.removesuffix('=""').removesuffix("=[]")
                 common.append(f"- `{section.name}.{label}`: {_summary(comment)}")
         if numbers:
-            tuning.append(f"- **{section.name}:** {', '.join(numbers)}")
+            parameters.append(f"- **{section.name}:** {', '.join(numbers)}")
         if section.name in _OPEN_TABLES:
             common.append(f"- `[{section.name}]`: {_summary(section.comment)}")
-    lists = iter((common, tuning))
+    lists = iter((common, parameters))
     return _LIST.sub(lambda _: "\n".join([*next(lists), ""]), PAGE_FILE.read_text("utf-8"))
 
 

@@ -67,7 +67,7 @@ def _python_command() -> str:
 
 
 def _which(name: str) -> str | None:
-    from shutil import which  # see `import_late`
+    from shutil import which  # deferred; see `install_lazy_imports`
 
     return which(name)
 

@@ -44,7 +44,7 @@ def found(*sets: str) -> dict[str, Finding]:
 
 
 def fake_peer(text: str) -> FakePeer:
-    """Return a peer that lists itself with a timestamp, given in `text` as seconds from now, and other lines."""
+    """Return a peer whose entry is N seconds ahead, for `text` = "N" or "N LINES"; LINES are sent first."""
     ahead_s, _, first = text.partition(" ")
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -269,7 +269,7 @@ def test_a_running_node_is_judged_by_its_members(
 
 
 def test_a_different_source_ip_needs_trust_advertised() -> None:
-    asked = [PeerReport("four", lacks_source_ip=True)]
+    asked = [PeerReport("four", has_no_source_ip=True)]
     (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNode(1, [], 0))
     assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("mend", True)
 

@@ -1,4 +1,4 @@
-"""Repeat suppression: which events are admitted or counted, and that a flood is bounded in lines and memory."""
+"""Repeat suppression: which events are admitted or counted, and that a flood stays bounded."""
 
 from __future__ import annotations
 

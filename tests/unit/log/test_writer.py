@@ -172,8 +172,8 @@ def _written(file: str, events: int, limit: int, stdout: int | None = None) -> N
     code = (
         "import resource, signal; signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit}, resource.RLIM_INFINITY))\n"
-        "from gossip.log.writer import open_destination\n"
-        f"writer = open_destination({file!r}, no_shell=True, at_terminal=False, max_events=1000)\n"
+        "from gossip.log.writer import open_log_writer\n"
+        f"writer = open_log_writer({file!r}, no_shell=True, at_terminal=False, max_events=1000)\n"
         f"for number in range({events}): writer.write(b'%062d\\n' % number)\n"
         "writer.close(60)"
     )
@@ -226,9 +226,9 @@ STALLED = """
 from gevent import monkey; monkey.patch_all()
 import gevent
 from gossip.log.logger import EventLog
-from gossip.log.writer import open_destination
+from gossip.log.writer import open_log_writer
 from gossip.log.daemon_events import NodeStopped
-writer = open_destination("", no_shell=True, at_terminal=False, max_events=10_000)
+writer = open_log_writer("", no_shell=True, at_terminal=False, max_events=10_000)
 log = EventLog(writer, "info").bind("n")
 for number in range(10_000):
     log.emit(NodeStopped(number, 0))
@@ -271,8 +271,8 @@ def test_destinations(tmp_path: Path) -> None:
 )
 def test_the_standard_streams(arguments: str, stream: str) -> None:
     code = (
-        "from gossip.log.writer import open_destination\n"
-        f"writer = open_destination({arguments}, max_events=16)\n"
+        "from gossip.log.writer import open_log_writer\n"
+        f"writer = open_log_writer({arguments}, max_events=16)\n"
         "writer.write(b'{}\\n'); writer.close(60)"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, cwd=ROOT, check=True)

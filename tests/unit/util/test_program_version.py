@@ -35,8 +35,8 @@ def _version(folder: Path) -> str:
 def clone(tmp_path: Path) -> Path:
     """The parts of a clone that the version needs, with a release that merges a branch."""
     (tmp_path / "gossip").mkdir()
-    (tmp_path / "gossip" / "config").mkdir()
-    shutil.copy(ROOT / "gossip" / "config" / "program.py", tmp_path / "gossip" / "config")
+    (tmp_path / "gossip" / "util").mkdir()
+    shutil.copy(ROOT / "gossip" / "util" / "program.py", tmp_path / "gossip" / "util")
     own = tmp_path / "gossip" / "__init__.py"
     own.write_text('__version__ = "1.9.0"\n')
     _git(tmp_path, "init")

@@ -92,14 +92,14 @@ def test_hooks_and_paths_get_characters_outside_the_locale(latin1: dict[str, str
     (tmp_path / "try.py").write_text(
         r"""
 import sys
-from gossip.config.urls import read_hook
+from gossip.config.hooks import parse_hook
 from gossip.config.loader import load_settings
-from gossip.util.terminal import fitting
-from gossip.discovery.hooks import run_program
+from gossip.util.terminal import make_encodable
+from gossip.util.child_process import run_program
 assert sys.getfilesystemencoding() == "iso8859-1"
 name = load_settings("東京.toml").node.name
-fit = fitting(name, sys.getfilesystemencoding())
-problem, output = run_program(read_hook("sh -c 'echo $NAME 京'").program, {"NAME": fit}, b"", 30.0, 99, 99)
+fit = make_encodable(name, sys.getfilesystemencoding())
+problem, output = run_program(parse_hook("sh -c 'echo $NAME 京'").program, {"NAME": fit}, b"", 30.0, 99, 99)
 assert (problem, output.decode()) == ("", "\\u6771\\u4eac 京\n"), output
 """,
         "utf-8",
