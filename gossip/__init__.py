@@ -1,12 +1,15 @@
-"""gossipd: a pull-gossip daemon that hearsay cannot poison, and a library for programs.
+"""gossipd: a cluster membership daemon, and a library that makes a Python program a member of a cluster.
 
     from gossip import Cluster
 
     with Cluster(join=["10.0.0.5:5001"], tags={"role": "cache"}) as cluster:
         print(cluster.members())
 
-docs/LIBRARY.md has the rest. What is named here is imported when it is first used, because the node itself
-and quick commands import this package, too.
+`gossip.aio` has the same API for asyncio, and `gossip.testing` simulates a cluster for your tests. The manual
+is docs/LIBRARY.md.
+
+The public names are imported lazily, on first use, because the daemon and short-lived commands import this
+package too and do not need the library.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ __version__ = "0.5.2"  # of 25 December 2026
 if os.name == "nt":
     raise ImportError("gossip runs on Linux, macOS and BSD; on Windows, run your program in WSL")
 
-TYPE_CHECKING = False  # type checkers know this name; the import of `typing` takes most of the time
+TYPE_CHECKING = False  # type checkers recognise this name, and importing `typing` is slow
 if TYPE_CHECKING:
     from gossip import aio
     from gossip.client.cluster import Cluster
@@ -65,7 +68,7 @@ __all__ = [
 ]
 
 
-if not TYPE_CHECKING:  # or type checkers would take any name
+if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept any attribute
 
     def __getattr__(name: str) -> object:
         if name not in __all__:

@@ -1,4 +1,8 @@
-"""`gossip.aio.Cluster`: what `gossip.Cluster` does, for asyncio."""
+"""`gossip.aio.Cluster`: the asyncio version of `gossip.Cluster`.
+
+This is a thin wrapper around the blocking API. Each blocking call runs in a thread of its own, and event
+streams wake the event loop with `call_soon_threadsafe`.
+"""
 
 from __future__ import annotations
 
@@ -27,10 +31,11 @@ _Function = TypeVar("_Function", bound=Callable[[Question], object])
 
 
 class Cluster(cluster.Members):
-    """A node of this program's own, and what it knows of all members; `async with` starts and ends it.
+    """A gossipd node owned by this program, and its view of the cluster; `async with` starts and stops it.
 
-    The arguments are those of `gossip.Cluster`. `me`, `members`, `owner`, `owners` and `oldest` need no
-    `await`.
+    The arguments are those of `gossip.Cluster`, but the node starts only in `async with` or `start`. Until
+    then, reading members or sending requests raises NodeGone. `me`, `members`, `owner`, `owners` and `oldest`
+    read a local snapshot and need no `await`.
 
     >>> async def main():
     ...     async with Cluster(tags={"role": "cache"}) as cluster:
@@ -70,22 +75,33 @@ class Cluster(cluster.Members):
 
     @classmethod
     def attach(cls, where: str | None = None) -> Self:
-        """Use a node that runs already, and leave it running: `async with Cluster.attach() as cluster`."""
+        """Use a node that is already running: `async with Cluster.attach() as cluster`.
+
+        Closing the Cluster leaves the node running. See `gossip.Cluster.attach` for `where`.
+        """
         return cls._from_factory(partial(cluster.Cluster.attach, where))
 
     @classmethod
     def over(cls, opened: cluster.Cluster) -> Self:
-        """Use a `gossip.Cluster` that is there already, such as one of `gossip.testing.World`."""
+        """Wrap an existing `gossip.Cluster`, such as one from `gossip.testing.World.join`.
+
+        Start the result as usual. Closing it also closes `opened`.
+        """
         return cls._from_factory(lambda: opened)
 
     @classmethod
-    def _from_factory(cls, open: Callable[[], cluster.Cluster]) -> Self:
-        made = cls()
-        made._open, made._join_s = open, 0.0
-        return made
+    def _from_factory(cls, factory: Callable[[], cluster.Cluster]) -> Self:
+        """Return an unstarted Cluster that gets its blocking Cluster from `factory` and skips the join."""
+        instance = cls()
+        instance._open = factory
+        instance._join_s = 0.0
+        return instance
 
     async def start(self) -> Self:
-        """Start the node, as `async with` does; then call `close` at the end.
+        """Start the node and return `self`, as `async with` does. The caller must `close` it later.
+
+        Raise NodeFailed if the node cannot start, or NodeGone if there is no node to attach to. If the task
+        is cancelled, a node that is still starting is stopped again.
 
         >>> async def main():
         ...     cluster = await Cluster().start()
@@ -99,7 +115,7 @@ class Cluster(cluster.Members):
             opening.add_done_callback(_close_abandoned)
             raise
         if self._opened._process is not None:
-            install_signal_handlers()
+            install_signal_handlers()  # the thread that started the node was not allowed to
         try:
             for name in self._query_handlers:
                 await _run_in_thread(self._register_handler, asyncio.get_running_loop(), name)
@@ -119,16 +135,17 @@ class Cluster(cluster.Members):
         await self.close()
 
     async def close(self) -> None:
-        """End this, as `gossip.Cluster.close` does. If it has not started, there is nothing to end."""
+        """Close the Cluster, as `gossip.Cluster.close` does. Do nothing if it was never started."""
         if self._opened is not None:
             await _run_in_thread(self._opened.close)
 
     async def leave(self) -> None:
-        """Stop the node, also one that this is only attached to. It tells the others that it leaves."""
+        """Make the node leave the cluster gracefully and stop, even if this program only attached to it."""
         await _run_in_thread(self._cluster.leave)
 
     @property
     def _cluster(self) -> cluster.Cluster:
+        """The wrapped blocking Cluster. Raises NodeGone before `start`."""
         if self._opened is None:
             raise NodeGone("this Cluster has no node yet; begin with `async with Cluster() as cluster`")
         return self._opened
@@ -140,10 +157,13 @@ class Cluster(cluster.Members):
     def __repr__(self) -> str:
         return "<Cluster, not started>" if self._opened is None else repr(self._opened)
 
-    # What this node knows.
+    # Watching the cluster.
 
     async def wait_for(self, count: int, /, *, timeout_s: float = 30.0, **tags: str) -> list[Member]:
-        """Wait until so many live members have these tags, and return them; raise TooFew, a TimeoutError."""
+        """Wait until at least `count` live members have these tags, this node included, and return them.
+
+        Raise TooFew, a TimeoutError, after `timeout_s` seconds.
+        """
         events = self.events()
         with suppress(TimeoutError):
             async with asyncio.timeout(None if timeout_s == math.inf else timeout_s):
@@ -153,31 +173,37 @@ class Cluster(cluster.Members):
         raise cluster.too_few_error(self.members(**tags), count, timeout_s, tags)
 
     def events(self, size: int = 1000, **tags: str) -> Events:
-        """Return what happens from now on, for `async for`. The latest `size` wait for the reader."""
+        """Subscribe to future events, for use with `async for`.
+
+        Up to `size` unread events are buffered; older ones are replaced by an EventsLost. With tags, only
+        events about members that have or had these tags are delivered. Call this inside the running event
+        loop.
+        """
         return Events(lambda wake: self._cluster.events(size, wake, **tags))
 
     def moves(self, keys: Iterable[Any], /, **tags: str) -> Moves:
-        """Return the keys that get another owner from now on, for `async for`."""
+        """Subscribe to ownership changes of `keys`, for use with `async for`. See `gossip.Cluster.moves`."""
         return Moves(lambda wake: self._cluster._moves(keys, tags, wake))
 
-    # What this node says.
+    # Changing this node, and messaging other members.
 
     async def set_state(self, state: int) -> None:
-        """Set this node's state, a digit."""
+        """Set this node's state, a digit from 0 to 9. Raise Refused for any other value."""
         await _run_in_thread(self._cluster.set_state, state)
 
     async def set_tags(self, **tags: str | None) -> None:
-        """Set some of this node's tags; None takes one away."""
+        """Set the given tags of this node and keep its other tags. A value of None removes the tag."""
         await _run_in_thread(partial(self._cluster.set_tags, **tags))
 
     async def send_event(self, name: str, text: str = "", /, **tags: str) -> None:
-        """Send an event to all members that have these tags."""
+        """Broadcast a UserEvent to all members that have these tags. Delivery is not confirmed."""
         await _run_in_thread(partial(self._cluster.send_event, name, text, **tags))
 
     def answers(self, name: str, /) -> Callable[[_Function], _Function]:
-        """Let the decorated function answer the questions of this name that members `ask`.
+        """Return a decorator that registers a function as the handler for queries called `name`.
 
-        It may be `async`, and runs in the event loop. It can be decorated before the start.
+        The handler may be a coroutine function, and runs in the event loop. It may be registered before the
+        Cluster starts. See `gossip.Cluster.answers` for the rest.
         """
 
         def decorate(function: _Function) -> _Function:
@@ -189,14 +215,15 @@ class Cluster(cluster.Members):
         return decorate
 
     def _register_handler(self, loop: asyncio.AbstractEventLoop, name: str) -> None:
+        """Register the handler for `name` with the blocking Cluster, so that it runs in `loop`. Blocks."""
         function = self._query_handlers[name]
 
-        async def find(question: Question) -> object:
-            found = function(question)
-            return await found if inspect.isawaitable(found) else found
+        async def call_handler(question: Question) -> object:
+            result = function(question)
+            return await result if inspect.isawaitable(result) else result
 
         def answer(question: Question) -> object:
-            return asyncio.run_coroutine_threadsafe(find(question), loop).result()
+            return asyncio.run_coroutine_threadsafe(call_handler(question), loop).result()
 
         self._cluster.answers(name)(answer)
 
@@ -211,12 +238,15 @@ class Cluster(cluster.Members):
     async def ask(
         self, name: str, text: str = "", /, *, timeout_s: float = 5.0, **tags: Any
     ) -> list[Answer] | Answer:
-        """Ask all members that have these tags, or `to` one member, and return what they answer."""
+        """Send a query to all members that have these tags, and return one Answer per member.
+
+        With `to`, query only that member and return a single Answer. See `gossip.Cluster.ask`.
+        """
         return await _run_in_thread(partial(self._cluster.ask, name, text, timeout_s=timeout_s, **tags))
 
 
 def _submit_to_new_thread(function: Callable[[], _Result]) -> Future[_Result]:
-    """Call a function in a thread of its own: those of asyncio may be busy with the program's work."""
+    """Call `function` in a new thread. The loop's default executor may be busy with the program's work."""
     executor = ThreadPoolExecutor(1, "gossip")
     try:
         return executor.submit(function)
@@ -225,17 +255,21 @@ def _submit_to_new_thread(function: Callable[[], _Result]) -> Future[_Result]:
 
 
 async def _run_in_thread(function: Callable[..., _Result], *args: object) -> _Result:
+    """Await a blocking call in a new thread. Cancelling the task does not interrupt the call."""
     return await asyncio.wrap_future(_submit_to_new_thread(partial(function, *args)))
 
 
 def _close_abandoned(opening: Future[cluster.Cluster]) -> None:
-    """End a Cluster that nobody waits for any more, once it has begun."""
+    """Close a Cluster that finished starting after its `start` was cancelled."""
     with suppress(GossipError, CancelledError):
         opening.result().close()
 
 
 class _Stream(AsyncIterator[_Item]):
-    """What happens from the moment this was made, in order."""
+    """An async iterator over a blocking Stream.
+
+    `subscribe` receives a wake-up callback, which any thread may call, and returns the Stream to read.
+    """
 
     def __init__(self, subscribe: Callable[[Callable[[], None]], Stream[_Item]]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -243,14 +277,14 @@ class _Stream(AsyncIterator[_Item]):
         self._source = subscribe(self._wake)
 
     def _wake(self) -> None:
-        with suppress(RuntimeError):  # the loop has ended
+        with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._changed.set)
 
     async def __anext__(self) -> _Item:
-        """Wait for the next one; raise NodeGone if the node has ended by itself."""
+        """Wait for the next item. Stop once the Cluster is closed; raise NodeGone if the node exited."""
         while True:
             self._changed.clear()
-            is_over = self._source.is_over
+            is_over = self._source.is_over  # read first, or a last item could be missed
             item = self._source.take(0)
             if item is not None:
                 return item
@@ -260,8 +294,8 @@ class _Stream(AsyncIterator[_Item]):
 
 
 class Events(_Stream[Event]):
-    """What happens from the moment this was made, in order."""
+    """The events since `Cluster.events` was called, in order, for `async for`."""
 
 
 class Moves(_Stream[Move]):
-    """Each change of a key's owner, from the moment this was made."""
+    """The changes of key ownership since `Cluster.moves` was called, for `async for`."""

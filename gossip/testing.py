@@ -1,4 +1,4 @@
-"""A cluster in memory, for the tests of programs that use the library.
+"""A simulated cluster, for testing programs that use the library.
 
 >>> world = World()
 >>> cache, other = (world.join(tags={"role": "cache"}) for _ in range(2))
@@ -6,7 +6,7 @@
 >>> cache.members(role="cache") == [cache.me]
 True
 
-Its nodes run the code of real nodes, on a simulated network and in a time of its own.
+The nodes run the real protocol code, on the simulator's network and virtual clock.
 """
 
 from __future__ import annotations
@@ -53,31 +53,33 @@ __all__ = ["World"]
 
 _Programs = Cluster | Iterable[Cluster]
 _STEP_S = 0.02
-_PROPAGATION_S = 0.2  # until all have heard what one says
-_SETTLE_TIMEOUT_S = 600.0  # until all have noticed what happened
-_START_EVERY_S = 1.0  # so that each program has its age
-_SEED_COUNT = 3  # members through which a newcomer joins
+_PROPAGATION_S = 0.2  # virtual time for an update to reach all nodes
+_SETTLE_TIMEOUT_S = 600.0  # virtual time after which waiting for a condition gives up
+_START_EVERY_S = 1.0  # gives each node a distinct start time, for `oldest`
+_SEED_COUNT = 3  # how many existing members a new node joins through
 
 
 class World:
-    """A cluster in memory: no processes, no ports and no waiting.
+    """An in-memory cluster that needs no processes, ports or sleeping.
 
-    Its nodes run the code of real ones. But time passes only while something is done here or by a Cluster,
-    and then at once: a killed member is known to be dead within milliseconds. Nodes have no hooks, and listen
-    to nobody outside.
+    Time is virtual: it advances only inside calls to the World or to one of its Clusters, as fast as the CPU
+    allows. A killed member is therefore declared dead within milliseconds. The nodes run no hooks and cannot
+    be reached from outside.
+
+    Methods that wait for the cluster to react give up silently after ten virtual minutes.
     """
 
     def __init__(self, seed: int = 1) -> None:
-        """Make a world without nodes. Another seed gives other random choices."""
+        """Create a world without nodes. `seed` seeds the simulator's random choices."""
         self._sim = sim.World(seed)
         self._started_at = time()
         self._nodes: dict[Address, _SimulatedSession] = {}
-        self._clusters: list[Cluster] = []  # or they would leave when a test forgets them
+        self._clusters: list[Cluster] = []  # keeps each Cluster alive even if the test drops it
         self._numbers = count(1)
-        self._lock = RLock()  # programs may have threads
+        self._lock = RLock()  # the program under test may use threads
         self._sim.observe(lambda actor, event, _: self._nodes[actor.address].handle_event(event))
 
-    # What happens to programs.
+    # The API for tests.
 
     def join(
         self,
@@ -88,26 +90,29 @@ class World:
         tags: Mapping[str, str] | None = None,
         settings: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> Cluster:
-        """Start a program whose node joins the others, and return its Cluster.
+        """Start a node, wait until it and all reachable members see each other, and return its Cluster.
 
-        The arguments are those of `Cluster`. With asyncio, use `gossip.aio.Cluster.over(world.join())`.
+        The arguments are those of `Cluster`. Raise NodeFailed for invalid settings or an address in use. With
+        asyncio, use `gossip.aio.Cluster.over(world.join())`.
         """
         with self._lock:
             self.wait(_START_EVERY_S)
             living = self._live_addresses()
-            places = expand_port_range(listen or f"10.0.0.{next(self._numbers)}:5001")
-            listen = next((place for place in places if place not in map(str, living)), places[0])
-            given = merge_settings(
+            candidates = expand_port_range(listen or f"10.0.0.{next(self._numbers)}:5001")
+            listen = next(
+                (candidate for candidate in candidates if candidate not in map(str, living)), candidates[0]
+            )
+            merged = merge_settings(
                 settings, tags, join=map(str, living[:_SEED_COUNT]), listen=listen, name=name, state=state
             )
             try:
-                read = load_settings(options=flatten_tables(given, FROM_PYTHON_OPTION))
+                loaded = load_settings(options=flatten_tables(merged, FROM_PYTHON_OPTION))
             except ConfigError as error:
                 raise NodeFailed(f"the node at {listen} didn't start: {error}") from None
-            address = Address.parse(read.node.listen)
+            address = Address.parse(loaded.node.listen)
             if address in living:
                 raise NodeFailed(f"the node at {address} didn't start: the port is in use")
-            actor = self._sim.add_node(read, address, None, NodeClock(self._started_at - EPOCH))
+            actor = self._sim.add_node(loaded, address, None, NodeClock(self._started_at - EPOCH))
             self._nodes[address] = node = _SimulatedSession(self, actor)
             others = [other for other in living if self._would_answer(other, address)]
             pairs = [*product(others, [address]), *product([address], others)]
@@ -119,7 +124,7 @@ class World:
             return cluster
 
     def kill(self, program: Cluster) -> None:
-        """End a program without a word, as `kill -9` does; return when the others know that it is dead."""
+        """Kill a program's node, like `kill -9`. Return once all other nodes have declared it dead."""
         with self._lock:
             (address,) = _addresses(program)
             self._sim.kill(address)
@@ -129,7 +134,10 @@ class World:
             )
 
     def suspect(self, program: Cluster) -> None:
-        """Let a program stand still; return when the others suspect it. Seconds later they call it dead."""
+        """Freeze a program's node, like SIGSTOP. Return once all other nodes suspect it.
+
+        They declare it dead a few virtual seconds later, unless `heal` is called first.
+        """
         with self._lock:
             (address,) = _addresses(program)
             self._sim.freeze(address, inf)
@@ -137,7 +145,10 @@ class World:
             self._wait_until(lambda: not any(self._is_healthy(other, address) for other in others))
 
     def cut(self, some: _Programs, others: _Programs) -> None:
-        """Let nothing through between some programs and others; return when they have noticed it."""
+        """Partition the network between `some` and `others`, each a Cluster or several.
+
+        Return once each side sees the other as unreachable or dead.
+        """
         with self._lock:
             one, other = _addresses(some), _addresses(others)
             self._sim.network.filters.append(block_between(one, other))
@@ -146,7 +157,7 @@ class World:
             self._wait_until(lambda: all(self._has_detected_unreachable(*pair) for pair in pairs))
 
     def heal(self) -> None:
-        """Let everything through, and let all programs go on; return when all know each other."""
+        """Remove all partitions and resume frozen nodes. Return once all live nodes see each other."""
         with self._lock:
             self._sim.network.heal(self._sim.now)
             living = self._live_addresses()
@@ -156,74 +167,87 @@ class World:
             self._wait_until(lambda: all(self._is_healthy(*pair) for pair in pairs))
 
     def wait(self, seconds: float) -> None:
-        """Let time pass for all nodes, at once."""
+        """Advance virtual time by `seconds`, without sleeping."""
         with self._lock:
             self._sim.run_until(self._sim.now + seconds)
 
-    # What nodes need.
+    # Used by the simulated sessions below; tests rarely need these.
 
     def instant(self, actor: SimNode) -> Instant:
+        """Return the current time on a simulated node's clocks."""
         return self._sim.read_clock(actor)
 
     def carry_out(self, actor: SimNode, do: Callable[[Instant], Output]) -> None:
+        """Call the core handler `do`, perform its effects for `actor`, and let the result propagate."""
         with self._lock:
             self._sim.apply_output(actor, do(self.instant(actor)))
             self.wait(_PROPAGATION_S)
 
     def leave(self, actor: SimNode) -> None:
+        """Make a simulated node leave gracefully, if it is still running."""
         with self._lock:
             if actor.alive:
                 self.carry_out(actor, actor.node.handle_stop)
                 self._sim.kill(actor.address)
 
     def ask(self, asked: Address, question: Question, timeout_s: float) -> tuple[str, str]:
-        """Return a member's answer, or "" and why there is none. The program's function runs meanwhile."""
-        began, can_answer = monotonic(), self._would_answer(asked, Address.parse(question.sender))
+        """Run the query handler of the node at `asked`, in the calling thread.
+
+        Return `(answer, "")` or `("", problem)`. `timeout_s` is real time, and is checked only after the
+        handler returns.
+        """
+        began = monotonic()
+        can_answer = self._would_answer(asked, Address.parse(question.sender))
         found = self._nodes[asked].handle_query(question) if can_answer else None
         if found is None or monotonic() - began > timeout_s:
             return "", f"no answer within {timeout_s:.2g} s"
         return found
 
-    # Inside.
+    # Helpers.
 
     def _live_addresses(self) -> list[Address]:
+        """Return the addresses of the nodes that have not exited, including frozen ones."""
         return [address for address, actor in self._sim.nodes.items() if actor.alive]
 
-    def _would_answer(self, callee: Address, caller: Address) -> bool:
-        """Tell whether a living node would answer another one now."""
-        is_frozen = self._sim.nodes[callee].frozen_until > self._sim.now
-        return not is_frozen and not self._sim.network.is_blocked(caller, callee)
+    def _would_answer(self, server: Address, client: Address) -> bool:
+        """Return whether the live node `server` is neither frozen nor partitioned from `client`."""
+        is_frozen = self._sim.nodes[server].frozen_until > self._sim.now
+        return not is_frozen and not self._sim.network.is_blocked(client, server)
 
     def _member_view(self, observer: Address, other: Address) -> MemberView | None:
+        """Return `observer`'s view of `other`, or None if `other` is not among its members."""
         actor = self._sim.nodes[observer]
         return actor.node.views.member(other, self.instant(actor))
 
     def _is_healthy(self, observer: Address, other: Address) -> bool:
+        """Return whether `observer` sees `other` as `ok` and directly reachable."""
         row = self._member_view(observer, other)
         return row is not None and row.status == "ok" and row.unreachable_s is None
 
     def _has_detected_unreachable(self, observer: Address, other: Address) -> bool:
-        """Tell whether a node has found out that it can't call another one."""
+        """Return whether `observer` sees `other` as unreachable, or no longer as a member."""
         row = self._member_view(observer, other)
         return row is None or row.unreachable_s is not None
 
     def _wait_until(self, condition: Callable[[], bool]) -> None:
-        """Let time pass until something is so, or it is clear that it won't be."""
+        """Advance virtual time until `condition` holds, or give up silently after `_SETTLE_TIMEOUT_S`."""
         until = self._sim.now + _SETTLE_TIMEOUT_S
         while not condition() and self._sim.now < until:
             self.wait(_STEP_S)
 
 
 def _addresses(programs: _Programs) -> list[Address]:
+    """Return the node addresses of one Cluster or several."""
     chosen = [programs] if isinstance(programs, Cluster) else programs
     return [Address.parse(program.address) for program in chosen]
 
 
-# A node in memory, as its Cluster sees it, and as the commands do that the Cluster runs.
-
-
 class _SimulatedSession:
-    """What a Cluster stands on in a World."""
+    """The Session behind a Cluster in a World.
+
+    It takes the place of the control socket: it runs the real shell commands in-process, and feeds the
+    Replica the same messages that a real node would send.
+    """
 
     def __init__(self, world: World, actor: SimNode) -> None:
         self.actor = actor
@@ -233,68 +257,79 @@ class _SimulatedSession:
         self._api = _SimulatedNodeApi(world, self)
         self._replica = Replica(self.address)
         self._query_handlers = QueryHandlers()
-        self._error: GossipError | None = None  # why it has ended, if not by `close`
+        self._error: GossipError | None = None  # set when the node is killed
 
     def handle_event(self, event: Event) -> None:
-        """Take what the node tells, as a program gets it over the control socket."""
+        """Pass a core event to the replica as a control socket message, if a real node would forward it."""
         if is_published_event(event):
-            own, wall = self.actor.address, self._api.now.wall
+            own = self.actor.address
+            wall = self._api.now.wall
             row = overview.member_view_of(cast(NodeApi, self._api), event_subject(event, own))
-            told = {
+            message = {
                 "event": json.loads(format_event_json(event, wall, own)),
                 "member": to_builtins(row),
                 "lost": 0,
             }
-            self._replica.apply_event(told)
+            self._replica.apply_event(message)
 
     def sync_members(self) -> None:
+        """Load the node's full member list into the replica."""
         picture = overview.build_overview(cast(NodeApi, self._api))
         self._replica.apply_full_sync(to_builtins(picture.rows))
 
     def mark_killed(self) -> None:
+        """Make the Cluster and its event streams raise NodeGone from now on."""
         self._error = NodeGone(ENDED_MESSAGE.format(self.where))
         self._replica.end_subscriptions(self._error)
 
-    # What its Cluster asks for: the Session of `gossip/client/session.py`.
+    # The Session protocol of gossip/client/session.py.
 
     @property
     def snapshot(self) -> MemberSnapshot:
-        """What it knows now; raise NodeGone if it has ended."""
+        """The current members. Raises NodeGone if the session is closed or the node was killed."""
+        self._require_running()
+        return self._replica.snapshot
+
+    def _require_running(self) -> None:
+        """Raise NodeGone if the session is closed or the node was killed."""
         if self.is_closed:
             raise NodeGone(CLOSED_MESSAGE)
         if self._error is not None:
             raise NodeGone(*self._error.args)
-        return self._replica.snapshot
 
     def run_command(self, *words: str, is_slow: bool = False) -> list[str]:
-        """Run a command, and return its lines; raise Refused or NodeGone."""
-        assert self.snapshot
+        """Run a shell command and return its output lines. Raise Refused or NodeGone."""
+        self._require_running()
         result = run_command(cast(NodeApi, self._api), words)
         kinds = dict(enumerate(map(line_kind, result.lines)))
         return command_output({"ok": result.ok, "lines": [*map(str, result.lines)], "kinds": kinds})
 
     def subscribe(self, events: Events) -> None:
-        assert self.snapshot
+        self._require_running()
         self._replica.subscribe(events)
 
     def register_handlers(self, answers: QueryHandlers) -> None:
-        assert self.snapshot
+        self._require_running()
         self._query_handlers = answers
 
     def wait_until_joined(self, join_s: float) -> None:
-        """Do nothing: a node of a World has met the others."""
+        """Do nothing: `World.join` has already waited for the join."""
 
     def leave(self) -> None:
         self.close()
 
     def close(self) -> None:
-        """Stop the node in order; a second call does nothing."""
+        """Make the node leave gracefully, and end the event streams. A second call does nothing."""
         if not self.is_closed:
             self.is_closed = True
             self._world.leave(self.actor)
             self._replica.end_subscriptions(None)
 
     def handle_query(self, question: Question) -> tuple[str, str]:
+        """Answer a query with a real node's checks: a handler exists, the sender is allowed, the answer fits.
+
+        Return `(answer, "")` or `("", problem)`.
+        """
         if question.name not in self._query_handlers.names:
             return "", f"it has no hook for {question.name}"
         networks = self.actor.settings.hooks.accept_from
@@ -310,10 +345,11 @@ class _SimulatedSession:
 
 
 class _SimulatedNodeApi:
-    """What the commands of a Cluster ask of a node; `Daemon` does the same for a real one."""
+    """The part of NodeApi that the library's commands use. `Daemon` implements it for a real node."""
 
     def __init__(self, world: World, node: _SimulatedSession) -> None:
-        self._world, self._actor = world, node.actor
+        self._world = world
+        self._actor = node.actor
 
     @property
     def now(self) -> Instant:
@@ -343,7 +379,7 @@ class _SimulatedNodeApi:
         return self._actor.node.local_record.tags
 
     def save(self) -> str:
-        return ""  # nodes of a World have no folder
+        return ""  # no error: simulated nodes have nothing to persist
 
     def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
         self._world.carry_out(self._actor, lambda now: self._actor.node.send_event(name, text, tags, now))
@@ -354,15 +390,18 @@ class _SimulatedNodeApi:
         text: str,
         tags: Mapping[str, str],
         timeout_s: float,
-        tell: Callable[[QueryResponse], None],
+        on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
+        """Query each member with `tags` (or `only` one) in turn, and pass each result to the callback."""
         own = self._actor.address
-        self._actor.node.messages.create_query(own, name, text, self.now)  # finds out whether it can be asked
+        # Raises ValueError for an invalid query.
+        self._actor.node.messages.create_query(own, name, text, self.now)
         question = Question(name, text, str(own))
         for view in self.members():
             address = view.entry.address
             if matches_tags(view.tags, tags) and only in (None, address):
                 began = monotonic()
-                said, problem = self._world.ask(address, question, timeout_s)
-                tell(QueryResponse(address, view.name or "", said, problem, round(monotonic() - began, 3)))
+                reply, problem = self._world.ask(address, question, timeout_s)
+                took_s = round(monotonic() - began, 3)
+                on_response(QueryResponse(address, view.name or "", reply, problem, took_s))

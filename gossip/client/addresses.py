@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/process.py."""
+"""Choose the address on which a program's own node listens."""
 
 from __future__ import annotations
 
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 _PORT_TRIES = 5
 
 
-# Where a node listens.
-
 _PORT_RANGE = re.compile(r"(.*:)([0-9]{1,5})-([0-9]{1,5})")
 _PORT_MAX = 65_535
 
@@ -30,7 +28,12 @@ _PORT_MAX = 65_535
 def bind_candidates(
     node: Mapping[str, Any], has_secret: bool, resolve_timeout_s: float
 ) -> Generator[tuple[str, str]]:
-    """Yield where to listen and what to advertise, one place after the other; `close` frees the last one."""
+    """Yield `(listen, advertise)` pairs to try in order, given the settings of the section `node`.
+
+    Without `listen`, yield a few free ports. For a port range, yield the free ports, each reserved until the
+    generator is advanced or closed. A single address is yielded unchecked. `advertise` is "" where the listen
+    address will do.
+    """
     listen, advertise = (
         normalize_node_address(str(node.get("listen", ""))),
         normalize_node_address(str(node.get("advertise", ""))),
@@ -40,23 +43,27 @@ def bind_candidates(
         ip = source_ip_for(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
         yield from ((pick_free_address(ip), advertise) for _ in range(_PORT_TRIES))
         return
-    places = [(text, advertise) for text in expand_port_range(listen)]
+    candidates = [(text, advertise) for text in expand_port_range(listen)]
     if listen.startswith(":") and not advertise:
         ip = source_ip_for(join, resolve_timeout_s)
-        places = [wildcard_addresses(text[1:], ip=ip) for text, _ in places]
-    if len(places) == 1:
-        yield places[0]
+        candidates = [wildcard_addresses(text[1:], ip=ip) for text, _ in candidates]
+    if len(candidates) == 1:
+        yield candidates[0]
         return
-    for place in places:
-        reserved = reserve_address(place[0]) if can_bind(place[0]) else None
+    for candidate in candidates:
+        reserved = reserve_address(candidate[0]) if can_bind(candidate[0]) else None
         if reserved is not None:
             with reserved:
-                yield place
-    yield from (place for place in places if can_bind(place[0]))  # the start that had them may have failed
+                yield candidate
+    # A port that another program reserved is free again if that program's node failed to start.
+    yield from (candidate for candidate in candidates if can_bind(candidate[0]))
 
 
 def expand_port_range(text: str) -> list[str]:
-    """Return the addresses that a text such as `10.0.0.5:5001-5008` stands for; any other text is one."""
+    """Expand `10.0.0.5:5001-5008` into one address per port. Any other text is returned as a single item.
+
+    Raise NodeFailed if the range is reversed or outside 1 to 65535.
+    """
     found = _PORT_RANGE.fullmatch(text)
     if found is None:
         return [text]
@@ -67,20 +74,21 @@ def expand_port_range(text: str) -> list[str]:
 
 
 def source_ip_for(peers: Sequence[str], timeout_s: float) -> str:
-    """Return the IP from which this machine calls these peers.
+    """Return the local IP from which this host connects to `peers`.
 
-    If names are among them, a name server that doesn't answer holds nobody up for longer than this.
+    If resolving their names takes longer than `timeout_s`, return the IP of the default route instead.
     """
     found: list[str] = []
-    looking = threading.Thread(
+    resolver = threading.Thread(
         target=lambda: found.append(detect_own_ip(peers)), name="gossip names", daemon=True
     )
-    looking.start()
-    looking.join(timeout_s)
+    resolver.start()
+    resolver.join(timeout_s)
     return found[0] if found else detect_own_ip()
 
 
 def pick_free_address(ip: str) -> str:
+    """Return `ip:port` with a port that is free now. The port is not reserved."""
     with _socket_for(ip) as sock:
         sock.bind((ip, 0))
         port = sock.getsockname()[1]
@@ -88,10 +96,11 @@ def pick_free_address(ip: str) -> str:
 
 
 def can_bind(address: str) -> bool:
+    """Return whether `ip:port` can be bound now. A hostname or a malformed address gives False."""
     host, _, port = address.rpartition(":")
     ip = host.strip("[]")
     with suppress(OSError, ValueError, OverflowError), _socket_for(ip) as sock:
-        socket.inet_pton(sock.family, ip)  # a name would be looked up
+        socket.inet_pton(sock.family, ip)  # reject hostnames, which `bind` would resolve
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.bind((ip, int(port)))
         return True
@@ -99,10 +108,11 @@ def can_bind(address: str) -> bool:
 
 
 def reserve_address(address: str) -> socket.socket | None:
-    """Keep others off a port while a node starts there; return None if another program does so.
+    """Take an advisory lock on `address` while a node starts there; return None if that fails.
 
-    Several programs that start together so find a port each, at the first try. The reservation ends with the
-    socket. Only Linux has such names; elsewhere a node that finds its port taken starts again at the next.
+    The lock is an abstract Unix socket, and is released by closing the returned socket. It lets programs that
+    start together each find a port at the first try. Only Linux has abstract sockets; elsewhere a node that
+    finds its port taken is restarted on the next port.
     """
     sock = socket.socket(socket.AF_UNIX)
     try:
@@ -114,4 +124,5 @@ def reserve_address(address: str) -> socket.socket | None:
 
 
 def _socket_for(ip: str) -> socket.socket:
+    """Return a new TCP socket of the address family of `ip`."""
     return socket.socket(socket.AF_INET6 if ":" in ip else socket.AF_INET)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/process.py."""
+"""Convert the arguments of `Cluster` into settings and tags for its node."""
 
 from __future__ import annotations
 
@@ -25,18 +25,22 @@ def merge_settings(
     join: str | Iterable[str] | None,
     **node: object,
 ) -> dict[str, Any]:
-    """Return all settings by section; what isn't empty overrides `settings`, such as `node` its section."""
+    """Return a copy of `settings` with the other arguments merged in; empty arguments are ignored.
+
+    `join` and the keywords in `node` go into the section `node`, `tags` into `tags`, and `secret` into `tls`.
+    The node validates the result.
+    """
     node["join"] = [join] if isinstance(join, str) else list(join or ())
-    given: dict[str, Any] = dict(settings or {})
-    given["node"] = {**given.get("node", {}), **{key: value for key, value in node.items() if value}}
-    given["tags"] = {**given.get("tags", {}), **normalize_tags(tags or {})}
+    merged: dict[str, Any] = dict(settings or {})
+    merged["node"] = {**merged.get("node", {}), **{key: value for key, value in node.items() if value}}
+    merged["tags"] = {**merged.get("tags", {}), **normalize_tags(tags or {})}
     if secret:
-        given["tls"] = {**given.get("tls", {}), "secret": [fspath(secret)]}
-    return given
+        merged["tls"] = {**merged.get("tls", {}), "secret": [fspath(secret)]}
+    return merged
 
 
 def normalize_tags(tags: Mapping[str, object]) -> dict[str, str]:
-    """Return tags as nodes have them: all are text, and an empty one is none."""
+    """Convert tag values to strings, and None to "" (no such tag). Raise Refused if a name contains `=`."""
     for name in tags:
         if "=" in name:
             raise Refused(f"{name!r}: the name of a tag has no =")

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/events.py."""
+"""The library's logger, and a guard that keeps a user's callback from killing a library thread."""
 
 from __future__ import annotations
 
@@ -6,16 +6,18 @@ import logging
 from collections.abc import Callable
 from typing import TypeVar
 
-# Calls functions that the program gave. Nothing that they do may end a thread of this library.
-
 LOG = logging.getLogger("gossip")
 _Result = TypeVar("_Result")
 
 
 def run_callback(function: Callable[[], _Result], description: str) -> tuple[_Result | None, str]:
-    """Call a function, and return what it returns; if it fails, log `what` it was, and return how."""
+    """Call a user's function and return `(result, "")`.
+
+    If it raises anything, log the traceback under `description` and return `(None, the exception's class
+    name)`.
+    """
     try:
         return function(), ""
-    except BaseException as error:  # also a sys.exit() in it
+    except BaseException as error:  # including SystemExit
         LOG.exception("%s failed", description)
         return None, type(error).__name__

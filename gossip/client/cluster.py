@@ -1,4 +1,4 @@
-"""`Cluster`: the members of a cluster, for a program that is one of them."""
+"""`Cluster`, the blocking API with which a program joins a cluster, reads its members and messages them."""
 
 from __future__ import annotations
 
@@ -22,13 +22,17 @@ from gossip.client.timeouts import Deadline
 from gossip.control.client import ControlClient
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
-_NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # how long the names of members may hold up a program that doesn't wait
-_QUERY_TIMEOUT_MAX_S = 600.0  # as long as nodes wait for an answer
+_NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # the longest that DNS may block `Cluster(wait=False)`
+_QUERY_TIMEOUT_MAX_S = 600.0  # the longest timeout that a node accepts for a query
 _Function = TypeVar("_Function", bound=QueryHandler)
 
 
 class Members:
-    """What a node knows of all members, itself included. Nothing here waits for it."""
+    """The read-only API shared by `gossip.Cluster` and `gossip.aio.Cluster`.
+
+    All methods read a local snapshot of the members and send no request to the node. They raise NodeGone once
+    the Cluster is closed or its own node has exited.
+    """
 
     _session: Session
 
@@ -39,18 +43,19 @@ class Members:
 
     @property
     def me(self) -> Member:
-        """This node.
+        """This node's own Member.
 
         >>> cluster.me.name
         'web-1'
         """
-        known = self._session.snapshot
-        return known.members[known.own_address or self.address]
+        snapshot = self._session.snapshot
+        return snapshot.members[snapshot.own_address or self.address]
 
     def members(self, **tags: str) -> list[Member]:
-        """Return the live members that have these tags, this node included. It doesn't wait for the node.
+        """Return the live members that have these tags, this node included.
 
-        Only the first call in a process that was forked does so, for some milliseconds.
+        Suspect and unhealthy members count as live. An empty tag value selects members without that tag.
+        The call does not block, except for a few milliseconds the first time in a forked process.
 
         >>> len(cluster.members(role="cache")), len(cluster.members(role="db"))
         (1, 0)
@@ -58,11 +63,13 @@ class Members:
         return [*self._session.snapshot.select(tags).members]
 
     def owner(self, key: object, /, **tags: str) -> Member:
-        """Return the live member with these tags that is responsible for a key, or raise NoMember.
+        """Return the owner of `key` among the live members with these tags; raise NoMember if there are none.
 
-        All nodes that know the same members name the same one. While they don't, as when the network is
-        split, two can name different ones: this is no lock. A key is a text, a number or bytes, or a tuple of
-        these; a text and the same as bytes are two keys.
+        Owners are chosen by rendezvous hashing, so all nodes with the same view agree. This is not a lock:
+        while views differ, for example during a partition, two nodes can name different owners.
+
+        A key is a string, a number, bytes, or a tuple of these; "a" and b"a" are different keys. Raise
+        TypeError for a key whose text differs between processes, such as a set or a plain object.
 
         >>> cluster.owner("user:42", role="cache") == cluster.me
         True
@@ -70,9 +77,9 @@ class Members:
         return _require_member(self._session.snapshot.select(tags).owner(key), tags)
 
     def owners(self, key: object, /, **tags: str) -> list[Member]:
-        """Return all live members with these tags, in the order in which they are responsible for a key.
+        """Return all live members with these tags in their order of preference for `key`, the owner first.
 
-        If the first one doesn't answer, ask the next: that one will own the key if the first one is dead.
+        If the owner does not respond, try the next member, which inherits the key if the owner is dead.
 
         >>> cluster.owners("user:42", role="cache")[:2] == [cluster.me]
         True
@@ -80,10 +87,11 @@ class Members:
         return self._session.snapshot.select(tags).owners(key)
 
     def oldest(self, **tags: str) -> Member:
-        """Return the live member with these tags whose process runs longest, or raise NoMember.
+        """Return the longest-running live member with these tags; raise NoMember if there are none.
 
-        So a newcomer changes nothing, and another one follows only when this one is gone. Processes say when
-        they started by their own clocks; those of versions that don't say so come last. This is no lock.
+        Use it as a simple leader election: the result normally changes only when that member dies or leaves,
+        not when another joins. It is not a lock. Members report their start time by their own clocks, and
+        members of versions that report none come last.
 
         >>> cluster.oldest(role="cache") == cluster.me
         True
@@ -92,16 +100,17 @@ class Members:
 
 
 class Cluster(Members):
-    """A node of this program's own, at `address`, and what it knows of all members.
+    """A gossipd node owned by this program, and its view of the cluster.
 
-    The node runs in a process of its own. It leaves the cluster when this is closed, when nothing holds this
-    any more, or when the program ends or is stopped. If the program is killed, the node dies with it.
+    The node runs in a child process. It leaves the cluster gracefully when the Cluster is closed or garbage
+    collected, or when the program exits or is stopped by a signal. If the program is killed, the node dies
+    too.
 
     >>> with Cluster(name="web-1", tags={"role": "cache"}) as cluster:
     ...     [member.name for member in cluster.members(role="cache")]
     ['web-1']
 
-    The examples of the methods go on from there.
+    The examples in the methods use this `cluster`.
     """
 
     def __init__(
@@ -117,49 +126,59 @@ class Cluster(Members):
         join_s: float = 2.0,
         wait: bool = True,
     ) -> None:
-        """Start a node, and wait until it has met the others, but for `join_s` at most.
+        """Start a node, and wait until it has joined the cluster.
 
-        join: members to join through, as `host:port`. One that answers is enough.
-        listen: this node's `ip:port`; `:5001` is that port of all interfaces, and `10.0.0.5:5001-5008` the
-            first free one of these. Without it, the node takes any free port of the interface that leads to
-            the others.
-        name, state, tags: what the node says about itself.
-        secret: the file with the cluster's secret, or with a pass for this machine.
-        settings: any others, by section, as in config/gossipd.toml: `{"gossip": {"interval_s": 1.0}}`.
-        wait: False returns at once. Until the node has started, `members()` has only this one, as `suspect`.
+        join: seed members, as `host:port`. One reachable seed is enough.
+        listen: this node's `ip:port`. `:5001` listens on all interfaces, and `10.0.0.5:5001-5008` takes the
+            first free port of the range. The default is any free port on the interface that routes to the
+            seeds, or on loopback if there are neither seeds nor a secret.
+        name, state, tags: what the node announces about itself. The state is a digit from 0 to 9.
+        secret: the path of a file with the cluster secret, or with a node certificate (a pass) for this host.
+        settings: other settings by section, as in config/gossipd.toml: `{"gossip": {"interval_s": 1.0}}`.
+            The arguments above override them.
+        join_s: how long to wait for the join. A timeout is not an error: the node keeps trying.
+        wait: if False, return at once. Until the node is up, `members()` lists only this node, as `suspect`.
 
-        Raise NodeFailed if the node doesn't start; without `wait`, the next call raises it.
+        Raise NodeFailed if the node cannot start. With `wait=False`, a later call raises it instead.
         """
-        given = merge_settings(settings, tags, secret, join=join, listen=listen, name=name, state=state)
+        merged = merge_settings(settings, tags, secret, join=join, listen=listen, name=name, state=state)
         process = (
-            NodeProcess(given) if wait else NodeProcess(given, resolve_timeout_s=_NO_WAIT_RESOLVE_TIMEOUT_S)
+            NodeProcess(merged) if wait else NodeProcess(merged, resolve_timeout_s=_NO_WAIT_RESOLVE_TIMEOUT_S)
         )
         if wait:
             link = process.start()
             self._connect_session(NodeSession(process.where, process.address, process), link, join_s)
             return
         session = NodeSession(process.where, process.address, process)
-        said = Tags({tag: text for tag, text in given["tags"].items() if text})
-        me = Member(process.address, name, state, said, "suspect")
+        own_tags = Tags({tag: value for tag, value in merged["tags"].items() if value})
+        me = Member(process.address, name=name, state=state, tags=own_tags, health="suspect")
         self._bind_session(session)
         session.start(process.start, MemberSnapshot({me.address: me}))
 
     @classmethod
     def attach(cls, where: str | None = None) -> Self:
-        """Use a node that runs already, and leave it running.
+        """Connect to a node that is already running. Closing the Cluster leaves the node running.
 
-        where: its `ip:port` or control socket; not needed for this user's only one or, if there is none, the
-            machine's service. While that node is away, `members()` stays as it was, but `me` is `suspect`.
+        where: the node's `ip:port`, or the path of its control socket. The default is this user's only
+            running node or, if the user has none, the host's gossipd service.
+
+        Raise NodeGone if the node cannot be reached. If the node goes down later, the Cluster reconnects when
+        it is back. Meanwhile `members()` returns the last known members, and `me.health` is `suspect`.
 
         >>> with Cluster.attach(cluster.address) as same:
         ...     same.members() == cluster.members()
         True
         """
-        cluster, link = cls.__new__(cls), connect_to_node(where)
-        cluster._connect_session(NodeSession(link.target, link.address), link, 0.0)
+        link = connect_to_node(where)
+        cluster = cls.__new__(cls)  # __init__ would start a node
+        cluster._connect_session(NodeSession(link.target, link.address), link, join_s=0.0)
         return cluster
 
     def _connect_session(self, session: NodeSession, link: ControlClient, join_s: float) -> None:
+        """Start `session` on an open connection; wait for the member list, then up to `join_s` to join.
+
+        Close the Cluster if this fails or is interrupted.
+        """
         self._bind_session(session)
         try:
             session.start(lambda: link)
@@ -171,14 +190,15 @@ class Cluster(Members):
             raise
 
     def _bind_session(self, session: Session) -> None:
+        """Back this Cluster by `session`. A real session is abandoned when the Cluster is collected."""
         self._session = session
         self._query_handlers = QueryHandlers()
         if isinstance(session, NodeSession):
             weakref.finalize(self, session.abandon).atexit = False
 
     def __reduce__(self) -> NoReturn:
-        there = f"Cluster.attach({self._session.where!r})"
-        raise TypeError(f"a Cluster can't be sent to another process; use {there} in that one")
+        attach_call = f"Cluster.attach({self._session.where!r})"
+        raise TypeError(f"a Cluster can't be sent to another process; use {attach_call} in that one")
 
     def __repr__(self) -> str:
         try:
@@ -196,7 +216,10 @@ class Cluster(Members):
         self.close()
 
     def close(self) -> None:
-        """End this. A node that was started for it leaves the cluster in order; another one keeps running.
+        """Disconnect from the node. Calling this again does nothing.
+
+        If this Cluster started the node, wait until the node has left the cluster gracefully. An attached
+        node keeps running.
 
         >>> other = Cluster.attach(cluster.address)
         >>> other.close()
@@ -204,7 +227,9 @@ class Cluster(Members):
         self._session.close()
 
     def leave(self) -> None:
-        """Stop the node, also one that this is only attached to. It tells the others that it leaves.
+        """Make the node leave the cluster gracefully and stop, even if this program only attached to it.
+
+        The Cluster is closed afterwards.
 
         >>> Cluster().leave()
         """
@@ -212,19 +237,21 @@ class Cluster(Members):
 
     @property
     def _process(self) -> NodeProcess | None:
+        """The node's process, or None if the node is attached, simulated or inherited through a fork."""
         return getattr(self._session, "process", None)
 
-    # What this node knows.
+    # Watching the cluster.
 
     def wait_for(self, count: int, /, *, timeout_s: float = 30.0, **tags: str) -> list[Member]:
-        """Wait until so many live members have these tags, this node included, and return them.
+        """Wait until at least `count` live members have these tags, this node included, and return them.
 
-        Raise TooFew, which is a TimeoutError, if that takes longer than `timeout_s`.
+        Raise TooFew, a TimeoutError, after `timeout_s` seconds.
 
         >>> cluster.wait_for(1, role="cache") == [cluster.me]
         True
         """
-        events, deadline = self.events(), Deadline(timeout_s)
+        events = self.events()
+        deadline = Deadline(timeout_s)
         while len(found := self.members(**tags)) < count:
             if not deadline.remaining_s:
                 raise too_few_error(found, count, timeout_s, tags)
@@ -232,10 +259,11 @@ class Cluster(Members):
         return found
 
     def moves(self, keys: Iterable[Any], /, **tags: str) -> Moves:
-        """Return the keys that get another owner from now on, each with both, as `owner` tells them.
+        """Subscribe to ownership changes: a Move for each of `keys` whose `owner(key, **tags)` changes.
 
-        Iterate over it, or `take` from it with a time limit. Of a list or a dict, the keys count that are in
-        it when a member comes or goes.
+        Iterate over the result, or call its `take` with a timeout. A collection, such as a list or a dict, is
+        read again after each membership change, so you may add and remove keys. Any other iterable is read
+        once.
 
         >>> cluster.moves({"user:42": "some data"}, role="cache").take(0) is None
         True
@@ -245,14 +273,17 @@ class Cluster(Members):
     def _moves(
         self, keys: Iterable[Any], tags: Mapping[str, str], wake: Callable[[], None] = lambda: None
     ) -> Moves:
+        """Implement `moves`, with the `wake` callback that `gossip.aio` needs."""
         return Moves(self._session, keys, normalize_tags(tags), wake, holds=self)
 
     def events(self, size: int = 1000, wake: Callable[[], None] = lambda: None, **tags: str) -> Events:
-        """Return what happens from now on, to iterate over, or to `take` from with a time limit.
+        """Subscribe to future events. Iterate over the result, or call its `take` with a timeout.
 
-        Each call returns its own events. A reader that falls more than `size` behind gets an EventsLost. With
-        tags, it gets what happens to members that have these, or had them before. `wake` is called in another
-        thread when there are some.
+        Each call returns an independent queue. To miss no change, call this before `members()`.
+
+        size: how many unread events are buffered. Older ones are replaced by an EventsLost.
+        wake: called in a library thread after each new event and when the stream ends. It must not block.
+        tags: deliver only events about members that have these tags, or had them before the event.
 
         >>> events = cluster.events()
         >>> cluster.send_event("deploy", "v42")
@@ -263,38 +294,47 @@ class Cluster(Members):
         self._session.subscribe(events)
         return events
 
-    # What this node says.
+    # Changing this node, and messaging other members.
 
     def set_state(self, state: int) -> None:
-        """Set this node's state, a digit.
+        """Set this node's state, a digit from 0 to 9. Raise Refused for any other value.
 
         >>> cluster.set_state(7)
         """
         self._update_own_member(lambda me: str(me.state) == str(state), "state", str(state))
 
     def set_tags(self, **tags: str | None) -> None:
-        """Set some of this node's tags; None takes one away.
+        """Set the given tags of this node and keep its other tags. A value of None removes the tag.
+
+        Raise Refused if the node rejects a name or a value.
 
         >>> cluster.set_tags(zone="eu", rack=None)
         """
         wanted = normalize_tags(tags)
-        words = (f"{name}={value}" for name, value in wanted.items())
+        assignments = (f"{name}={value}" for name, value in wanted.items())
         self._update_own_member(
-            lambda me: wanted == {name: me.tags.get(name, "") for name in wanted}, "tags", "--", *words
+            lambda me: wanted == {name: me.tags.get(name, "") for name in wanted}, "tags", "--", *assignments
         )
 
     def send_event(self, name: str, text: str = "", /, **tags: str) -> None:
-        """Send an event to all members that have these tags: a UserEvent there, and their hooks run.
+        """Broadcast an event to all members that have these tags. Delivery is not confirmed.
+
+        Their programs receive a UserEvent, and their hooks run. Raise Refused if the node rejects the event,
+        for example because `text` exceeds 512 bytes.
 
         >>> cluster.send_event("deploy", "v42", role="cache")
         """
         self._session.run_command("event", *_tag_options(tags), "--", name, text)
 
     def answers(self, name: str, /) -> Callable[[_Function], _Function]:
-        """Let the decorated function answer the questions of this name that members `ask`.
+        """Return a decorator that registers a function as the handler for queries called `name`.
 
-        It gets a Question, and what it returns is the answer, as text. It runs in another thread, for one
-        question after the other. `hooks.accept_from` in the settings lists who may ask, besides this node.
+        The handler receives a Question, and `str()` of its result is the answer (None is ""). It runs in a
+        library thread, for one query at a time. An exception is logged, and reported to the sender as a
+        `problem`. Only this node and the networks in the setting `hooks.accept_from` may send queries.
+
+        The decorator raises ValueError for an invalid name, and Refused if this user has read-only access to
+        the node or the node is too old.
 
         >>> @cluster.answers("size")
         ... def size(question):
@@ -319,38 +359,49 @@ class Cluster(Members):
     def ask(
         self, name: str, text: str = "", /, *, timeout_s: float = 5.0, **tags: Any
     ) -> list[Answer] | Answer:
-        """Ask all members that have these tags, and return the answer of each; or `to` one member, and its.
+        """Send a query to all members that have these tags, and return one Answer per member.
 
-        Functions answer that are decorated with `answers`, and hooks; docs/HOOKS.md has more.
+        With `to`, query only that member and return a single Answer. A member that fails or does not reply
+        within `timeout_s` (at most 600) gets an Answer whose `problem` explains why. Queries are answered by
+        handlers registered with `answers`, and by hooks (docs/HOOKS.md). Raise Refused if the node rejects
+        the query.
 
         >>> [answer.problem for answer in cluster.ask("load")]
         ['it has no hook for load']
         >>> cluster.ask("size", "four", to=cluster.me).text
         '4'
         """
-        one = tags.pop("to") if isinstance(tags.get("to"), Member) else None
-        options = [] if one is None else [f"--to={one.address}"]
+        recipient = tags.pop("to") if isinstance(tags.get("to"), Member) else None
+        options = [] if recipient is None else [f"--to={recipient.address}"]
         options += [f"--timeout={min(timeout_s, _QUERY_TIMEOUT_MAX_S):g}", *_tag_options(tags)]
         lines = self._session.run_command("ask", "--json", *options, "--", name, text, is_slow=True)
-        found = [
-            Answer(row["address"], row["name"] or "", row["text"] or "", row["problem"] or "", row["took_s"])
+        answers = [
+            Answer(
+                address=row["address"],
+                name=row["name"] or "",
+                text=row["text"] or "",
+                problem=row["problem"] or "",
+                took_s=row["took_s"],
+            )
             for row in map(json.loads, lines)
         ]
-        return found if one is None else found[0]
+        return answers if recipient is None else answers[0]
 
-    def _update_own_member(self, is_said: Callable[[Member], bool], *words: str) -> None:
-        """Run a command that changes this node, and wait for a moment until `me` shows it.
+    def _update_own_member(self, is_applied: Callable[[Member], bool], *command: str) -> None:
+        """Run a command that changes this node, then wait briefly until `is_applied(self.me)` is true.
 
-        It may never do so, if another thread changes the same.
+        This lets the caller read its own write. A timeout is not an error, because another thread may have
+        overwritten the change.
         """
         events = self.events()
-        self._session.run_command(*words)
+        self._session.run_command(*command)
         deadline = Deadline(_CHANGE_VISIBLE_TIMEOUT_S)
-        while not is_said(self.me) and deadline.remaining_s:
+        while not is_applied(self.me) and deadline.remaining_s:
             events.take(deadline.remaining_s)
 
 
 def _require_member(member: Member | None, tags: Mapping[str, object]) -> Member:
+    """Return `member`, or raise a NoMember that names `tags` if it is None."""
     if member is None:
         raise NoMember(f"no live member has {_format_tags(tags)}; set_tags gives this node a tag")
     return member
@@ -359,13 +410,16 @@ def _require_member(member: Member | None, tags: Mapping[str, object]) -> Member
 def too_few_error(
     found: Sequence[Member], count: int, timeout_s: float, tags: Mapping[str, object]
 ) -> TooFew:
+    """Build the error for a `wait_for` that timed out with only `found` of `count` members."""
     wanted = f" with {_format_tags(tags)}" if tags else ""
     return TooFew(f"{len(found)} of {count} members{wanted} are there after {timeout_s:g} s")
 
 
 def _format_tags(tags: Mapping[str, object]) -> str:
+    """Format tags for an error message: `role=db and zone=eu`."""
     return " and ".join(f"{name}={value}" for name, value in tags.items())
 
 
 def _tag_options(tags: Mapping[str, object]) -> list[str]:
+    """Return the `--tag=NAME=VALUE` options with which a shell command selects members."""
     return [f"--tag={name}={value}" for name, value in normalize_tags(tags).items()]

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/feed.py."""
+"""Connect to a node's control socket, and translate its failures into the library's exceptions."""
 
 from __future__ import annotations
 
@@ -13,31 +13,30 @@ from gossip.client.members import NodeGone, Refused
 from gossip.control.client import ControlClient, ControlMessage, InvalidRequestError
 from gossip.control.sockets import SocketError, locate_node
 
-# How a Cluster finds its node, and what the node's answers mean for a program.
-
 
 class NodeNotListening(NodeGone):
-    """No node listens there."""
+    """The control socket is missing or refuses connections, as opposed to a node that is busy or hung."""
 
 
 def connect_to_node(where: str | None) -> ControlClient:
-    """Connect to the node at `where`, an address or a path; without it, to the only one that runs.
+    """Connect to the node at `where`, an address or a socket path. None finds the default node.
 
-    Raise NoNode if there is none, or NodeGone if it can't be reached or has too many clients.
+    Raise NodeNotListening if nothing listens there, and NodeGone for any other failure, such as a node with
+    too many clients.
     """
     try:
-        sock, again = locate_node(where, "Cluster.attach(ADDRESS)")
-        return ControlClient(to_native_socket(sock), target=again)
+        sock, location = locate_node(where, "Cluster.attach(ADDRESS)")
+        return ControlClient(to_native_socket(sock), target=location)
     except SocketError as error:
         is_missing = getattr(error.__cause__, "errno", None) in (ENOENT, ECONNREFUSED)
         raise (NodeNotListening if is_missing else NodeGone)(str(error)) from None
-    except OSError as error:  # such as no free descriptor
+    except OSError as error:  # such as running out of file descriptors
         raise NodeGone(f"the node can't be reached: {error.strerror or error}") from None
 
 
 @contextmanager
 def translate_request_errors() -> Iterator[None]:
-    """Raise Refused or NodeGone for what can go wrong with a request."""
+    """Turn a request that the node cannot read into Refused, and a lost connection into NodeGone."""
     try:
         yield
     except InvalidRequestError as error:
@@ -47,7 +46,11 @@ def translate_request_errors() -> Iterator[None]:
 
 
 def command_output(outcome: ControlMessage, early: Sequence[str] = ()) -> list[str]:
-    """Return the lines of a command that has ended; raise Refused if it has nothing but a problem."""
+    """Return a finished command's output: the `early` lines that were streamed, then those of `outcome`.
+
+    Raise Refused if the command failed without producing any data. Log a warning if the node applied a change
+    but could not persist it.
+    """
     if unsaved := outcome.get("unsaved"):
         LOG.warning("a restart of the node will undo a change, as it can't be saved: %s", unsaved)
     lines = [*early, *outcome["lines"]]
@@ -57,9 +60,10 @@ def command_output(outcome: ControlMessage, early: Sequence[str] = ()) -> list[s
 
 
 def to_native_socket(sock: socket.socket) -> socket.socket:
-    """Return a socket that any thread can use.
+    """Return a socket for the same connection that any thread may use. Do not use `sock` afterwards.
 
-    One of gevent's belongs to the thread that made it. That does no harm if gevent has patched threads, too.
+    A gevent socket belongs to the thread that created it. It is replaced by a standard socket if gevent has
+    patched `socket` but not `threading`; otherwise `sock` is returned unchanged.
     """
     monkey = sys.modules.get("gevent.monkey")
     if monkey is None or not monkey.is_module_patched("socket") or monkey.is_module_patched("threading"):

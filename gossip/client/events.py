@@ -1,4 +1,4 @@
-"""What happens, in a queue for each reader, and the functions of a program that answer what members ask."""
+"""The event stream that `Cluster.events` returns: a bounded, thread-safe queue per subscriber."""
 
 from __future__ import annotations
 
@@ -18,19 +18,23 @@ _Item = TypeVar("_Item")
 
 
 class Stream(Iterator[_Item]):
-    """What comes from the moment this was made, in order; `is_over` once no more will come."""
+    """A blocking iterator that can also be read with a timeout.
+
+    `is_over` becomes True when no more items will be added. Buffered items can still be read.
+    """
 
     is_over = False
 
     @abstractmethod
     def take(self, timeout_s: float | None = None) -> _Item | None:
-        """Wait for the next one; return None if there is none within this time, or this was closed.
+        """Return the next item, or None after `timeout_s` or once the Cluster is closed and nothing is left.
 
-        Raise NodeGone if the node has ended by itself, or this was made before a fork.
+        Without a timeout, wait forever. Raise NodeGone if the node has exited or the stream was inherited
+        through a fork, and NodeFailed if the node never started.
         """
 
     def __next__(self) -> _Item:
-        """Wait for the next one; raise NodeGone if the node has ended by itself."""
+        """Wait for the next item. Stop once the Cluster is closed; raise NodeGone if the node exited."""
         item = self.take()
         if item is None:
             raise StopIteration
@@ -38,7 +42,11 @@ class Stream(Iterator[_Item]):
 
 
 class Events(Stream[Event]):
-    """What happens from the moment this was made. The latest `size` events wait for the reader."""
+    """The events since `Cluster.events` was called, in order.
+
+    The newest `size` unread events are buffered. If older ones were dropped, the next read returns an
+    EventsLost.
+    """
 
     def __init__(
         self,
@@ -47,10 +55,12 @@ class Events(Stream[Event]):
         tags: Mapping[str, str] | None = None,
         holds: object = None,
     ) -> None:
-        """Call `wake`, in another thread, whenever there is something to `take`.
+        """Create an empty queue; `Replica.subscribe` connects it to a node.
 
-        tags: take only events about members that have these, or had them before.
-        holds: what must live as long as this: the Cluster of `for event in Cluster().events()`.
+        wake: called by the producing thread after each new event and at the end of the stream.
+        tags: accept only events about members that have these tags, or had them before the event.
+        holds: an object to keep alive as long as this queue. Without it, the Cluster in
+            `for event in Cluster().events()` would be garbage collected.
         """
         self._size = max(1, size)
         self._wake = wake
@@ -59,11 +69,14 @@ class Events(Stream[Event]):
         self._events: deque[Event] = deque()
         self._lost = 0
         self._changed = threading.Condition()
-        self._pid = os.getpid()  # in one that is forked, another thread may have held the lock
+        self._pid = os.getpid()  # after a fork, the lock may be held by a thread that no longer exists
         self._error: GossipError | None = None
 
     def put(self, event: Event, about: Sequence[Member] | None = None) -> None:
-        """Add an event about these members, or all; the oldest one makes room for it."""
+        """Queue an event, dropping the oldest if the queue is full. For use by the library.
+
+        `about` lists the members that the event concerns, for the tag filter. None bypasses the filter.
+        """
         if self._tags and about is not None and not any(member.has(self._tags) for member in about):
             return
         with self._changed:
@@ -75,19 +88,25 @@ class Events(Stream[Event]):
         run_callback(self._wake, _WAKE_DESCRIPTION)
 
     def end(self, problem: GossipError | None) -> None:
-        """Let readers know that no more will come, and why."""
+        """End the stream. For use by the library.
+
+        Readers first get the buffered events, and then `problem` is raised unless it is None.
+        """
         with self._changed:
-            self.is_over, self._error = True, problem
+            self.is_over = True
+            self._error = problem
             self._changed.notify_all()
         run_callback(self._wake, _WAKE_DESCRIPTION)
 
     def take(self, timeout_s: float | None = None) -> Event | None:
+        """Return the next event, or None after `timeout_s` or at the end. See `Stream.take` for errors."""
         if self._pid != os.getpid():
             raise NodeGone("these events ended with the fork; call events() again")
         with self._changed:
             self._changed.wait_for(lambda: self._events or self.is_over, to_lock_timeout(timeout_s))
             if self._lost:
-                lost, self._lost = self._lost, 0
+                lost = self._lost
+                self._lost = 0
                 return EventsLost(lost)
             if self._events:
                 return self._events.popleft()

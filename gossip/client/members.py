@@ -1,4 +1,7 @@
-"""Members and events, as programs get them. All are frozen and can be hashed, compared and pickled."""
+"""The library's public value types and exceptions.
+
+Members and events are immutable, and can be hashed, compared and pickled.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,12 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-RESERVED_TAG_PREFIX = "gossipd."  # the node's program says these itself; they are no tags of its user
-_STARTED_TAG = "gossipd.since"  # released nodes pass it on as an ordinary tag
+RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
+_STARTED_TAG = "gossipd.since"  # the start time; older nodes forward it as an ordinary tag
 
 
 class Tags(dict[str, str]):
-    """A member's tags: a dict that can't be changed, so that it can be hashed."""
+    """A member's tags: an immutable, hashable dict. Any attempt to change it raises TypeError."""
 
     def _refuse(self, *args: object, **kwargs: object) -> NoReturn:
         raise TypeError("a member's tags can't be changed here; set_tags changes those of your own node")
@@ -29,18 +32,18 @@ class Tags(dict[str, str]):
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member, as this node knew it when you asked. Two are equal if their addresses are.
+    """A snapshot of one member, as this node saw it. Two Members are equal if their addresses are.
 
-    address: `ip:port`, which no other member has.
-    name: what it calls itself, or "". Others may use the same name.
-    state: its digit, 0 to 9.
-    tags: what else it says about itself.
-    health: `ok`, or `suspect` if it did not answer the last call; `dead` or `left` in the event that says so.
+    address: the member's `ip:port`, unique in the cluster.
+    name: its name, or "". Names need not be unique.
+    state: a digit from 0 to 9 whose meaning is up to you. Liveness is in `health`.
+    tags: its tags, as an immutable mapping.
+    health: `ok`, or `suspect` if it failed the last probe. In a MemberDead or MemberLeft, `dead` or `left`.
     since: when it set its state, in Unix seconds by its own clock.
-    started: when its process started, by the same clock; 0 if it doesn't say so.
-    unreachable_since: since when this node can't call it, though it lives, in Unix seconds; or None.
-    unsteady_since: since when it dies and comes back all the time, or None.
-    ill: why it says that its machine should not be used now, such as a failing service; or "".
+    started: when its process started, by the same clock; 0 if it does not report that.
+    unreachable_since: when it became unreachable from this node although alive, in Unix seconds; or None.
+    unsteady_since: when it began flapping (dying and rejoining repeatedly), in Unix seconds; or None.
+    ill: why it reports itself as unhealthy, such as a failing health check; "" if it does not.
 
     >>> Member("10.0.0.7:5001", tags=Tags(role="cache")).host
     '10.0.0.7'
@@ -59,21 +62,21 @@ class Member:
 
     @property
     def host(self) -> str:
-        """Its IP, without brackets."""
+        """The IP address without the port. An IPv6 address has no brackets."""
         return self.address.rpartition(":")[0].strip("[]")
 
     @property
     def unreachable_s(self) -> float | None:
-        """How long this node has not been able to call it, though it lives; None if it can."""
+        """For how many seconds the member has been alive but not directly reachable; otherwise None."""
         return _age_s(self.unreachable_since)
 
     @property
     def unsteady_s(self) -> float | None:
-        """How long it has been dying and coming back; None if it is steady."""
+        """For how many seconds the member has been flapping; None if it is stable."""
         return _age_s(self.unsteady_since)
 
     def has(self, tags: Mapping[str, str]) -> bool:
-        """Tell whether it has all these tags. An empty value is for members without the tag.
+        """Return whether the member has all these tags. An empty value matches a missing tag.
 
         >>> Member("10.0.0.7:5001", tags=Tags(role="cache", zone="eu")).has({"role": "cache"})
         True
@@ -81,13 +84,13 @@ class Member:
         return all(self.tags.get(name, "") == value for name, value in tags.items())
 
 
-if TYPE_CHECKING:  # so type checkers find what a `match` forgets
+if TYPE_CHECKING:  # a union lets type checkers verify that a `match` is exhaustive
     _Base = object
     Event: TypeAlias = "MemberJoined | MemberUpdated | MemberLeft | MemberDead | UserEvent | EventsLost"
 else:
 
     class Event:
-        """The base of all events."""
+        """The base class of all events."""
 
         __slots__ = ()
 
@@ -96,14 +99,18 @@ else:
 
 @dataclass(frozen=True, slots=True)
 class MemberJoined(_Base):
-    """A node became a member, or is one again."""
+    """A node joined the cluster, or rejoined it."""
 
     member: Member
 
 
 @dataclass(frozen=True, slots=True)
 class MemberUpdated(_Base):
-    """A member has another state, name, tags or health than `before`, or is unreachable or unsteady now."""
+    """A member changed; `before` is its previous value.
+
+    Reported are changes of `name`, `state`, `tags`, `health` and `ill`, and the start or end of being
+    unreachable or flapping.
+    """
 
     member: Member
     before: Member
@@ -111,16 +118,17 @@ class MemberUpdated(_Base):
 
 @dataclass(frozen=True, slots=True)
 class MemberLeft(_Base):
-    """A member stopped in order, or was blocked by hand. `member` is the last that was known of it."""
+    """A member left gracefully, or was blocked by an operator. `member` is its last known value."""
 
     member: Member
 
 
 @dataclass(frozen=True, slots=True)
 class MemberDead(_Base):
-    """A member died: it went away without a word. `reason` is why this node thinks so, such as `refused`.
+    """A member failed without leaving. `reason` is this node's evidence, such as `refused`.
 
-    It is `restarted` if another process has taken its place already. A MemberJoined follows at once.
+    The reason is `restarted` if a new process already runs at the address. A MemberJoined then follows at
+    once.
     """
 
     member: Member
@@ -129,7 +137,10 @@ class MemberDead(_Base):
 
 @dataclass(frozen=True, slots=True)
 class UserEvent(_Base):
-    """A member sent an event with `send_event`; `sender` is its address."""
+    """An event that a member sent with `send_event`; `sender` is that member's address.
+
+    Any member can send one, so do not treat it as an authorisation.
+    """
 
     name: str
     text: str
@@ -138,9 +149,9 @@ class UserEvent(_Base):
 
 @dataclass(frozen=True, slots=True)
 class EventsLost(_Base):
-    """Events are missing here; `members()` has what they led to.
+    """Events were dropped at this point of the stream. Call `members()` for the current state.
 
-    count: how many; 0 if nobody knows, as the node was away.
+    count: how many were dropped; 0 if that is unknown because the node was disconnected.
     """
 
     count: int
@@ -148,7 +159,7 @@ class EventsLost(_Base):
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A key has another `owner` than `before`. Either is None if no live member has the tags."""
+    """`key` moved from the member `before` to `owner`. Either is None if no live member had the tags."""
 
     key: Any
     before: Member | None
@@ -157,7 +168,7 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """What a member asks, for a function that `answers` it; `sender` is its address."""
+    """A query, as passed to a handler registered with `Cluster.answers`. `sender` is an address."""
 
     name: str
     text: str
@@ -166,7 +177,13 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a member answered to a question; `problem` says why there is no answer, or is ""."""
+    """One member's reply to `Cluster.ask`.
+
+    address, name: the member that was queried.
+    text: its answer; "" if there is a problem.
+    problem: why there is no answer, such as a timeout; "" on success.
+    took_s: how long the query took, in seconds.
+    """
 
     address: str
     name: str
@@ -176,59 +193,65 @@ class Answer:
 
 
 def member_from_row(row: Mapping[str, Any]) -> Member:
-    """Return the member that a row of the control socket describes."""
-    tags, started = row["tags"], row.get("started")
+    """Convert a live member's row from the control socket into a Member, hiding reserved tags.
+
+    Keys that older nodes do not send are optional.
+    """
+    tags = row["tags"]
+    started = row.get("started")
     if any(name.startswith(RESERVED_TAG_PREFIX) for name in tags):
         since = tags.get(_STARTED_TAG, "")
         started = started or (int(since) if since.isascii() and since.isdigit() else 0)
         tags = {name: value for name, value in tags.items() if not name.startswith(RESERVED_TAG_PREFIX)}
     return Member(
-        row["address"],
-        row["name"] or "",
-        row["state"] or 0,
-        Tags(tags),
-        "suspect" if row["status"] == "suspect" else "ok",
-        row["timestamp"] or 0,
-        started or 0,
-        _age_to_timestamp(row.get("unreachable_s")),
-        _age_to_timestamp(row.get("unsteady_s")),
-        row.get("ill") or "",
+        address=row["address"],
+        name=row["name"] or "",
+        state=row["state"] or 0,
+        tags=Tags(tags),
+        health="suspect" if row["status"] == "suspect" else "ok",
+        since=row["timestamp"] or 0,
+        started=started or 0,
+        unreachable_since=_age_to_timestamp(row.get("unreachable_s")),
+        unsteady_since=_age_to_timestamp(row.get("unsteady_s")),
+        ill=row.get("ill") or "",
     )
 
 
 def _age_to_timestamp(age_s: float | None) -> float | None:
+    """Return the Unix time `age_s` seconds ago, or None for None."""
     return None if age_s is None else time() - age_s
 
 
 def _age_s(since: float | None) -> float | None:
+    """Return the seconds since a Unix time (never negative), or None for None."""
     return None if since is None else max(0.0, time() - since)
 
 
-# What can go wrong for a program that uses a Cluster. The text of each says what to do.
+# Exceptions.
 
 CLOSED_MESSAGE = "this Cluster is closed; make a new one"
 ENDED_MESSAGE = "the node at {} has ended; make a new Cluster"
 
 
 class GossipError(Exception):
-    """The base of all errors of this library."""
+    """The base class of this library's exceptions."""
 
 
 class NodeFailed(GossipError):
-    """The node didn't start; the text is what it said."""
+    """The node could not start. The message includes the node's own error, if it printed one."""
 
 
 class NodeGone(GossipError):
-    """The node can't be reached."""
+    """The node is unreachable or has exited, or the Cluster is closed."""
 
 
 class Refused(GossipError):
-    """The node refused to do something; the text is why."""
+    """The node rejected a request. The message gives the reason."""
 
 
 class NoMember(GossipError, LookupError):
-    """No live member has the tags that a key's owner must have."""
+    """No live member has the tags given to `owner` or `oldest`."""
 
 
 class TooFew(GossipError, TimeoutError):
-    """There weren't enough members in time; the text is how many there are."""
+    """`wait_for` timed out. The message states how many members were found."""

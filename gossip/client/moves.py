@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/cluster.py."""
+"""Track which keys change their owner when members join, leave or change their tags."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ from gossip.client.rendezvous import OwnerCache
 from gossip.client.session import Session
 from gossip.client.timeouts import Deadline
 
-# Which keys change hands when members come and go.
-
 
 class Moves(Stream[Move]):
-    """Each change of a key's owner, from the moment this was made."""
+    """The changes of key ownership since `Cluster.moves` was called.
+
+    Moves are computed lazily, by comparing the members at the last read with the current members. A slow
+    reader therefore sees the net change, not every step.
+    """
 
     def __init__(
         self,
@@ -26,12 +28,13 @@ class Moves(Stream[Move]):
         wake: Callable[[], None] = lambda: None,
         holds: object = None,
     ) -> None:
-        """Watch these keys among the members with these tags; the rest is as in Events."""
-        self._session, self._tags = session, tags
+        """Watch `keys` among the members with `tags`. See `Events` for `wake` and `holds`."""
+        self._session = session
+        self._tags = tags
         self._keys = keys if isinstance(keys, Collection) else tuple(keys)
         self._owner_cache = OwnerCache(max(10_000, 2 * len(self._keys)))
         self._moves: deque[Move] = deque()
-        self._changed = Events(1, wake, tags, holds)  # only that something happens counts
+        self._changed = Events(1, wake, tags, holds)  # only a signal: the events themselves are unused
         session.subscribe(self._changed)
         self._last = session.snapshot.select(tags).with_owner_cache(self._owner_cache)
 
@@ -40,6 +43,7 @@ class Moves(Stream[Move]):
         return self._changed.is_over
 
     def take(self, timeout_s: float | None = None) -> Move | None:
+        """Return the next Move, or None after `timeout_s` or at the end. See `Stream.take` for errors."""
         deadline = Deadline(timeout_s)
         while not self._moves:
             if self._changed.take(deadline.remaining_s) is None:
@@ -48,14 +52,14 @@ class Moves(Stream[Move]):
         return self._moves.popleft()
 
     def _collect_moves(self) -> None:
-        before, now = (
-            self._last,
-            self._session.snapshot.select(self._tags).with_owner_cache(self._owner_cache),
-        )
+        """Queue a Move for each key whose owner has changed since the previous call."""
+        before = self._last
+        now = self._session.snapshot.select(self._tags).with_owner_cache(self._owner_cache)
         self._last = now
         if before.members == now.members:
             return
         for key in list(self._keys):
-            old, new = before.owner(key), now.owner(key)
+            old = before.owner(key)
+            new = now.owner(key)
             if old != new:
                 self._moves.append(Move(key, old, new))

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/process.py."""
+"""Forward the JSON log of a program's own node to the Python logger `gossip`."""
 
 from __future__ import annotations
 
@@ -18,28 +18,30 @@ if TYPE_CHECKING:
 
 
 _COMMON_FIELDS = ("ts", "level", "event", "node", "id", "repeated")
-_INFO_EVENTS = ("member_blacklisted", "member_unreachable")  # the program hears of these by events()
-_DEDUPLICATE_S = 60.0  # a node says each time that a member to join can't be found
+_INFO_EVENTS = ("member_blacklisted", "member_unreachable")  # reported by events() already
+_DEDUPLICATE_S = 60.0  # a node repeats its warning each time it cannot find a seed
 
 
 def start_log_forwarding(sock: socket.socket) -> None:
-    """Log what a node writes to the other end, in a thread, until that is closed."""
+    """Start a thread that logs each line the node writes to `sock`, and closes `sock` at EOF."""
     threading.Thread(target=_forward_log, args=(sock,), name="gossip log", daemon=True).start()
 
 
 def _forward_log(sock: socket.socket) -> None:
-    told: dict[str, float] = {}  # what was logged lately, and when
+    """Log each event from `sock` as one readable line until EOF, suppressing recent duplicates."""
+    logged_at: dict[str, float] = {}  # recent messages, and when each was logged
     with sock, sock.makefile("rb") as lines:
         for line in lines:
             try:
                 event = json.loads(line)
                 name, node, level = event["event"], event["node"], event["level"].upper()
-            except (ValueError, LookupError, TypeError):  # no event, so Python itself says it
+            except (ValueError, LookupError, TypeError):  # not an event, so probably output of Python itself
                 LOG.error("%s", line.decode("utf-8", "replace").rstrip())
                 continue
             details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)
-            shown, now = f"{node}: {name.replace('_', ' ')}{details and ': '}{details}", monotonic()
-            told = {text: at for text, at in told.items() if now - at < _DEDUPLICATE_S}
-            if shown not in told:
-                told[shown] = now
-                LOG.log(logging.INFO if name in _INFO_EVENTS else getattr(logging, level), "%s", shown)
+            message = f"{node}: {name.replace('_', ' ')}{details and ': '}{details}"
+            now = monotonic()
+            logged_at = {text: at for text, at in logged_at.items() if now - at < _DEDUPLICATE_S}
+            if message not in logged_at:
+                logged_at[message] = now
+                LOG.log(logging.INFO if name in _INFO_EVENTS else getattr(logging, level), "%s", message)

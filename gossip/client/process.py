@@ -1,27 +1,24 @@
-"""A node in a process of its own, which ends with this one.
+"""Run a program's own node as a child process that cannot outlive the program.
 
-The node reads from a pipe that only this process holds open. The system closes it however this process ends,
-and then the node dies, too (`--until-eof`). Its warnings go to the logger `gossip`. After SIGTERM or SIGHUP
-the nodes of a program leave, and then it ends as it would have.
+The node's standard input is a pipe, the lifeline, whose write end only this process holds. However this
+process ends, the kernel closes the pipe and the node dies too (`--until-eof`). A forked child must close its
+copy of the lifeline, or it would keep the node alive.
+
+`addresses` chooses the node's address, `node_log` forwards its log, and `signals` lets it leave gracefully
+when the program receives SIGTERM or SIGHUP.
 """
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
-import signal
 import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-from collections.abc import Callable
 from contextlib import closing, suppress
-from functools import partial
-from types import FrameType
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO
 
 from gossip.client.addresses import bind_candidates, can_bind, expand_port_range
 from gossip.client.arguments import SettingsBySection
@@ -29,35 +26,35 @@ from gossip.client.callbacks import LOG
 from gossip.client.connection import connect_to_node, to_native_socket
 from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.node_log import start_log_forwarding
+from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.control.client import ControlClient
 from gossip.util.program import FROM_PYTHON_OPTION
 
-# Signals.
-
-if TYPE_CHECKING:
-    from asyncio import Task
-
-
-_START_TIMEOUT_S = 60.0  # a busy machine needs long to start a program
+_START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005
-_STOP_TIMEOUT_S = 65.0  # longer than node.shutdown_s may be
-_CLIENTS_MAX = 1000  # each process that is forked is one, too
-_running: set[NodeProcess] = set()  # those whose pipe is open here
+_STOP_TIMEOUT_S = 65.0  # longer than the maximum of node.shutdown_s
+_CLIENTS_MAX = 1000  # every forked worker is a client of the control socket
+_running: set[NodeProcess] = set()  # the nodes whose lifeline is open in this process
 
 
 class NodeProcess:
-    """A node's process. `address` is the node's, and `where` its control socket or address."""
+    """A node's child process.
+
+    `address` is the node's advertised address. `where` is what `connect_to_node` takes: the same address, or
+    the path of the control socket if one is configured. Both can change while `start` retries.
+    """
 
     address: str
     where: str
 
     def __init__(self, settings: SettingsBySection, resolve_timeout_s: float = 2.0) -> None:
-        """Choose a place for a node with these settings; without `node.listen` it is any free port.
+        """Choose the node's address and install the signal handlers. The process is not started yet.
 
-        The names of members to join may take `names_s`. Raise NodeFailed if there is no place.
+        `resolve_timeout_s` limits the DNS lookups of the seeds. Raise NodeFailed if no port of the range is
+        free, the range is invalid, or the control socket is disabled.
         """
-        # Without a section `log`, what it writes goes to the logger `gossip`.
+        # Without a section `log`, the node writes its warnings to stdout, which goes to the logger `gossip`.
         log = settings.get("log", {"level": "warning", "levels": ["pull=error"]})
         control = {"max_clients": _CLIENTS_MAX, **settings.get("control", {})}
         self._node = dict(settings["node"])
@@ -68,7 +65,8 @@ class NodeProcess:
         if not self._socket:
             raise NodeFailed('control.socket = "": a Cluster needs that socket; leave this setting out')
         self._popen: subprocess.Popen[bytes] | None = None
-        self._lifeline, self._parent_pid = -1, os.getpid()
+        self._lifeline = -1
+        self._parent_pid = os.getpid()
         self._is_stopping = False
         self._bind_addresses = bind_candidates(
             self._node, bool(settings.get("tls", {}).get("secret")), resolve_timeout_s
@@ -76,24 +74,28 @@ class NodeProcess:
         if not self._choose_next_address():
             raise NodeFailed(f"listen={self._node['listen']!r}: all of these ports are in use")
         install_signal_handlers()
-        if getattr(sys.modules.get("uwsgi"), "masterpid", int)() == os.getpid():
-            told = (
+        if _is_uwsgi_master():
+            warning = (
                 "uWSGI's first process ends without a word to Python, and %s will be taken for dead: set %s"
             )
-            LOG.warning(told, self.address, "lazy-apps = true")
+            LOG.warning(warning, self.address, "lazy-apps = true")
 
     @property
     def pid(self) -> int:
-        """The process; 0 before it has started."""
+        """The node's process id, or 0 before it is started."""
         return 0 if self._popen is None else self._popen.pid
 
     @property
     def is_own(self) -> bool:
-        """Whether this process has started it, and not one that this was forked from."""
+        """Whether the current process owns the node, rather than having inherited it through a fork."""
         return self._parent_pid == os.getpid()
 
     def start(self) -> ControlClient:
-        """Start the node, and return a connection once it answers; raise NodeFailed with what it says."""
+        """Start the node and return a connection to its control socket.
+
+        If another program took the port meanwhile, retry with the next candidate address. Raise NodeFailed
+        with the node's error message otherwise.
+        """
         with closing(self._bind_addresses):
             while True:
                 try:
@@ -103,30 +105,33 @@ class NodeProcess:
                         raise
 
     def _choose_next_address(self) -> bool:
-        place = next(self._bind_addresses, None)
-        if place is not None:
-            self._node["listen"], self._node["advertise"] = place
-            self.address = place[1] or place[0]
-            self.where = self.address if self._socket == "auto" else str(self._socket)
-        return place is not None
-
-    # Its life.
+        """Put the next candidate address into the node's settings. Return False if there is none left."""
+        candidate = next(self._bind_addresses, None)
+        if candidate is None:
+            return False
+        listen, advertise = candidate
+        self._node["listen"] = listen
+        self._node["advertise"] = advertise
+        self.address = advertise or listen
+        self.where = self.address if self._socket == "auto" else str(self._socket)
+        return True
 
     def _start(self) -> ControlClient:
-        reading, self._lifeline = os.pipe()
+        """Make one attempt to spawn the node, connect to it and forward its log. Raise NodeFailed."""
+        lifeline_read_end, self._lifeline = os.pipe()
         _running.add(self)
-        log, theirs = socket.socketpair()
+        log, node_stdout = socket.socketpair()
         try:
-            with _anonymous_file() as output:
-                # In a session of its own, a Ctrl-C at the terminal is not for the node.
+            with _anonymous_file() as stderr:
+                # A new session keeps Ctrl-C at the terminal from reaching the node.
                 self._popen = subprocess.Popen(
                     gossipd_command("--until-eof", f"{FROM_PYTHON_OPTION}={json.dumps(self._settings)}"),
-                    stdin=reading,
-                    stdout=theirs.fileno(),
-                    stderr=output,
+                    stdin=lifeline_read_end,
+                    stdout=node_stdout.fileno(),
+                    stderr=stderr,
                     start_new_session=True,
                 )
-                link = self._connect(self._popen, output.fileno())
+                link = self._connect(self._popen, stderr.fileno())
             start_log_forwarding(to_native_socket(log))
             return link
         except BaseException:
@@ -134,11 +139,14 @@ class NodeProcess:
             self._close_lifeline()
             raise
         finally:
-            theirs.close()
-            os.close(reading)
+            node_stdout.close()
+            os.close(lifeline_read_end)
 
-    def _connect(self, popen: subprocess.Popen[bytes], output: int) -> ControlClient:
-        """Wait until the node answers; raise NodeFailed if it ends first."""
+    def _connect(self, popen: subprocess.Popen[bytes], stderr_fd: int) -> ControlClient:
+        """Poll until the control socket of this very process answers, and return the connection.
+
+        Raise NodeFailed on timeout or if the node exits, quoting the last line of the file `stderr_fd`.
+        """
         deadline = time.monotonic() + _START_TIMEOUT_S
         while popen.poll() is None and time.monotonic() < deadline:
             if self._is_stopping:
@@ -147,7 +155,7 @@ class NodeProcess:
                 link = connect_to_node(self.where)
                 if link.pid == popen.pid:
                     return link
-                link.close()  # another node is at this address, as ours will say
+                link.close()  # another node has this address; ours will exit with an error
             time.sleep(_POLL_S)
         if popen.poll() is None:
             popen.kill()
@@ -155,27 +163,28 @@ class NodeProcess:
             raise NodeFailed(
                 f"the node at {self.address} opened no control socket within {_START_TIMEOUT_S:g} s"
             )
-        said = last_line(os.pread(output, 65_536, 0))
-        why = said.removeprefix("gossipd: ") or f"exit status {popen.returncode}"
-        raise NodeFailed(f"the node at {self.address} didn't start: {why}")
+        error_line = last_line(os.pread(stderr_fd, 65_536, 0))
+        reason = error_line.removeprefix("gossipd: ") or f"exit status {popen.returncode}"
+        raise NodeFailed(f"the node at {self.address} didn't start: {reason}")
 
     def begin_stop(self) -> None:
-        """Let the node leave the cluster in order, and return at once."""
+        """Send the node SIGTERM, so that it leaves gracefully. Does not wait."""
         self._is_stopping = True
         if self._popen is not None:
             self._popen.terminate()
 
     def wait_for_exit(self) -> None:
-        """Wait until the node has ended. It takes no lock: a signal may have interrupted who holds it."""
+        """Wait until the node has exited. Safe in a signal handler, because it avoids Popen's lock."""
         if self._popen is None:
             return
         if not hasattr(os, "waitid"):  # macOS with Python 3.12 or earlier
             wait_or_kill(self._popen, _STOP_TIMEOUT_S)
             return
-        with suppress(ChildProcessError):  # it was waited for already
+        with suppress(ChildProcessError):  # already reaped
             os.waitid(os.P_PID, self._popen.pid, os.WEXITED | os.WNOWAIT)
 
     def stop(self) -> None:
+        """Stop the node gracefully and wait for it. Kill it if that takes too long."""
         self.begin_stop()
         if self._popen is None:
             return
@@ -183,28 +192,34 @@ class NodeProcess:
         self._close_lifeline()
 
     def _close_lifeline(self) -> None:
-        with suppress(KeyError):  # another thread has done it
+        """Close this process's end of the lifeline, at most once."""
+        with suppress(KeyError):  # already closed
             _running.remove(self)
             os.close(self._lifeline)
 
     def release_after_fork(self) -> None:
-        """Hold the node no longer: it has to die with the process that started it."""
+        """In a forked child, drop the inherited lifeline, so that the node dies with its real parent."""
         self._close_lifeline()
         if self._popen is not None:
-            self._popen.returncode = 0  # it is no child of this process
+            # Keeps Popen from signalling or awaiting a process that is not our child.
+            self._popen.returncode = 0
 
 
-# What it says, and its end.
+def _is_uwsgi_master() -> bool:
+    """Return whether this is uWSGI's master process, which exits without running Python's exit handlers."""
+    master_pid = getattr(sys.modules.get("uwsgi"), "masterpid", None)
+    return master_pid is not None and master_pid() == os.getpid()
 
 
 def _anonymous_file() -> IO[bytes]:
-    """Return a file in memory, as a container may have no folder to write to; only Linux has such files."""
+    """Return a temporary file. On Linux it is in memory, as a container may have no writable directory."""
     if hasattr(os, "memfd_create"):
         return os.fdopen(os.memfd_create("gossipd"), "w+b")
     return tempfile.TemporaryFile()
 
 
 def stop_own_nodes() -> None:
+    """Stop all nodes that this process started, in parallel, and wait. Safe in a signal handler."""
     own = [each for each in list(_running) if each.is_own]
     for process in own:
         process.begin_stop()
@@ -213,71 +228,14 @@ def stop_own_nodes() -> None:
 
 
 def release_inherited_nodes() -> None:
-    """Leave all nodes to the processes that have started them. After a fork in C, nobody else does it."""
+    """Release all nodes inherited through a fork. After a fork in C, this must be called explicitly."""
     for process in [each for each in list(_running) if not each.is_own]:
         process.release_after_fork()
 
 
-_shutdown_tasks: set[Task[None]] = set()  # a loop alone doesn't keep its tasks
-
-
 def install_signal_handlers() -> None:
-    """Let the nodes of this program leave before a signal ends it, unless it handles the signal itself."""
-    if threading.current_thread() is not threading.main_thread():
-        return  # Python lets no other one set a handler
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        before: Any = signal.getsignal(number)
-        if before == signal.SIG_DFL and not _is_handled_in_c(number):
-            signal.signal(number, _stop_nodes_and_exit)
-        elif getattr(before, "__module__", "") == "uvicorn.server":
-            signal.signal(number, partial(_exit_after_uvicorn, before))
+    """Make this program's nodes leave before SIGTERM or SIGHUP ends it. Only works in the main thread."""
+    run_before_fatal_signal(stop_own_nodes)
 
 
-def _is_handled_in_c(number: int) -> bool:
-    """Tell whether a program such as uWSGI handles a signal, or ignores it, without a word to Python."""
-    python = getattr(ctypes, "pythonapi", None)  # PyPy has none
-    if python is None:
-        return False
-    python.PyOS_getsig.restype = ctypes.c_void_p
-    return python.PyOS_getsig(number) is not None
-
-
-def _stop_nodes_and_exit(number: int, frame: FrameType | None = None) -> None:
-    signal.signal(number, signal.SIG_DFL)  # a second one ends the program at once
-    stop_own_nodes()
-    signal.raise_signal(number)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
-    os._exit(128 + number)  # process 1 of a container survives its own signals
-
-
-def _exit_after_uvicorn(
-    handler: Callable[[int, FrameType | None], None], number: int, frame: FrameType | None
-) -> None:
-    """Let uvicorn answer its last requests.
-
-    Then it takes its handler away and sends itself the signal again, which would end the program there. So
-    that has to wait until the event loop ends.
-    """
-    import asyncio  # 35 ms and 6 MiB, for programs without it
-
-    async def end_with_the_loop() -> None:
-        try:
-            await asyncio.Future()
-        finally:
-            _stop_nodes_and_exit(number)
-
-    handler(number, frame)
-    if not _shutdown_tasks:
-        signal.pthread_sigmask(signal.SIG_BLOCK, {number})
-        _shutdown_tasks.add(asyncio.get_running_loop().create_task(end_with_the_loop()))
-
-
-def _after_fork() -> None:
-    """Leave the nodes to the parent, and let signals end this at once, even if it computes in C."""
-    release_inherited_nodes()
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is _stop_nodes_and_exit:
-            signal.signal(number, signal.SIG_DFL)
-
-
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(after_in_child=release_inherited_nodes)

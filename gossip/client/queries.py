@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/events.py."""
+"""The registry of the functions with which a program answers queries (`Cluster.answers`)."""
 
 from __future__ import annotations
 
@@ -10,33 +10,37 @@ from gossip.client.callbacks import run_callback
 from gossip.client.members import Question
 
 QueryHandler = Callable[[Question], object]
-_QUERY_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)  # as nodes take it
+_QUERY_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)  # the same rule as in the node
 
 
 class QueryHandlers:
-    """Functions by the name of what they answer. Each answers one question after the other."""
+    """Query handlers by query name. Each handler has a lock, so it handles one query at a time."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[QueryHandler, threading.Lock]] = {}
 
     @property
     def names(self) -> list[str]:
+        """The query names that have a handler, in order of first registration."""
         return list(self._handlers)
 
     def add(self, name: str, function: QueryHandler) -> None:
-        """Let a function answer questions of this name, instead of an earlier one."""
+        """Register or replace the handler for `name`. Raise ValueError for an invalid name."""
         if not _QUERY_NAME.fullmatch(name):
             raise ValueError(f"{name!r}: the name of a question has 1 to 64 letters, digits, or . _ : -")
         self._handlers[name] = function, threading.Lock()
 
     def handle_query(self, question: Question) -> tuple[str, str]:
-        """Return the answer to a question, or "" and why there is none."""
-        function, turn = self._handlers[question.name]
+        """Run the query's handler and return `(answer, "")`, or `("", problem)` if it raised.
+
+        Blocks while the handler is busy with another query. Raise KeyError if the name has no handler.
+        """
+        function, lock = self._handlers[question.name]
 
         def answer() -> str:
-            with turn:
-                found = function(question)
-            return "" if found is None else str(found)
+            with lock:
+                result = function(question)
+            return "" if result is None else str(result)
 
         text, problem = run_callback(answer, f"the function that answers {question.name}")
         return text or "", problem and f"its function failed: {problem}"

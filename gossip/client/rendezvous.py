@@ -1,4 +1,14 @@
-"""TODO: split from gossip/client/snapshot.py."""
+"""Assign keys to members by rendezvous hashing (highest random weight).
+
+Each member has a score for each key, and the member with the highest score owns the key. When a member is
+removed, only its own keys move.
+
+The score is the 8-byte BLAKE2b hash of the member's address, a space and the key as text. This definition
+must never change: programs that run different versions share keys, and have to agree on the owners.
+
+Scoring every member is slow in a large cluster, so the winner is cached per key, together with the snapshot
+version. While that winner remains a member, only members added since that version need to be scored.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +26,10 @@ if TYPE_CHECKING:
 
 
 class MemberSelection:
-    """The members with some tags at one moment.
+    """The members of one snapshot that match one tag filter, with lookups of owners and the oldest member.
 
-    What is found out late is kept without a lock: a process that is forked could never open it.
+    `added_at` and `version` are those of the MemberSnapshot. Derived data is cached without a lock, because a
+    forked child could inherit a lock that nobody will release.
     """
 
     def __init__(
@@ -32,65 +43,75 @@ class MemberSelection:
         self._oldest: Member | None = None
 
     def with_owner_cache(self, owner_cache: OwnerCache) -> MemberSelection:
-        """Return the same with its own memory of who owned which key."""
+        """Return a selection of the same members that uses `owner_cache` instead of the shared cache."""
         return MemberSelection(self.members, self._added_at, self._version, owner_cache)
 
     def owner(self, key: object) -> Member | None:
-        text = encode_key(key)
+        """Return the member with the highest score for `key`, or None if there are no members.
+
+        Raise TypeError for an unusable key; see `encode_key`.
+        """
+        encoded = encode_key(key)
         if not self.members:
             return None
-        shares, claim = self._index or self._build_index(), self._owner_cache.get(text)
-        is_later = claim is not None and claim.version > self._version  # another thread knows more
-        if claim is None or is_later or claim.address not in shares.positions:
-            scores = shares.scores(text)
+        index = self._index or self._build_index()
+        cached = self._owner_cache.get(encoded)
+        is_later = cached is not None and cached.version > self._version  # cached from a newer snapshot
+        if cached is None or is_later or cached.address not in index.positions:
+            scores = index.scores(encoded)
             best = max(scores)
-            claim = CachedOwner(self._version, best, self.members[scores.index(best)].address)
-            self._owner_cache[text] = claim
-        elif claim.version < shares.newest[0][0]:
-            claim = self._rescore_newcomers(text, claim, shares)
-            self._owner_cache[text] = claim
-        return self.members[shares.positions[claim.address]]
+            cached = CachedOwner(self._version, best, self.members[scores.index(best)].address)
+            self._owner_cache[encoded] = cached
+        elif cached.version < index.newest[0][0]:
+            cached = self._rescore_newcomers(encoded, cached, index)
+            self._owner_cache[encoded] = cached
+        return self.members[index.positions[cached.address]]
 
     def owners(self, key: object) -> list[Member]:
-        """Return the members in the order in which they own a key. If one goes, the others stay in order."""
+        """Return all members by descending score for `key`. Removing one does not reorder the rest."""
         scores = (self._index or self._build_index()).scores(encode_key(key))
         order = sorted(range(len(scores)), key=scores.__getitem__, reverse=True)
-        return [self.members[place] for place in order]
+        return [self.members[position] for position in order]
 
     def oldest(self) -> Member | None:
-        """Return the one whose process runs longest. Those that don't say since when come last."""
+        """Return the member that started first, or None. Sort by start time (unknown last), then address."""
         if self._oldest is None and self.members:
             self._oldest = min(self.members, key=lambda each: (each.started or math.inf, each.address))
         return self._oldest
 
-    def _rescore_newcomers(self, key: bytes, claim: CachedOwner, shares: _ScoreIndex) -> CachedOwner:
-        """Return the highest claim now: only who came since the last look can have a higher one."""
-        address, highest = claim.address, claim.score
-        for moved, place in shares.newest:
-            if moved <= claim.version:
+    def _rescore_newcomers(self, key: bytes, cached: CachedOwner, index: _ScoreIndex) -> CachedOwner:
+        """Bring a cached owner up to date by scoring only the members added since it was cached."""
+        address = cached.address
+        highest = cached.score
+        for added_at, position in index.newest:
+            if added_at <= cached.version:
                 break
-            hashed = shares.prefix_hashes[place].copy()
+            hashed = index.prefix_hashes[position].copy()
             hashed.update(key)
             if hashed.digest() > highest:
-                address, highest = self.members[place].address, hashed.digest()
+                address = self.members[position].address
+                highest = hashed.digest()
         return CachedOwner(self._version, highest, address)
 
     def _build_index(self) -> _ScoreIndex:
-        from hashlib import blake2b  # few programs need owners: 4 MiB
+        """Build, cache and return the per-member data for scoring keys."""
+        from hashlib import blake2b  # imported late: it costs 4 MiB, and few programs use owners
 
-        places = {member.address: place for place, member in enumerate(self.members)}
-        newest = sorted(((self._added_at[address], place) for address, place in places.items()), reverse=True)
-        begun = [blake2b(f"{address} ".encode(), digest_size=_SCORE_BYTES) for address in places]
-        self._index = shares = _ScoreIndex(places, newest, begun)
-        return shares
+        positions = {member.address: position for position, member in enumerate(self.members)}
+        newest = sorted(
+            ((self._added_at[address], position) for address, position in positions.items()), reverse=True
+        )
+        prefix_hashes = [blake2b(f"{address} ".encode(), digest_size=_SCORE_BYTES) for address in positions]
+        self._index = index = _ScoreIndex(positions, newest, prefix_hashes)
+        return index
 
 
 class _ScoreIndex(NamedTuple):
-    """What the search for owners needs.
+    """Precomputed data for scoring keys against a list of members.
 
-    places: where each address is among the members.
-    newest: the version at which each came, or got other tags, and its place; the last one first.
-    begun: what is the same in all scores of each member.
+    positions: each address's position in the list.
+    newest: `(version added, position)` for each member, the newest first.
+    prefix_hashes: for each member, the hash state after its address, to be copied and fed a key.
     """
 
     positions: dict[str, int]
@@ -98,23 +119,22 @@ class _ScoreIndex(NamedTuple):
     prefix_hashes: list[blake2b]
 
     def scores(self, key: bytes) -> list[bytes]:
-        hashes = [begun.copy() for begun in self.prefix_hashes]
+        """Return each member's score for an encoded key, in the order of the members."""
+        hashes = [prefix.copy() for prefix in self.prefix_hashes]
         for hashed in hashes:
             hashed.update(key)
         return [hashed.digest() for hashed in hashes]
 
 
-# A key belongs to the member with the highest score for it (rendezvous hashing).
-#
-# All versions must name the same owners, because programs of several versions share keys. So the score of a
-# member is, for ever, the BLAKE2b of its address, a space and the key as text.
-
 _SCORE_BYTES = 8
-_DEFAULT_REPR = re.compile(r" at 0x[0-9A-Fa-f]+>")  # ends the text of an object without one of its own
+_DEFAULT_REPR = re.compile(r" at 0x[0-9A-Fa-f]+>")  # as in `<object object at 0x7f...>`
 
 
 def encode_key(key: object) -> bytes:
-    """Return the text that stands for a key; raise TypeError if it differs from process to process."""
+    """Return the bytes that are hashed for `key`: its text in UTF-8, or the `repr` of a bytes key.
+
+    Raise TypeError if the text would differ between processes: a default `repr`, or a set of several items.
+    """
     if type(key) is str:
         return key.encode("utf-8", "surrogatepass")
     if isinstance(key, bytes):
@@ -131,7 +151,7 @@ def encode_key(key: object) -> bytes:
 
 
 class CachedOwner(NamedTuple):
-    """The highest score for a key among the members that some version had."""
+    """The owner of a key and its score, among the members of snapshot `version`."""
 
     version: int
     score: bytes
@@ -139,16 +159,16 @@ class CachedOwner(NamedTuple):
 
 
 class OwnerCache(dict[bytes, CachedOwner]):
-    """Remembers who owned the keys that were asked for, over all changes of the members.
+    """The last known owner of each encoded key. It is emptied when it reaches `keys_max` entries.
 
-    At `keys_max` it begins anew. It needs no lock: what two threads do at once is right in any order.
+    No lock is needed: each entry carries its version, so concurrent writes are correct in any order.
     """
 
     def __init__(self, keys_max: int = 20_000) -> None:
         super().__init__()
         self._keys_max = keys_max
 
-    def __setitem__(self, key: bytes, claim: CachedOwner) -> None:
+    def __setitem__(self, key: bytes, cached: CachedOwner) -> None:
         if len(self) >= self._keys_max:
             self.clear()
-        super().__setitem__(key, claim)
+        super().__setitem__(key, cached)

@@ -1,4 +1,9 @@
-"""TODO: split from gossip/client/snapshot.py."""
+"""A program's local replica of a node's member list.
+
+The node sends rows, each the current description of one member: all of them in a full sync, and one with
+each event. The replica compares each row with its snapshot and derives the library's events (MemberJoined,
+MemberDead, ...) from the difference, so the events always agree with `members()`.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +36,12 @@ _LEFT_STATUSES = ("left", "blocked", "unknown")
 
 
 class Replica:
-    """What is known of all members now, and those who want to hear what changes.
+    """The current MemberSnapshot, and the event queues that subscribe to its changes.
 
-    One thread at a time changes it; `known`, `add` and `readers` are for any.
+    Only one thread at a time may change it. Any thread may use `snapshot`, `subscribe` and `subscribers`.
 
-    address: the node's own.
-    is_held: whether the copy stays as it is: a node that has started again will know more soon.
+    address: the address of the node that is replicated.
+    is_frozen: while True, member rows are ignored, because a restarted node has not rejoined yet.
     """
 
     def __init__(self, address: str, snapshot: MemberSnapshot | None = None) -> None:
@@ -44,48 +49,61 @@ class Replica:
         self.snapshot = snapshot or MemberSnapshot()
         self.is_frozen = False
         self._rows_since_request: dict[str, ControlMessage] | None = (
-            None  # since a picture was asked for that isn't here yet
+            None  # None unless a full sync is pending
         )
-        # Threads add some while another one tells all; each single step on a dict is whole.
+        # Threads subscribe while another thread emits. Single dict operations are atomic, so there is no
+        # lock.
         self._subscribers: dict[int, weakref.ref[Events]] = {}
 
     def subscribe(self, events: Events) -> None:
-        """Tell these events what happens from now on, as long as somebody holds them."""
-        readers, key = self._subscribers, id(events)
-        readers[key] = weakref.ref(events, lambda _: readers.pop(key, None))
+        """Deliver future events to `events`, until that queue is garbage collected."""
+        subscribers = self._subscribers
+        key = id(events)
+        subscribers[key] = weakref.ref(events, lambda _: subscribers.pop(key, None))
 
     @property
     def subscribers(self) -> list[Events]:
+        """The subscribed queues that still exist."""
         found = (reader() for reader in list(self._subscribers.values()))
         return [events for events in found if events is not None]
 
-    # What the node says.
+    # Input from the node.
 
     @property
     def is_sync_pending(self) -> bool:
+        """Whether a full sync was requested and has not been applied yet."""
         return self._rows_since_request is not None
 
     def begin_full_sync(self) -> None:
-        """Remember what comes from now on: the picture that was just asked for may be older."""
+        """Start recording the rows that arrive with events, which may be newer than the full sync."""
         self._rows_since_request = {}
 
     def apply_full_sync(self, rows: Iterable[ControlMessage]) -> None:
-        now = {row["address"]: row for row in rows} | (self._rows_since_request or {})
+        """Replace the members by the node's full list, and emit events for the differences.
+
+        Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
+        having left. A frozen replica discards the list.
+        """
+        current = {row["address"]: row for row in rows} | (self._rows_since_request or {})
         self._rows_since_request = None
         if self.is_frozen:
             return
-        gone = [member for address, member in self.snapshot.members.items() if address not in now]
-        changes: dict[str, Member | None] = {member.address: None for member in gone}
-        events: list[Event] = [MemberLeft(replace(member, health="left")) for member in gone]
-        for row in now.values():
+        removed = [member for address, member in self.snapshot.members.items() if address not in current]
+        changes: dict[str, Member | None] = {member.address: None for member in removed}
+        events: list[Event] = [MemberLeft(replace(member, health="left")) for member in removed]
+        for row in current.values():
             events += self._diff_row(row, changes)
         self._publish(changes, events)
 
     def apply_event(self, message: ControlMessage) -> None:
-        """Take an event, and what is known of its member now."""
+        """Apply an `event` message of the control socket, and emit the resulting library events.
+
+        A frozen replica ignores the message's member row, but still emits UserEvent and EventsLost.
+        """
         if message["lost"]:
             self.emit(EventsLost(message["lost"]))
-        row, event = message["member"], message["event"]
+        row = message["member"]
+        event = message["event"]
         if row is not None:
             if self._rows_since_request is not None:
                 self._rows_since_request[row["address"]] = row
@@ -97,7 +115,7 @@ class Replica:
             self.emit(UserEvent(event["name"], event["text"], event["sender"]))
 
     def mark_node_suspect(self) -> None:
-        """Show that the node itself doesn't answer, so that what is known of all others is old."""
+        """Mark the node's own Member as suspect, to signal that the replica is stale."""
         before = self.snapshot.members.get(self.address)
         if before is not None and before.health != "suspect":
             now = replace(before, health="suspect")
@@ -106,15 +124,20 @@ class Replica:
     def _diff_row(
         self, row: ControlMessage, changes: dict[str, Member | None], is_replaced: bool = False
     ) -> Iterator[Event]:
-        """Yield what has changed at an address, and put into `changes` who is there now."""
+        """Compare a row with the snapshot: yield the resulting events, and add the update to `changes`.
+
+        `is_replaced` means that another node now has the address, which yields MemberDead and then
+        MemberJoined.
+        """
         address = row["address"]
         before = self.snapshot.members.get(address)
         if row["status"] not in LIVE_STATUSES:
             if before is not None:
                 changes[address] = None
-                has_left = row["status"] in _LEFT_STATUSES
-                dead = MemberDead(replace(before, health="dead"), row["blacklisted"] or "")
-                yield MemberLeft(replace(before, health="left")) if has_left else dead
+                if row["status"] in _LEFT_STATUSES:
+                    yield MemberLeft(replace(before, health="left"))
+                else:
+                    yield MemberDead(replace(before, health="dead"), row["blacklisted"] or "")
             return
         now = member_from_row(row)
         if before is None or _compared_fields(before) != _compared_fields(now):
@@ -128,29 +151,32 @@ class Replica:
             yield MemberUpdated(now, before)
 
     def _has_restarted(self, before: Member, now: Member) -> bool:
-        """Tell whether another process runs there now, with the key of the first."""
+        """Return whether a peer's start time has changed, which reveals a restart with the same key."""
         is_known = bool(before.started and now.started) and now.address != self.address
         return is_known and before.started != now.started
 
-    # What others hear of it.
+    # Output to subscribers.
 
     def _publish(self, changes: Mapping[str, Member | None], events: Iterable[Event]) -> None:
-        """Change the copy, and then tell of it: who hears of a change finds it in the copy."""
+        """Update the snapshot and then emit `events`, so that a reader finds each change in `members()`."""
         if changes:
             self.snapshot = self.snapshot.with_changes(changes, self.address)
         for event in events:
             self.emit(event)
 
     def emit(self, event: Event) -> None:
+        """Offer an event to every subscriber; each applies its own tag filter."""
         about = self._members_concerned(event)
         for events in self.subscribers:
             events.put(event, about)
 
-    def end_subscriptions(self, problem: GossipError | None) -> None:
+    def end_subscriptions(self, error: GossipError | None) -> None:
+        """End every subscriber's stream. Readers get `error` raised, or a normal end if it is None."""
         for events in self.subscribers:
-            events.end(problem)
+            events.end(error)
 
     def _members_concerned(self, event: Event) -> list[Member] | None:
+        """Return the members that tag filters are matched against; None if the event is for everyone."""
         match event:
             case EventsLost():
                 return None
@@ -164,10 +190,11 @@ class Replica:
 
 
 def _event_fields(member: Member) -> tuple[object, ...]:
-    """Return what events tell changes of."""
-    in_doubt = member.unreachable_since is None, member.unsteady_since is None
-    return member.name, member.state, member.tags, member.health, in_doubt, member.ill
+    """Return the values whose change causes a MemberUpdated."""
+    reachable_and_stable = member.unreachable_since is None, member.unsteady_since is None
+    return member.name, member.state, member.tags, member.health, reachable_and_stable, member.ill
 
 
 def _compared_fields(member: Member) -> tuple[object, ...]:
+    """Return the values whose change updates the snapshot, with or without an event."""
     return *_event_fields(member), member.since, member.started

@@ -1,6 +1,7 @@
-"""What a Cluster stands on: its node, and the thread that follows it.
+"""The session behind a Cluster: the node's process, and the Feed that follows the node.
 
-It is apart from the Cluster. So a Cluster that nobody holds any more can end, although the thread goes on.
+The session is separate from the Cluster and holds no reference to it. The Cluster can therefore be garbage
+collected while the feed's thread runs, which is the signal for the node to leave.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _FIRST_SYNC_TIMEOUT_S = 30.0
 
 
 class Session(Protocol):
-    """A node, as its Cluster uses it; NodeSession explains what each of these does."""
+    """The backend of a Cluster: NodeSession, which documents each member, or a simulated node."""
 
     @property
     def address(self) -> str: ...
@@ -42,74 +43,83 @@ class Session(Protocol):
 
 
 class NodeSession:
-    """A real node: one of this program's own, or any other that runs already.
+    """A session with a real node: one that this program started (`process`), or one that it attached to.
 
-    A process that was forked from this one follows the node by itself, from its first question on. It finds
-    that out by its id: nobody tells Python of a fork in C, as in uWSGI.
+    Threads do not survive a fork, so a forked child starts its own Feed on first use. Forks are detected by
+    comparing process ids, because a fork in C, as in uWSGI, runs none of Python's fork hooks.
     """
 
     def __init__(self, where: str, address: str, process: NodeProcess | None = None) -> None:
-        self._where, self._address, self._process = where, address, process
-        self._feeds: dict[int, Feed] = {}  # by process; those of others are left over from before a fork
+        self._where = where
+        self._address = address
+        self._process = process
+        self._feeds: dict[int, Feed] = {}  # by pid; entries of other pids were inherited through a fork
         self._finalizer: Any = None
-        self.is_closed = self._is_abandoned = False
+        self.is_closed = False
+        self._is_abandoned = False
 
     @property
     def process(self) -> NodeProcess | None:
-        """The node's process, if this one has started it."""
+        """The node's process if the current process started it, otherwise None."""
         return self._process if self._process is not None and self._process.is_own else None
 
     @property
     def address(self) -> str:
+        """The node's `ip:port`. For an attached node this can change when the node restarts."""
         if self._process is not None:
             return self._process.address
-        known = [feed.replica.snapshot for feed in list(self._feeds.values())]
-        return (known[-1].own_address if known else "") or self._address
+        snapshots = [feed.replica.snapshot for feed in list(self._feeds.values())]
+        return (snapshots[-1].own_address if snapshots else "") or self._address
 
     @property
     def where(self) -> str:
-        """What `Cluster.attach` takes in another process."""
+        """The argument with which `Cluster.attach` reaches this node from another process."""
         return self._where if self._process is None else self._process.where
 
-    def start(self, connect: Callable[[], ControlClient], known: MemberSnapshot | None = None) -> None:
-        """Follow the node. `connect` makes the first connection, in the thread that follows it.
+    def start(self, connect: Callable[[], ControlClient], snapshot: MemberSnapshot | None = None) -> None:
+        """Start the feed, and arrange for the session to be closed when the program exits. Does not block.
 
-        Until that is there, `known` is what is known, and nobody has to wait.
+        `connect` makes the first connection, in the feed's thread. `snapshot` is served until the first full
+        sync.
         """
         _sessions.add(self)
         workers = sys.modules.get("multiprocessing.util")
-        if workers is not None:  # in a worker that it has forked, nothing else runs at the end
+        if workers is not None:  # multiprocessing's forked workers skip `atexit`
             self._finalizer = workers.Finalize(None, self.close, exitpriority=10)
         celery = sys.modules.get("celery.signals")
-        if celery is not None:  # the same holds for its workers
+        if celery is not None:  # so do Celery's workers
             celery.worker_process_shutdown.connect(_close_all_sessions)
-        self._ensure_feed(connect, known)
+        self._ensure_feed(connect, snapshot)
 
     def wait_for_first_sync(self) -> None:
+        """Wait until the node has sent its member list. Return silently on timeout or failure."""
         self._ensure_feed().has_members.wait(_FIRST_SYNC_TIMEOUT_S)
 
     def wait_until_joined(self, join_s: float) -> None:
-        """Wait until the node has met the others, but for `join_s` at most; warn if it is alone then."""
+        """Wait up to `join_s` for the node to finish joining. Log a warning if it is still alone."""
         feed = self._ensure_feed()
         if not feed.is_complete.wait(to_lock_timeout(join_s)) and len(feed.replica.snapshot.members) == 1:
             LOG.warning("%s goes on alone: %s", self.address, feed.incomplete_reason)
 
     @property
     def snapshot(self) -> MemberSnapshot:
-        """What it knows now; raise NodeGone or NodeFailed if it has ended."""
+        """The current members. Raises NodeGone or NodeFailed if the session or its node has ended."""
         return self._live_feed().replica.snapshot
 
     def run_command(self, *words: str, is_slow: bool = False) -> list[str]:
+        """Run a shell command on the node and return its output; see `Feed.run_command`."""
         return self._live_feed().run_command(*words, is_slow=is_slow)
 
     def subscribe(self, events: Events) -> None:
+        """Deliver future events to `events`, until that queue is garbage collected."""
         self._live_feed().subscribe(events)
 
     def register_handlers(self, answers: QueryHandlers) -> None:
+        """Make the node forward queries to the handlers; see `Feed.register_handlers`."""
         self._live_feed().register_handlers(answers)
 
     def leave(self) -> None:
-        """Stop the node, even one that another program has started, and close this."""
+        """Stop the node, even if another program started it, and close the session."""
         if self.process is None:
             feed = self._live_feed()
             feed.run_command("stop")
@@ -117,7 +127,10 @@ class NodeSession:
         self.close()
 
     def close(self) -> None:
-        """End this, and the node if this has started it. Several threads may do so, and each waits for it."""
+        """Close the feed, and stop the node if this process started it.
+
+        Several threads may call this at once; each returns when the node has exited.
+        """
         self.is_closed = True
         if self._finalizer is not None:
             self._finalizer.cancel()
@@ -128,61 +141,76 @@ class NodeSession:
         _sessions.discard(self)
 
     def abandon(self) -> None:
-        """End this soon, and return at once: nobody holds its Cluster any more.
+        """Begin closing without blocking, because the Cluster was garbage collected.
 
-        Python calls this at any moment, in any thread, so it takes no lock. The thread does the rest.
+        A finalizer can run at any moment in any thread, so this takes no lock. The feed's thread completes
+        the close in `_on_feed_exit`.
         """
         feed = self._feed
         if self.is_closed or feed is None:
             _sessions.discard(self)
             return
-        self.is_closed = self._is_abandoned = feed.is_closed = True
+        self.is_closed = True
+        self._is_abandoned = True
+        feed.is_closed = True
         if self.process is not None:
             self.process.begin_stop()
         feed.disconnect()
 
     def _on_feed_exit(self) -> None:
+        """Finish closing an abandoned session. Runs in the feed's thread."""
         if self._is_abandoned:
             if self.process is not None:
                 LOG.warning("%s leaves, because nothing in the program holds its Cluster", self.address)
             self.close()
 
     def _live_feed(self) -> Feed:
+        """Return this process's feed; after a fork, wait for its first sync.
+
+        Raise NodeGone if the session is closed, or the feed's error if the feed has failed.
+        """
         if self.is_closed:
             raise NodeGone(CLOSED_MESSAGE)
         feed = self._feed or self._ensure_feed()
         if feed.is_inherited and not feed.has_members.is_set():
-            feed.has_members.wait(_FIRST_SYNC_TIMEOUT_S)  # what was known before the fork may be old
+            feed.has_members.wait(_FIRST_SYNC_TIMEOUT_S)  # the inherited snapshot may be stale
         if feed.error is not None:
             raise type(feed.error)(*feed.error.args)
         return feed
 
     def _ensure_feed(
-        self, connect: Callable[[], ControlClient] | None = None, known: MemberSnapshot | None = None
+        self, connect: Callable[[], ControlClient] | None = None, snapshot: MemberSnapshot | None = None
     ) -> Feed:
-        """Return what follows the node in this process; after a fork, begin anew.
+        """Return this process's feed, starting one if there is none. Raise NodeGone if no thread can start.
 
-        There is no lock: after a fork nobody may ever open it, and one from before gevent's patch would block
-        all greenlets. But `setdefault` is one step for all threads.
+        After a fork, the new feed begins with the inherited snapshot, and inherited connections are released.
+
+        There is no lock: one inherited through a fork may never be released, and one created before gevent's
+        monkey-patching would block all greenlets. The atomic `setdefault` decides which thread starts the
+        feed.
         """
-        here, before = os.getpid(), list(self._feeds.items())
-        feed = self._feeds.get(here)
+        own_pid = os.getpid()
+        inherited = list(self._feeds.items())
+        feed = self._feeds.get(own_pid)
         if feed is None:
             pid = None if self._process is None else self._process.pid
-            new = Feed(self.where, self.address, pid, before[-1][1].replica.snapshot if before else known)
+            if inherited:
+                _, latest = inherited[-1]
+                snapshot = latest.replica.snapshot
+            new = Feed(self.where, self.address, pid, snapshot)
             new.is_inherited = connect is None
-            feed = self._feeds.setdefault(here, new)
+            feed = self._feeds.setdefault(own_pid, new)
             if feed is new:
                 release_inherited_nodes()
                 try:
                     new.start(connect, self._on_feed_exit)
                 except RuntimeError as error:
-                    del self._feeds[here]  # the next call tries again
-                    gone = NodeGone(f"the node can't be followed: {error}")
-                    new.close(gone)  # other threads may wait for it
-                    raise gone from None
-                for other, old in before:
-                    self._feeds.pop(other)
+                    del self._feeds[own_pid]  # the next call tries again
+                    failure = NodeGone(f"the node can't be followed: {error}")
+                    new.close(failure)  # other threads may already be waiting on this feed
+                    raise failure from None
+                for other_pid, old in inherited:
+                    self._feeds.pop(other_pid)
                     old.release_after_fork()
         return feed
 
@@ -191,11 +219,11 @@ class NodeSession:
         return self._feeds.get(os.getpid())
 
 
-_sessions: set[NodeSession] = set()  # a Cluster in a variable is ended by Python's end, and by nothing else
+_sessions: set[NodeSession] = set()  # open sessions, to be closed when the interpreter exits
 
 
 def _close_all_sessions(**_: object) -> None:
-    """Let all nodes leave at the same time, and wait until they have."""
+    """Stop all of this process's nodes in parallel and wait for them. Accepts Celery's signal arguments."""
     for process in filter(None, [session.process for session in list(_sessions)]):
         process.begin_stop()
     for session in list(_sessions):

@@ -1,4 +1,4 @@
-"""What a node knew of all members at one moment, and a copy of it that follows what the node says."""
+"""An immutable snapshot of the live members, which the program's threads read without locks."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ if TYPE_CHECKING:
     pass
 
 
-_CACHED_FILTERS_MAX = 100  # of tags whose members are remembered
+_CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
 _TagFilter = tuple[tuple[str, str], ...]
 
 
 class MemberSnapshot:
-    """All live members at one moment. It never changes: the next moment has another one.
+    """The live members at one moment, by address.
 
-    So any thread can read it without a lock, and what was found out once stays true.
+    The members never change; `with_changes` returns a new snapshot (copy-on-write). Any thread can therefore
+    read a snapshot without a lock, and cached results never go stale.
     """
 
     def __init__(
@@ -32,42 +33,55 @@ class MemberSnapshot:
         owner_caches: dict[_TagFilter, OwnerCache] | None = None,
         own_address: str = "",
     ) -> None:
-        """Hold members by address, and the version at which each came, or got other tags.
+        """Create a snapshot.
 
-        `own` is the address of the node that knows them, once it has told.
+        added_at: for each address, the version in which that member joined or last changed its tags.
+        version: increases by one with each successor.
+        owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
+        own_address: the address of the node whose view this is, or "" before the first sync.
         """
         self.own_address = own_address
         self.members: Mapping[str, Member] = members or {}
         self._added_at = dict.fromkeys(self.members, version) if added_at is None else added_at
         self._version = version
-        self._owner_caches = {} if owner_caches is None else owner_caches  # of all versions
+        self._owner_caches = {} if owner_caches is None else owner_caches
         self._selections: dict[_TagFilter, MemberSelection] = {}
 
     def with_changes(self, changes: Mapping[str, Member | None], own_address: str = "") -> MemberSnapshot:
-        """Return the next moment. An address in `changes` has another member, or None if it is gone."""
-        members, moved, version = dict(self.members), dict(self._added_at), self._version + 1
+        """Return the next snapshot. `changes` maps an address to its new Member, or to None to remove it."""
+        members = dict(self.members)
+        added_at = dict(self._added_at)
+        version = self._version + 1
         for address, member in changes.items():
             before = members.get(address)
             if member is None:
                 members.pop(address, None)
-                moved.pop(address, None)
+                added_at.pop(address, None)
             else:
                 members[address] = member
                 if before is None or before.tags != member.tags:
-                    moved[address] = version
-        return MemberSnapshot(members, moved, version, self._owner_caches, own_address or self.own_address)
+                    added_at[address] = version
+        return MemberSnapshot(
+            members=members,
+            added_at=added_at,
+            version=version,
+            owner_caches=self._owner_caches,
+            own_address=own_address or self.own_address,
+        )
 
     def select(self, tags: Mapping[str, object]) -> MemberSelection:
-        """Return the members with these tags; an empty value is for those without the tag."""
-        wanted = tuple([(name, "" if value is None else str(value)) for name, value in tags.items()])
-        found = self._selections.get(wanted)
-        if found is None:
+        """Return the members with these tags, cached per filter. "" or None matches a missing tag."""
+        tag_filter = tuple([(name, "" if value is None else str(value)) for name, value in tags.items()])
+        selection = self._selections.get(tag_filter)
+        if selection is None:
             if len(self._selections) >= _CACHED_FILTERS_MAX:
                 self._selections = {}
             if len(self._owner_caches) >= _CACHED_FILTERS_MAX:
                 self._owner_caches.clear()
-            asked = dict(wanted)
-            members = [member for member in self.members.values() if member.has(asked)]
-            claims = self._owner_caches.setdefault(wanted, OwnerCache())
-            found = self._selections[wanted] = MemberSelection(members, self._added_at, self._version, claims)
-        return found
+            required = dict(tag_filter)
+            members = [member for member in self.members.values() if member.has(required)]
+            owner_cache = self._owner_caches.setdefault(tag_filter, OwnerCache())
+            selection = self._selections[tag_filter] = MemberSelection(
+                members, self._added_at, self._version, owner_cache
+            )
+        return selection

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/process.py."""
+"""Helpers for running gossipd as a subprocess, shared by the library and the load tester."""
 
 from __future__ import annotations
 
@@ -14,29 +14,31 @@ if TYPE_CHECKING:
     pass
 
 
-# A node as a process of its own: what starts it, what it said last, and its end.
-
 GOSSIPD_SCRIPT: Final = Path(__file__).resolve().parents[2] / "gossipd.py"
 
 
 def gossipd_command(*arguments: str, program: Path = GOSSIPD_SCRIPT) -> list[str]:
-    """Return what runs gossipd with these arguments, in the Python that runs now."""
+    """Return the command line that runs gossipd with `arguments` under the current Python interpreter."""
     return [_python_executable(), str(program), *arguments]
 
 
 def _python_executable() -> str:
-    """Return this Python; in a server that embeds it, such as uWSGI, `sys.executable` is that server."""
+    """Return the path of the interpreter. Under an embedding server like uWSGI, `sys.executable` is not."""
     if "python" in os.path.basename(sys.executable or "") or "pypy" in os.path.basename(sys.executable or ""):
         return sys.executable
     return os.path.join(sys.exec_prefix, "bin", "python3")
 
 
-def last_line(said: bytes) -> str:
-    return said.decode("utf-8", "replace").strip().rpartition("\n")[2]
+def last_line(output: bytes) -> str:
+    """Return the last non-empty line of a process's output, which usually holds its error message."""
+    return output.decode("utf-8", "replace").strip().rpartition("\n")[2]
 
 
 def wait_or_kill(process: Any, within_s: float) -> int | None:
-    """Return the status of a process, gevent's or Python's, once it ends; None if it had to be killed."""
+    """Wait for a Popen (gevent's or the standard one) and return its exit status.
+
+    If it still runs after `within_s`, kill it and return None.
+    """
     try:
         return int(process.wait(within_s))
     except subprocess.TimeoutExpired:

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/client/events.py."""
+"""Timeouts for which both None and infinity mean "wait forever"."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ import time
 
 
 def to_lock_timeout(timeout_s: float | None) -> float | None:
-    """Return a time to wait as locks take it: None is for ever, and so is infinity."""
+    """Convert a timeout to one that `threading` accepts: infinity becomes None, huge values are capped."""
     if timeout_s is None or timeout_s == math.inf:
         return None
     return min(timeout_s, threading.TIMEOUT_MAX)
 
 
 class Deadline:
-    """The end of a time to wait, which may be None or infinity."""
+    """The moment `timeout_s` from now on the monotonic clock. With None or infinity it never comes."""
 
     def __init__(self, timeout_s: float | None) -> None:
         self._at = math.inf if timeout_s is None else time.monotonic() + timeout_s
 
     @property
     def remaining_s(self) -> float:
-        """How long it still is; 0 if it is over."""
+        """The seconds left; 0 once the deadline has passed."""
         return max(0.0, self._at - time.monotonic())

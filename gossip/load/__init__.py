@@ -1,1 +1,5 @@
-"""The load generator: many clients against one node. The soak: such loads on a whole cluster, for long."""
+"""The load tester, `gossipd.py load`: many concurrent clients against one node.
+
+`command` is the entry point. `measure` splits a test among `worker` processes, whose greenlets run the
+`clients` and count results in a `tally`. `report` merges and formats the tallies.
+"""

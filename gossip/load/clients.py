@@ -1,7 +1,11 @@
-"""The clients of a load: a function for each kind does once what such a client does again and again.
+"""The load tester's clients. Each kind is a function that performs one interaction; a worker calls it in a
+loop.
 
-A client that pulls raises OSError or BadTable when the pull fails. One that misbehaves expects to be cut off,
-and raises OSError only if it can't connect.
+Pulling clients behave like real peers, and raise OSError or BadReply when a pull fails. Misbehaving clients
+expect to be disconnected, and raise OSError only if they cannot connect.
+
+Pulls bypass gevent's sockets, which would double the CPU time per pull. They use non-blocking `_socket`
+sockets and wait on the hub's I/O watchers directly, and one greenlet enforces all their timeouts.
 """
 
 from __future__ import annotations
@@ -31,8 +35,8 @@ from gossip.util.system import defer_handshake_ack
 
 _CHUNK = 65_536
 _TABLE_MAX = 64 * 1024 * 1024
-_READ, _WRITE = 1, 2  # gevent's flags of a watcher
-_NONBLOCK = getattr(_socket, "SOCK_NONBLOCK", 0)  # saves a system call where there is one
+_READ, _WRITE = 1, 2  # the event flags of a gevent I/O watcher
+_NONBLOCK = getattr(_socket, "SOCK_NONBLOCK", 0)  # saves a system call where it is available
 _STREAM = int(socket.SOCK_STREAM) | _NONBLOCK
 _SMALL_BUFFER = 2048  # so that the target, not the kernel, has to hold the table
 _HOLD_S = 5.0
@@ -41,17 +45,18 @@ _REQUESTS = (b"", b"#pull ", b"#stream ")
 _RUBBISH_MAX, _RUBBISH_PAUSE_S = 4096, 0.02
 _REAP_EVERY_S = 0.1
 _FLOOD_BURST, _FLOOD_PAUSE_S = 20, 0.1
-_LINGER_RESET = struct.pack("ii", 1, 0)
+_LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: close() sends a reset
 
 
 class Credentials(NamedTuple):
-    """What a client shows, a key with its certificate, and which CAs it trusts; both in PEM."""
+    """A client's TLS key and certificate, and the CAs that it trusts, all in PEM."""
 
     key_and_certificate: str
     trusted_cas: str
 
 
 def _make_tls_context(credentials: Credentials) -> ssl.SSLContext:
+    """Return a client context for mutual TLS that verifies the node's CA but not its hostname."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cadata=credentials.trusted_cas)
@@ -63,7 +68,11 @@ def _make_tls_context(credentials: Credentials) -> ssl.SSLContext:
 
 
 class LoadContext:
-    """What the clients of one load share. `pull` is what those say that pull as our own nodes do."""
+    """The state shared by all clients of one process: the target, TLS context, reply checkers and tally.
+
+    Run `enforce_timeouts` in a greenlet, or pulls never time out. `pull_request` is the `#pull` line that
+    anti-entropy clients send next.
+    """
 
     def __init__(
         self, target: Address, timeout_s: float, rng: Random, credentials: Credentials | None = None
@@ -75,15 +84,16 @@ class LoadContext:
         self.checkers = {kind: ReplyChecker() for kind in PULLING_CLIENTS}
         self.pull_request = EMPTY_DIGEST_PULL
         self.tally = Tally()
-        self.open_pulls: dict[_socket.socket, float] = {}  # pulls, with their deadlines, the oldest first
+        self.open_pulls: dict[_socket.socket, float] = {}  # each pull's deadline, the oldest first
         self._tls = None if credentials is None else _make_tls_context(credentials)
         self._hub = gevent.get_hub()
-        self._watchers: dict[int, list[Any]] = {_READ: [], _WRITE: []}  # those that nobody uses now
+        self._watchers: dict[int, list[Any]] = {_READ: [], _WRITE: []}  # idle watchers, for reuse
 
     def exchange(self, request: bytes) -> bytes | bytearray:
-        """Connect, say a line if there is one, and return all that comes; `reap` ends it after `timeout_s`.
+        """Connect, send `request` as a line unless it is empty, and return everything received until EOF.
 
-        This is a pull without any of gevent's sockets, which cost twice as much CPU time.
+        Raise TimeoutError after `timeout_s`, OSError if the connection fails, and BadReply if the reply
+        exceeds 64 MiB. The content is not validated.
         """
         sock = _socket.socket(self.family, _STREAM)
         if not _NONBLOCK:
@@ -101,7 +111,7 @@ class LoadContext:
                 self._tls_handshake(sock)
             if request:
                 sock.send(request + b"\n")
-            answer = self._read(sock)
+            reply = self._read(sock)
         except OSError:
             if monotonic() < deadline:
                 raise
@@ -110,10 +120,11 @@ class LoadContext:
             sock.close()
         if monotonic() >= deadline:
             raise TimeoutError
-        self.tally.received += len(answer)
-        return answer
+        self.tally.received += len(reply)
+        return reply
 
     def _tls_handshake(self, sock: Any) -> None:
+        """Complete the TLS handshake on a non-blocking socket, yielding to other greenlets meanwhile."""
         while True:
             try:
                 sock.do_handshake()
@@ -122,24 +133,28 @@ class LoadContext:
                 self._wait(sock, _READ)
 
     def _read(self, sock: _socket.socket) -> bytes | bytearray:
-        answer: bytes | bytearray = b""
+        """Read until EOF. A reply of one chunk is not copied. Raise BadReply if the reply is too large."""
+        reply: bytes | bytearray = b""
         while True:
             self._wait(sock, _READ)  # readable means connected, too
             try:
                 while chunk := sock.recv(_CHUNK):
-                    if not answer:
-                        answer = chunk
-                    elif len(answer) > _TABLE_MAX:
+                    if not reply:
+                        reply = chunk
+                    elif len(reply) > _TABLE_MAX:
                         raise BadReply("endless")
                     else:
-                        answer = bytearray(answer) if type(answer) is bytes else answer
-                        answer += chunk
-                return answer
+                        reply = bytearray(reply) if type(reply) is bytes else reply
+                        reply += chunk
+                return reply
             except (BlockingIOError, SSLWantReadError):
                 pass
 
     def _wait(self, sock: _socket.socket, flag: int) -> None:
-        """Wait until a socket can be read or written. To make a watcher each time costs a tenth of a pull."""
+        """Yield to other greenlets until `sock` is ready for `flag`, which is `_READ` or `_WRITE`.
+
+        Watchers are reused, because creating one costs a tenth of a pull.
+        """
         idle = self._watchers[flag]
         watcher = idle.pop() if idle else self._hub.loop.io(sock.fileno(), flag)
         watcher.fd = sock.fileno()
@@ -149,7 +164,7 @@ class LoadContext:
             idle.append(watcher)
 
     def enforce_timeouts(self) -> None:
-        """Run for ever, and shut the connections of pulls whose time is up, which wakes their clients."""
+        """Run forever, shutting down the sockets of overdue pulls. That wakes their clients."""
         while True:
             gevent.sleep(_REAP_EVERY_S)
             now = monotonic()
@@ -164,27 +179,28 @@ class LoadContext:
 
 
 def pull_legacy_table(load: LoadContext) -> None:
-    """Pull the classic table and check that it is complete."""
+    """Pull the legacy table, as a legacy peer does, and validate it. This is the kind `honest`."""
     _validate_reply(load.exchange(b""), load.checkers["honest"])
 
 
 def request_record(load: LoadContext) -> None:
-    """Ask for the node's word, as our own nodes do to see whether it is alive."""
+    """Request the node's own record, as a probe does, and validate it. This is the kind `ask`."""
     _validate_reply(_request_with_retry(load, ASK), load.checkers["ask"])
 
 
 def pull_differences(load: LoadContext) -> None:
-    """Ask for what differs from what this load holds, as our own nodes do every round."""
-    request, checker = load.pull_request, load.checkers["pull"]
+    """Run one anti-entropy exchange, as a native peer does every round. This is the kind `pull`."""
+    request = load.pull_request
+    checker = load.checkers["pull"]
     if _validate_reply(_request_with_retry(load, request), checker) or request == EMPTY_DIGEST_PULL:
         load.pull_request = next_pull_request(request, checker.last_valid)
 
 
 def _request_with_retry(load: LoadContext, request: bytes) -> bytes | bytearray:
-    """Say a line and return the answer.
+    """Send a request line and return the reply, retrying once after a connection reset.
 
-    A line that comes just while the node closes, as it had heard nothing, resets the connection. On a busy
-    machine that happens once in some ten thousand calls. Nodes call again, and so does this.
+    If the line arrives late, the node takes the client for a legacy peer, and the line can hit the closing
+    socket and reset it. On a busy host that happens about once in 10,000 requests. Real nodes retry too.
     """
     try:
         return load.exchange(request)
@@ -192,12 +208,12 @@ def _request_with_retry(load: LoadContext, request: bytes) -> bytes | bytearray:
         return load.exchange(request)
 
 
-def _validate_reply(answer: bytes | bytearray, checker: ReplyChecker) -> bool:
-    """Tell whether an answer differs from the last one; raise BadTable if it isn't complete."""
-    if answer == checker.last_valid and answer:
+def _validate_reply(reply: bytes | bytearray, checker: ReplyChecker) -> bool:
+    """Raise BadReply unless the reply is valid. Return whether it differs from the last valid reply."""
+    if reply == checker.last_valid and reply:
         return False
-    if problem := checker.find_problem(bytes(answer)):
-        raise BadReply(TlsReason.REQUIRED if answer.startswith(TLS_REQUIRED_LINE) else problem)
+    if problem := checker.find_problem(bytes(reply)):
+        raise BadReply(TlsReason.REQUIRED if reply.startswith(TLS_REQUIRED_LINE) else problem)
     return True
 
 
@@ -211,7 +227,7 @@ def hold_without_reading(load: LoadContext) -> None:
 
 
 def read_slowly(load: LoadContext) -> None:
-    """Read a few bytes at a time, until the table or the target's patience ends."""
+    """Read a few bytes at a time, until EOF, a disconnect or the timeout."""
     until = monotonic() + load.timeout_s
     with closing(_connect(load, _SMALL_BUFFER)) as sock, suppress(OSError):
         while monotonic() < until and (chunk := sock.recv(_SLOW_BYTES)):
@@ -220,11 +236,11 @@ def read_slowly(load: LoadContext) -> None:
 
 
 def send_rubbish(load: LoadContext) -> None:
-    """Say random bytes first, some as if they were a request, then read whatever comes."""
+    """Send random bytes, sometimes behind the prefix of a real request, and read whatever comes back."""
     until = monotonic() + load.timeout_s
-    begin = load.rng.choice(_REQUESTS)
-    with closing(_connect(load, speaks_first=True)) as sock, suppress(OSError):
-        sock.sendall(begin + load.rng.randbytes(load.rng.randint(1, _RUBBISH_MAX)) + b"\n")
+    prefix = load.rng.choice(_REQUESTS)
+    with closing(_connect(load, sends_first=True)) as sock, suppress(OSError):
+        sock.sendall(prefix + load.rng.randbytes(load.rng.randint(1, _RUBBISH_MAX)) + b"\n")
         sock.shutdown(socket.SHUT_WR)
         while monotonic() < until and (chunk := sock.recv(_CHUNK)):
             load.tally.received += len(chunk)
@@ -233,7 +249,7 @@ def send_rubbish(load: LoadContext) -> None:
 
 
 def connect_and_close(load: LoadContext) -> None:
-    """Connect and close at once, every other time with a reset. Bursts have random lengths."""
+    """Start connecting and close at once, half of the time with a reset. Pause between random bursts."""
     with closing(_socket.socket(load.family, socket.SOCK_STREAM)) as sock:
         sock.setblocking(False)
         _start_connect(load, sock)
@@ -244,16 +260,21 @@ def connect_and_close(load: LoadContext) -> None:
 
 
 def _start_connect(load: LoadContext, sock: _socket.socket) -> None:
-    """Start connecting, and don't wait for it."""
-    failed = sock.connect_ex(load.target)
-    if failed not in (0, errno.EINPROGRESS):
-        raise OSError(failed, os.strerror(failed))
+    """Start a non-blocking connect to the target. Raise OSError only if it fails immediately."""
+    error_number = sock.connect_ex(load.target)
+    if error_number not in (0, errno.EINPROGRESS):
+        raise OSError(error_number, os.strerror(error_number))
 
 
-def _connect(load: LoadContext, receive_buffer: int = 0, *, speaks_first: bool = False) -> socket.socket:
+def _connect(load: LoadContext, receive_buffer: int = 0, *, sends_first: bool = False) -> socket.socket:
+    """Return a gevent socket connected to the target, or raise OSError.
+
+    `receive_buffer` sets SO_RCVBUF unless it is 0. With `sends_first`, the end of the TCP handshake is
+    deferred until the first data is sent.
+    """
     sock = socket.socket(load.family, socket.SOCK_STREAM)
     try:
-        if speaks_first:
+        if sends_first:
             defer_handshake_ack(sock)
         if receive_buffer:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
@@ -265,6 +286,7 @@ def _connect(load: LoadContext, receive_buffer: int = 0, *, speaks_first: bool =
     return sock
 
 
+# The keys are the kinds that users name in `--mix` and find in reports.
 PULLING_CLIENTS: dict[str, Callable[[LoadContext], None]] = {
     "honest": pull_legacy_table,
     "ask": request_record,

@@ -1,7 +1,7 @@
-"""`python gossipd.py load`: runs a load and prints its summary.
+"""`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
 
-Exit status 0: every pull got a complete table. 1: some did not, or nobody answers. 2: wrong arguments.
-3: what `--expect` names wasn't reached.
+Exit status: 0 if every pull got a valid reply, 1 if some failed or the node is unreachable, 2 for invalid
+arguments, 3 if an `--expect` limit was missed. Failed pulls do not affect the status of a ramp or comparison.
 """
 
 from __future__ import annotations
@@ -30,12 +30,13 @@ from gossip.util.terminal import print_error, print_lines
 _OTHER_DESCRIPTORS = 64  # standard streams, the event loop, files of this program
 _FIRST_RATE, _STEP_S, _WARMUP_S = 100.0, 1.0, 0.2
 _GROWTH: Final = 1.5
-_SUSTAINED_SHARE: Final = 0.95  # of the pulls that are due
-_BISECTION_STEPS: Final = 2  # steps between the last rate that was kept and the first that wasn't
+_SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
+_BISECTION_STEPS: Final = 2  # steps between the last sustained rate and the first failed one
 _BAR_WIDTH: Final = 40
 
 
 def main(argv: Sequence[str]) -> int:
+    """Run the subcommand with the arguments that follow `load`, and return the exit status."""
     options = parse_options(argv)
     allowed = raise_open_files_limit()
     if options.total_clients + _OTHER_DESCRIPTORS > allowed:
@@ -46,10 +47,11 @@ def main(argv: Sequence[str]) -> int:
         )
         return 2
     interrupted = Event()
-    ending = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    handlers = [gevent.signal_handler(number, interrupted.set) for number in ending]
+    stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
     try:
-        status, found, lines = (_run_comparison if options.against else _run_load)(options, interrupted)
+        run = _run_comparison if options.against else _run_load
+        status, json_report, lines = run(options, interrupted)
     except TargetError as error:
         print_error(error)
         return 1
@@ -57,16 +59,15 @@ def main(argv: Sequence[str]) -> int:
         for handler in handlers:
             handler.cancel()
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    print_lines([json.dumps({"time": now, **found})] if options.as_json else lines)
+    print_lines([json.dumps({"time": now, **json_report})] if options.as_json else lines)
     return status
 
 
-_CommandResult = tuple[
-    int, Mapping[str, object], Sequence[str]
-]  # the exit status, and the same for JSON and to read
+_CommandResult = tuple[int, Mapping[str, object], Sequence[str]]  # exit status, JSON report, text report
 
 
 def _run_load(options: LoadOptions, interrupted: Event) -> _CommandResult:
+    """Run one load test or a ramp, against the given target or a spawned node. Raise TargetError."""
     node: Any = nullcontext((options.target, options.target and find_listening_pid(options.target)))
     if options.target is None:
         node = spawn_node(options.members, options.total_clients, options.settings)
@@ -75,36 +76,42 @@ def _run_load(options: LoadOptions, interrupted: Event) -> _CommandResult:
             steps = run_ramp(
                 options, lambda step: run_load(step, target, pid, interrupted), interrupted.is_set
             )
-            found = {"kept_up_with": max_sustained_rate(steps), "steps": [step.to_json() for step in steps]}
-            return 0, found, format_ramp(steps)
+            json_report = {
+                "kept_up_with": max_sustained_rate(steps),
+                "steps": [step.to_json() for step in steps],
+            }
+            return 0, json_report, format_ramp(steps)
         summary = run_load(options, target, pid, interrupted)
     return summary.exit_status, report.summary_to_json(summary), report.format_summary(summary)
 
 
 def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
+    """Run `load --against` with a progress bar. Raise TargetError if a version cannot be started."""
     paint = make_progress_callback(compare.ROUNDS)
     paint(0, 0.0)
-    found = compare.compare_versions(options, options.against, interrupted, lambda done: paint(done, 0.0))
+    comparisons = compare.compare_versions(
+        options, options.against, interrupted, lambda done: paint(done, 0.0)
+    )
     paint(compare.ROUNDS, 0.0)
     return (
         0,
-        compare.comparison_to_json(options.against, found),
-        compare.format_comparison(options.against, found),
+        compare.comparison_to_json(options.against, comparisons),
+        compare.format_comparison(options.against, comparisons),
     )
 
 
-# The ramp: the rate rises until the node no longer keeps up.
+# `--ramp`: find the highest rate that the node sustains.
 
 
 class RampStep(NamedTuple):
-    """What one rate led to; times are in milliseconds."""
+    """The result of one rate. `rate` and `answered` are pulls per second; latencies are in milliseconds."""
 
     rate: float
     answered: float
     p50: float
     p99: float
     is_sustained: bool
-    is_generator_bound: bool  # the clients were too slow, not the node
+    is_generator_bound: bool  # the load generator, not the node, may have been the bottleneck
 
     def to_json(self) -> dict[str, object]:
         """Return this step as it appears in the JSON report. The keys are a released interface."""
@@ -121,25 +128,31 @@ class RampStep(NamedTuple):
 def run_ramp(
     options: LoadOptions, run: Callable[[LoadOptions], LoadSummary], is_interrupted: Callable[[], bool]
 ) -> list[RampStep]:
-    """Return the steps by rate. `run` measures one, and `is_over` tells whether the user has enough."""
+    """Raise the rate geometrically until it is not sustained, then bisect. Return the steps sorted by rate.
+
+    `run` performs the load test of one step. A step during which `is_interrupted` becomes true is discarded.
+    """
     steps: list[RampStep] = []
-    rate, closer = options.rate or _FIRST_RATE, 0
+    rate = options.rate or _FIRST_RATE
+    bisections = 0
     duration_s = options.duration_s or _STEP_S
-    while closer <= _BISECTION_STEPS:
+    while bisections <= _BISECTION_STEPS:
         summary = run(replace(options, rate=rate, pulls=None, duration_s=duration_s, warmup_s=_WARMUP_S))
         if is_interrupted():
             break
         steps.append(_summarize_step(rate, summary))
-        kept = max((step.rate for step in steps if step.is_sustained), default=0.0)
-        lost = min((step.rate for step in steps if not step.is_sustained), default=0.0)
-        if not kept:  # even the first rate is too much
+        sustained = max((step.rate for step in steps if step.is_sustained), default=0.0)
+        failed = min((step.rate for step in steps if not step.is_sustained), default=0.0)
+        if not sustained:  # even the first rate is too much
             break
-        closer += bool(lost)
-        rate = sqrt(kept * lost) if lost else kept * _GROWTH
+        if failed:
+            bisections += 1
+        rate = sqrt(sustained * failed) if failed else sustained * _GROWTH
     return sorted(steps, key=lambda step: step.rate)
 
 
 def _summarize_step(rate: float, summary: LoadSummary) -> RampStep:
+    """Reduce the summary of a load test at `rate` pulls per second to a step of the ramp."""
     latency = summary.latency_us
     return RampStep(
         rate=round(rate, 1),
@@ -152,11 +165,12 @@ def _summarize_step(rate: float, summary: LoadSummary) -> RampStep:
 
 
 def max_sustained_rate(steps: Sequence[RampStep]) -> float:
+    """Return the highest sustained rate, or 0 if there is none."""
     return max((step.rate for step in steps if step.is_sustained), default=0.0)
 
 
 def format_ramp(steps: Sequence[RampStep]) -> list[str]:
-    """Return the steps as a table with a curve of the slowest hundredth, in doublings."""
+    """Return the steps as a table with a logarithmic bar chart of p99, followed by the conclusion."""
     if not steps:
         return ["interrupted before there was anything to show"]
     least = min(step.p99 for step in steps) or 0.001
@@ -165,9 +179,12 @@ def format_ramp(steps: Sequence[RampStep]) -> list[str]:
     for step in steps:
         curve = "█" * (1 + round(_BAR_WIDTH * log(max(step.p99, least) / least) / most))
         lines.append(f"{step.rate:9,.0f} {step.answered:11,.0f} {step.p50:8,.3g} {step.p99:8,.3g} {curve}")
-    kept, lost = max_sustained_rate(steps), [step for step in steps if not step.is_sustained]
-    if lost and lost[0].is_generator_bound:
-        lines.append(f"The clients were too slow for more than {kept:,.0f} pulls/s, perhaps not the node.")
+    sustained = max_sustained_rate(steps)
+    failed = [step for step in steps if not step.is_sustained]
+    if failed and failed[0].is_generator_bound:
+        lines.append(
+            f"The clients were too slow for more than {sustained:,.0f} pulls/s, perhaps not the node."
+        )
     else:
-        lines.append(f"The node keeps up with {kept:,.0f} pulls/s.")
+        lines.append(f"The node keeps up with {sustained:,.0f} pulls/s.")
     return lines

@@ -1,10 +1,11 @@
-"""`load --against`: loads this version and another in turns, and says what differs by more than noise.
+"""`load --against`: compare this version with another one, and test whether the differences are significant.
 
-A machine is slower at one moment than at the next, and one start of a program than another. So each round
-starts both versions anew.
+Speed varies over time and from one process start to the next. Each round therefore restarts both versions
+and alternates their order, and a paired permutation test over the rounds separates differences from noise.
 
-What a call costs a node depends on how many it accepts at once, by more than a tenth. So for that figure the
-node is stopped until a crowd has called. Both nodes run on the same core, in turns of some milliseconds.
+The CPU cost of a request varies by more than 10 % with the number of connections that the node accepts at
+once. To measure it, the node is paused with SIGSTOP until a fixed burst of clients has connected. Both nodes
+are pinned to the same core and take turns of a few milliseconds.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ from gossip.load.usage import read_cpu_s, read_usage
 
 ROUNDS: Final = 10
 _TURN_S, _WARMUP_S = 0.4, 0.1
-_BURST_MAX = 100  # a listener accepts so many before it does anything else
+_BURST_MAX = 100  # the listener accepts this many connections in one batch
 _REPEATS = 12
-_SIGNIFICANCE_LEVEL: Final = 0.01  # that a difference is called real if there is none
-_MIN_RELATIVE_CHANGE: Final = 0.01  # smaller differences interest nobody
+_SIGNIFICANCE_LEVEL: Final = 0.01  # the accepted probability of a false positive
+_MIN_RELATIVE_CHANGE: Final = 0.01  # smaller changes are never reported as significant
 _METRIC_LABELS: Final = {
     "cpu_us_per_pull": "CPU µs a pull",
     "pulls_per_s": "pulls/s",
@@ -55,32 +56,35 @@ _METRIC_LABELS: Final = {
 
 
 class MetricComparison(NamedTuple):
-    """One figure of both versions in each round."""
+    """One metric's value in each round, for the other version (`baseline`) and this one (`current`)."""
 
     baseline: Sequence[float]
     current: Sequence[float]
 
     @property
     def _log_ratios(self) -> list[float]:
-        return [log(here / there) for here, there in zip(self.current, self.baseline, strict=True)]
+        """The logarithm of current / baseline in each round."""
+        return [
+            log(current / baseline) for current, baseline in zip(self.current, self.baseline, strict=True)
+        ]
 
     @property
     def relative_change(self) -> float:
-        """How much more it is here than there."""
+        """The geometric mean of current / baseline, minus 1: 0.05 means 5 % higher in this version."""
         return exp(mean(self._log_ratios)) - 1
 
     @property
     def is_significant(self) -> bool:
-        """Whether it is more than noise.
+        """Whether the change is more than noise, by an exact two-sided sign-flip permutation test.
 
-        If nothing had changed, each round would be as likely to show the reverse. So count how many of all
-        such reversals make as large a difference.
+        If the versions were equal, each round's ratio would be as likely as its inverse. The p-value is the
+        share of all combinations of inversions that give at least the observed difference.
         """
         logs = self._log_ratios
-        found = abs(sum(logs)) - 1e-9
+        observed = abs(sum(logs)) - 1e-9
         sums = [abs(sum(map(mul, logs, signs))) for signs in product((1, -1), repeat=len(logs))]
         return (
-            sum(each >= found for each in sums) < _SIGNIFICANCE_LEVEL * len(sums)
+            sum(each >= observed for each in sums) < _SIGNIFICANCE_LEVEL * len(sums)
             and abs(self.relative_change) > _MIN_RELATIVE_CHANGE
         )
 
@@ -88,72 +92,80 @@ class MetricComparison(NamedTuple):
 def compare_versions(
     options: LoadOptions, against: str, interrupted: Event, on_round_done: Callable[[int], None]
 ) -> dict[str, MetricComparison]:
-    """Load both versions in turns; call `tell` with the number of each round that is done.
+    """Load-test this version and `against` (a directory or a commit), and return a comparison per metric.
 
-    Return each figure's difference, over the rounds until the user interrupts.
+    `on_round_done` receives the number of finished rounds. After an interrupt, only finished rounds count.
+    Metrics that could not be measured are omitted. Raise TargetError if a version cannot be found or started.
     """
     rounds: list[Sequence[dict[str, float]]] = []
     with checkout_version(against) as other:
         for number in range(ROUNDS):
-            step = -1 if number % 2 else 1  # which one comes first
-            figures = _run_round(options, (other, GOSSIPD_SCRIPT)[::step], interrupted)[::step]
+            step = -1 if number % 2 else 1  # alternate which version runs first
+            metrics = _run_round(options, (other, GOSSIPD_SCRIPT)[::step], interrupted)[::step]
             if interrupted.is_set():
                 break
-            rounds.append(figures)
+            rounds.append(metrics)
             on_round_done(number + 1)
-    found = {}
+    comparisons = {}
     for name in _METRIC_LABELS:
-        known = [(there[name], here[name]) for there, here in rounds if there[name] and here[name]]
-        if known:
-            found[name] = MetricComparison(*zip(*known, strict=True))
-    return found
+        pairs = [
+            (baseline[name], current[name])
+            for baseline, current in rounds
+            if baseline[name] and current[name]
+        ]
+        if pairs:
+            comparisons[name] = MetricComparison(*zip(*pairs, strict=True))
+    return comparisons
 
 
 def _run_round(
     options: LoadOptions, programs: Sequence[Path], interrupted: Event
 ) -> Sequence[dict[str, float]]:
-    """Return the figures of each program; 0 is unknown."""
+    """Start a node of each of two programs, load them in turn, and return their metrics; 0 is unknown."""
     turn = replace(options, pulls=None, duration_s=options.duration_s or _TURN_S, warmup_s=_WARMUP_S)
-    node = (options.members, options.total_clients, options.settings)
+    spawn = partial(spawn_node, options.members, options.total_clients, options.settings)
     commands = [gossipd_command(program=program) for program in programs]
-    with spawn_node(*node, command=commands[0]) as one, spawn_node(*node, command=commands[1]) as two:
-        turns = [run_load(turn, *each, interrupted) for each in (one, two)]
+    with spawn(command=commands[0]) as one, spawn(command=commands[1]) as two:
+        summaries = [run_load(turn, address, pid, interrupted) for address, pid in (one, two)]
         costs_us = (0.0, 0.0) if interrupted.is_set() else _measure_cpu_us(options, (one, two))
     return [
         {
             "cpu_us_per_pull": cost_us,
-            "pulls_per_s": turn.pulls_per_s,
-            "p50_ms": turn.latency_us.quantile(0.5) / 1000,
-            "p99_ms": turn.latency_us.quantile(0.99) / 1000,
+            "pulls_per_s": summary.pulls_per_s,
+            "p50_ms": summary.latency_us.quantile(0.5) / 1000,
+            "p99_ms": summary.latency_us.quantile(0.99) / 1000,
         }
-        for turn, cost_us in zip(turns, costs_us, strict=True)
+        for summary, cost_us in zip(summaries, costs_us, strict=True)
     ]
 
 
 def _measure_cpu_us(options: LoadOptions, nodes: Sequence[tuple[Address, int]]) -> Sequence[float]:
-    """Return the CPU time that a call costs each of two nodes; 0 where the system doesn't say."""
+    """Return the CPU µs per request of two nodes, each given as `(address, pid)`; zeros without /proc.
+
+    Both nodes are pinned to one core and measured in the order A, B, B, A, which cancels drift.
+    """
     if read_usage(nodes[0][1]) is None:
         return 0.0, 0.0
     core = min(os.sched_getaffinity(0))
     for _, pid in nodes:
         os.sched_setaffinity(pid, {core})
-    crowds = [_burst_costs_us(options, *node) for node in nodes]
-    costs = [[next(crowds[which]) for which in (0, 1, 1, 0)] for _ in range(_REPEATS)]
-    first = median((one + four) / 2 for one, _, _, four in costs)
-    # The machine's speed changes meanwhile, but hardly within four calls.
-    return first, first * median((two + three) / (one + four) for one, two, three, four in costs)
+    bursts = [_burst_costs_us(options, address, pid) for address, pid in nodes]
+    costs = [[next(bursts[which]) for which in (0, 1, 1, 0)] for _ in range(_REPEATS)]
+    first = median((a1 + a2) / 2 for a1, _, _, a2 in costs)
+    # The host's speed drifts, but hardly within four bursts, so derive B from the ratio within each group.
+    return first, first * median((b1 + b2) / (a1 + a2) for a1, b1, b2, a2 in costs)
 
 
 def _burst_costs_us(options: LoadOptions, address: Address, pid: int) -> Iterator[float]:
-    """Let clients call a node at the same moment, again and again; yield what a call cost it, in µs."""
+    """Send a node one burst of simultaneous requests per iteration, and yield its CPU µs per request."""
     load = LoadContext(address, options.timeout_s, Random())
     counts = distribute_clients(options.clients, min(options.total_clients, _BURST_MAX))
     kinds = [kind for kind, count in counts.items() for _ in range(count)]
     clients: dict[int, Greenlet] = {}
     reaper = gevent.spawn(load.enforce_timeouts)
 
-    def call(kind: str) -> None:
-        with suppress(OSError, BadReply):  # `measure` counts them
+    def run_client(kind: str) -> None:
+        with suppress(OSError, BadReply):  # errors are counted in the ordinary load test
             CLIENT_KINDS[kind](load)
 
     try:
@@ -161,8 +173,8 @@ def _burst_costs_us(options: LoadOptions, address: Address, pid: int) -> Iterato
             before = read_cpu_s(pid)
             os.kill(pid, signal.SIGSTOP)
             free = [n for n in range(len(kinds)) if n not in clients or clients[n].ready()]
-            clients |= {n: gevent.spawn(call, kinds[n]) for n in free}
-            gevent.idle()  # until all have called
+            clients |= {n: gevent.spawn(run_client, kinds[n]) for n in free}
+            gevent.idle()  # until all clients have connected
             os.kill(pid, signal.SIGCONT)
             gevent.joinall([clients[n] for n, kind in enumerate(kinds) if kind in PULLING_CLIENTS])
             yield 1_000_000 * (read_cpu_s(pid) - before) / len(free)
@@ -172,7 +184,11 @@ def _burst_costs_us(options: LoadOptions, address: Address, pid: int) -> Iterato
 
 @contextmanager
 def checkout_version(against: str) -> Iterator[Path]:
-    """Yield the `gossipd.py` of another version: in a folder, or of a commit; raise TargetError."""
+    """Yield the path of another version's `gossipd.py`.
+
+    `against` is a directory, or a commit of this repository, which is extracted into a temporary directory.
+    Raise TargetError if it is neither.
+    """
     program = Path(against).expanduser() / GOSSIPD_SCRIPT.name
     if os.path.isfile(program):
         yield program
@@ -181,8 +197,8 @@ def checkout_version(against: str) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="gossipd-against-") as name:
         archive = Path(name, "version.zip")
         try:
-            asked = git(["git", "rev-parse", "--verify", "--end-of-options", f"{against}^{{commit}}"])
-            git(["git", "archive", "--format=zip", f"--output={archive}", asked.stdout.strip()])
+            resolved = git(["git", "rev-parse", "--verify", "--end-of-options", f"{against}^{{commit}}"])
+            git(["git", "archive", "--format=zip", f"--output={archive}", resolved.stdout.strip()])
         except (OSError, subprocess.CalledProcessError):
             expected = "expected a folder with gossipd.py, or a commit of this project"
             raise TargetError(f"--against {against!r}: {expected}") from None
@@ -190,38 +206,41 @@ def checkout_version(against: str) -> Iterator[Path]:
         yield Path(name, GOSSIPD_SCRIPT.name)
 
 
-def comparison_to_json(against: str, found: dict[str, MetricComparison]) -> dict[str, object]:
-    figures = {
+def comparison_to_json(against: str, comparisons: dict[str, MetricComparison]) -> dict[str, object]:
+    """Return the JSON report of `load --against`. Its keys are a released interface."""
+    metrics = {
         name: {
             "there": list(each.baseline),
             "here": list(each.current),
             "difference": round(each.relative_change, 4),
             "is_more_than_noise": each.is_significant,
         }
-        for name, each in found.items()
+        for name, each in comparisons.items()
     }
-    return {"against": against, "rounds": _count_rounds(found), "figures": figures}
+    return {"against": against, "rounds": _count_rounds(comparisons), "figures": metrics}
 
 
-def format_comparison(against: str, found: dict[str, MetricComparison]) -> list[str]:
-    """Return the comparison as lines to read: of each figure the quartiles, then the difference."""
-    rounds = _count_rounds(found)
+def format_comparison(against: str, comparisons: dict[str, MetricComparison]) -> list[str]:
+    """Return the comparison as a table: each version's median and quartiles, then the difference."""
+    rounds = _count_rounds(comparisons)
     if rounds < 2:
         return ["interrupted before there was anything to compare"]
     lines = [f"{'':14} {against[:24]:24} {'here':24} difference in {rounds} rounds"]
-    for name, each in found.items():
-        if len(each.current) > 1:  # else nearly nothing was answered
+    for name, each in comparisons.items():
+        if len(each.current) > 1:  # quartiles need two rounds in which pulls were answered
             verdict = "more than noise" if each.is_significant else "no more than noise"
             both = f"{_format_quartiles(each.baseline):24} {_format_quartiles(each.current):24}"
             lines.append(f"{_METRIC_LABELS[name]:14} {both} {each.relative_change:+.1%}, {verdict}")
     return lines
 
 
-def _count_rounds(found: dict[str, MetricComparison]) -> int:
-    return max((len(each.current) for each in found.values()), default=0)
+def _count_rounds(comparisons: dict[str, MetricComparison]) -> int:
+    """Return the number of rounds of the metric that was measured most often."""
+    return max((len(each.current) for each in comparisons.values()), default=0)
 
 
 def _format_quartiles(values: Sequence[float]) -> str:
+    """Format at least two values as `median (lower quartile to upper quartile)`."""
     low, middle, high = quantiles(values, n=4)
     digits = ".0f" if middle > 100 else ".3g"
     return f"{middle:,{digits}} ({low:,{digits}} to {high:,{digits}})"

@@ -1,6 +1,6 @@
-"""The clients of `gossipd.py load` as users of Locust, which runs them on many machines.
+"""A locustfile that runs the clients of `gossipd.py load` as Locust users, for tests from many hosts.
 
-Its requests are the pulls. As in `load`, clients that misbehave count neither for speed nor for latency.
+Each pull is one Locust request. As in `load`, misbehaving clients count towards neither rate nor latency.
 """
 
 from __future__ import annotations
@@ -25,27 +25,31 @@ from gossip.load.tally import ERROR_PAUSE_S, BadReply, error_reason
 def _percentiles_of_csv(
     csv: stats.StatsCSV, entry: stats.StatsEntry, use_current: bool = False
 ) -> Sequence[object]:
+    """Return the percentile columns of Locust's CSV without rounding them to whole milliseconds."""
     if not entry.num_requests:
         return csv.percentiles_na
     is_cached = use_current and entry.use_response_times_cache
-    found = entry.get_current_response_time_percentile if is_cached else entry.get_response_time_percentile
-    return [found(share) or 0 for share in csv.percentiles_to_report]
+    percentile = (
+        entry.get_current_response_time_percentile if is_cached else entry.get_response_time_percentile
+    )
+    return [percentile(share) or 0 for share in csv.percentiles_to_report]
 
 
 def _percentiles_of_table(entry: stats.StatsEntry) -> str:
+    """Return a row of Locust's percentile table without rounding to whole milliseconds."""
     times = (f"{entry.get_response_time_percentile(share):6g}" for share in stats.PERCENTILES_TO_REPORT)
-    what = f"{entry.method or '':{stats.STATS_TYPE_WIDTH}} {entry.name:{stats.STATS_NAME_WIDTH}}"
-    return f"{what} {entry.num_requests:8} {' '.join(times)}"
+    label = f"{entry.method or '':{stats.STATS_TYPE_WIDTH}} {entry.name:{stats.STATS_NAME_WIDTH}}"
+    return f"{label} {entry.num_requests:8} {' '.join(times)}"
 
 
-# Locust would write 0.4 ms as 0.
+# Patch Locust to keep three significant digits. It would report 0.4 ms as 0.
 stats.bucket_response_time = lambda ms: float(f"{ms:.3g}")  # type: ignore[assignment,return-value]
 stats.StatsCSV._percentile_fields = _percentiles_of_csv  # type: ignore[assignment,method-assign]
 stats.StatsEntry.percentile = _percentiles_of_table  # type: ignore[assignment,method-assign]
 
 
 class Client(User):
-    """One client. It does again and again what its kind does."""
+    """A Locust user that repeats the interaction of one kind of client."""
 
     abstract = True
     kind: str
@@ -57,8 +61,9 @@ class Client(User):
 
     @task
     def act(self) -> None:
-        """Do it once, and report it if it is a pull. Only an answered pull has a latency."""
-        began, problem = monotonic(), None
+        """Run one interaction, and report it to Locust if it is a pull. A failed pull has no latency."""
+        began = monotonic()
+        problem = None
         try:
             CLIENT_KINDS[self.kind](self._load)
         except (OSError, BadReply) as error:
@@ -76,27 +81,28 @@ class Client(User):
             gevent.sleep(ERROR_PAUSE_S)
 
 
-# Locust runs the classes that it finds here. It shows their names, which are those that `load` has.
+# Locust runs the User classes in this module's globals and displays their names, so name them by kind.
 CLIENTS: dict[str, type[Client]] = {kind: type(kind, (Client,), {"kind": kind}) for kind in CLIENT_KINDS}
 globals().update(CLIENTS)
 
 
 @cache
 def _shared_context(target: Address, timeout_s: float) -> LoadContext:
+    """Return the LoadContext that this process's users share, starting its timeout greenlet once."""
     load = LoadContext(target, timeout_s, Random())
     gevent.spawn(load.enforce_timeouts)
     return load
 
 
 def _parse_environment(environment: Environment) -> Address:
-    """Return the node to load; raise ValueError if an argument, or a field of the web page, is wrong."""
+    """Return the target's address. Raise ValueError if the host or mix (argument or web form) is wrong."""
     options: Any = environment.parsed_options
     parse_mix(options.mix)
     return parse_target("--host", environment.host or "", allow_remote=options.allow_remote)
 
 
 def check_arguments(environment: Environment, **_: object) -> None:
-    """End the process with one line if an argument is wrong. A worker gets them from the master later."""
+    """Exit with a one-line error if an argument is invalid. Workers get theirs from the master later."""
     options: Any = environment.parsed_options
     if not options.worker:
         try:
@@ -106,7 +112,7 @@ def check_arguments(environment: Environment, **_: object) -> None:
 
 
 def assign_weights(environment: Environment, **_: object) -> None:
-    """Weigh the kinds so that each gets as many users as `load` would give it."""
+    """Set the weight of each User class so that each kind gets as many users as in `load`."""
     options: Any = environment.parsed_options
     runner: Any = environment.runner
     mix = parse_mix(options.mix)

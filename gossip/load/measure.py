@@ -1,4 +1,4 @@
-"""Runs one load against one node, in processes that share it, and returns what it found."""
+"""Run one load test: split it among worker processes, collect their tallies, and return the summary."""
 
 from __future__ import annotations
 
@@ -25,34 +25,52 @@ from gossip.net.tls.errors import TlsReason
 from gossip.util.progress import ProgressLine, format_progress_bar
 
 _PAINT_EVERY_S = 0.2
-_INTERRUPT_GRACE_S = 0.7  # after Ctrl-C
+_INTERRUPT_GRACE_S = 0.7  # how long to wait for the workers' final tallies after Ctrl-C
 
 
 def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted: Event) -> LoadSummary:
-    """Run one load, and return what it found; raise TargetError if nobody answers."""
+    """Run a load test against `target` until it completes or `interrupted` is set, and summarise it.
+
+    `pid` is the target's process, if known, for CPU and memory statistics. Raise TargetError if the target
+    does not answer a first pull.
+    """
     tallies = [_preflight(options, target, interrupted)]
     if not interrupted.is_set():
         jobs = _split_into_jobs(options, target, pid)
-        tallies, line = [Tally() for _ in jobs], ProgressLine()
+        tallies = [Tally() for _ in jobs]
+        line = ProgressLine()
         painter = gevent.spawn(_draw_progress, line, options, tallies) if line.is_terminal else None
         try:
             _run_workers(jobs, tallies, interrupted)
         finally:
-            gevent.killall([painter] if painter else [])
+            if painter:
+                painter.kill()
             line.draw("")
-    usage, server = max(tallies, key=lambda tally: tally.elapsed_s).usage, None
-    if pid is not None and usage is not None:  # as the process saw it that was at it for longest
+    usage = max(tallies, key=lambda tally: tally.elapsed_s).usage  # as seen by the longest-running worker
+    server = None
+    if pid is not None and usage is not None:
         before, after = usage
-        used, waited = after.cpu_s - before.cpu_s, after.wait_s - before.wait_s
-        server = ServerUsage(pid, used, waited, after.rss_bytes, after.rss_bytes - before.rss_bytes)
-    return LoadSummary(str(target), options, tallies, server, interrupted.is_set())
+        server = ServerUsage(
+            pid=pid,
+            cpu_s=after.cpu_s - before.cpu_s,
+            wait_s=after.wait_s - before.wait_s,
+            rss_bytes=after.rss_bytes,
+            rss_growth_bytes=after.rss_bytes - before.rss_bytes,
+        )
+    return LoadSummary(
+        target=str(target),
+        options=options,
+        worker_tallies=tallies,
+        server=server,
+        interrupted=interrupted.is_set(),
+    )
 
 
 def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tally:
-    """Make one pull that isn't counted; raise TargetError if nobody answers.
+    """Make one uncounted pull. Raise TargetError if the target is unreachable or demands TLS.
 
-    A bad table is no error here: the load itself will report it. If the user has enough of waiting, this pull
-    is an error in what it returns.
+    An invalid reply is left for the load test to report. The returned tally is empty, unless the user
+    interrupted the pull, which then counts as unanswered.
     """
     load = LoadContext(target, options.timeout_s, Random(), options.credentials)
 
@@ -63,7 +81,8 @@ def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tal
             return error if isinstance(error, OSError) or str(error) == TlsReason.REQUIRED else None
         return None
 
-    reaper, first = gevent.spawn(load.enforce_timeouts), gevent.spawn(pull)
+    reaper = gevent.spawn(load.enforce_timeouts)
+    first = gevent.spawn(pull)
     gevent.wait([first, interrupted], count=1)
     gevent.killall([reaper, first])
     tally = Tally()
@@ -75,42 +94,46 @@ def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tal
 
 
 def _split_into_jobs(options: LoadOptions, target: Address, pid: int | None) -> list[WorkerJob]:
-    """Share the clients and the pulls among the processes. Each has a client that pulls, if there is one."""
+    """Divide the clients and pulls among the workers. If any client pulls, every worker gets one."""
     clients = [kind for kind in CLIENT_KINDS for _ in range(options.clients.get(kind, 0))]
     pulling = sum(kind in PULLING_CLIENTS for kind in clients)
     count = min(options.processes, pulling or len(clients), options.pulls or len(clients))
     jobs = []
-    for place in range(count):
-        pulls = None if options.pulls is None else len(range(place, options.pulls, count))
-        own = replace(options, clients=Counter(clients[place::count]), pulls=pulls)
-        jobs.append(WorkerJob(own, target, (place, count), pid))
+    for index in range(count):
+        pulls = None if options.pulls is None else len(range(index, options.pulls, count))
+        job_options = replace(options, clients=Counter(clients[index::count]), pulls=pulls)
+        jobs.append(WorkerJob(job_options, target, (index, count), pid))
     return jobs
 
 
 def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: Event) -> None:
-    """Do each job in a process of its own, with `work`; keep what it told last."""
+    """Run each job in a subprocess, storing its latest tally at the same index of `tallies`.
+
+    Return when all workers have finished, or shortly after an interrupt. Raise RuntimeError if a worker
+    crashes.
+    """
     processes = [
         subprocess.Popen(
-            [sys.executable, "-c", f"from {__name__} import work; work()"],
+            [sys.executable, "-c", "from gossip.load.worker import run_worker; run_worker()"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd=GOSSIPD_SCRIPT.parent,
-            start_new_session=True,  # so that Ctrl-C reaches only this process, which ends them
+            start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
         )
         for _ in jobs
     ]
 
-    def read(place: int) -> None:
+    def read(index: int) -> None:
         while True:
             try:
-                tallies[place] = pickle.load(processes[place].stdout)
+                tallies[index] = pickle.load(processes[index].stdout)
             except EOFError:
                 return
 
     for process, job in zip(processes, jobs, strict=True):
         process.stdin.write(pickle.dumps(job))
         process.stdin.flush()
-    readers = [gevent.spawn(read, place) for place in range(len(jobs))]
+    readers = [gevent.spawn(read, index) for index in range(len(jobs))]
     try:
         done = gevent.spawn(gevent.joinall, readers, raise_error=True)
         gevent.wait([done, interrupted], count=1)
@@ -128,11 +151,12 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
 
 
 def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[Tally]) -> None:
-    """Draw a progress bar with the number of pulls, their rate and the failures."""
+    """Redraw the progress bar with the number of pulls, their rate and the failures, until killed."""
     began = monotonic() + options.warmup_s
     while True:
         elapsed_s = max(0.0, monotonic() - began)
-        pulls, failed = sum(each.pulls for each in tallies), sum(each.errors.total() for each in tallies)
+        pulls = sum(each.pulls for each in tallies)
+        failed = sum(each.errors.total() for each in tallies)
         share = (pulls + failed) / (options.pulls or 1)
         if options.duration_s is not None:
             share = elapsed_s / options.duration_s

@@ -1,4 +1,4 @@
-"""Reads the arguments of the load generator, and checks them."""
+"""Parse and validate the command line of `gossipd.py load`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1.
 classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING_CLIENTS)}."""
 
 
-# What a load has to reach.
+# The limits of `--expect`.
 
 _EXPECTATION: Final = re.compile(r"\s*([a-z][a-z0-9.]*)\s*([<>]=?)\s*(\d+(?:\.\d+)?)\s*([a-zµ/%]*)\s*")
 _UNITS: Final[Mapping[str, Mapping[str, float]]] = {
@@ -34,23 +34,25 @@ _UNITS: Final[Mapping[str, Mapping[str, float]]] = {
 
 
 def _parse_expectation(text: str) -> Expectation:
-    found = _EXPECTATION.fullmatch(text)
-    units = None if found is None else _UNITS.get(found[1])
-    if found is None or units is None:
+    """Parse an `--expect` limit such as `p99<20ms`. Raise ArgumentTypeError if it is invalid."""
+    match = _EXPECTATION.fullmatch(text)
+    units = None if match is None else _UNITS.get(match[1])
+    if match is None or units is None:
         raise argparse.ArgumentTypeError(
             f"{text!r}: expected {', '.join([*_UNITS][:-1])} or failed with a limit, as in p99<20ms"
         )
-    name, compare, limit, unit = found.groups()
+    metric, comparison, limit, unit = match.groups()
     if unit not in units:
-        shown = " or ".join(unit or "no unit" for unit in units)
-        raise argparse.ArgumentTypeError(f"{text!r}: expected {shown} after {limit}")
-    return Expectation(text.strip(), name, compare, float(limit), unit)
+        allowed = " or ".join(unit or "no unit" for unit in units)
+        raise argparse.ArgumentTypeError(f"{text!r}: expected {allowed} after {limit}")
+    return Expectation(text.strip(), metric, comparison, float(limit), unit)
 
 
 # The arguments.
 
 
 def positive_number(text: str) -> float:
+    """Parse a finite number above 0, as an argparse `type`."""
     with suppress(ValueError):
         if 0 < (number := float(text)) < float("inf"):
             return number
@@ -58,7 +60,7 @@ def positive_number(text: str) -> float:
 
 
 def parse_options(argv: Sequence[str]) -> LoadOptions:
-    """Read the arguments. A mistake prints one line and ends the process with status 2."""
+    """Parse the arguments. If they are invalid, print one line and exit with status 2."""
     parser = _build_parser()
     args = parser.parse_args(argv)
     try:
@@ -74,7 +76,8 @@ def _build_parser() -> argparse.ArgumentParser:
         description="Call one node with many clients at once.",
         epilog=_EPILOG,
     )
-    add, many = parser.add_argument, bounded_int(1, 2**63)
+    add = parser.add_argument
+    many = bounded_int(1, 2**63)
     add("target", nargs="?", metavar="TARGET", help="a running node, such as 127.0.0.1:5001")
     add("--spawn", action="store_true", help="start a node, call it and stop it")
     members = f"members in that node's table (default {_MEMBERS})"
@@ -108,15 +111,16 @@ def _build_parser() -> argparse.ArgumentParser:
 
 
 def add_client_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the arguments that don't depend on who runs the clients, this program or Locust."""
-    add, timeout = parser.add_argument, "a pull fails after S seconds (default 10)"
+    """Add the options that `load` and the locustfile share."""
+    add = parser.add_argument
+    timeout = "a pull fails after S seconds (default 10)"
     add("--mix", metavar="KIND=WEIGHT,...", default="honest=1", help="kinds of clients")
     add("--timeout-s", type=positive_number, default=10.0, metavar="S", help=timeout)
     add("--allow-remote", action="store_true", help="allow a TARGET on another machine")
 
 
 def _build_options(args: argparse.Namespace) -> LoadOptions:
-    """Build the record; raise ValueError that says which arguments don't fit together."""
+    """Build LoadOptions from parsed arguments. Raise ValueError if they conflict or the secret is bad."""
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _PULLS
@@ -147,7 +151,8 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
 
 
 def _load_credentials(secret: str, target: Address | None) -> Credentials:
-    from gossip.net.tls.files import TlsFileError, export_pem  # 20 ms and 2 MiB
+    """Return TLS credentials for this host from a file with a secret or a pass. Raise ValueError."""
+    from gossip.net.tls.files import TlsFileError, export_pem  # imported late: it costs 20 ms and 2 MiB
 
     try:
         return Credentials(
@@ -158,6 +163,10 @@ def _load_credentials(secret: str, target: Address | None) -> Credentials:
 
 
 def _validate_target(args: argparse.Namespace) -> Address | None:
+    """Return the target's address, or None if `load` starts its own nodes.
+
+    Raise ValueError if the arguments that select the mode conflict.
+    """
     if args.against:
         if args.target or args.ramp or args.pulls or args.expect or args.secret:
             others = "TARGET, --ramp, --pulls, --expect and --secret"
@@ -175,7 +184,10 @@ def _validate_target(args: argparse.Namespace) -> Address | None:
 
 
 def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
-    """Read the node to load from the argument of that name; raise ValueError that says what is wrong."""
+    """Parse the target's address; `name` is the argument's name in error messages.
+
+    Raise ValueError if it is malformed, or if it is not a loopback address and `allow_remote` is false.
+    """
     try:
         target = parse_user_address(text)
     except AddressError as error:
@@ -189,7 +201,7 @@ def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
 
 
 def parse_mix(text: str) -> dict[str, int]:
-    """Read `kind=weight,...` and drop weights of 0; raise ValueError that says what is wrong."""
+    """Parse `kind=weight,...` and drop weights of 0. Raise ValueError with a message for the user."""
     mix: dict[str, int] = {}
     for part in text.split(","):
         kind, _, weight = part.partition("=")
@@ -207,17 +219,21 @@ def parse_mix(text: str) -> dict[str, int]:
 
 
 def distribute_clients(mix: Mapping[str, int], clients: int) -> dict[str, int]:
-    """Divide the clients among the kinds by weight, at least one each; raise ValueError for too few."""
+    """Divide `clients` among the kinds by weight (largest remainder method), at least one for each kind.
+
+    Raise ValueError if there are fewer clients than kinds.
+    """
     if clients < len(mix):
         raise ValueError(f"--clients {clients} is too few for a mix of {len(mix)} kinds")
-    free, weights = clients - len(mix), sum(mix.values())
-    exact = {kind: clients * weight / weights for kind, weight in mix.items()}
-    given = dict.fromkeys(mix, 1)
+    unassigned = clients - len(mix)
+    total_weight = sum(mix.values())
+    exact = {kind: clients * weight / total_weight for kind, weight in mix.items()}
+    counts = dict.fromkeys(mix, 1)
     # Hand out the whole parts first: one client at a time would be slow for many clients.
     for kind in sorted(mix, key=lambda kind: -exact[kind]):
-        more = min(free, max(0, int(exact[kind]) - 1))
-        given[kind] += more
-        free -= more
-    for kind in sorted(mix, key=lambda kind: given[kind] - exact[kind])[:free]:
-        given[kind] += 1
-    return given
+        more = min(unassigned, max(0, int(exact[kind]) - 1))
+        counts[kind] += more
+        unassigned -= more
+    for kind in sorted(mix, key=lambda kind: counts[kind] - exact[kind])[:unassigned]:
+        counts[kind] += 1
+    return counts

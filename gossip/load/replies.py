@@ -1,4 +1,4 @@
-"""TODO: split from gossip/load/clients.py."""
+"""Validate a node's replies to the load tester, and derive the next anti-entropy request from them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ from gossip.core.wire.reply import RawReply, ReplyEnd
 DECODE_RULES = EntryRules(max_line_bytes=128, max_timestamp=float("inf"), loopback_ok=True)
 
 
-# Whether a pull got a complete answer.
-
-
 class ReplyChecker:
-    """Checks everything that a connection delivered, from the first byte to its end.
+    """Validates complete replies for one kind of client.
 
-    `known` is the last complete answer. Most answers equal it, and those need no check.
+    `last_valid` is the most recent valid reply. Most replies are identical to it, so callers can skip the
+    check.
     """
 
     def __init__(self) -> None:
@@ -28,13 +26,17 @@ class ReplyChecker:
         self._lines: Set[bytes] = frozenset()
 
     def find_problem(self, data: bytes) -> str | None:
+        """Return `empty`, `truncated`, `bad_line` or `no_entry` for an invalid reply, otherwise None.
+
+        A valid reply becomes `last_valid`. Records are parsed, but their signatures are not verified.
+        """
         if not data:
             return "empty"
         if not data.endswith(b"\n"):
             return "truncated"
         decoded = decode_reply(RawReply(data, ReplyEnd.CLOSED), self._lines, DECODE_RULES, len(data))
-        words = [line for line in decoded.messages if line.startswith(RECORD_PREFIX)]
-        if decoded.rejected or None in map(parse_record, words):
+        records = [line for line in decoded.messages if line.startswith(RECORD_PREFIX)]
+        if decoded.rejected or None in map(parse_record, records):
             return "bad_line"
         if not any(
             line[:1] != b"#" or line.startswith(RECORD_PREFIX) or line == SAME for line in decoded.seen
@@ -48,17 +50,19 @@ class ReplyChecker:
 EMPTY_DIGEST_PULL = encode_pull([0] * BUCKETS)
 
 
-def next_pull_request(request: bytes, answer: bytes) -> bytes:
-    """Return what to say at the next `#pull`, after one that got this whole answer.
+def next_pull_request(request: bytes, reply: bytes) -> bytes:
+    """Return the next `#pull` line, given the previous `request` and its valid `reply`.
 
-    A caller that named nothing holds all lines now. One for which something differed begins again.
+    The reply to an empty digest contains everything, so the next request carries the digests of that reply.
+    That request is repeated while the node reports no difference; after a difference, the client starts over
+    with an empty digest.
     """
     if request != EMPTY_DIGEST_PULL:
-        return request if SAME in answer.splitlines() else EMPTY_DIGEST_PULL
+        return request if SAME in reply.splitlines() else EMPTY_DIGEST_PULL
     digests = [0] * BUCKETS
-    for line in answer.splitlines():
+    for line in reply.splitlines():
         text = line.removeprefix(RECORD_PREFIX).replace(b",", b" ").partition(b" ")[0]
         address = try_parse_address(text.decode("ascii"))
-        if address is not None:  # no other line begins with one
+        if address is not None:  # only entries and records begin with an address
             digests[bucket_of(address)] ^= hash_line(line)
     return encode_pull(digests)

@@ -1,4 +1,7 @@
-"""What a load is to do, and its result, as lines to read or as one JSON object. Pure."""
+"""The options and results of a load test, and the report as text or JSON. No I/O.
+
+The JSON keys are a released interface.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,15 @@ _LATE_SHARE = 0.01
 _STALL_WARNING_S = 0.5
 _MIB = 1024 * 1024
 _COMPARE = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
-MS_PER_UNIT: Final = {"us": 0.001, "µs": 0.001, "ms": 1.0, "s": 1000.0}  # in ms
+MS_PER_UNIT: Final = {"us": 0.001, "µs": 0.001, "ms": 1.0, "s": 1000.0}
 
 
 class Expectation(NamedTuple):
-    """One limit. `cpu` is the node's time for a pull, and `rate` the answered pulls a second."""
+    """One `--expect` limit; `text` is what the user typed.
+
+    `metric` is a latency statistic (`p99`, `max`, ...), `cpu` (the node's CPU time per pull), `rate`
+    (answered pulls per second) or `failed`.
+    """
 
     text: str
     metric: str
@@ -32,38 +39,48 @@ class Expectation(NamedTuple):
     limit: float
     unit: str
 
-    def measured_value(self, load: LoadSummary) -> float | None:
-        """Return what was measured, in the unit of the limit, or None if there is nothing to measure."""
-        latency, us = load.latency_us, load.cpu_us_per_pull
+    def measured_value(self, summary: LoadSummary) -> float | None:
+        """Return the measured value in the limit's unit, or None if there is no measurement."""
+        latency = summary.latency_us
+        us = summary.cpu_us_per_pull
         if self.metric == "rate":
-            return load.pulls_per_s
+            return summary.pulls_per_s
         if self.metric == "failed":
-            whole = latency.count + load.failed if self.unit == "%" else 100
-            return 100 * load.failed / whole if whole else None
+            if self.unit != "%":
+                return float(summary.failed)
+            attempts = latency.count + summary.failed
+            return 100 * summary.failed / attempts if attempts else None
         if self.metric != "cpu":
             if not latency.count:
                 return None
-            of_all = {"max": latency.max, "mean": latency.mean}
+            aggregates = {"max": latency.max, "mean": latency.mean}
             us = (
-                of_all[self.metric]
-                if self.metric in of_all
+                aggregates[self.metric]
+                if self.metric in aggregates
                 else latency.quantile(float(self.metric[1:]) / 100)
             )
         return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
 
-    def is_met(self, load: LoadSummary) -> bool:
-        found = self.measured_value(load)
-        return found is not None and bool(_COMPARE[self.comparison](found, self.limit))
+    def is_met(self, summary: LoadSummary) -> bool:
+        """Return whether the limit holds. A missing measurement does not meet it."""
+        value = self.measured_value(summary)
+        return value is not None and bool(_COMPARE[self.comparison](value, self.limit))
 
     def format_result(self, load: LoadSummary) -> str:
-        found = self.measured_value(load)
-        shown = "unknown" if found is None else f"{found:,.4g}{self.unit}"
-        return f"expected {self.text}: {'yes' if self.is_met(load) else 'NO'}, it was {shown}"
+        """Return the report's line for this limit, with the verdict and the measured value."""
+        value = self.measured_value(load)
+        formatted = "unknown" if value is None else f"{value:,.4g}{self.unit}"
+        return f"expected {self.text}: {'yes' if self.is_met(load) else 'NO'}, it was {formatted}"
 
 
 @dataclass(frozen=True, slots=True)
 class LoadOptions:
-    """One load. `target` is None if it starts its node. Either `pulls` or `duration_s` is None."""
+    """The options of one load test. Exactly one of `pulls` and `duration_s` is set.
+
+    target: the node to load, or None to spawn one with `members` members and the `--set` values in
+    `settings`. clients: the number of clients of each kind. rate: pulls per second for an open loop, or None
+    for a closed loop. against: the commit or directory to compare with, or "".
+    """
 
     target: Address | None
     clients: Mapping[str, int]
@@ -87,7 +104,7 @@ class LoadOptions:
 
 
 class ServerUsage(NamedTuple):
-    """The target's process: its CPU time during the load, how long it waited for a core, and its memory."""
+    """The target process's CPU time and run-queue wait during the test, and its memory at the end."""
 
     pid: int
     cpu_s: float
@@ -98,7 +115,7 @@ class ServerUsage(NamedTuple):
 
 @dataclass(frozen=True)
 class LoadSummary:
-    """One load. `parts` is what the clients of each process did, and `whole` what all did."""
+    """The results of one load test. `server` is None if the target's process could not be observed."""
 
     target: str
     options: LoadOptions
@@ -108,16 +125,18 @@ class LoadSummary:
 
     @cached_property
     def total(self) -> Tally:
-        whole = Tally()
-        for part in self.worker_tallies:
-            whole.add(part)
-        # A process that waits for a core hears nothing either. If none did, it was the node.
-        whole.longest_stall_s = min((part.longest_stall_s for part in self.worker_tallies), default=0.0)
-        whole.elapsed_s = max((part.elapsed_s for part in self.worker_tallies), default=0.0)
-        return whole
+        """The tallies of all workers, merged."""
+        total = Tally()
+        for tally in self.worker_tallies:
+            total.add(tally)
+        # A worker that is starved of CPU also sees a stall. Only a stall that all workers saw is the node's.
+        total.longest_stall_s = min((tally.longest_stall_s for tally in self.worker_tallies), default=0.0)
+        total.elapsed_s = max((tally.elapsed_s for tally in self.worker_tallies), default=0.0)
+        return total
 
     @cached_property
     def latency_us(self) -> Histogram:
+        """The latencies of answered pulls of all kinds, in microseconds."""
         latency = Histogram()
         for each in self.total.latency_us.values():
             latency.merge(each)
@@ -125,12 +144,12 @@ class LoadSummary:
 
     @property
     def failed(self) -> int:
-        """The number of pulls that did not get a complete table."""
+        """The number of pulls that got no valid reply. Errors of misbehaving clients do not count."""
         return sum(count for (kind, _), count in self.total.errors.items() if kind in PULLING_CLIENTS)
 
     @property
     def exit_status(self) -> int:
-        """1 if pulls failed, unless the user said how many may; 3 if something expected wasn't reached."""
+        """1 if pulls failed and no `failed` limit was given, else 3 if a limit was missed, else 0."""
         expected = self.options.expected
         if self.failed and all(each.metric != "failed" for each in expected):
             return 1
@@ -142,74 +161,81 @@ class LoadSummary:
 
     @property
     def cpu_us_per_pull(self) -> float | None:
-        """The target's CPU time per connection. Misbehaving clients count too, as they cost it something."""
+        """The target's CPU time per connection, including misbehaving clients; None if unknown."""
         if self.server is None:
             return None
         return 1_000_000 * self.server.cpu_s / max(1, self.total.connections.total())
 
     @property
     def generator_shares(self) -> tuple[float, float]:
-        """How much of the time the busiest process used a core, and waited for one."""
-        parts = [part for part in self.worker_tallies if part.elapsed_s]
-        shares = [(part.cpu_s / part.elapsed_s, part.wait_s / part.elapsed_s) for part in parts]
+        """The shares of time that the busiest worker spent running, and waiting for a core."""
+        tallies = [tally for tally in self.worker_tallies if tally.elapsed_s]
+        shares = [(tally.cpu_s / tally.elapsed_s, tally.wait_s / tally.elapsed_s) for tally in tallies]
         return max(shares, key=sum, default=(0.0, 0.0))
 
     @property
     def was_bottleneck(self) -> bool:
-        """Whether the generator, not the target, may have set the speed."""
-        server, elapsed_s = self.server, self.total.elapsed_s
+        """Whether the load generator rather than the target may have limited the rate."""
+        server = self.server
+        elapsed_s = self.total.elapsed_s
         is_server_busy = server is not None and server.cpu_s + server.wait_s > _BUSY_SHARE * elapsed_s
         was_busy = sum(self.generator_shares) > _BUSY_SHARE and not is_server_busy
         return self.total.pulls > 0 and (was_busy or self._is_significant(self.total.generator_late))
 
     @property
     def ran_out_of_clients(self) -> bool:
-        """Whether pulls were due for which no client was free."""
+        """Whether a significant share of pulls came due while every client was busy."""
         return self._is_significant(self.total.clients_busy)
 
     def _is_significant(self, late: int) -> bool:
+        """Return whether `late` pulls are more than `_LATE_SHARE` of all pulls."""
         return late > _LATE_SHARE * (self.total.pulls + self.failed)
 
     @property
     def notes(self) -> list[str]:
-        """Sentences that warn about figures that may mislead."""
-        whole, (used, waited) = self.total, self.generator_shares
+        """Warnings for the user about results that may mislead."""
+        total = self.total
+        used, waited = self.generator_shares
         spent = f"spent {waited:.0%} of the time waiting for a core that other processes used."
         if used > _BUSY_SHARE:
             spent = f"used {used:.0%} of a core, so the node may be faster than this."
-        said = [
+        candidates = [
             (
                 self.was_bottleneck and used + waited > _BUSY_SHARE,
                 f"The clients were the bottleneck: they {spent}",
             ),
             (
-                self._is_significant(whole.generator_late),
-                f"The clients fell behind: they started {whole.generator_late:,} pulls more than 10 ms late, "
+                self._is_significant(total.generator_late),
+                f"The clients fell behind: they started {total.generator_late:,} pulls more than 10 ms late, "
                 "although one was free.",
             ),
             (
                 self.ran_out_of_clients,
-                f"No client was free when {whole.clients_busy:,} pulls were due: the node didn't keep up, "
+                f"No client was free when {total.clients_busy:,} pulls were due: the node didn't keep up, "
                 "or there are too few clients. Their latency includes the wait for a client.",
             ),
             (
-                whole.missed,
-                f"{whole.missed:,} pulls were due but never started. No figure here includes them.",
+                total.missed,
+                f"{total.missed:,} pulls were due but never started. No figure here includes them.",
             ),
             (
-                self.options.rate is None and whole.longest_stall_s > _STALL_WARNING_S,
-                f"The node answered nobody for {whole.longest_stall_s:.1f} s. In a closed loop nobody calls then, so "
+                self.options.rate is None and total.longest_stall_s > _STALL_WARNING_S,
+                f"The node answered nobody for {total.longest_stall_s:.1f} s. "
+                "In a closed loop nobody calls then, so "
                 f"the percentiles hardly show it; with --rate {self.pulls_per_s / 2:.0f} they do.",
             ),
             (self.interrupted, "The load was interrupted: these are the figures so far."),
         ]
-        return [note for is_so, note in said if is_so]
+        return [note for applies, note in candidates if applies]
 
 
 def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
-    whole, server, options = summary.total, summary.server, summary.options
+    """Return the JSON report of a load test. It never contains the TLS credentials."""
+    total = summary.total
+    server = summary.server
+    options = summary.options
     errors: dict[str, dict[str, int]] = {}
-    for (kind, reason), count in sorted(whole.errors.items()):
+    for (kind, reason), count in sorted(total.errors.items()):
         errors.setdefault(kind, {})[reason] = count
     used, waited = summary.generator_shares
     return {
@@ -218,26 +244,26 @@ def summary_to_json(summary: LoadSummary) -> dict[str, Any]:
         "target": summary.target,
         "clients": dict(options.clients),
         "rate": options.rate,
-        "elapsed_s": round(whole.elapsed_s, 3),
-        "pulls": whole.pulls,
+        "elapsed_s": round(total.elapsed_s, 3),
+        "pulls": total.pulls,
         "pulls_per_s": round(summary.pulls_per_s, 1),
         "failed": summary.failed,
         "latency_ms": _latency_ms(summary.latency_us),
-        "latency_ms_by_kind": {kind: _latency_ms(latency) for kind, latency in whole.latency_us.items()},
+        "latency_ms_by_kind": {kind: _latency_ms(latency) for kind, latency in total.latency_us.items()},
         "histogram_us": summary.latency_us.buckets(),
-        "bytes": whole.received,
-        "connections": dict(whole.connections),
+        "bytes": total.received,
+        "connections": dict(total.connections),
         "errors": errors,
         "late": {
-            "generator": whole.generator_late,
-            "clients_busy": whole.clients_busy,
-            "never_started": whole.missed,
+            "generator": total.generator_late,
+            "clients_busy": total.clients_busy,
+            "never_started": total.missed,
         },
         "server": server
         and {
             "pid": server.pid,
             "cpu_us_per_pull": round(summary.cpu_us_per_pull or 0.0, 1),
-            "cpu_share": round(server.cpu_s / max(whole.elapsed_s, 1e-9), 3),
+            "cpu_share": round(server.cpu_s / max(total.elapsed_s, 1e-9), 3),
             "rss_bytes": server.rss_bytes,
             "rss_growth_bytes": server.rss_growth_bytes,
         },
@@ -278,32 +304,34 @@ def _options_to_json(options: LoadOptions) -> dict[str, Any]:
 
 
 def _latency_ms(latency: Histogram) -> dict[str, float]:
+    """Return the quantiles, maximum and mean of a histogram of microseconds, in milliseconds."""
     quantiles = {name: latency.quantile(share) / 1000 for name, share in QUANTILES.items()}
     return {**quantiles, "max": latency.max / 1000, "mean": round(latency.mean / 1000, 3)}
 
 
 def format_summary(summary: LoadSummary) -> list[str]:
-    """Return the summary as lines to read, those first that say how far to trust the others."""
-    told, whole = summary_to_json(summary), summary.total
-    loop = "closed loop" if told["rate"] is None else f"open loop, {told['rate']:,g} pulls/s due"
+    """Return the text report. Verdicts and warnings come first, because they qualify the numbers."""
+    report = summary_to_json(summary)
+    total = summary.total
+    loop = "closed loop" if report["rate"] is None else f"open loop, {report['rate']:,g} pulls/s due"
     used, waited = summary.generator_shares
     several = (
         f"{len(summary.worker_tallies)} processes; the busiest: " if len(summary.worker_tallies) > 1 else ""
     )
-    by_kind = told["latency_ms_by_kind"] if len(whole.latency_us) > 1 else {}
+    by_kind = report["latency_ms_by_kind"] if len(total.latency_us) > 1 else {}
     errors = {
-        f"{kind} {reason}": n for kind, reasons in told["errors"].items() for reason, n in reasons.items()
+        f"{kind} {reason}": n for kind, reasons in report["errors"].items() for reason, n in reasons.items()
     }
     return [
         *(each.format_result(summary) for each in summary.options.expected),
         *summary.notes,
-        f"{summary.target}: {whole.pulls:,} pulls answered in {whole.elapsed_s:.1f} s, "
+        f"{summary.target}: {total.pulls:,} pulls answered in {total.elapsed_s:.1f} s, "
         f"{summary.pulls_per_s:,.0f} pulls/s ({loop})",
         f"clients      {_format_counts(summary.options.clients)}",
-        f"latency ms   {_format_latencies(told['latency_ms']) if whole.pulls else 'none'}",
+        f"latency ms   {_format_latencies(report['latency_ms']) if total.pulls else 'none'}",
         *(f"  {kind:10} {_format_latencies(latency)}" for kind, latency in by_kind.items()),
-        f"received     {whole.received / _MIB:,.1f} MiB",
-        f"connections  {_format_counts(whole.connections)}",
+        f"received     {total.received / _MIB:,.1f} MiB",
+        f"connections  {_format_counts(total.connections)}",
         f"errors       {_format_counts(errors)}",
         f"server       {_format_server(summary)}",
         f"generator    {several}CPU {used:.0%} of a core, and {waited:.0%} of the time waiting for one",
@@ -311,16 +339,19 @@ def format_summary(summary: LoadSummary) -> list[str]:
 
 
 def _format_latencies(latency_ms: Mapping[str, float]) -> str:
+    """Format the result of `_latency_ms` as `p50 0.4, p90 0.7, ...`, without the mean."""
     return ", ".join(
         f"{name.replace('_', '.')} {value:,.3g}" for name, value in latency_ms.items() if name != "mean"
     )
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:
+    """Format counts as `honest 900, slow 100`, or `none`."""
     return ", ".join(f"{kind} {count:,}" for kind, count in counts.items()) or "none"
 
 
 def _format_server(summary: LoadSummary) -> str:
+    """Format the target's CPU and memory use, or explain why they are unknown."""
     server = summary.server
     if server is None:
         return "unknown: its process isn't on this machine, or belongs to another user"

@@ -1,4 +1,4 @@
-"""What the clients of a load did, what their errors are called, and what it cost the node."""
+"""The counters that the load tester's clients fill in, and the names under which errors are counted."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ ERROR_PAUSE_S = 0.01  # don't hammer a target that refuses connections
 
 @dataclass(slots=True)
 class Tally:
-    """What clients did, by their kinds.
+    """The results of the clients of one worker, or of several workers merged.
 
-    latency_us: of answered pulls, in microseconds from when each was due.
-    quiet_s: the longest time without an answer while pulls were open.
-    cpu_s, wait_s: the CPU time that their process used, and how long it waited for a core.
-    usage: what the target's process had used when this began, and when it ended.
+    latency_us: by kind, the latencies of answered pulls in microseconds.
+    received: bytes received.
+    connections, errors: counts by kind, and by `(kind, reason)`.
+    generator_late, clients_busy: pulls that started late although a client was free, or because none was.
+    missed: pulls that came due but never started.
+    longest_stall_s: the longest time without a reply while pulls were pending.
+    cpu_s, wait_s: the worker's own CPU time, and its time spent waiting for a core.
+    usage: the target's resource usage at the start and at the latest sample.
     """
 
     latency_us: defaultdict[str, Histogram] = field(default_factory=lambda: defaultdict(Histogram))
@@ -38,9 +42,11 @@ class Tally:
 
     @property
     def pulls(self) -> int:
+        """The number of pulls that got a valid reply."""
         return sum(latency.count for latency in self.latency_us.values())
 
     def add(self, other: Tally) -> None:
+        """Add the counters and histograms of `other`. Durations and `usage` are not merged."""
         for kind, latency in other.latency_us.items():
             self.latency_us[kind].merge(latency)
         self.received += other.received
@@ -52,10 +58,11 @@ class Tally:
 
 
 class BadReply(Exception):
-    """The connection ended in order, but the table isn't complete. The text is the reason in one word."""
+    """The node's reply is incomplete or invalid. The message is a one-word reason, such as `truncated`."""
 
 
 def error_reason(error: OSError | BadReply) -> str:
+    """Return the one-word reason under which a client's error appears in the report."""
     if isinstance(error, BadReply):
         return str(error)
     if isinstance(error, SSLError):

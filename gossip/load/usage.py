@@ -1,4 +1,4 @@
-"""TODO: split from gossip/load/tally.py."""
+"""Read the CPU time, memory and scheduling delay of a process. Linux only."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 
 class ProcessUsage(NamedTuple):
-    """What a process has used so far, and its memory now. `wait_s` is how long it has waited for a core."""
+    """A process's CPU time so far, its current RSS, and its time spent waiting for a core so far."""
 
     cpu_s: float
     rss_bytes: int
@@ -18,7 +18,7 @@ class ProcessUsage(NamedTuple):
 
 
 def read_usage(pid: int | None) -> ProcessUsage | None:
-    """Read what a process uses; None if the system doesn't say."""
+    """Return a process's resource usage, or None if `pid` is None, has exited or /proc is unavailable."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text("utf-8").split()[1])
         return ProcessUsage(
@@ -29,15 +29,16 @@ def read_usage(pid: int | None) -> ProcessUsage | None:
 
 
 def read_cpu_s(pid: int) -> float:
-    """Return the CPU time of a process to the nanosecond; raise OSError if the system doesn't say.
+    """Return a process's CPU time in seconds, at nanosecond resolution. Raise OSError if it is unavailable.
 
-    Linux has a clock for each process, with this number. /proc counts in steps of 10 ms.
+    This reads Linux's per-process CPU clock, whose id is computed as in `clock_getcpuclockid`. /proc has a
+    resolution of only 10 ms.
     """
     return clock_gettime(~pid << 3 | 2)
 
 
 def read_run_queue_wait_s(pid: int | None) -> float:
-    """Return how long a process has waited for a core; 0 if the system doesn't say."""
+    """Return how long a process's threads have been runnable but waiting for a core; 0 if unknown."""
     waited = 0
     with suppress(OSError, IndexError, ValueError):
         for thread in Path(f"/proc/{pid}/task").iterdir():

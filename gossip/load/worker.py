@@ -1,4 +1,8 @@
-"""TODO: split from gossip/load/measure.py."""
+"""A worker process of the load tester, which runs each of its clients in a greenlet.
+
+The worker reads one pickled WorkerJob from standard input, and writes its pickled Tally to standard output
+periodically and at the end. EOF on standard input stops it early, so a worker never outlives its parent.
+"""
 
 from __future__ import annotations
 
@@ -21,31 +25,28 @@ from gossip.load.report import LoadOptions
 from gossip.load.tally import ERROR_PAUSE_S, BadReply, Tally, error_reason
 from gossip.load.usage import read_run_queue_wait_s, read_usage
 
-# One of these processes: its clients, each in a greenlet that does again and again what its kind does.
-# It reads a Job from standard input, and stops when that ends. It writes its Tally now and then.
-
 _REPORT_EVERY_S = 0.1
 _LATE_S = 0.01
-_HANGS_S = 1.0  # an open pull that has waited for so long at the end counts as an error
+_HANGS_S = 1.0  # a pull that has been pending this long at the end counts as an error
 
 
 class WorkerJob(NamedTuple):
-    """What one process has to do. `part` is which one of how many processes it is."""
+    """One worker's part of a load test. `shard` is `(index of this worker, number of workers)`."""
 
-    options: LoadOptions  # with the clients and the pulls of this process
+    options: LoadOptions  # `clients` and `pulls` are this worker's share
     target: Address
     shard: tuple[int, int]
     pid: int | None  # of the target, if it is known
 
 
 class PullSchedule:
-    """Hands out the pulls of one process to its clients, until there were `pulls` or the time is up.
+    """Hands out pulls to a worker's clients, until `pulls` are taken or `duration_s` is over.
 
-    The next one is due at once in a closed loop, and at fixed times in an open loop. An open loop times a
-    pull from when it was due, not from when a client got round to it. Otherwise a target that stalls would
-    hide the pulls that should have started in the meantime («coordinated omission»).
+    Without a `rate` (closed loop), the next pull is due at once. With a `rate` (open loop), pulls are due at
+    fixed times, and latency counts from the due time rather than from the actual start. Otherwise a stalled
+    target would hide the pulls that should have started meanwhile (coordinated omission).
 
-    `part` is which one of how many processes this is: they take turns, so that together they keep the rate.
+    `shard` is `(index, count)` of this worker. The workers' schedules interleave to give `rate` in total.
     """
 
     def __init__(
@@ -56,15 +57,15 @@ class PullSchedule:
         rate: float | None,
         shard: tuple[int, int] = (0, 1),
     ) -> None:
-        place, parts = shard
+        index, count = shard
         self._pulls = inf if pulls is None else pulls
         self._ends = inf if duration_s is None else now + duration_s
-        self._every_s = None if rate is None else parts / rate
-        self._first = now + (0.0 if rate is None else place / rate)
+        self._every_s = None if rate is None else count / rate
+        self._first = now + (0.0 if rate is None else index / rate)
         self._taken = 0
 
     def take_next(self, now: float) -> float | None:
-        """Take the next pull, and return when it is due, which may be in the past; None if there is none."""
+        """Claim the next pull and return its due time, which may have passed; None if the test is over."""
         due = now if self._every_s is None else self._first + self._taken * self._every_s
         if self._taken >= self._pulls or due >= self._ends:
             return None
@@ -72,7 +73,7 @@ class PullSchedule:
         return due
 
     def count_missed(self, now: float) -> int:
-        """Return how many pulls were due before now, or before the end, and were never taken."""
+        """Return how many pulls have come due but were never taken. Always 0 in a closed loop."""
         if self._every_s is None:
             return 0
         due = int((min(now, self._ends) - self._first) / self._every_s) + 1
@@ -80,35 +81,47 @@ class PullSchedule:
 
 
 class Worker:
-    """The clients of this process. Those that misbehave begin at once."""
+    """The clients of one process. Misbehaving clients start on construction, pulling clients in `run`."""
 
     def __init__(self, job: WorkerJob) -> None:
-        self._options, self._pid = job.options, job.pid
+        self._options = job.options
+        self._pid = job.pid
         self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.credentials)
-        self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # which ends then
+        self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
         gevent.spawn(self.load.enforce_timeouts)
-        self._misbehaving = self._start(MISBEHAVING_CLIENTS, PullSchedule(0.0, None, None, None))
+        self._misbehaving = self._start(
+            MISBEHAVING_CLIENTS, PullSchedule(0.0, pulls=None, duration_s=None, rate=None)
+        )
 
-    def run(self, pace: PullSchedule) -> None:
-        pullers = self._start(PULLING_CLIENTS, pace)
+    def run(self, schedule: PullSchedule) -> None:
+        """Run the pulling clients until `schedule` is exhausted or standard input closes.
+
+        Without pulling clients, wait for the test's duration. Re-raise any unexpected exception of a client.
+        """
+        pullers = self._start(PULLING_CLIENTS, schedule)
         done = gevent.spawn(gevent.joinall, pullers, raise_error=True)
         if not pullers:
             done = gevent.spawn(self._stopped.join, self._options.duration_s)
         gevent.wait([done, self._stopped], count=1)
         gevent.killall(pullers)
         for client in (done, *self._misbehaving):
-            if client.exception is not None:  # a bug of ours, which makes the figures worthless
+            if client.exception is not None:  # a bug in the load tester, which invalidates the results
                 raise client.exception
         if not self._stopped.ready():
-            self.load.tally.missed = pace.count_missed(monotonic())
+            self.load.tally.missed = schedule.count_missed(monotonic())
 
-    def _start(self, kinds: Iterable[str], pace: PullSchedule) -> list[Greenlet]:
+    def _start(self, kinds: Iterable[str], schedule: PullSchedule) -> list[Greenlet]:
+        """Spawn the job's number of clients for each of `kinds`, and return their greenlets."""
         clients = self._options.clients
-        return [gevent.spawn(self._repeat, kind, pace) for kind in kinds for _ in range(clients.get(kind, 0))]
+        return [
+            gevent.spawn(self._repeat, kind, schedule) for kind in kinds for _ in range(clients.get(kind, 0))
+        ]
 
-    def _repeat(self, kind: str, pace: PullSchedule) -> None:
-        act, is_timed = CLIENT_KINDS[kind], kind in PULLING_CLIENTS
-        while (due := pace.take_next(monotonic())) is not None:
+    def _repeat(self, kind: str, schedule: PullSchedule) -> None:
+        """Run one client: repeat its interaction as `schedule` allows, and tally each result."""
+        act = CLIENT_KINDS[kind]
+        is_timed = kind in PULLING_CLIENTS
+        while (due := schedule.take_next(monotonic())) is not None:
             if is_timed and self._options.rate is not None:
                 due = self._wait_until_due(due)
             tally = self.load.tally
@@ -127,41 +140,51 @@ class Worker:
                     tally.latency_us[kind].record(int(1_000_000 * (monotonic() - due)))
 
     def _wait_until_due(self, due: float) -> float:
-        """Wait until a pull is due; return since when the target has to answer.
+        """Sleep until a pull is due, and return the time from which its latency counts.
 
-        The system's timers are up to a millisecond late, for which the target can do nothing.
+        A start up to `_LATE_S` late is not charged to the target, because system timers fire up to a
+        millisecond late. A later start counts from `due`, and is tallied as the generator's delay or as a
+        lack of free clients.
         """
         late_s = monotonic() - due
-        if was_free := late_s < 0:
+        was_free = late_s < 0
+        if was_free:
             gevent.sleep(-late_s)
             late_s = monotonic() - due
         if late_s <= _LATE_S:
             return due + max(0.0, late_s)
-        self.load.tally.generator_late += was_free
-        self.load.tally.clients_busy += not was_free
+        if was_free:
+            self.load.tally.generator_late += 1
+        else:
+            self.load.tally.clients_busy += 1
         return due
 
     def sample_target_usage(self) -> None:
-        """Note what the target has used until now, in the same moment as what was done to it."""
-        now, tally = read_usage(self._pid), self.load.tally
-        if now is not None:
-            tally.usage = (now if tally.usage is None else tally.usage[0], now)
+        """Store the target's first and latest resource usage in the tally, so both cover the same period."""
+        usage = read_usage(self._pid)
+        tally = self.load.tally
+        if usage is not None:
+            tally.usage = (usage if tally.usage is None else tally.usage[0], usage)
 
 
 def _report_periodically(worker: Worker) -> None:
-    """Write the tally now and then, and note for how long nobody was answered."""
-    tally, pulls, answered_at = worker.load.tally, 0, monotonic()
+    """Write the tally at short intervals until killed, and track the longest stall of the target."""
+    tally = worker.load.tally
+    pulls = 0
+    answered_at = monotonic()
     while True:
         worker.sample_target_usage()
         now = monotonic()
         if tally.pulls > pulls or not worker.load.open_pulls:
-            pulls, answered_at = tally.pulls, now
+            pulls = tally.pulls
+            answered_at = now
         tally.longest_stall_s = max(tally.longest_stall_s, now - answered_at)
         _write_tally(tally)
         gevent.sleep(_REPORT_EVERY_S)
 
 
 def _write_tally(tally: Tally) -> None:
+    """Send the tally to the parent process. Exit if the parent has died."""
     try:
         pickle.dump(tally, sys.stdout.buffer)
         sys.stdout.buffer.flush()
@@ -170,20 +193,28 @@ def _write_tally(tally: Tally) -> None:
 
 
 def run_worker() -> None:
+    """Run a worker process: read the job, warm up, run the load, and write the final tally."""
     job: WorkerJob = pickle.load(sys.stdin.buffer)
     options = job.options
-    gc.disable()  # nothing here refers to itself, and a collection would hold up all clients
+    gc.disable()  # the clients create no reference cycles, and a collection would stall them all
     worker = Worker(job)
     if options.warmup_s:
-        worker.run(PullSchedule(monotonic(), None, options.warmup_s, options.rate, job.shard))
+        worker.run(
+            PullSchedule(
+                monotonic(), pulls=None, duration_s=options.warmup_s, rate=options.rate, shard=job.shard
+            )
+        )
         worker.load.tally = Tally()
-    teller = gevent.spawn(_report_periodically, worker)
-    began, cpu_s, wait_s = monotonic(), process_time(), read_run_queue_wait_s(os.getpid())
+    reporter = gevent.spawn(_report_periodically, worker)
+    began = monotonic()
+    cpu_s = process_time()
+    wait_s = read_run_queue_wait_s(os.getpid())
     worker.sample_target_usage()
     worker.run(PullSchedule(began, options.pulls, options.duration_s, options.rate, job.shard))
     worker.sample_target_usage()
-    teller.kill()
+    reporter.kill()
     tally = worker.load.tally
     tally.elapsed_s = monotonic() - began
-    tally.cpu_s, tally.wait_s = process_time() - cpu_s, read_run_queue_wait_s(os.getpid()) - wait_s
+    tally.cpu_s = process_time() - cpu_s
+    tally.wait_s = read_run_queue_wait_s(os.getpid()) - wait_s
     _write_tally(tally)

@@ -1,4 +1,7 @@
-"""TODO: split from gossip/util/progress.py."""
+"""Write generated tables, such as benchmark results, into pages of the manual.
+
+A table called NAME lives between the markers `<!-- NAME -->` and `<!-- end of NAME -->`.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +12,13 @@ from argparse import ArgumentParser, ArgumentTypeError
 from importlib.metadata import version
 from pathlib import Path
 
-# A table has its place between two marks in a page, such as <!-- race --> and <!-- end of race -->.
-
 
 def add_write_option(parser: ArgumentParser, name: str) -> None:
-    """Add `--write FILE`, which takes only a page with the marks of this table."""
+    """Add the option `--write FILE`, which accepts only a file that has the markers of the table `name`."""
 
     def page(text: str) -> Path:
-        path, (begin, end) = Path(text), _markers(name)
+        path = Path(text)
+        begin, end = _markers(name)
         if not os.path.isfile(path) or end not in path.read_text("utf-8").partition(begin)[2]:
             raise ArgumentTypeError(f"{text} needs a line {begin} and, after it, a line {end}")
         return path
@@ -25,7 +27,10 @@ def add_write_option(parser: ArgumentParser, name: str) -> None:
 
 
 def write_table(path: Path | None, name: str, table: str) -> None:
-    """Put a table between its marks in a page, if there is one."""
+    """Replace the text between the markers of `name` in the file by `table`. Do nothing without a path.
+
+    The markers are not checked here; `add_write_option` does that.
+    """
     if path is not None:
         begin, end = _markers(name)
         before, _, rest = path.read_text("utf-8").partition(begin)
@@ -33,11 +38,12 @@ def write_table(path: Path | None, name: str, table: str) -> None:
 
 
 def _markers(name: str) -> tuple[str, str]:
+    """Return the opening and closing marker of the table `name`."""
     return f"<!-- {name} -->", f"<!-- end of {name} -->"
 
 
 def describe_host(took_s: float) -> str:
-    """Describe this machine and how busy it is, for figures that took so long to measure."""
+    """Return a one-line caption for a benchmark: CPU, software versions, `took_s` and load. Linux only."""
     load = " ".join(f"{average:.1f}" for average in os.getloadavg())
     processor = re.search(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text("utf-8"), re.MULTILINE)
     return (

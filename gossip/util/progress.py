@@ -1,4 +1,4 @@
-"""How the laboratory shows what it finds: a bar while it measures, and a table in a page of the manual."""
+"""A progress bar on standard error, for long-running commands such as `load` and `sim`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _CLEAR_LINE = "\r\x1b[K"
 
 
 class ProgressLine:
-    """One line on standard error, if that is a terminal; drawing it again replaces it."""
+    """A status line on standard error that is redrawn in place. It is silent unless that is a terminal."""
 
     def __init__(self) -> None:
         self.is_terminal = sys.stderr.isatty()
         self._current_text = ""
 
     def draw(self, text: str) -> None:
-        """Show this text. An empty one clears the line."""
+        """Replace the line by `text`. An empty text clears the line."""
         if self.is_terminal and text != self._current_text:
             self._current_text = text
             sys.stderr.write(_CLEAR_LINE + make_encodable(text, sys.stderr.encoding))
@@ -27,13 +27,18 @@ class ProgressLine:
 
 
 def format_progress_bar(share: float, text: str) -> str:
+    """Return a bar filled to `share` (0 to 1), followed by the percentage and `text`."""
     share = min(1.0, share)
     full = int(_BAR_WIDTH * share)
     return f"{'█' * full}{'░' * (_BAR_WIDTH - full)} {share:4.0%}  {text}"
 
 
 def make_progress_callback(runs: int) -> Callable[[int, float], None]:
-    """Return a function that draws how many runs are done, and how far the next one is."""
+    """Return a callback `(done, share)` that draws the progress of `runs` runs.
+
+    `done` counts finished runs, and `share` (0 to 1) is the progress of the current one. `done == runs`
+    clears the line.
+    """
     line = ProgressLine()
 
     def paint(done: int, share: float) -> None:

@@ -1,4 +1,4 @@
-"""Programs of the library in this process, whose nodes start from the warm process."""
+"""Helpers for tests that use the library in the test process, with nodes forked from a preloaded process."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from gossip.client.events import Events
 from tests.support import fork_server
 from tests.support.processes import DEADLINE_S
 
-# A node with these soon finds a silent one suspect, and a killed one dead.
+# Settings with which a node quickly suspects a silent member, and declares a killed one dead.
 FAST_DETECTION = {
     "gossip": {"interval_s": 0.2},
     "streams": {"silent_s": 0.3},
@@ -31,9 +31,9 @@ MemberEvent = TypeVar("MemberEvent", MemberJoined, MemberUpdated, MemberLeft, Me
 
 @contextmanager
 def warm_nodes() -> Iterator[None]:
-    """Start the node of each Cluster from the warm process, with a folder of its own for sockets.
+    """Start each Cluster's node from the preloaded process, with a private directory for its sockets.
 
-    A Cluster waits for those that it joins until it has met them, however busy the machine.
+    Also raise the default `join_s` to the tests' deadline, so that joins finish on a busy host.
     """
 
     def popen(command: list[str], *, start_new_session: bool, **more: Any) -> subprocess.Popen[bytes]:
@@ -46,19 +46,20 @@ def warm_nodes() -> Iterator[None]:
 
 
 def call_in_thread(function: Callable[..., T], *args: Any, **more: Any) -> T:
-    """Call what uses asyncio in a thread of its own: tests with a browser leave a loop running in theirs."""
+    """Call a function in a new thread. Browser tests leave an asyncio loop running in the main thread."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(function, *args, **more).result()
 
 
 def run_async_in_thread(main: Coroutine[Any, Any, None]) -> None:
+    """Run a coroutine to completion in a new thread with its own event loop."""
     call_in_thread(asyncio.run, main)
 
 
 def next_event_about(
     events: Events, address: str, kind: type[MemberEvent], timeout_s: float = DEADLINE_S
 ) -> MemberEvent | None:
-    """Return the next event of this kind about a member, or None if there is none within this time."""
+    """Return the next event of type `kind` about a member, skipping all others; None on timeout."""
     deadline = time.monotonic() + timeout_s
     while event := events.take(max(0.0, deadline - time.monotonic())):
         if isinstance(event, kind) and event.member.address == address:

@@ -1,4 +1,4 @@
-"""Real nodes behind the face of `gossip.testing.World`, so that the same tests run against both."""
+"""Real nodes behind the interface of `gossip.testing.World`, so that the same tests run against both."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.processes import wait_until
 
 
 class RealWorld:
-    """Each program's node is a process."""
+    """A World whose nodes are real processes on loopback. `end` closes them."""
 
     def __init__(self, end: ExitStack) -> None:
         self._end = end
@@ -65,7 +65,7 @@ class RealWorld:
 
 
 class WorldOfHosts(RealWorld):
-    """Each node runs on a host of its own, so that the network between them can be cut."""
+    """A World whose nodes each run on their own virtual host, so that the network can be partitioned."""
 
     def __init__(self, end: ExitStack, lan: HostNetwork) -> None:
         super().__init__(end)
@@ -99,21 +99,22 @@ class WorldOfHosts(RealWorld):
 
 
 def health_seen_by(program: Cluster) -> dict[str, str]:
-    """Return what a program knows of the health of each member."""
+    """Return the `health` of each member by address, as `program` sees it."""
     return {member.address: member.health for member in program.members()}
 
 
 def member_seen_by(program: Cluster, other: Cluster) -> Member | None:
-    """Return another program's member, as this one knows it."""
+    """Return `other`'s Member as `program` sees it, or None."""
     return next((member for member in program.members() if member.address == other.address), None)
 
 
 def is_healthy(program: Cluster, other: Cluster) -> bool:
+    """Return whether `program` sees `other` as `ok` and directly reachable."""
     found = member_seen_by(program, other)
     return found is not None and found.health == "ok" and found.unreachable_s is None
 
 
 def has_detected_unreachable(program: Cluster, other: Cluster) -> bool:
-    """Tell whether a program's node has found out that it can't call another one."""
+    """Return whether `program` sees `other` as unreachable, or no longer as a member."""
     found = member_seen_by(program, other)
     return found is None or found.unreachable_s is not None

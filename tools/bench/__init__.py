@@ -1,1 +1,1 @@
-"""The benchmarks: `make bench`. Each figure is compared with a baseline from the same run."""
+"""The benchmarks (`make bench`). Each result is compared with a limit, or a baseline from the same run."""

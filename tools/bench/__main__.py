@@ -21,6 +21,7 @@ from tools.bench.servers import BenchError, compile_program
 
 
 def main(argv: Sequence[str]) -> int:
+    """Run all benchmarks, print their table and return the exit status. A missed target is not an error."""
     parser = argparse.ArgumentParser(prog="python -m tools.bench", description=__doc__)
     doc_tables.add_write_option(parser, "bench")
     page = parser.parse_args(argv).write
@@ -30,33 +31,35 @@ def main(argv: Sequence[str]) -> int:
     try:
         began = monotonic()
         rows = _measure_all()
-        where = doc_tables.describe_host(monotonic() - began)
+        caption = doc_tables.describe_host(monotonic() - began)
     except (BenchError, TargetError, OSError, subprocess.CalledProcessError) as error:
         terminal.print_note(f"bench: {error}")
         return 1
-    terminal.print_lines([where, "", format_table(rows)])
-    doc_tables.write_table(page, "bench", f"{where}\n\n{format_manual_table(rows)}")
+    terminal.print_lines([caption, "", format_table(rows)])
+    doc_tables.write_table(page, "bench", f"{caption}\n\n{format_manual_table(rows)}")
     return 0
 
 
 def _measure_all() -> list[BenchRow]:
+    """Compile the C programs and run every benchmark in turn, reporting progress on standard error."""
     with tempfile.TemporaryDirectory(prefix="gossipd-bench-") as name:
-        folder = Path(name)
-        minimal, client = compile_program("minimal", folder), compile_program("client", folder)
-        parts: dict[str, Callable[[], Sequence[BenchRow]]] = {
+        directory = Path(name)
+        minimal = compile_program("minimal", directory)
+        client = compile_program("client", directory)
+        benchmarks: dict[str, Callable[[], Sequence[BenchRow]]] = {
             "a pulled table": large_table.measure,
             "the log": events.measure,
-            "the listener": lambda: listener.measure(minimal, folder),
+            "the listener": lambda: listener.measure(minimal, directory),
             "held callers": listener.measure_stalled_clients,
             "the clients of load": lambda: [listener.measure_load_generator(client)],
-            "shipping events": lambda: events.measure_shipping(folder),
+            "shipping events": lambda: events.measure_shipping(directory),
             "the library": library.measure,
             "a node whose many members are read": fleet.measure_stalls,
             "a node at rest, and one that is told news": fleet.measure,
         }
         rows: list[BenchRow] = []
-        for what, measure in parts.items():
-            terminal.print_note(f"bench: {what} ...")
+        for label, measure in benchmarks.items():
+            terminal.print_note(f"bench: {label} ...")
             rows += measure()
     return rows
 

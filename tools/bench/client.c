@@ -1,5 +1,5 @@
-/* The least work that pulls a table again and again, with many clients at once.
- * Usage: client PORT CLIENTS SECONDS. It prints how many pulls a second were answered. */
+/* A minimal client that pulls the legacy table over many connections: the baseline for `gossipd.py load`.
+ * Usage: client PORT CLIENTS SECONDS. Prints the number of answered pulls per second. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <netinet/in.h>
@@ -19,11 +19,12 @@ static double now(void)
     return time.tv_sec + time.tv_nsec / 1e9;
 }
 
-static void call(int poller, const struct sockaddr_in *node)
+/* Start a non-blocking connection to the node, and register it with epoll. */
+static void start_pull(int poller, const struct sockaddr_in *node)
 {
     int sock = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     struct epoll_event readable = {.events = EPOLLIN, .data.fd = sock};
-    connect(sock, (const struct sockaddr *)node, sizeof *node); /* if it fails, the read says so */
+    connect(sock, (const struct sockaddr *)node, sizeof *node); /* a failure shows up in read() */
     if (sock < 0 || epoll_ctl(poller, EPOLL_CTL_ADD, sock, &readable) < 0) {
         perror("call");
         exit(1);
@@ -44,7 +45,7 @@ int main(int argc, char **argv)
     long answered = 0;
     double began = now(), end = began + atof(argv[3]);
     for (int client = 0; client < open; client++)
-        call(poller, &node);
+        start_pull(poller, &node);
     while (open > 0) {
         struct epoll_event events[EVENTS];
         int ready = epoll_wait(poller, events, EVENTS, 10000);
@@ -55,11 +56,11 @@ int main(int argc, char **argv)
             while ((size = read(events[at].data.fd, table, CHUNK)) > 0)
                 ;
             if (size < 0)
-                continue; /* more comes */
+                continue; /* not at EOF yet */
             close(events[at].data.fd);
             answered++;
             if (now() < end)
-                call(poller, &node);
+                start_pull(poller, &node);
             else
                 open--;
         }

@@ -1,4 +1,8 @@
-"""What it costs to log an event, one that repeats others, or one below its level; to count and to ship it."""
+"""Benchmarks of logging: writing, deduplicating and filtering an event, counting it for /metrics, shipping
+it.
+
+Run as `python -m tools.bench.events TCP_PORT HTTP_PORT`, this module is the log collector for those tests.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ from tools.bench.servers import BenchError, run_helper_process, run_in_new_proce
 
 _ROUNDS, _WRITTEN, _FILTERED = 15, 2_000, 50_000
 _WRITTEN_MAX_S, _FILTERED_MAX_S = 20e-6, 0.3e-6
-_COUNTED_SHARE = 0.25  # of what it costs to log the event
+_COUNTED_SHARE = 0.25  # counting an event may cost this share of logging it
 _PEER = Address("10.0.0.2", 7000)
 _FINISHED = ev.PullFinished(
     _PEER, ev.RequestPurpose.ROUND, 1.031, 56_000, 1000, 1, {RejectReason.FUTURE: 1}, ReplyEnd.CLOSED
@@ -48,6 +52,8 @@ _SAMPLE_EVENTS: tuple[ev.Event, ...] = (
 
 
 class _NullOutput:
+    """A log output that discards everything."""
+
     render_dropped: Callable[[int], bytes] | None = None
 
     def write(self, line: bytes) -> None:
@@ -55,9 +61,11 @@ class _NullOutput:
 
 
 def measure() -> list[BenchRow]:
+    """Measure the CPU time per event of the log and of the metrics counters, without any I/O."""
     logs = create_event_log(_NullOutput(), LogSettings())
     log = logs.bind("127.0.0.1:5001").emit
-    written, repeated = _time_rounds(log, _FINISHED, _WRITTEN), _time_rounds(log, _FAILED, _WRITTEN)
+    written = _time_rounds(log, _FINISHED, _WRITTEN)
+    repeated = _time_rounds(log, _FAILED, _WRITTEN)
     filtered = _time_rounds(log, _RESTAMPED, _FILTERED)
     logs.close()
     count, log_all = (
@@ -71,53 +79,60 @@ def measure() -> list[BenchRow]:
         ]
         for take in (count, log_all)
     )
-    what = f"counting an event for /metrics, {len(_SAMPLE_EVENTS)} kinds"
+    label = f"counting an event for /metrics, {len(_SAMPLE_EVENTS)} kinds"
     return [
         row_with_limit("an event that is written", written, _WRITTEN_MAX_S, format_us),
         row_with_baseline(
             "an event that repeats others", repeated, written, format_us, "one that is written"
         ),
         row_with_limit("an event below its level", filtered, _FILTERED_MAX_S, format_us),
-        row_with_baseline(what, counted, logged, format_us, "to log it", _COUNTED_SHARE),
+        row_with_baseline(label, counted, logged, format_us, "to log it", _COUNTED_SHARE),
     ]
 
 
-def _time_rounds(call: Callable[[Any], object], argument: object, number: int) -> list[float]:
-    """Return the mean CPU seconds of a call, round by round."""
+def _time_rounds(function: Callable[[Any], object], argument: object, number: int) -> list[float]:
+    """Call `function(argument)` `number` times per round, and return each round's CPU seconds per call."""
     spent = []
     for _ in range(_ROUNDS):
         began = process_time()
         for _ in range(number):
-            call(argument)
+            function(argument)
         spent.append((process_time() - began) / number)
     return spent
 
 
-# A node that logs 1,000 events a second, and ships them to a collector on this machine.
+# A node that logs 1,000 events a second, and ships them to a collector on this host.
 
 _RATE, _FOR_S = 1000, 10.0
 _SHIPPED_MAX = 0.1  # of a core
 _STEP_S, _DRAIN_TIMEOUT_S, _POLL_S = 0.01, 10.0, 0.05
 
 
-def measure_shipping(folder: Path) -> list[BenchRow]:
-    """Compare the share of a core with each sink, with a log file, and with no log."""
-    what = f"CPU of a node, {_RATE:,} events a second"
+def measure_shipping(directory: Path) -> list[BenchRow]:
+    """Measure a node's CPU share while it logs to a file, to syslog over TCP, and over HTTP."""
+    label = f"CPU of a node, {_RATE:,} events a second"
     with run_collector() as (tcp, http):
         nowhere = measure_cpu_share()
-        into_file = measure_cpu_share(f"log.file={folder / 'events.jsonl'}")
+        into_file = measure_cpu_share(f"log.file={directory / 'events.jsonl'}")
         rows = [
-            row_with_baseline(f"{what} into a file", [into_file], [nowhere], format_core_share, "with no log")
+            row_with_baseline(
+                f"{label} into a file", [into_file], [nowhere], format_core_share, "with no log"
+            )
         ]
         for sink in (f"syslog+tcp://{HOST}:{tcp}", f"http://{HOST}:{http}/in"):
             kind = sink.partition(":")[0]
-            shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={folder / kind}")]
-            rows.append(row_with_limit(f"{what} shipped by {kind}", shipped, _SHIPPED_MAX, format_core_share))
+            shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={directory / kind}")]
+            rows.append(
+                row_with_limit(f"{label} shipped by {kind}", shipped, _SHIPPED_MAX, format_core_share)
+            )
     return rows
 
 
 def measure_cpu_share(*sets: str, for_s: float = 0.0) -> float:
-    """Return the share of a core while it logs; raise BenchError if it didn't ship every event."""
+    """Return the share of a core that a logging node uses, given extra `--set` values.
+
+    Raise BenchError unless every event was shipped.
+    """
     for_s = for_s or _FOR_S
     settings = (f"node.listen={HOST}:{free_ports(1)[0]}", "control.socket=", *sets)
     logged, used_s, sent = run_in_new_process(_run_logging_node, for_s, settings)
@@ -127,33 +142,36 @@ def measure_cpu_share(*sets: str, for_s: float = 0.0) -> float:
 
 
 def _run_logging_node(for_s: float, sets: Sequence[str]) -> tuple[int, float, int]:
-    """Run a node that logs events for a while.
+    """Run a node in this process that logs events for `for_s` seconds, then wait for its sinks to drain.
 
-    Return how many, how many seconds of CPU time that took in all threads, and how many were shipped.
+    Return the number of events logged, the CPU seconds of all threads, and the number of events shipped.
     """
     settings = load_settings(sets=sets)
-    outlet = open_log_router(settings, no_shell=False, at_terminal=True, above_prompt=None)
-    log = create_event_log(outlet, settings.log).bind(settings.node.listen)
+    router = open_log_router(settings, no_shell=False, at_terminal=True, above_prompt=None)
+    log = create_event_log(router, settings.log).bind(settings.node.listen)
     daemon = Daemon(settings, log)
     daemon.start()
-    if outlet is not None:
-        outlet.start_shipping(log.emit, daemon.report_crash)
+    if router is not None:
+        router.start_shipping(log.emit, daemon.report_crash)
     before_s = process_time()
     logged = _log_events(log, for_s)
-    used_s, until = process_time() - before_s, time.monotonic() + _DRAIN_TIMEOUT_S
+    used_s = process_time() - before_s
+    until = time.monotonic() + _DRAIN_TIMEOUT_S
     while True:
-        sent = min((view.sent for view in outlet.shipper_views()), default=logged) if outlet else logged
+        sent = min((view.sent for view in router.shipper_views()), default=logged) if router else logged
         if sent >= logged or time.monotonic() > until:
             break
         gevent.sleep(_POLL_S)
     daemon.shut_down()
-    if outlet is not None:
-        outlet.close(1.0)
+    if router is not None:
+        router.close(1.0)
     return logged, used_s, sent
 
 
 def _log_events(log: NodeLog, for_s: float) -> int:
-    began, logged = time.monotonic(), 0
+    """Emit `_RATE` events per second for `for_s` seconds, and return how many were emitted."""
+    began = time.monotonic()
+    logged = 0
     while (passed_s := time.monotonic() - began) < for_s:
         due = int(passed_s * _RATE)
         for _ in range(due - logged):
@@ -165,13 +183,15 @@ def _log_events(log: NodeLog, for_s: float) -> int:
 
 @contextmanager
 def run_collector() -> Iterator[tuple[int, int]]:
-    """Run a collector that accepts everything; yield its ports for TCP and for HTTP."""
+    """Run a log collector that discards everything, and yield its TCP port and HTTP port."""
     tcp, http = free_ports(2)
     with run_helper_process(sys.executable, "-m", __name__, str(tcp), str(http)):
         yield tcp, http
 
 
 def _serve_collector(tcp: int, http: int) -> None:
+    """Accept and discard data on both ports forever. Print a line once listening."""
+
     def read(sock: socket.socket, _: object) -> None:
         while sock.recv(65_536):
             pass

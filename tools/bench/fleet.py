@@ -1,8 +1,8 @@
-"""A node with many members: what it takes, and how long it stands still while somebody reads them.
+"""Benchmarks of a node in a large cluster: its CPU and memory, and how long readers stall its event loop.
 
-`python -m tools.bench.fleet MEMBERS NOW WORDS_PER_S` is the members. One process answers at all their
-addresses as our own nodes do: a caller gets the whole table, or what it lacks of the words. On every stream
-that the node dials it hears each new word, as in a real cluster, where news comes from several sides.
+`python -m tools.bench.fleet MEMBERS NOW RECORDS_PER_S` simulates the other members in one process, which
+answers at all their addresses like native peers. Every new record is sent on every stream that the node has
+opened, because in a real cluster an update also arrives from several neighbours.
 """
 
 from __future__ import annotations
@@ -31,44 +31,48 @@ from gossip.util.system import raise_open_files_limit
 from tools.bench.rows import BenchRow, format_core_share, format_ms, row_with_limit
 from tools.bench.servers import BenchError, run_helper_process, run_node
 
-_MEMBERS, _WORDS_PER_S = 1000, 200
-_SETTLE_S = 10.0  # leaves out the start, the first round and the first snapshot
-_CPU_AT_REST, _CPU_TOLD, _RSS_MIB = 0.003, 0.1, 48
+_MEMBERS, _RECORDS_PER_S = 1000, 200
+_SETTLE_S = 10.0  # excludes start-up, the first round and the first snapshot
+_CPU_IDLE_MAX, _CPU_BUSY_MAX, _RSS_MAX_MIB = 0.003, 0.1, 48
 
 
 def measure(for_s: float = 30.0) -> list[BenchRow]:
-    """Measure a node with many members at rest, and while it is told signed news."""
-    who = f"a node with {_MEMBERS:,} members"
-    told, _ = _measure_node(_WORDS_PER_S, for_s)
-    rest, rss_mib = _measure_node(0, for_s)
-    news = f"CPU of {who} that is told {_WORDS_PER_S} signed words a second"
+    """Measure a node with many members while it is idle, and while it receives signed updates."""
+    subject = f"a node with {_MEMBERS:,} members"
+    busy, _ = _measure_node(_RECORDS_PER_S, for_s)
+    idle, rss_mib = _measure_node(0, for_s)
+    busy_label = f"CPU of {subject} that is told {_RECORDS_PER_S} signed words a second"
     return [
-        row_with_limit(f"idle CPU of {who}, over {for_s:.0f} s", [rest], _CPU_AT_REST, format_core_share),
-        row_with_limit(f"idle RSS of {who}", [rss_mib], _RSS_MIB, "{:.3g} MiB".format),
-        row_with_limit(news, [told], _CPU_TOLD, format_core_share),
+        row_with_limit(
+            f"idle CPU of {subject}, over {for_s:.0f} s", [idle], _CPU_IDLE_MAX, format_core_share
+        ),
+        row_with_limit(f"idle RSS of {subject}", [rss_mib], _RSS_MAX_MIB, "{:.3g} MiB".format),
+        row_with_limit(busy_label, [busy], _CPU_BUSY_MAX, format_core_share),
     ]
 
 
-def _measure_node(words_per_s: int, for_s: float) -> tuple[float, float]:
-    """Return the share of a core that a node uses, and its memory in MiB."""
+def _measure_node(records_per_s: int, for_s: float) -> tuple[float, float]:
+    """Run a node among a synthetic fleet, and return its share of a core and its RSS in MiB."""
     now = int(time())
-    fleet = (sys.executable, "-m", "tools.bench.fleet", str(_MEMBERS), str(now), str(words_per_s))
+    fleet = (sys.executable, "-m", "tools.bench.fleet", str(_MEMBERS), str(now), str(records_per_s))
     with (
         run_helper_process(*fleet),
         run_node(_MEMBERS + 1, "gossip.interval_s=3.0", now=now, signed=True) as server,
     ):
         sleep(_SETTLE_S)
-        began, before = monotonic(), server.cpu_s
+        began = monotonic()
+        before = server.cpu_s
         sleep(for_s)
-        share, usage = (server.cpu_s - before) / (monotonic() - began), read_usage(server.pid)
+        share = (server.cpu_s - before) / (monotonic() - began)
+        usage = read_usage(server.pid)
     if usage is None:
         raise BenchError("/proc does not say what the node uses")
     return share, usage.rss_bytes / 2**20
 
 
-# How long gossip stands still while somebody reads 10,000 members.
+# How long the event loop stalls while a client reads 10,000 members.
 
-_READ, _TIMES, _HELD_S = 10_000, 3, 0.02
+_READ_MEMBERS, _READ_REPEATS, _STALL_MAX_S = 10_000, 3, 0.02
 _TICK_S, _POLL_S = 0.001, 0.01
 _COMMANDS = ("members", "members --json", "members 127.100.1.1")
 _PAGES = ("/members", "/sd", "/metrics", "/page/machines")
@@ -77,100 +81,106 @@ import sys
 import gossipd
 def patch():
     gossipd.patch()
-    from tools.bench.fleet import note_standstills
-    note_standstills(file)
+    from tools.bench.fleet import record_stalls
+    record_stalls(file)
 file = sys.argv.pop(1)
 sys.exit(gossipd.main(sys.argv[1:], patch))
 """
 
 
 def measure_stalls() -> list[BenchRow]:
-    """Ask a node in several ways, and return how long its event loop stood still."""
+    """Read a large member list through each command and HTTP page, and report the event loop's stalls."""
     with tempfile.TemporaryDirectory(prefix="gossipd-bench-") as name:
-        path, control, (http,) = Path(name, "standstills"), f"{name}/socket", free_ports(1)
+        path = Path(name, "stalls")
+        control = f"{name}/socket"
+        (http,) = free_ports(1)
         settings = (f"http.listen={HOST}:{http}", "streams.dialled=0")
-        watched = (sys.executable, "-c", _INSTRUMENTED_NODE, str(path))
-        asking = {f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS}
-        asking |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
-        with spawn_node(_READ, 1, settings, signed=True, command=watched, control=control):
+        command = (sys.executable, "-c", _INSTRUMENTED_NODE, str(path))
+        readers = {f"`{line}`": lambda line=line: _run_command(control, line) for line in _COMMANDS}
+        readers |= {page: lambda page=page: _fetch_page(http, page) for page in _PAGES}
+        with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
             return [
                 row_with_limit(
-                    f"gossip pauses for {what}, {_READ:,} members",
-                    [_longest_stall_s(path, ask) for _ in range(_TIMES)],
-                    _HELD_S,
+                    f"gossip pauses for {label}, {_READ_MEMBERS:,} members",
+                    [_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
+                    _STALL_MAX_S,
                     format_ms,
                 )
-                for what, ask in asking.items()
+                for label, read in readers.items()
             ]
 
 
-def _longest_stall_s(path: Path, ask: Callable[[], object]) -> float:
-    """Return the longest time for which the node stood still while it was asked."""
+def _longest_stall_s(path: Path, read: Callable[[], object]) -> float:
+    """Call `read`, and return the longest stall that `record_stalls` wrote to `path` meanwhile."""
     began = monotonic()
-    ask()
+    read()
     ended = monotonic()
     while True:
-        whole = path.read_text("utf-8").rpartition("\n")[0]
-        noted = [(float(at), float(held)) for at, held in map(str.split, whole.splitlines())]
-        if noted and noted[-1][0] > ended:
-            return max(held for at, held in noted if at + held >= began)
+        complete_lines = path.read_text("utf-8").rpartition("\n")[0]
+        stalls = [(float(at), float(stall_s)) for at, stall_s in map(str.split, complete_lines.splitlines())]
+        if stalls and stalls[-1][0] > ended:
+            return max(stall_s for at, stall_s in stalls if at + stall_s >= began)
         sleep(_POLL_S)
 
 
 def record_stalls(file: str) -> None:
-    """In the node, note a thousand times a second since when nothing else had its turn, and for how long."""
+    """Start a greenlet in the node that wakes every millisecond and writes `time stall_s` to `file`."""
 
     def tick() -> None:
-        with open(file, "w", encoding="utf-8", buffering=1) as noted:
+        with open(file, "w", encoding="utf-8", buffering=1) as output:
             while True:
-                began, cpu_s = monotonic(), process_time()
+                began = monotonic()
+                cpu_s = process_time()
                 gevent.sleep(_TICK_S)
-                # What other programs take from this one doesn't count.
-                held_s = min(monotonic() - began - _TICK_S, process_time() - cpu_s)
-                print(began, held_s, file=noted)
+                # Cap the stall at the CPU time used, so that other processes do not count.
+                stall_s = min(monotonic() - began - _TICK_S, process_time() - cpu_s)
+                print(began, stall_s, file=output)
 
     gevent.spawn(tick)
 
 
 def _run_command(control: str, line: str) -> None:
+    """Run a shell command on the node with `gossipd.py call`, and discard the output."""
     command = gossipd_command("call", "--socket", control, *line.split())
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
 def _fetch_page(port: int, page: str) -> None:
-    """Read a page, or the first news of one that goes on."""
+    """GET a page, or the first update of an event stream. Raise BenchError unless the status is 200."""
     with socket.create_connection((HOST, port)) as sock:
         sock.sendall(f"GET {page} HTTP/1.1\r\nHost: {HOST}:{port}\r\n\r\n".encode())
-        head, is_news = b"", False
+        head = b""
+        has_update = False
         while chunk := sock.recv(1 << 20):
-            head, is_news = head or chunk, is_news or b"data: " in chunk
-            if is_news and page.startswith("/page/") and chunk.endswith(b"\n\n\r\n"):
+            head = head or chunk
+            has_update = has_update or b"data: " in chunk
+            if has_update and page.startswith("/page/") and chunk.endswith(b"\n\n\r\n"):
                 break
     if not head.startswith(b"HTTP/1.1 200"):
         raise BenchError(f"{page} could not be read: {head[:40]!a}")
 
 
-# The members.
+# The synthetic members.
 
 _BACKLOG = 1024
 _HEARTBEAT_S = 1.0
 
 
 class SyntheticFleet:
-    """Invented members that answer, and what all of them know."""
+    """Synthetic members that share one table and answer requests like native peers."""
 
     def __init__(self, members: list[Entry]) -> None:
         first, *others = (synthetic_record(member) for member in members)
         self._members = members
         self._table = MemberTable(first, render_min_s=1.0)
         self._records = {first.address.host: first}
-        for word in others:
-            self._store_record(word)
+        for record in others:
+            self._store_record(record)
         self._streams: set[socket.socket] = set()
 
     def serve(self, sock: socket.socket, _: object) -> None:
-        """Answer a caller by its first line."""
-        word = self._records[sock.getsockname()[0]]
+        """Handle one connection, as the member whose address the client connected to."""
+        record = self._records[sock.getsockname()[0]]
         sock.settimeout(0)
         try:
             request = sock.recv(MAX_REQUEST_BYTES)
@@ -178,60 +188,65 @@ class SyntheticFleet:
             request = b""
         sock.settimeout(None)
         if request.startswith(b"#stream "):
-            self._serve_stream(sock, word)
+            self._serve_stream(sock, record)
         elif request.startswith(ASK):
-            sock.sendall(word.line + b"\n")
-        elif held := parse_pull(request.rstrip()):
-            pairs = enumerate(zip(self._table.digests, held.members, strict=True))
-            differing = {part for part, (ours, theirs) in pairs if ours != theirs}
-            lacking = [word.line + b"\n", *self._table.encode_buckets(differing)]
-            sock.sendall(b"".join(lacking) if differing else SAME + b"\n")
+            sock.sendall(record.line + b"\n")
+        elif digest := parse_pull(request.rstrip()):
+            pairs = enumerate(zip(self._table.digests, digest.members, strict=True))
+            differing = {bucket for bucket, (ours, theirs) in pairs if ours != theirs}
+            missing = [record.line + b"\n", *self._table.encode_buckets(differing)]
+            sock.sendall(b"".join(missing) if differing else SAME + b"\n")
         else:
-            own = b"%s\n%s\n" % (word.entry.line, word.line)
+            own = b"%s\n%s\n" % (record.entry.line, record.line)
             sock.sendall(own + self._table.render(monotonic()))
 
-    def broadcast_forever(self, words_per_s: int) -> None:
-        """Run for ever: let a member say a new word this often, and signs of life on all streams."""
-        rng, due, life_due = Random(1), monotonic(), 0.0
+    def broadcast_forever(self, records_per_s: int) -> None:
+        """Send this many new records per second on all streams. At a rate of 0, send only heartbeats."""
+        rng = Random(1)
+        due = monotonic()
+        heartbeat_due = 0.0
         while True:
-            due += 1 / (words_per_s or 1 / _HEARTBEAT_S)
+            due += 1 / (records_per_s or 1 / _HEARTBEAT_S)
             gevent.sleep(max(0.0, due - monotonic()))
-            if words_per_s:
+            if records_per_s:
                 member = rng.choice(self._members)._replace(state=rng.randint(0, 9))
-                word = synthetic_record(member, int(1000 * time()))
-                self._store_record(word)
-                self._send(word.line + b"\n")
-            elif monotonic() >= life_due:
-                life_due = monotonic() + _HEARTBEAT_S / 2
+                record = synthetic_record(member, int(1000 * time()))
+                self._store_record(record)
+                self._send(record.line + b"\n")
+            elif monotonic() >= heartbeat_due:
+                heartbeat_due = monotonic() + _HEARTBEAT_S / 2
                 self._send(b"\n")
 
-    def _store_record(self, word: Record) -> None:
-        if word.address == self._table.local_record.address:
-            self._table.set_local_record(word)
+    def _store_record(self, record: Record) -> None:
+        """Make `record` the current record of its synthetic member."""
+        if record.address == self._table.local_record.address:
+            self._table.set_local_record(record)
         else:
-            self._table.put(word.entry, word, "")
-        self._records[word.address.host] = word
+            self._table.put(record.entry, record, "")
+        self._records[record.address.host] = record
 
-    def _serve_stream(self, sock: socket.socket, word: Record) -> None:
-        """Keep a stream, and learn from it what the node says of itself."""
-        sock.sendall(word.line + b"\n")
+    def _serve_stream(self, sock: socket.socket, record: Record) -> None:
+        """Serve a stream as the member of `record` until EOF, and store the records of real nodes."""
+        sock.sendall(record.line + b"\n")
         self._streams.add(sock)
         rest = b""
         try:
             while data := sock.recv(65_536):
                 *lines, rest = (rest + data).split(b"\n")
-                for said in map(parse_record, [line for line in lines if line.startswith(RECORD_PREFIX)]):
-                    if said is not None and said.address.host not in self._records:
-                        self._table.put(said.entry, said, "")
+                for received in map(parse_record, [line for line in lines if line.startswith(RECORD_PREFIX)]):
+                    if received is not None and received.address.host not in self._records:
+                        self._table.put(received.entry, received, "")
         finally:
             self._streams.discard(sock)
 
     def _send(self, data: bytes) -> None:
+        """Send `data` on every open stream."""
         for sock in list(self._streams):
             sock.sendall(data)
 
 
-def main(members: int, now: int, words_per_s: int) -> None:
+def main(members: int, now: int, records_per_s: int) -> None:
+    """Serve the synthetic fleet forever. Print a line once listening."""
     raise_open_files_limit()
     entries = synthetic_members(members, now)
     fleet = SyntheticFleet(entries)
@@ -239,7 +254,7 @@ def main(members: int, now: int, words_per_s: int) -> None:
     sock = open_listening_socket("0.0.0.0", entries[0].address.port, _BACKLOG)
     StreamServer(sock, fleet.serve).start()
     print("listening", flush=True)
-    fleet.broadcast_forever(words_per_s)
+    fleet.broadcast_forever(records_per_s)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What a table of many members costs the core: to pull it, and to hold it."""
+"""Benchmarks of the sans-I/O core with a large table: CPU time per pull, and memory per member."""
 
 from __future__ import annotations
 
@@ -30,37 +30,47 @@ _MEMBERS, _PULLS, _CHANGED, _CHUNK = 10_000, 40, 10, 65_536
 _DIFFERENCES = 3
 _NOW = 1_700_000_000
 _OWN = Address("127.0.0.1", 5001)
-_HELD, _HELD_BYTES = 20_000, 2048
-_TOLD, _ROUNDS_MAX = 500, 2000  # strangers of whom a member tells in one answer
+_RSS_MEMBERS, _RSS_PER_MEMBER_MAX = 20_000, 2048
+_RECORDS_PER_REPLY, _ROUNDS_MAX = 500, 2000  # candidates per reply; rounds before giving up
 
 
 def measure() -> list[BenchRow]:
+    """Measure legacy pulls, anti-entropy, and memory per member."""
     node = _make_node(
         _OWN, [PersistedMember(entry, None, "bench") for entry in synthetic_members(_MEMBERS, _NOW)]
     )
     rows = []
-    for what, changed, most_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} new lines", _CHANGED, 0.005)):
+    for label, changed, limit_s in (("unchanged", 0, 0.004), (f"with {_CHANGED} new lines", _CHANGED, 0.005)):
         spent = [_time_legacy_pull(node, changed, number) for number in range(_PULLS)]
-        rows.append(row_with_limit(f"classic pull of {_MEMBERS:,} members, {what}", spent, most_s, format_ms))
-    what = f"RSS of a member with its word and story, {_HELD:,} members"
-    each = row_with_limit(what, [run_in_new_process(_rss_per_member)], _HELD_BYTES, "{:,.0f} bytes".format)
-    return [*rows, _measure_anti_entropy(), each]
+        rows.append(
+            row_with_limit(f"classic pull of {_MEMBERS:,} members, {label}", spent, limit_s, format_ms)
+        )
+    label = f"RSS of a member with its word and story, {_RSS_MEMBERS:,} members"
+    memory = row_with_limit(
+        label, [run_in_new_process(_rss_per_member)], _RSS_PER_MEMBER_MAX, "{:,.0f} bytes".format
+    )
+    return [*rows, _measure_anti_entropy(), memory]
 
 
 def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
-    kept = Snapshot(address, Identity(Ed25519().new_secret(), 1000 * _NOW), tuple(members), ())
+    """Return a core Node that is restored from a snapshot with these members, and opens no streams."""
+    snapshot = Snapshot(address, Identity(Ed25519().new_secret(), 1000 * _NOW), tuple(members), ())
     settings = Settings(streams=StreamSettings(dialled=0))  # so that it pulls at once
-    return Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), kept)
+    return Node(settings, address, Random(1), Ed25519(), Instant(_NOW, 0.0), snapshot)
 
 
 def _time_legacy_pull(node: Node, changed: int, number: int) -> float:
-    """Let the node pull its own table, with some lines made newer, from a member; return CPU seconds."""
+    """Return the CPU seconds to read and merge a copy of the node's table with `changed` newer entries.
+
+    `number` counts the calls, so that each call uses later timestamps.
+    """
     now = Instant(_NOW + 200.0 + number, 1000.0 + 3.0 * number)
     lines = node.table.render().split(b"\n")
     for index in range(21, 21 + 7 * changed, 7):
         address, _, state = lines[index].split(b",")
         lines[index] = b"%s,%d,%d" % (address, _NOW + 100 + number, (int(state) + 1) % 10)
-    data, peer = b"\n".join(lines), Address.parse(lines[2].partition(b",")[0].decode())
+    data = b"\n".join(lines)
+    peer = Address.parse(lines[2].partition(b",")[0].decode())
     node.connect(peer, now)
     limits = Settings().pull
     began = process_time()
@@ -75,43 +85,50 @@ def _time_legacy_pull(node: Node, changed: int, number: int) -> float:
 
 
 def _measure_anti_entropy() -> BenchRow:
-    """Let one of our nodes pull another that holds a few newer words, both sides included."""
+    """Measure the size and the CPU time, at both ends, of an exchange in which a few records differ."""
     members = synthetic_members(_MEMBERS, _NOW)
-    held = [PersistedMember(entry, synthetic_record(entry), "bench") for entry in members]
-    spent, size, whole = [], 0, 1
+    persisted = [PersistedMember(entry, synthetic_record(entry), "bench") for entry in members]
+    spent = []
+    size = 0
+    legacy_size = 1
     for number in range(_DIFFERENCES):
         newer = [entry._replace(timestamp=_NOW + 1) for entry in members[number :: _MEMBERS // _CHANGED]]
         peer = members[-1].address
-        asked = _make_node(
-            peer, [*held[:-1], *(PersistedMember(entry, synthetic_record(entry), "bench") for entry in newer)]
+        responder = _make_node(
+            peer,
+            [*persisted[:-1], *(PersistedMember(entry, synthetic_record(entry), "bench") for entry in newer)],
         )
-        asking = _make_node(_OWN, held)
+        initiator = _make_node(_OWN, persisted)
         now = Instant(_NOW + 60.0, 60.0)
-        asking.connect(peer, now)
-        (call,) = _requests_in(
-            asking.handle_reply(peer, RawReply(asked.table.render(), ReplyEnd.CLOSED), now)
+        initiator.connect(peer, now)
+        (request,) = _requests_in(
+            initiator.handle_reply(peer, RawReply(responder.table.render(), ReplyEnd.CLOSED), now)
         )[:1]
         began = process_time()
-        said = asked.reply_to(_OWN.host, call.payload, now) or b""
-        steps = [said] if isinstance(said, bytes) else said
+        reply = responder.reply_to(_OWN.host, request.payload, now) or b""
+        steps = [reply] if isinstance(reply, bytes) else reply
         answer = b"".join(step for step in steps if isinstance(step, bytes))
-        asking.handle_reply(peer, RawReply(answer, ReplyEnd.CLOSED), now)
+        initiator.handle_reply(peer, RawReply(answer, ReplyEnd.CLOSED), now)
         spent.append(process_time() - began)
-        size, whole = len(answer), len(asked.table.render())
+        size = len(answer)
+        legacy_size = len(responder.table.render())
     return BenchRow(
         f"pull among our nodes, {_MEMBERS:,} members, {_CHANGED} new words",
         f"{size / 1000:.0f} kB, {format_ms(median(spent))} at both ends",
-        f"{whole / 1000:.0f} kB for the classic table",
-        (size / whole,),
+        f"{legacy_size / 1000:.0f} kB for the classic table",
+        (size / legacy_size,),
     )
 
 
 def _rss_per_member() -> float:
-    """Let a node meet its members as in a real cluster: one passes on their words, then it asks each."""
-    usual = Settings()
-    settings = replace(usual, gossip=replace(usual.gossip, max_members=2 * _HELD))
+    """Return the growth of RSS per member while a node learns a large cluster. Run it in a new process.
+
+    As in a real cluster, peers forward the records and the node then probes each candidate.
+    """
+    defaults = Settings()
+    settings = replace(defaults, gossip=replace(defaults.gossip, max_members=2 * _RSS_MEMBERS))
     node = Node(settings, _OWN, Random(1), Ed25519(), Instant(_NOW, 0.0))
-    members = {entry.address: synthetic_record(entry).line for entry in synthetic_members(_HELD, _NOW)}
+    members = {entry.address: synthetic_record(entry).line for entry in synthetic_members(_RSS_MEMBERS, _NOW)}
     lines = iter(members.values())
     mono = 0.0
     out = node.connect(next(iter(members)), Instant(_NOW, mono))
@@ -120,23 +137,25 @@ def _rss_per_member() -> float:
         now = Instant(_NOW + mono, mono)
         waiting = deque(_requests_in(out))
         while waiting:
-            call = waiting.popleft()
-            told = islice(lines, _TOLD) if call.payload.startswith(b"#pull ") else ()
-            # Copies, as an answer from a socket has: what the node keeps is to be counted.
-            answer = b"\n".join([members[call.peer], *told, b""])
-            waiting += _requests_in(node.handle_reply(call.peer, RawReply(answer, ReplyEnd.CLOSED), now))
-        if node.views.status().members > _HELD:
-            return (_rss() - before) / _HELD
+            request = waiting.popleft()
+            forwarded = islice(lines, _RECORDS_PER_REPLY) if request.payload.startswith(b"#pull ") else ()
+            # Build new bytes, as a socket would, so that whatever the node retains is counted.
+            answer = b"\n".join([members[request.peer], *forwarded, b""])
+            waiting += _requests_in(node.handle_reply(request.peer, RawReply(answer, ReplyEnd.CLOSED), now))
+        if node.views.status().members > _RSS_MEMBERS:
+            return (_rss() - before) / _RSS_MEMBERS
         mono += settings.gossip.interval_s
         out = node.handle_timer(Timer.ROUND, Instant(_NOW + mono, mono))
-    raise BenchError(f"only {node.views.status().members:,} of {_HELD:,} members were met")
+    raise BenchError(f"only {node.views.status().members:,} of {_RSS_MEMBERS:,} members were met")
 
 
 def _requests_in(out: Output) -> list[SendRequest]:
+    """Return the requests to peers among a handler's effects."""
     return [effect for effect in out.effects if isinstance(effect, SendRequest)]
 
 
 def _rss() -> int:
+    """Return this process's RSS in bytes, after a garbage collection."""
     gc.collect()
     usage = read_usage(os.getpid())
     assert usage is not None

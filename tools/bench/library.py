@@ -1,4 +1,4 @@
-"""What the library costs a program, beside kinship: `python -m tools.bench.library` prints these rows.
+"""Benchmarks of the library, compared with kinship. `python -m tools.bench.library` runs only these.
 
 `make bench` installs kinship.
 """
@@ -28,38 +28,40 @@ _START_S, _MEMBERS_S, _OWNER_S = 0.2, 0.000_01, 0.000_1
 
 
 def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
-    """Start nodes as programs do, and ask a copy of many members. `python` is one that has kinship."""
-    theirs = _measure_kinship(python, starts)
-    name = f"kinship {theirs['version']}"
+    """Time starting a Cluster, and lookups among many members. `python` is an interpreter with kinship."""
+    kinship = _measure_kinship(python, starts)
+    name = f"kinship {kinship['version']}"
     usable = [_time_start() for _ in range(starts)]
-    begun = median(_time_start_without_waiting() for _ in range(starts))
+    no_wait_s = median(_time_start_without_waiting() for _ in range(starts))
     cluster = _make_large_cluster()
-    cluster.members(role="cache")  # finds out who has the tag
+    cluster.members(role="cache")  # fills the cache for this tag filter
     listed = _time_calls(lambda _: cluster.members(role="cache"))
-    new, known = _time_calls(cluster.owner, name=""), _time_calls(cluster.owner)
+    new = _time_calls(cluster.owner, name="")
+    cached = _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
     return [
         row_with_limit("a `Cluster`, until it can be used", usable, _START_S, format_ms),
-        row_with_baseline("`Cluster(wait=False)`", [begun], [median(theirs["start"])], format_ms, name),
+        row_with_baseline("`Cluster(wait=False)`", [no_wait_s], [median(kinship["start"])], format_ms, name),
         row_with_limit(
             f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_S, format_us
         ),
-        row_with_limit(f"{among}, asked before", [known], _OWNER_S, format_us),
-        row_with_baseline(f"{among}, a new key", [new], [theirs["owner"]], format_us, name),
+        row_with_limit(f"{among}, asked before", [cached], _OWNER_S, format_us),
+        row_with_baseline(f"{among}, a new key", [new], [kinship["owner"]], format_us, name),
     ]
 
 
 def _measure_kinship(python: Path, starts: int) -> dict[str, Any]:
+    """Return kinship's `version`, and its `start` and `owner` timings. Raise BenchError if it is missing."""
     command = [*map(str, (python, "-P", KINSHIP_PROGRAMS, "library", starts, _MEMBERS, _KEYS))]
     try:
-        told: dict[str, Any] = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
+        timings: dict[str, Any] = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     except (OSError, subprocess.CalledProcessError) as error:
         raise BenchError(f"{python} has no kinship; `make bench` installs it") from error
-    return told
+    return timings
 
 
 def _time_start() -> float:
-    """Return how long a program waits for its node, without the time in which that had to wait for a core."""
+    """Return the seconds that `Cluster()` blocks, minus the time its node spent waiting for a core."""
     began = perf_counter()
     with Cluster() as cluster:
         took_s = perf_counter() - began
@@ -69,27 +71,31 @@ def _time_start() -> float:
 
 
 def _time_start_without_waiting() -> float:
+    """Return the seconds that `Cluster(wait=False)` blocks."""
     began = perf_counter()
     with Cluster(wait=False):
         return perf_counter() - began
 
 
 def _make_large_cluster() -> Cluster:
-    """Return a Cluster without a node that knows many members."""
+    """Return a Cluster with a fixed snapshot of many members and no node behind it."""
     addresses = [f"10.0.{number >> 8}.{number & 255}:5001" for number in range(_MEMBERS)]
-    known = MemberSnapshot({address: Member(address, tags=Tags(role="cache")) for address in addresses})
+    snapshot = MemberSnapshot({address: Member(address, tags=Tags(role="cache")) for address in addresses})
     cluster = Cluster.__new__(Cluster)
-    cluster._bind_session(cast(Session, SimpleNamespace(known=known)))
+    cluster._bind_session(cast(Session, SimpleNamespace(snapshot=snapshot)))
     return cluster
 
 
-def _time_calls(ask: Callable[[str], object], name: str = "user") -> float:
-    """Return the mean seconds of a call with each of some keys, as it is in most rounds."""
+def _time_calls(lookup: Callable[[str], object], name: str = "user") -> float:
+    """Return the seconds per call of `lookup(key)`, as the median over several rounds.
+
+    All rounds use the same keys, which start with `name`. With an empty `name`, every key is new.
+    """
     spent = []
     for turn in range(_ROUNDS):
         began = perf_counter()
         for number in range(_KEYS):
-            ask(f"{name}:{number}" if name else f"{turn}:{number}")
+            lookup(f"{name}:{number}" if name else f"{turn}:{number}")
         spent.append((perf_counter() - began) / _KEYS)
     return median(spent)
 

@@ -1,6 +1,6 @@
-"""What a caller costs the listener, one that never reads, and one of `load`.
+"""Benchmarks of the listener: CPU per request, the cost of clients that never read, and the speed of `load`.
 
-The first is compared with a minimal server in C.
+The baselines are a minimal server and a minimal client in C.
 """
 
 from __future__ import annotations
@@ -28,78 +28,92 @@ from tools.bench.servers import (
 )
 
 _ROUNDS = 15
-_HELD, _TABLE, _HONEST = 10_000, 10_000, 1500
+_STALLED_CLIENTS, _TABLE_MEMBERS, _TIMED_PULLS = 10_000, 10_000, 1500
 _RECEIVE_BUFFER = 4096
 _TIMEOUT_S = 20.0
 _TURNS, _TURN_S = 12, 1.0
 _CLIENTS = 50
 
 
-def measure(minimal: Path, folder: Path) -> list[BenchRow]:
+def measure(minimal: Path, directory: Path) -> list[BenchRow]:
+    """Compare a node's CPU time per legacy pull with that of the C server `minimal`, at several sizes."""
     rows = []
-    for members, calls, burst, target in (
+    for members, requests, burst, target in (
         (3, 640, 64, 1.35),
         (250, 640, 64, 1.35),
         (10_000, 160, 16, 2.0),
         (3, 320, 1, None),
     ):
-        least, ours = _measure_rounds(minimal, folder / f"table-{members}", members, calls, burst)
-        callers = "one caller at a time" if burst == 1 else f"bursts of {burst} callers"
-        how = f"{members:,} members, {callers}"
-        rows.append(row_with_baseline(f"plain pull, {how}", ours, least, format_us, "C", target))
+        baseline, ours = _measure_rounds(minimal, directory / f"table-{members}", members, requests, burst)
+        pattern = "one caller at a time" if burst == 1 else f"bursts of {burst} callers"
+        label = f"{members:,} members, {pattern}"
+        rows.append(row_with_baseline(f"plain pull, {label}", ours, baseline, format_us, "C", target))
     return rows
 
 
 def _measure_rounds(
-    minimal: Path, table: Path, members: int, calls: int, burst: int
+    minimal: Path, table: Path, members: int, requests: int, burst: int
 ) -> Sequence[Sequence[float]]:
-    """Return the CPU seconds of a call for the server in C, and for a node.
+    """Return two series of CPU seconds per request: that of the C server, and that of a node.
 
-    They are measured in turns, so that other work on the machine slows all of them alike.
+    Both serve the same bytes, through the file `table`. They take turns, so that other load on the host
+    affects both alike.
     """
     with run_node(members) as ours:
         table.write_bytes(fetch_table(ours))
         size = table.stat().st_size
-        with run_c_server(minimal, table) as least:
-            servers = (least, ours)
+        with run_c_server(minimal, table) as c_server:
+            servers = (c_server, ours)
             rounds = [
-                [cpu_s_per_request(each, size, calls, burst) for each in servers] for _ in range(_ROUNDS)
+                [cpu_s_per_request(each, size, requests, burst) for each in servers] for _ in range(_ROUNDS)
             ]
     return [*zip(*rounds, strict=True)]
 
 
 def measure_stalled_clients() -> list[BenchRow]:
-    """Time honest pulls before, during and after the siege."""
+    """Time legacy pulls before, while and after 10,000 clients stay connected without reading.
+
+    Also report the node's memory per stalled client.
+    """
     allowed = raise_open_files_limit()
-    if allowed < _HELD + 500:
-        raise BenchError(f"this needs {_HELD + 500} open files, and {allowed} are allowed: raise ulimit -Hn")
-    # The node must hold the callers for longer than the measurement takes.
-    with run_node(_TABLE, "listener.answer_timeout_s=60") as server:
+    if allowed < _STALLED_CLIENTS + 500:
+        raise BenchError(
+            f"this needs {_STALLED_CLIENTS + 500} open files, and {allowed} are allowed: raise ulimit -Hn"
+        )
+    # The node must not time out the stalled clients during the measurement.
+    with run_node(_TABLE_MEMBERS, "listener.answer_timeout_s=60") as server:
         size = len(fetch_table(server))
         before = _p99(server, size)
-        rss, open_files = _rss(server), _open_files(server)
-        callers = [_connect_stalled_client(server) for _ in range(_HELD)]
+        rss = _rss(server)
+        open_files = _open_files(server)
+        clients = [_connect_stalled_client(server) for _ in range(_STALLED_CLIENTS)]
         try:
-            # The kernel buffers the whole answer to the first few hundred, so the node lets those go.
-            _wait(server, lambda: _open_files(server) >= 0.95 * _HELD, "the node held nearly all callers")
+            # The kernel buffers the whole reply to the first few hundred, so the node closes those.
+            _wait(
+                server,
+                lambda: _open_files(server) >= 0.95 * _STALLED_CLIENTS,
+                "the node held nearly all callers",
+            )
             meanwhile = _p99(server, size)
             still = _open_files(server) - open_files
-            each = (_rss(server) - rss) / still
+            bytes_per_client = (_rss(server) - rss) / still
         finally:
-            for sock in callers:
+            for sock in clients:
                 sock.close()
         _wait(server, lambda: _open_files(server) <= open_files + 16, "the node let all callers go")
         after = _p99(server, size)
-    how = f"honest pull of {_TABLE:,} members, p99"
+    label = f"honest pull of {_TABLE_MEMBERS:,} members, p99"
     return [
-        row_with_baseline(f"{how}, {still:,} held", [meanwhile], [before], format_ms, "before", 5.0),
-        row_with_baseline(f"{how}, once they have gone", [after], [before], format_ms, "before"),
-        row_with_limit("RSS of a caller that never reads", [each / 1024], 15, "{:.3g} KiB".format),
+        row_with_baseline(f"{label}, {still:,} held", [meanwhile], [before], format_ms, "before", 5.0),
+        row_with_baseline(f"{label}, once they have gone", [after], [before], format_ms, "before"),
+        row_with_limit(
+            "RSS of a caller that never reads", [bytes_per_client / 1024], 15, "{:.3g} KiB".format
+        ),
     ]
 
 
 def _connect_stalled_client(server: BenchServer) -> socket.socket:
-    """Return a connection on which nobody reads."""
+    """Return a connection with a small receive buffer, from which the caller will never read."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER)
     sock.settimeout(_TIMEOUT_S)
@@ -108,10 +122,12 @@ def _connect_stalled_client(server: BenchServer) -> socket.socket:
 
 
 def _p99(server: BenchServer, size: int) -> float:
-    return measure_latencies_s(server, size, _HONEST)[int(0.99 * _HONEST)]
+    """Return the 99th percentile, in seconds, of sequential pulls of a table of `size` bytes."""
+    return measure_latencies_s(server, size, _TIMED_PULLS)[int(0.99 * _TIMED_PULLS)]
 
 
 def _rss(server: BenchServer) -> int:
+    """Return the server's RSS in bytes. Raise BenchError if it has exited."""
     usage = read_usage(server.pid)
     if usage is None:
         raise BenchError(f"{server.name} has ended")
@@ -122,16 +138,20 @@ def _open_files(server: BenchServer) -> int:
     return len(os.listdir(f"/proc/{server.pid}/fd"))
 
 
-def _wait(server: BenchServer, condition: Callable[[], bool], what: str) -> None:
+def _wait(server: BenchServer, condition: Callable[[], bool], description: str) -> None:
+    """Poll until `condition` holds. On timeout, raise a BenchError that quotes `description`."""
     deadline = monotonic() + _TIMEOUT_S
     while not condition():
         if monotonic() > deadline:
-            raise BenchError(f"waited in vain until {what}; {_open_files(server)} files are open")
+            raise BenchError(f"waited in vain until {description}; {_open_files(server)} files are open")
         sleep(0.05)
 
 
 def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _TURN_S) -> BenchRow:
-    """Call a node in turns; it has one core, and its clients another."""
+    """Compare the pull rate that `load` reaches with that of the C program `client`.
+
+    They take turns against one node, which runs on a separate core.
+    """
     ours, theirs = [], []
     with run_node(3) as server:
         load = gossipd_command("load", str(server.address), "--processes", "1", "--json")
@@ -141,9 +161,11 @@ def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _T
             )
             found = _run_for_output(*load, "--clients", str(_CLIENTS), "--duration-s", str(for_s))
             ours.append(json.loads(found)["pulls_per_s"])
-    what, text = f"pulls that `load` finds, {_CLIENTS} clients", "{:,.0f} a second".format
-    return row_with_baseline(what, ours, theirs, text, "with a client in C", 0.65, ">=")
+    label = f"pulls that `load` finds, {_CLIENTS} clients"
+    formatter = "{:,.0f} a second".format
+    return row_with_baseline(label, ours, theirs, formatter, "with a client in C", target=0.65, sign=">=")
 
 
 def _run_for_output(*command: str) -> str:
+    """Run a command and return its standard output. Raise CalledProcessError if it fails."""
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout

@@ -1,5 +1,5 @@
-/* The least work that serves a table: accept, write the same bytes, close; one caller after the other.
- * Usage: minimal PORT FILE. It prints a line when it listens on 127.0.0.1. */
+/* A minimal server, the baseline for the listener: accept, write a fixed table, close; one client at a time.
+ * Usage: minimal PORT FILE. Prints a line once it listens on 127.0.0.1. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <netinet/in.h>
@@ -42,15 +42,15 @@ int main(int argc, char **argv)
     fflush(stdout);
 
     for (;;) {
-        int caller = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
-        if (caller < 0)
+        int client = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
+        if (client < 0)
             continue;
         for (size_t sent = 0; sent < size;) {
-            ssize_t more = write(caller, table + sent, size - sent);
+            ssize_t more = write(client, table + sent, size - sent);
             if (more <= 0)
                 break;
             sent += more;
         }
-        close(caller);
+        close(client);
     }
 }

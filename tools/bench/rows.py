@@ -1,6 +1,6 @@
-"""The tables that `make bench` prints and writes.
+"""The result tables of `make bench`.
 
-A row has a figure, its baseline from the same run, and their ratio.
+Each row has a measurement, a baseline from the same run or a fixed limit, and the ratio of the two.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Formatter = Callable[[float], str]
 
 @dataclass(frozen=True, slots=True)
 class BenchRow:
-    """One figure. `ratios` has one value per round, and their median counts. `sign` belongs to `target`."""
+    """One result. `ratios` has measurement / baseline per round; the goal is `median sign target`."""
 
     label: str
     measured: str
@@ -40,6 +40,7 @@ class BenchRow:
 
     @property
     def cells(self) -> tuple[str, ...]:
+        """The row's cells in the full table."""
         spread = f" ({min(self.ratios):.3g} to {max(self.ratios):.3g})" if len(self.ratios) > 1 else ""
         target = "" if self.target is None else f"{self.sign.replace('=', '')}= {self.target:g}"
         verdict = {None: "", True: "met", False: "**not met**"}[self.is_met]
@@ -47,6 +48,7 @@ class BenchRow:
 
 
 def row_with_limit(label: str, samples: Sequence[float], limit: float, formatter: Formatter) -> BenchRow:
+    """Return a row whose target is met if the median of `samples` is at most `limit`."""
     return BenchRow(
         label, formatter(median(samples)), formatter(limit), tuple(each / limit for each in samples), 1.0
     )
@@ -61,7 +63,7 @@ def row_with_baseline(
     target: float | None = None,
     sign: Literal["<=", ">="] = "<=",
 ) -> BenchRow:
-    """Return a row for a figure that was measured in turns with its baseline, which has this name."""
+    """Return a row that compares `samples` with the `baseline` of the same rounds, pair by pair."""
     ratios = tuple(one / other for one, other in zip(samples, baseline, strict=True))
     return BenchRow(
         label,
@@ -74,11 +76,12 @@ def row_with_baseline(
 
 
 def format_table(rows: Sequence[BenchRow]) -> str:
+    """Return the full table in Markdown."""
     return "\n".join(markdown_table(_HEAD, (row.cells for row in rows)))
 
 
 def format_manual_table(rows: Sequence[BenchRow]) -> str:
-    """Return the figures above half of what they may be, each with that; bold if it is more."""
+    """Return the manual's short table: results above half of their upper limit, in bold if above it."""
     table: list[tuple[str, str, str]] = []
     for row in rows:
         if row.target is not None and row.sign == "<=" and row.ratio > row.target / 2:
@@ -97,4 +100,5 @@ def format_us(seconds: float) -> str:
 
 
 def format_core_share(share: float) -> str:
+    """Format a CPU share (1.0 is one core) as a percentage."""
     return f"{share:.2%} of a core"

@@ -1,4 +1,4 @@
-"""Runs the servers to compare, and calls them in bursts: a node, and the least that serves a table, in C."""
+"""Start the servers under test (a node, and a minimal server in C), and send them requests."""
 
 from __future__ import annotations
 
@@ -26,32 +26,38 @@ T = TypeVar("T")
 
 
 class BenchError(Exception):
-    """The benchmark can't go on; the text is one line for the user."""
+    """The benchmark cannot continue. The message is one line for the user."""
 
 
 class BenchServer(NamedTuple):
+    """A running server under test."""
+
     name: str
     address: Address
     pid: int
 
     @property
     def cpu_s(self) -> float:
-        """The CPU seconds that it has used so far, exact to the nanosecond."""
+        """The CPU seconds that the server has used so far, at nanosecond resolution."""
         return read_cpu_s(self.pid)
 
 
 def run_in_new_process(function: Callable[..., T], *arguments: object) -> T:
-    """Call a function in a new process, which holds and does nothing else."""
+    """Call `function` in a fresh interpreter and return its result, to isolate memory and CPU readings."""
     with ProcessPoolExecutor(1, get_context("spawn"), init_worker) as pool:
         return pool.submit(function, *arguments).result()
 
 
-def compile_program(name: str, folder: Path) -> Path:
-    """Compile `minimal`, a server, or `client`, and return the program."""
+def compile_program(name: str, directory: Path) -> Path:
+    """Compile `name`.c from this package into `directory`, and return the executable's path.
+
+    Raise BenchError if there is no C compiler.
+    """
     compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
     if compiler is None:
         raise BenchError("found no C compiler (cc); on Debian: apt-get install gcc libc6-dev")
-    program, source = folder / name, Path(__file__).with_name(f"{name}.c")
+    program = directory / name
+    source = Path(__file__).with_name(f"{name}.c")
     subprocess.run([compiler, "-O2", "-o", str(program), str(source)], check=True)
     return program
 
@@ -60,7 +66,7 @@ def compile_program(name: str, folder: Path) -> Path:
 def run_node(
     members: int, *settings: str, now: int | None = None, signed: bool = False
 ) -> Iterator[BenchServer]:
-    """Run a node with this many members, itself included; `now` and `signed` are those of `spawned`."""
+    """Run a node with `members` members, itself included, on its own core. See `spawn_node` for the rest."""
     with (
         spawn_node(members, 1, settings, now, signed=signed) as (address, pid),
         _on_separate_cores(BenchServer("node", address, pid)) as server,
@@ -70,7 +76,7 @@ def run_node(
 
 @contextmanager
 def run_c_server(program: Path, table: Path) -> Iterator[BenchServer]:
-    """Run `program PORT FILE`, which prints a line when it listens and serves the bytes of the file."""
+    """Run the compiled minimal.c on its own core, serving the contents of the file `table`."""
     address = Address(HOST, *free_ports(1))
     with (
         run_helper_process(str(program), str(address.port), str(table)) as pid,
@@ -81,7 +87,10 @@ def run_c_server(program: Path, table: Path) -> Iterator[BenchServer]:
 
 @contextmanager
 def run_helper_process(*command: str) -> Iterator[int]:
-    """Run a program that prints a line when it is ready; yield its process id then."""
+    """Start a program, yield its pid once it has printed a line, and kill it when the block ends.
+
+    Raise BenchError if it exits without printing.
+    """
     process = subprocess.Popen(command, stdout=subprocess.PIPE, process_group=process_group().pid)
     try:
         assert process.stdout is not None
@@ -95,7 +104,7 @@ def run_helper_process(*command: str) -> Iterator[int]:
 
 @contextmanager
 def _on_separate_cores(server: BenchServer) -> Iterator[BenchServer]:
-    """Give the server one core and this process another, if there are two."""
+    """Pin the server to one core and, during the block, this process to another, if there are two."""
     if len(_CORES) < 2:
         yield server
         return
@@ -110,22 +119,27 @@ def _on_separate_cores(server: BenchServer) -> Iterator[BenchServer]:
 
 
 def fetch_table(server: BenchServer) -> bytes:
+    """Pull the server's legacy table and return the raw bytes."""
     with socket.create_connection((server.address.host, server.address.port), _TIMEOUT_S) as sock:
         return b"".join(iter(lambda: sock.recv(_CHUNK), b""))
 
 
 def cpu_s_per_request(server: BenchServer, size: int, requests: int, burst: int) -> float:
-    """Call in bursts, reading every answer to its end; return the server's CPU seconds per call."""
+    """Return the server's CPU seconds per pull, over about `requests` pulls in bursts, after a warm-up.
+
+    Raise BenchError unless every reply has `size` bytes.
+    """
     for _ in range(max(1, requests // 20 // burst)):
         _burst(server, size, burst)
-    before, bursts = server.cpu_s, max(1, requests // burst)
+    before = server.cpu_s
+    bursts = max(1, requests // burst)
     for _ in range(bursts):
         _burst(server, size, burst)
     return (server.cpu_s - before) / (bursts * burst)
 
 
 def measure_latencies_s(server: BenchServer, size: int, requests: int) -> list[float]:
-    """Make one call after the other and return how long they took, sorted."""
+    """Make sequential pulls of `size` bytes each, and return their latencies in ascending order."""
     times = []
     for _ in range(requests):
         began = perf_counter()
@@ -135,6 +149,7 @@ def measure_latencies_s(server: BenchServer, size: int, requests: int) -> list[f
 
 
 def _burst(server: BenchServer, size: int, burst: int) -> None:
+    """Open `burst` connections, then read each to EOF. Raise BenchError unless each gives `size` bytes."""
     sockets = []
     try:
         for _ in range(burst):

@@ -1,4 +1,4 @@
-"""What TLS costs both ends of a pull, compared with plain text: `python -m tools.bench.tls`."""
+"""Benchmark the CPU cost of TLS at both ends of a pull, against plain text: `python -m tools.bench.tls`."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from tools.bench.servers import BenchError, BenchServer, run_node
 _ROUNDS, _CALLS, _MEMBERS = 15, 60, 250
 
 
-def measure(folder: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list[BenchRow]:
+def measure(directory: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list[BenchRow]:
     """Pull from a node with a secret and from one without, in turns, and compare the CPU time."""
-    secret = folder / "secret"
+    secret = directory / "secret"
     secret.write_text(format_secrets([generate_secret()]), "utf-8")
     secret.chmod(0o600)
     tls = TlsPolicy(TlsSettings(mode="require", secret=(str(secret),)), Address(HOST, 1), lambda _: None)
     settings = f"tls.secret={secret}", "tls.mode=require", "tls.hello_wait_s=0.01"
-    with run_node(_MEMBERS) as plain, run_node(_MEMBERS, *settings) as closed:
-        turns = [(_cpu_s(closed, tls, calls), _cpu_s(plain, None, calls)) for _ in range(rounds)]
+    with run_node(_MEMBERS) as plain, run_node(_MEMBERS, *settings) as secured:
+        turns = [(_cpu_s(secured, tls, calls), _cpu_s(plain, None, calls)) for _ in range(rounds)]
     by_tls, in_plain = zip(*turns, strict=True)
     return [
         row_with_baseline(f"{end}, by TLS, {_MEMBERS} members", ours, theirs, format_us, "in plain text")
@@ -38,14 +38,16 @@ def measure(folder: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list[Be
     ]
 
 
-def _cpu_s(server: BenchServer, tls: TlsPolicy | None, calls: int) -> tuple[float, float]:
-    """Pull again and again; return the CPU seconds per pull of the listener's process, and of this one."""
-    before, began, limits = server.cpu_s, process_time(), PullSettings()
-    for _ in range(calls):
+def _cpu_s(server: BenchServer, tls: TlsPolicy | None, requests: int) -> tuple[float, float]:
+    """Make `requests` pulls. Return the CPU seconds per pull of the server, and of this process."""
+    limits = PullSettings()
+    before = server.cpu_s
+    began = process_time()
+    for _ in range(requests):
         result = send_request(server.address, b"", b"", limits, limits.pull_timeout_s, None, tls)
         if isinstance(result, RequestFailure):
             raise BenchError(f"{server.address}: {result.reason}: {result.detail}")
-    return (server.cpu_s - before) / calls, (process_time() - began) / calls
+    return (server.cpu_s - before) / requests, (process_time() - began) / requests
 
 
 if __name__ == "__main__":

@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""The comparison benchmark (`make race`): gossipd against kinship and Serf."""

@@ -1,9 +1,9 @@
-"""Programs that use kinship, to compare gossipd with. They run in a virtual environment of their own.
+"""Programs that use kinship, for comparison with gossipd. They run in their own virtual environment.
 
-`python -P kinship_programs.py node ADDRESS SEED KEY SOCKET` is a node for the race. It tells what it notices
-as gossipd's log does, and takes `state D` on a socket as gossipd does; the state is one of its tags.
+`python -P kinship_programs.py node ADDRESS SEED KEY SOCKET` runs a node for the comparison benchmark. It logs
+events in gossipd's format and accepts `state D` on a Unix socket, like gossipd. The state is stored as a tag.
 
-`python -P kinship_programs.py library STARTS MEMBERS KEYS` prints as JSON how many seconds the library takes.
+`python -P kinship_programs.py library STARTS MEMBERS KEYS` prints the library's timings in seconds, as JSON.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from kinship import rendezvous
 
 
 def _log_event(event: str, member: str, state: str = "0") -> None:
+    """Print an event as a line of gossipd's JSON log."""
     now = datetime.now(UTC).isoformat()
     print(json.dumps({"ts": now, "event": event, "member": member, "state": int(state)}), flush=True)
 
 
 async def run_node(address: str, seed: str, key: str, socket: str) -> None:
+    """Run a kinship node until killed, logging membership events and serving `state D` on `socket`."""
     config = kinship.Config(name=address, bind=address, seeds=[seed], keys=[key], meta={"state": "0"})
     _log_event("listener_started", address)  # the next line binds, and then joins
     async with kinship.Cluster(config) as cluster:
@@ -32,12 +34,12 @@ async def run_node(address: str, seed: str, key: str, socket: str) -> None:
         for member in cluster.members():
             _log_event("member_added", member.name)
 
-        async def obey(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def handle_command(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             command = json.loads(await reader.readline())["line"]
             await cluster.update_meta(state=command.split()[1])
             writer.close()
 
-        async with await asyncio.start_unix_server(obey, socket):
+        async with await asyncio.start_unix_server(handle_command, socket):
             async for event in events:
                 match event:
                     case kinship.MemberJoined(member=member):
@@ -51,7 +53,9 @@ async def run_node(address: str, seed: str, key: str, socket: str) -> None:
 
 
 async def time_library(starts: str, count: str, keys: str) -> None:
-    took, key = [], b64encode(bytes(32)).decode()
+    """Time `starts` node starts, and `keys` owner lookups among `count` members. Print them as JSON."""
+    took = []
+    key = b64encode(bytes(32)).decode()
     for _ in range(int(starts)):
         began = perf_counter()
         async with kinship.Cluster(kinship.Config(name="bench", bind="127.0.0.1:0", keys=[key])):

@@ -1,7 +1,7 @@
-"""Let gossipd race other membership programs: `python -m tools.race.runner [--write FILE]`.
+"""Compare gossipd with other membership programs: `python -m tools.race.runner [--write FILE]`.
 
-They are kinship, a library in Python and Rust, and Serf, if it is installed. All run as real processes on
-loopback with default settings. Their logs say what each node notices, so that watching costs next to nothing.
+The others are kinship, a library in Python and Rust, and Serf, if it is installed. All run as real processes
+on loopback with default settings. Timings are taken from the nodes' logs, so observing costs almost nothing.
 With `--write`, the table replaces the text between `<!-- race -->` and `<!-- end of race -->` in FILE.
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
@@ -31,8 +31,7 @@ from gossip.client.subprocesses import last_line
 from gossip.config.secret_file import format_secrets, generate_secret
 from gossip.load.target import HOST, free_ports, process_group
 from gossip.load.usage import ProcessUsage, read_usage
-from gossip.util import doc_tables
-from gossip.util import terminal as screen
+from gossip.util import doc_tables, terminal
 from tools.race.systems import (
     DEAD_EVENTS,
     KINSHIP_PYTHON,
@@ -50,36 +49,38 @@ from tools.race.systems import (
 from tools.race.table import Measurements, RaceResult, format_summary, format_table, publish
 
 _WAIT_S = 90.0
-_POLL_S = 0.05  # what is seen in the logs only then may be so much late
+_POLL_S = 0.05  # also the timing error for logs without exact timestamps
 _SETTLE_S = 10.0
-_CROWD_WITHIN_S, _LOOK_AT_CROWD_S = 50.0, 0.5
+_MASS_START_S, _MASS_START_POLL_S = 50.0, 0.5
 _MASS_START_TIMEOUT_S = 150.0
-_LATE_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # each node may run in one of so many turns
+_OVERLOAD_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # during overload, each node runs in one of _PARTS turns
 _LOW_PRIORITY = (
     "nice",
     "-n",
     "5",
-)  # so that this process can start the next one though all keep the machine busy
+)  # lets this process keep starting nodes on a saturated host
 
 
 def main(argv: Sequence[str]) -> int:
+    """Run the benchmark, print its table and return the exit status."""
     args = _parse_arguments(argv)
     began = monotonic()
     try:
-        with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
-            results = list(_measure_systems(args, Path(folder, "secret")))
+        with tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory:
+            results = list(_measure_systems(args, Path(directory, "secret")))
     except (RaceError, OSError, subprocess.CalledProcessError) as error:
-        screen.print_note(f"race: {error}")
+        terminal.print_note(f"race: {error}")
         return 1
     note = "Times are medians, with the slowest trial in parentheses. Bold figures miss their target."
     text = f"{doc_tables.describe_host(monotonic() - began)}\n\n{format_table(results, args.start)}\n\n{note}"
-    screen.print_lines([text])
+    terminal.print_lines([text])
     if args.write is not None:
         publish(args.write, text, format_summary(results, args.start))
     return 0
 
 
 def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    """Parse and validate the command line, or exit with status 2."""
     parser = argparse.ArgumentParser(prog="python -m tools.race.runner", description=__doc__)
     add = parser.add_argument
     sizes = "the sizes of gossipd's clusters; all others have the first (default 20 100)"
@@ -99,34 +100,43 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def _measure_systems(args: argparse.Namespace, secret: Path) -> Iterator[RaceResult]:
-    """Measure one after the other; make a secret in this file."""
+    """Yield the results of each system and cluster size in turn. Write a new cluster secret to `secret`."""
     secret.write_text(format_secrets([generate_secret()]), "utf-8")
     secret.chmod(0o600)
     first, *others = args.nodes
-    ours, rival = gossipd_system(), serf_system()
-    racers = [ours, gossipd_system(secret), kinship_system(KINSHIP_PYTHON), *([rival] if rival else [])]
-    if rival is None:
-        screen.print_note("race: there is no `serf` here, so it has no column")
-    clusters = [*((system, first) for system in racers), *((ours, size) for size in others)]
+    ours = gossipd_system()
+    serf = serf_system()
+    systems = [ours, gossipd_system(secret), kinship_system(KINSHIP_PYTHON), *([serf] if serf else [])]
+    if serf is None:
+        terminal.print_note("race: there is no `serf` here, so it has no column")
+    clusters = [*((system, first) for system in systems), *((ours, size) for size in others)]
     for nth, (system, size) in enumerate(clusters):
-        screen.print_note(f"race: {system.name}, {size} nodes ...")
-        figures = measure_lifecycle(system, size, args.changes, args.deaths, args.rest_s, Random())
-        if system.shell_command is not None and nth < len(racers):
-            figures = {**figures, "shell_rss_mib": [measure_shell_memory(system.shell_command) / 2**20]}
-        if args.start and nth < len(racers):
-            screen.print_note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
-            crowd = measure_mass_start(system, args.start)
-            mistakes = [sum((*figures["mistakes"], *crowd["mistakes"]))]
-            figures = {**figures, **crowd, "mistakes": mistakes}
-        yield RaceResult(system, size, figures)
+        terminal.print_note(f"race: {system.name}, {size} nodes ...")
+        measurements = measure_lifecycle(system, size, args.changes, args.deaths, args.rest_s, Random())
+        if system.shell_command is not None and nth < len(systems):
+            measurements = {
+                **measurements,
+                "shell_rss_mib": [measure_shell_memory(system.shell_command) / 2**20],
+            }
+        if args.start and nth < len(systems):
+            terminal.print_note(f"race: {system.name}, {args.start} nodes start within 50 s ...")
+            mass_start = measure_mass_start(system, args.start)
+            mistakes = [sum((*measurements["mistakes"], *mass_start["mistakes"]))]
+            measurements = {**measurements, **mass_start, "mistakes": mistakes}
+        yield RaceResult(system, size, measurements)
 
 
-# What is measured: a cluster that lives and loses members, and a crowd that starts.
+# The scenarios.
 
 
 def measure_lifecycle(
     system: SystemUnderTest, size: int, changes: int, deaths: int, rest_s: float, rng: Random
 ) -> Measurements:
+    """Start a cluster and measure its convergence, idle cost, update latency and failure detection.
+
+    There are `changes` state changes, then `deaths` nodes are killed and as many frozen. The result's keys
+    are those of `table.ROWS`.
+    """
     with temporary_cluster(system, size) as (cluster, addresses):
         start_cpu_s = _start_nodes(cluster, addresses)
         joined_s = cluster.wait(cluster.converged_since) - cluster.all_listen_at()
@@ -153,10 +163,10 @@ def measure_lifecycle(
 def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
     """Return the RSS in bytes of a single idle node whose interactive shell is open on a pseudo-terminal."""
     address = f"{HOST}:{free_ports(1)[0]}"
-    controller, terminal = pty.openpty()
+    controller, tty_fd = pty.openpty()
     with (
         open(controller, "rb", buffering=0) as screen_output,
-        open(terminal, "r+b", buffering=0) as tty,
+        open(tty_fd, "r+b", buffering=0) as tty,
         tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory,
         subprocess.Popen(
             command(address, Path(directory, "control.sock")),
@@ -178,38 +188,41 @@ def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
     return usage.rss_bytes
 
 
-def _wait_for_prompt(terminal: RawIOBase, prompt: bytes) -> None:
-    printed, deadline = b"", monotonic() + _WAIT_S
+def _wait_for_prompt(output: RawIOBase, prompt: bytes) -> None:
+    """Read the terminal until `prompt` appears. Raise RaceError on timeout."""
+    printed = b""
+    deadline = monotonic() + _WAIT_S
     while prompt not in printed:
-        if not select([terminal], [], [], max(0.0, deadline - monotonic()))[0]:
+        if not select([output], [], [], max(0.0, deadline - monotonic()))[0]:
             raise RaceError(f"the shell showed no prompt within {_WAIT_S:.0f} s: {last_line(printed)}")
-        printed += terminal.read(4096) or b""
+        printed += output.read(4096) or b""
 
 
-def _discard_output(terminal: RawIOBase, duration_s: float) -> None:
+def _discard_output(output: RawIOBase, duration_s: float) -> None:
     """Keep reading for a while, because a node blocks when its terminal is full."""
     deadline = monotonic() + duration_s
     while (left_s := deadline - monotonic()) > 0:
-        if select([terminal], [], [], left_s)[0]:
-            terminal.read(4096)
+        if select([output], [], [], left_s)[0]:
+            output.read(4096)
 
 
 def measure_mass_start(system: SystemUnderTest, size: int) -> Measurements:
-    """Start many nodes in 50 seconds, more than the machine can easily start, and wait until all know all.
+    """Start `size` nodes within 50 seconds, which saturates the host, and measure convergence and CPU time.
 
-    Then let all be late for a while.
+    Then starve all nodes of CPU for a while, and measure how long they take to converge again.
     """
     with temporary_cluster(system, size) as (cluster, addresses):
         began = monotonic()
         for nth, address in enumerate(addresses):
-            sleep(max(0.0, began + nth * _CROWD_WITHIN_S / size - monotonic()))
+            sleep(max(0.0, began + nth * _MASS_START_S / size - monotonic()))
             cluster.start(address, addresses[0], wrapper=_LOW_PRIORITY)
         started = time()
-        joined_s = cluster.wait(cluster.converged_since, _MASS_START_TIMEOUT_S, _LOOK_AT_CROWD_S) - started
-        cpu_s, mistakes = sum(used.cpu_s for used in cluster.usages()), cluster.count_false_positives()
+        joined_s = cluster.wait(cluster.converged_since, _MASS_START_TIMEOUT_S, _MASS_START_POLL_S) - started
+        cpu_s = sum(used.cpu_s for used in cluster.usages())
+        mistakes = cluster.count_false_positives()
         ended = _simulate_overload(cluster)
-        sleep(_SETTLE_S)  # a node that was late may be called dead only now
-        recovered_s = cluster.wait(cluster.converged_since, every_s=_LOOK_AT_CROWD_S) - ended
+        sleep(_SETTLE_S)  # a starved node may be declared dead only now
+        recovered_s = cluster.wait(cluster.converged_since, every_s=_MASS_START_POLL_S) - ended
         return {
             "crowd_joined": [max(0.0, joined_s)],
             "crowd_cpu": [cpu_s],
@@ -219,8 +232,9 @@ def measure_mass_start(system: SystemUnderTest, size: int) -> Measurements:
 
 
 def _simulate_overload(cluster: RaceCluster) -> float:
-    """Give each node a tenth of the time for a while, as on a busy machine; return when that ended."""
-    nodes, began = [*cluster.nodes.values()], monotonic()
+    """Let each node run only a tenth of the time for a while. Return the Unix time when that ended."""
+    nodes = [*cluster.nodes.values()]
+    began = monotonic()
 
     def signal_all(some: Sequence[subprocess.Popen[bytes]], number: signal.Signals) -> None:
         for node in some:
@@ -228,7 +242,7 @@ def _simulate_overload(cluster: RaceCluster) -> float:
 
     signal_all(nodes, signal.SIGSTOP)
     for turn in count():
-        if monotonic() - began > _LATE_S:
+        if monotonic() - began > _OVERLOAD_S:
             break
         part = nodes[turn % _PARTS :: _PARTS]
         signal_all(part, signal.SIGCONT)
@@ -239,7 +253,7 @@ def _simulate_overload(cluster: RaceCluster) -> float:
 
 
 def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
-    """Start a node, then all others at once, which join it; return the CPU time that the first one needed."""
+    """Start the seed node, then all others at once. Return the CPU seconds that the seed took to start."""
     seed, *others = addresses
     cpu_s = 0.0
     for started in ([seed], others):
@@ -252,14 +266,15 @@ def _start_nodes(cluster: RaceCluster, addresses: Sequence[str]) -> float:
 
 
 def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, float]:
-    """Return what a node uses on average: its share of a core, its wake-ups a second, and bytes of memory."""
+    """Return an idle node's mean share of a core, wake-ups per second, and RSS in bytes."""
 
     def usage() -> tuple[float, float, float]:
         used = cluster.usages()
         woken = fmean(_count_wake_ups(node.pid) for node in cluster.nodes.values())
         return fmean(each.cpu_s for each in used), woken, fmean(each.rss_bytes for each in used)
 
-    began, (cpu_s, woken, _) = monotonic(), usage()
+    began = monotonic()
+    cpu_s, woken, _ = usage()
     sleep(rest_s)
     after_s, woken_after, rss_bytes = usage()
     took_s = monotonic() - began
@@ -267,56 +282,62 @@ def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, fl
 
 
 def _count_wake_ups(pid: int) -> int:
-    """Return how often the threads of a process have waited for something."""
+    """Return the voluntary context switches of all threads of a process."""
     woken = 0
     for thread in Path(f"/proc/{pid}/task").iterdir():
-        with suppress(OSError):  # it has just ended
-            told = (thread / "status").read_text("utf-8")
-            woken += int(told.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+        with suppress(OSError):  # the thread has just exited
+            status = (thread / "status").read_text("utf-8")
+            woken += int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
     return woken
 
 
 def _time_state_change(cluster: RaceCluster, nth: int, rng: Random) -> float:
-    """Give a node a state that it hasn't had, and return how long it takes until all others know it."""
+    """Make the `nth` state change, and return the seconds until all other nodes have logged it."""
     sleep(rng.random())  # so that no system's rounds are in step with the changes
     nodes = list(cluster.nodes)
-    address, state = nodes[nth % len(nodes)], 1 + nth // len(nodes) % 9
+    address = nodes[nth % len(nodes)]
+    state = 1 + nth // len(nodes) % 9
     since = time()
     cluster.set_state(address, state)
-    others, facts = cluster.nodes.keys() - {address}, cluster.observations[address]
-    return cluster.wait(lambda: observed_by_all_at(facts, others, ["state_changed"], since, state)) - since
+    others = cluster.nodes.keys() - {address}
+    observations = cluster.observations[address]
+    return (
+        cluster.wait(lambda: observed_by_all_at(observations, others, ["state_changed"], since, state))
+        - since
+    )
 
 
-def _time_failure_detection(cluster: RaceCluster, how: signal.Signals, rng: Random) -> tuple[float, float]:
-    """Hit a random node; return after how long all others suspect it, and know it as dead."""
+def _time_failure_detection(cluster: RaceCluster, signum: signal.Signals, rng: Random) -> tuple[float, float]:
+    """Send `signum` to a random node; return the seconds until all suspect it, and all declare it dead.
+
+    The node is then killed and removed from the cluster. Infinity means "not in time".
+    """
     sleep(1 + rng.random())
     address = rng.choice(list(cluster.nodes))
-    facts = cluster.observations[address]
+    observations = cluster.observations[address]
     victim = cluster.nodes.pop(address)
     try:
         since = time()
-        victim.send_signal(how)
-        dead_at = cluster.wait(lambda: observed_by_all_at(facts, cluster.nodes, DEAD_EVENTS, since))
+        victim.send_signal(signum)
+        dead_at = cluster.wait(lambda: observed_by_all_at(observations, cluster.nodes, DEAD_EVENTS, since))
     finally:
         victim.kill()
         victim.wait()
-    return observed_by_all_at(facts, cluster.nodes, SUSPECT_EVENTS, since) - since, dead_at - since
+    return observed_by_all_at(observations, cluster.nodes, SUSPECT_EVENTS, since) - since, dead_at - since
 
 
 class RaceCluster:
-    """Running nodes of one system, and what they have noticed so far."""
+    """The running nodes of one system, and the observations parsed from their logs so far."""
 
-    def __init__(self, system: SystemUnderTest, folder: Path) -> None:
+    def __init__(self, system: SystemUnderTest, directory: Path) -> None:
         self._system = system
-        self._folder = folder
+        self._folder = directory
         self._read_to: dict[str, int] = defaultdict(int)
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
-        self.observations: dict[str, list[Observation]] = defaultdict(
-            list
-        )  # by the member that they are about
+        self.observations: dict[str, list[Observation]] = defaultdict(list)  # by observed member
 
     def start(self, address: str, seed: str, wrapper: Sequence[str] = ()) -> None:
-        """Start a node that joins another one; `by` is a program that runs it."""
+        """Start a node that joins `seed`. `wrapper` is a command prefix, such as `nice`."""
         command = (*wrapper, *self._system.command(address, seed, self._file(address, "sock")))
         with self._file(address, "log").open("wb") as log, self._file(address, "err").open("wb") as err:
             self.nodes[address] = subprocess.Popen(
@@ -324,7 +345,7 @@ class RaceCluster:
             )
 
     def wait(self, find: Callable[[], float], within_s: float = _WAIT_S, every_s: float = _POLL_S) -> float:
-        """Return the time that `find` finds in the facts; infinity if it finds none in time."""
+        """Read the logs until `find` returns a finite time, and return it; infinity after `within_s`."""
         deadline = monotonic() + within_s
         while True:
             self._read_logs()
@@ -334,6 +355,7 @@ class RaceCluster:
             sleep(every_s)
 
     def _read_logs(self) -> None:
+        """Parse the new lines of every log into `observations`. Raise RaceError if a node has exited."""
         for address, node in self.nodes.items():
             if node.poll() is not None:
                 reason = last_line(self._file(address, "err").read_bytes())
@@ -342,42 +364,48 @@ class RaceCluster:
             if path.stat().st_size > self._read_to[address]:
                 with path.open("rb") as log:
                     log.seek(self._read_to[address])
-                    whole = log.read().rpartition(b"\n")[0]  # the last line may be unfinished
-                if whole:
-                    self._read_to[address] += len(whole) + 1
-                    for fact in self._system.parse_log(address, whole.split(b"\n"), time()):
-                        self.observations[fact.member].append(fact)
+                    complete_lines = log.read().rpartition(b"\n")[0]  # the last line may be unfinished
+                if complete_lines:
+                    self._read_to[address] += len(complete_lines) + 1
+                    for observation in self._system.parse_log(address, complete_lines.split(b"\n"), time()):
+                        self.observations[observation.member].append(observation)
 
     def all_listen_at(self) -> float:
-        """Return when the last node began to listen; infinity if one doesn't yet."""
+        """Return when the last node began to listen, or infinity if one has not yet."""
         return max(
             observed_by_all_at(self.observations[each], [each], [LISTENING_EVENT]) for each in self.nodes
         )
 
     def converged_since(self) -> float:
-        """Return since when each node takes each other one for alive; infinity if one doesn't now."""
+        """Return since when every node has seen every other as alive, or infinity if that is not so now."""
         nodes = self.nodes.keys()
         return max(alive_to_all_since(self.observations[each], nodes - {each}) for each in nodes)
 
     def count_false_positives(self) -> int:
-        """Count how often a node called a live one dead."""
-        return sum(fact.event in DEAD_EVENTS for address in self.nodes for fact in self.observations[address])
+        """Return how often a node that is still running was declared dead."""
+        return sum(
+            observation.event in DEAD_EVENTS
+            for address in self.nodes
+            for observation in self.observations[address]
+        )
 
     def set_state(self, address: str, state: int) -> None:
         self._system.set_state(address, self._file(address, "sock"), state)
 
     def usages(self) -> list[ProcessUsage]:
+        """Return the resource usage of each running node."""
         return [usage for node in self.nodes.values() if (usage := read_usage(node.pid))]
 
     def _file(self, address: str, kind: str) -> Path:
+        """Return the path of a node's file with the extension `kind`."""
         return self._folder / f"{address.replace(':', '_')}.{kind}"
 
 
 @contextmanager
 def temporary_cluster(system: SystemUnderTest, size: int) -> Iterator[tuple[RaceCluster, list[str]]]:
-    """Yield a cluster and addresses for its nodes, of which none runs yet. Kill them at the end."""
-    with tempfile.TemporaryDirectory(prefix="gossipd-race-") as folder:
-        cluster = RaceCluster(system, Path(folder))
+    """Yield an empty cluster and `size` free addresses for its nodes. Kill all nodes when the block ends."""
+    with tempfile.TemporaryDirectory(prefix="gossipd-race-") as directory:
+        cluster = RaceCluster(system, Path(directory))
         try:
             yield cluster, [f"{HOST}:{port}" for port in free_ports(size)]
         finally:

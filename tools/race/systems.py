@@ -1,4 +1,4 @@
-"""What takes part in the race: how a node is started and given a state, and what its log says."""
+"""The systems in the comparison benchmark: how to start a node, change its state and parse its log."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ _SERF_LOG_LINE = re.compile(rb"serf: EventMember(Join|Failed|Update): (\S+)")
 
 
 class Observation(NamedTuple):
-    """What a node noticed about a member, or about itself; `at` is in Unix seconds."""
+    """A log event of the node `observer` about `member`, under gossipd's event name. `at` is Unix time."""
 
     at: float
     observer: str
     event: str
     member: str
-    state: int | None  # None if its log doesn't say
+    state: int | None  # None if the log line has no state
 
 
 def parse_gossipd_log(observer: str, lines: Iterable[bytes], now: float = 0.0) -> Iterator[Observation]:
-    """Read the lines of gossipd's log that tell something about a member. They have the time."""
+    """Yield the observations in lines of gossipd's JSON log. They have timestamps, so `now` is unused."""
     for line in lines:
         if b'"member"' in line or b'"listener_started"' in line:
             fields = json.loads(line)
@@ -49,10 +49,10 @@ def parse_gossipd_log(observer: str, lines: Iterable[bytes], now: float = 0.0) -
 
 
 def parse_serf_log(observer: str, lines: Iterable[bytes], now: float) -> Iterator[Observation]:
-    """Read the lines of Serf's log that tell something about a member. They have whole seconds only."""
+    """Yield the observations in lines of Serf's log, dated `now` because Serf logs only whole seconds."""
     for line in lines:
-        if told := _SERF_LOG_LINE.search(line):
-            event, member = (part.decode("utf-8") for part in told.groups())
+        if match := _SERF_LOG_LINE.search(line):
+            event, member = (part.decode("utf-8") for part in match.groups())
             is_start = event == "Join" and member == observer
             yield Observation(
                 now, observer, LISTENING_EVENT if is_start else _SERF_EVENTS[event], member, None
@@ -60,25 +60,39 @@ def parse_serf_log(observer: str, lines: Iterable[bytes], now: float) -> Iterato
 
 
 def observed_by_all_at(
-    facts: Iterable[Observation],
+    observations: Iterable[Observation],
     observers: Collection[str],
     events: Collection[str],
     since: float = 0.0,
     state: int | None = None,
 ) -> float:
-    """Return when the last observer noticed one of these events; infinity if one hasn't yet."""
+    """Return when the last of `observers` first logged one of `events`; infinity if one has not yet.
+
+    Only observations at or after `since` count and, where both states are known, only those with `state`.
+    """
     first: dict[str, float] = {}
-    for fact in facts:
-        if fact.at >= since and fact.event in events and (None in (state, fact.state) or state == fact.state):
-            first.setdefault(fact.observer, fact.at)
+    for observation in observations:
+        if (
+            observation.at >= since
+            and observation.event in events
+            and (None in (state, observation.state) or state == observation.state)
+        ):
+            first.setdefault(observation.observer, observation.at)
     return max((first.get(observer, inf) for observer in observers), default=inf)
 
 
-def alive_to_all_since(facts: Iterable[Observation], observers: Iterable[str]) -> float:
-    """Return since when all observers have taken a member for alive; infinity if one doesn't now."""
-    latest = {fact.observer: fact for fact in facts if fact.event in (*ALIVE_EVENTS, *DEAD_EVENTS)}
+def alive_to_all_since(observations: Iterable[Observation], observers: Iterable[str]) -> float:
+    """Return since when all `observers` have seen one member as alive, or infinity if one does not now."""
+    latest = {
+        observation.observer: observation
+        for observation in observations
+        if observation.event in (*ALIVE_EVENTS, *DEAD_EVENTS)
+    }
     known = [latest.get(observer) for observer in observers]
-    return max(fact.at if fact is not None and fact.event in ALIVE_EVENTS else inf for fact in known)
+    return max(
+        observation.at if observation is not None and observation.event in ALIVE_EVENTS else inf
+        for observation in known
+    )
 
 
 KINSHIP_PYTHON: Final = Path(".venv-race/bin/python")
@@ -93,26 +107,29 @@ print(sum(path.stat().st_size for path in paths if path.exists()))
 
 
 class RaceError(Exception):
-    """The race can't go on; the text is one line for the user."""
+    """The benchmark cannot continue. The message is one line for the user."""
 
 
 def _set_state_by_socket(address: str, control: Path, state: int) -> None:
+    """Send `state N` to a node's control socket, and wait for the outcome or EOF."""
     with socket(AF_UNIX) as sock:
         sock.settimeout(_REPLY_TIMEOUT_S)
         sock.connect(str(control))
         sock.sendall(b'{"do":"run","id":1,"line":"state %d"}\n' % state)
-        while (said := sock.recv(65_536)) and b'"outcome"' not in said:
+        while (reply := sock.recv(65_536)) and b'"outcome"' not in reply:
             pass
 
 
 class SystemUnderTest(NamedTuple):
-    """What takes part in the race.
+    """A membership program, and how to drive it.
 
-    command: runs a node, given its address, a seed's, and a socket to control it by.
-    set_state: gives a node another state.
-    read: takes a node's address, lines of its log, and the time, for logs that don't tell it exactly.
-    target: which of a figure's two targets counts, that without or that with a secret; None for others.
-    shell_command: runs a node with an interactive shell, given its address and control socket.
+    command: returns a node's command line, given its address, the seed's address and a control socket path.
+    disk_bytes: the installed size.
+    set_state: changes a node's state, given its address and control socket.
+    parse_log: parses log lines, given the node's address and the current time (for logs without exact times).
+    logs_suspicions: whether the log reports suspected members.
+    limit_index: which of a row's limits applies: 0 without a secret, 1 with one, None for other programs.
+    shell_command: returns the command line of a node with an interactive shell, given address and socket.
     """
 
     name: str
@@ -126,7 +143,7 @@ class SystemUnderTest(NamedTuple):
 
 
 def gossipd_system(secret: Path | None = None) -> SystemUnderTest:
-    """Return gossipd as it is here; with the file of a secret, its nodes speak TLS."""
+    """Return the gossipd of this checkout. Given the path of a secret, its nodes use TLS."""
     with_secret = () if secret is None else ("--secret", str(secret))
 
     def command(address: str, seed: str, control: Path) -> Sequence[str]:
@@ -148,9 +165,10 @@ def gossipd_system(secret: Path | None = None) -> SystemUnderTest:
 
 
 def kinship_system(python: Path) -> SystemUnderTest:
+    """Return kinship as installed for the interpreter `python`. Raise RaceError if it is missing."""
     try:
-        ask = (python, "-c", "import kinship; print(kinship.__version__)")
-        version = subprocess.run(ask, check=True, capture_output=True, text=True).stdout.strip()
+        version_command = (python, "-c", "import kinship; print(kinship.__version__)")
+        version = subprocess.run(version_command, check=True, capture_output=True, text=True).stdout.strip()
         size = _package_bytes(python, ["kinship"])
     except (OSError, subprocess.CalledProcessError) as error:
         raise RaceError(f"{python} has no kinship; `make race` installs it") from error
@@ -164,6 +182,7 @@ def kinship_system(python: Path) -> SystemUnderTest:
 
 
 def serf_system() -> SystemUnderTest | None:
+    """Return Serf, or None if there is no `serf` on the PATH."""
     program = which("serf")
     if program is None:
         return None
@@ -176,17 +195,24 @@ def serf_system() -> SystemUnderTest | None:
         return (program, "agent", f"-node={address}", f"-bind={address}", rpc(address), *join)
 
     def set_state(address: str, control: Path, state: int) -> None:
-        # The command ends only long after the others know it.
+        # Do not wait: the command returns long after the other nodes have seen the change.
         tags = (program, "tags", rpc(address), "-set", f"state={state}")
         Thread(target=subprocess.run, args=(tags,), kwargs={"capture_output": True}).start()
 
-    said = subprocess.run((program, "version"), check=True, capture_output=True, text=True).stdout
-    version = said.split()[0].partition("-")[0].removeprefix("v")
+    output = subprocess.run((program, "version"), check=True, capture_output=True, text=True).stdout
+    version = output.split()[0].partition("-")[0].removeprefix("v")
     size = Path(program).stat().st_size
-    return SystemUnderTest(f"Serf {version}", command, size, set_state, parse_serf_log, logs_suspicions=False)
+    return SystemUnderTest(
+        f"Serf {version}",
+        command,
+        disk_bytes=size,
+        set_state=set_state,
+        parse_log=parse_serf_log,
+        logs_suspicions=False,
+    )
 
 
 def _package_bytes(python: str | Path, packages: Iterable[str]) -> int:
-    """Return how many bytes of disk packages take, before Python compiles them."""
-    ask = (python, "-c", _PACKAGE_SIZE_SCRIPT, *packages)
-    return int(subprocess.run(ask, check=True, capture_output=True, text=True).stdout)
+    """Return the installed size of `packages` in the environment of `python`, without bytecode files."""
+    command = (python, "-c", _PACKAGE_SIZE_SCRIPT, *packages)
+    return int(subprocess.run(command, check=True, capture_output=True, text=True).stdout)

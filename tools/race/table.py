@@ -18,9 +18,7 @@ from tools.race.systems import SystemUnderTest
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
 README: Final = ROOT / "README.md"
 
-Measurements = Mapping[
-    str, Sequence[float]
-]  # by the name of their row; infinity is what did not happen in time
+Measurements = Mapping[str, Sequence[float]]  # by key of ROWS; infinity means "not in time"
 
 
 def _format_seconds(value: float) -> str:
@@ -28,7 +26,7 @@ def _format_seconds(value: float) -> str:
 
 
 class RaceRow(NamedTuple):
-    """A row of the table. `most` has the targets without and with a secret."""
+    """A row of the table. `limits` holds gossipd's targets without and with a secret."""
 
     label: str
     formatter: Callable[[float], str] = _format_seconds
@@ -37,7 +35,7 @@ class RaceRow(NamedTuple):
 
 
 class RaceResult(NamedTuple):
-    """The figures of one system in a cluster of `size` nodes: a column of the table."""
+    """The measurements of one system in a cluster of `size` nodes: a column of the table."""
 
     system: SystemUnderTest
     size: int
@@ -67,11 +65,11 @@ ROWS: Final = {
 
 
 def format_table(results: Sequence[RaceResult], crowd: int) -> str:
-    """Return the full table, with a column for each result; `crowd` is the size of the mass start."""
+    """Return the full table in Markdown, with a column per result. `crowd` is the size of the mass start."""
     (open_cpu_s,) = results[0].measurements.get("crowd_cpu", [inf])
     columns = [
-        {**figures, "crowd_cpu_x": [cpu_s / open_cpu_s for cpu_s in figures.get("crowd_cpu", ())]}
-        for _, _, figures in results
+        {**measurements, "crowd_cpu_x": [cpu_s / open_cpu_s for cpu_s in measurements.get("crowd_cpu", ())]}
+        for _, _, measurements in results
     ]
     head = ("", *(f"{system.name}, {size} nodes" for system, size, _ in results), "at most")
     lines = []
@@ -106,22 +104,26 @@ def publish(page: Path, report: str, summary: str) -> None:
 
 
 def _format(row: RaceRow, value: float) -> str:
+    """Format a value of this row; infinity becomes "not in time"."""
     return "not in time" if value == inf else row.formatter(value)
 
 
-def _format_cell(row: RaceRow, values: Sequence[float], target: int | None) -> str:
-    """Write the median and, of several, the worst; in bold if it misses its target."""
+def _format_cell(row: RaceRow, values: Sequence[float], limit_index: int | None) -> str:
+    """Format the median and, if there are several values, the worst.
+
+    The median is bold if it exceeds `row.limits[limit_index]`.
+    """
     if not values:
         return "-"
     middle = _format(row, median(values))
-    if target is not None and median(values) > row.limits[target]:
+    if limit_index is not None and median(values) > row.limits[limit_index]:
         middle = f"**{middle}**"
     return middle if len(values) == 1 else f"{middle} ({_format(row, max(values))})"
 
 
 def _format_limits(row: RaceRow) -> str:
-    """Write the targets, which may differ with a secret."""
-    plain, secret = ("" if most == inf else row.formatter(most) for most in row.limits)
+    """Format the row's targets, naming the one with a secret only if it differs."""
+    plain, secret = ("" if limit == inf else row.formatter(limit) for limit in row.limits)
     if plain == secret:
         return plain
     return f"{plain}; with a secret {secret or 'more'}" if plain else f"with a secret {secret}"

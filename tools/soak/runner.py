@@ -1,13 +1,13 @@
-"""The soak: a long, mixed load on a cluster of real nodes, to find leaks and crashes.
+"""Run the soak test: `python -m tools.soak.runner`, or `make soak`.
 
-`python -m tools.soak.runner` (`make soak`) loads all nodes at once with every kind of client, lets them
-rest, and starts again. Meanwhile the nodes change their states in turn. The soak fails if
+The test alternates load phases, in which every kind of client hits all nodes at once, with idle phases, in
+which resource use is sampled. Throughout, the nodes take turns changing their state. The test fails if
 
-- a pull fails, a node ends, or a log has an error,
-- memory or descriptors grow (soak_judge.py explains how it decides that),
-- the tables are wrong at the end, or a node doesn't stop in order.
+- a pull fails, a node exits, or a log contains an error,
+- memory or file descriptors grow (see verdict.py),
+- the tables have not converged at the end, or a node does not stop gracefully.
 
-Exit status: 0 passed, 1 failed or interrupted, 2 wrong arguments.
+Exit status: 0 passed, 1 failed or interrupted, 2 invalid arguments.
 """
 
 from __future__ import annotations
@@ -47,26 +47,32 @@ from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 _CLIENTS, _RATE = 40, 200  # per node; misbehaving clients come on top of the rate
 _MIX = "honest=11,ask=10,pull=10,never_read=3,slow=3,rubbish=2,flood=1"
-_LOADS_MIN = 3  # fewer can't show growth
-_BURST_S, _REST_S = (1.0, 20.0), (1.0, 4.0)  # at least, at most; in between, this share of the whole
-_SHARE = 0.08
-_LOAD_EXTRA_S = 60.0  # time to start and stop on a busy machine, and for the last pulls
+_LOADS_MIN = 3  # growth cannot be judged from fewer load phases
+_LOAD_PHASE_S, _IDLE_PHASE_S = (1.0, 20.0), (1.0, 4.0)  # the shortest and longest duration of each phase
+_PHASE_SHARE = 0.08  # within those bounds, a phase lasts this share of the whole test
+_LOAD_EXTRA_S = 60.0  # time to start and stop on a busy host, and for the last pulls
 _INTERVAL_S = 0.5
 _TICK_S, _CHANGE_EVERY_S = 0.1, 2 * _INTERVAL_S
-_UP_S, _AGREED_S, _STOP_S, _CALL_S = 60.0, 60 * _INTERVAL_S, 15.0, 5.0
+_START_TIMEOUT_S = 60.0
+_CONVERGE_TIMEOUT_S = 60 * _INTERVAL_S
+_STOP_TIMEOUT_S = 15.0
+_PULL_TIMEOUT_S = 5.0
 
 
 class SoakOptions(NamedTuple):
+    """The command line of the soak test."""
+
     duration_s: float
     nodes: int
     as_json: bool
 
     def phase_s(self, least: float, most: float) -> float:
-        return min(max(self.duration_s * _SHARE, least), most)
+        """Return the duration of one phase: a fixed share of the test, clamped to `least` and `most`."""
+        return min(max(self.duration_s * _PHASE_SHARE, least), most)
 
 
 def parse_options(argv: Sequence[str]) -> SoakOptions:
-    """Read the arguments. A mistake prints one line and ends the process with status 2."""
+    """Parse the arguments. If they are invalid, print one line and exit with status 2."""
     parser = CommandLineParser(prog="soak", description="Load a cluster of real nodes for a long time.")
     add = parser.add_argument
     add("--duration-s", type=positive_number, default=600.0, metavar="S", help="how long (default 600)")
@@ -77,15 +83,17 @@ def parse_options(argv: Sequence[str]) -> SoakOptions:
 
 
 class SoakNode:
-    """One node as a process. Its shell reads a pipe, so that the soak can change its state."""
+    """A node's process, started on construction. Its shell reads a pipe, through which its state is set."""
 
-    def __init__(self, folder: Path, port: int, state: int, join: str) -> None:
-        self.address, self.state = f"{HOST}:{port}", state
+    def __init__(self, directory: Path, port: int, state: int, join: str) -> None:
+        self.address = f"{HOST}:{port}"
+        self.state = state
         self.report = SoakNodeReport(self.address)
         self._port = port
-        self._log, self._stderr = folder / f"{port}.jsonl", folder / f"{port}.stderr"
+        self._log = directory / f"{port}.jsonl"
+        self._stderr = directory / f"{port}.stderr"
         arguments = ["--listen", self.address, "--state", str(state), "--log-file", str(self._log)]
-        for setting in (f"gossip.interval_s={_INTERVAL_S}", f"node.data_dir={folder}", "control.socket="):
+        for setting in (f"gossip.interval_s={_INTERVAL_S}", f"node.data_dir={directory}", "control.socket="):
             arguments += ["--set", setting]
         with self._stderr.open("wb") as stderr:
             self.process = subprocess.Popen(
@@ -94,20 +102,22 @@ class SoakNode:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr,
-                process_group=process_group().pid,  # Ctrl-C is for the soak, which stops all in order
+                process_group=process_group().pid,  # Ctrl-C reaches only the test, which stops the nodes
             )
 
     def is_up(self) -> bool:
-        """Return whether it still runs. If not, its story tells the exit status."""
+        """Return whether the node is running. If it is not, record its exit status in the report."""
         self.report.ended_early = self.process.poll()
         return self.report.ended_early is None
 
     def set_state(self, digit: int) -> None:
+        """Type a new state into the node's shell, without waiting for it to take effect."""
         self.state = digit
-        with suppress(OSError):  # it has ended, which is_up() reports
+        with suppress(OSError):  # the node has exited, which is_up() reports
             self.process.stdin.write(b"%d\n" % digit)
 
     def sample_resources(self) -> ResourceLevel | None:
+        """Return the node's RSS and number of open file descriptors, or None if it has exited."""
         usage = read_usage(self.process.pid)
         with suppress(OSError):
             if usage is not None:
@@ -115,19 +125,25 @@ class SoakNode:
         return None
 
     def find_table_error(self, wanted: Mapping[str, int]) -> str | None:
-        """Pull its table, and say how that differs from the wanted one."""
+        """Pull the node's table and compare it with `wanted`, the state by address.
+
+        Return None if they match, otherwise a description of the difference or of the failure.
+        """
         if not self.is_up():
             return last_line(self._stderr.read_bytes()) or "it has ended"
-        pulled = send_request(Address(HOST, self._port), b"", b"", PullSettings(), _CALL_S, None)
+        pulled = send_request(Address(HOST, self._port), b"", b"", PullSettings(), _PULL_TIMEOUT_S, None)
         if isinstance(pulled, RequestFailure):
             return f"can't pull its table ({pulled.reason})"
         decoded = decode_reply(pulled, frozenset(), DECODE_RULES, len(pulled.data))
         return describe_difference({str(entry.address): entry.state for entry in decoded.entries}, wanted)
 
     def stop(self) -> None:
-        """Wait for its end after SIGTERM, and read its log. A line that can't be read counts as an error."""
-        self.report.exit_status = wait_or_kill(self.process, _STOP_S)
-        with self._log.open("ab+") as log:  # there is none if it ended at once
+        """Wait for the node to exit after the caller's SIGTERM, then count its log's events in the report.
+
+        An unreadable log line counts as an error.
+        """
+        self.report.exit_status = wait_or_kill(self.process, _STOP_TIMEOUT_S)
+        with self._log.open("ab+") as log:  # creates the file if the node exited before logging
             log.seek(0)
             for line in log:
                 try:
@@ -137,6 +153,7 @@ class SoakNode:
                     self.report.events["error", "unreadable_line"] += 1
 
     def kill(self) -> None:
+        """Kill the node if it is still running, and close its input."""
         if self.process.poll() is None:
             self.process.kill()
             self.process.wait()
@@ -145,73 +162,90 @@ class SoakNode:
 
 
 def describe_difference(table: Mapping[str, int], wanted: Mapping[str, int]) -> str | None:
-    """Say how a table differs from the wanted one, or return None."""
-    said = [f"lacks {address}" for address in sorted(wanted.keys() - table.keys())]
-    said += [f"lists {address}, which isn't one of these nodes" for address in sorted(table.keys() - wanted)]
-    said += [
+    """Describe how `table` differs from `wanted` (both map address to state); None if they are equal."""
+    problems = [f"lacks {address}" for address in sorted(wanted.keys() - table.keys())]
+    problems += [
+        f"lists {address}, which isn't one of these nodes" for address in sorted(table.keys() - wanted)
+    ]
+    problems += [
         f"has state {table[address]} for {address}, which was set to {state}"
         for address, state in sorted(wanted.items())
         if table.get(address, state) != state
     ]
-    return f"its table {'; '.join(said)}" if said else None
+    return f"its table {'; '.join(problems)}" if problems else None
 
 
 class Soak:
-    def __init__(self, plan: SoakOptions, nodes: Sequence[SoakNode], interrupted: Event) -> None:
-        self._options = plan
+    """Drives the phases of a soak test on nodes that have already been started."""
+
+    def __init__(self, options: SoakOptions, nodes: Sequence[SoakNode], interrupted: Event) -> None:
+        self._options = options
         self._nodes = nodes
         self._interrupted = interrupted
         self._rng = Random()
         self._next_to_change = cycle(nodes)
         self._change_due = 0.0
-        self._loads = self._changes = 0
+        self._loads = 0
+        self._changes = 0
 
     def run(self) -> SoakVerdict:
-        """Alternate loads and rests until the time is up, a node ends or the user interrupts."""
-        for node, wrong in self._wait_for_convergence(_UP_S, self._interrupted.is_set).items():
-            raise TargetError(f"the cluster did not come up: {node.address}: {wrong}")
-        stories, began = [node.report for node in self._nodes], monotonic()
-        self._rest()
+        """Alternate load and idle phases until time is up, a node exits or the user interrupts.
+
+        Then stop the nodes and return the verdict. Raise TargetError if the cluster does not converge at the
+        start.
+        """
+        for node, error in self._wait_for_convergence(_START_TIMEOUT_S, self._interrupted.is_set).items():
+            raise TargetError(f"the cluster did not come up: {node.address}: {error}")
+        reports = [node.report for node in self._nodes]
+        began = monotonic()
+        self._run_idle_phase()
         while not self._is_over() and (
             self._loads < _LOADS_MIN or monotonic() < began + self._options.duration_s
         ):
             self._run_loads()
-            self._rest()
+            self._run_idle_phase()
             print_note(
-                f"{monotonic() - began:4.0f} s: {sum(story.pulls for story in stories):,} pulls answered, "
-                f"{sum(story.lost.total() for story in stories):,} failed; {self._changes} changes of state"
+                f"{monotonic() - began:4.0f} s: {sum(report.pulls for report in reports):,} pulls answered, "
+                f"{sum(report.lost.total() for report in reports):,} failed; {self._changes} changes of state"
             )
-        for node, wrong in self._wait_for_convergence(_AGREED_S).items() if self._are_up() else ():
-            node.report.table_error = wrong
+        if self._are_up():
+            for node, error in self._wait_for_convergence(_CONVERGE_TIMEOUT_S).items():
+                node.report.table_error = error
         elapsed_s = monotonic() - began
         for node in self._nodes:
             node.process.terminate()
         for node in self._nodes:
             node.stop()
-        return SoakVerdict(stories, self._loads, self._changes, elapsed_s, self._interrupted.is_set())
+        return SoakVerdict(reports, self._loads, self._changes, elapsed_s, self._interrupted.is_set())
 
     def _is_over(self) -> bool:
+        """Return whether the test must end early, because a node has exited or the user interrupted."""
         return not self._are_up() or self._interrupted.is_set()
 
     def _are_up(self) -> bool:
-        are_up = [node.is_up() for node in self._nodes]  # a list, so that every node is asked
+        """Return whether all nodes are running."""
+        are_up = [node.is_up() for node in self._nodes]  # no short circuit: each call records an exit status
         return all(are_up)
 
     def _wait_for_convergence(
         self, within_s: float, is_over: Callable[[], bool] = lambda: False
     ) -> dict[SoakNode, str]:
-        """Wait until every node lists all others with their latest states; return what is wrong."""
-        deadline, wanted = monotonic() + within_s, {node.address: node.state for node in self._nodes}
-        while wrong := {
-            node: said for node in self._nodes if (said := node.find_table_error(wanted)) is not None
+        """Wait until every node lists all nodes with their latest states, and return an empty dict.
+
+        On timeout, if a node exits or if `is_over`, return the error of each node whose table is wrong.
+        """
+        deadline = monotonic() + within_s
+        wanted = {node.address: node.state for node in self._nodes}
+        while errors := {
+            node: error for node in self._nodes if (error := node.find_table_error(wanted)) is not None
         }:
             if monotonic() > deadline or is_over() or not self._are_up():
-                return wrong
+                return errors
             gevent.sleep(_TICK_S)
         return {}
 
     def _ticks(self, for_s: float) -> Iterator[float]:
-        """Yield the time at every tick and keep changing states, for `for_s` or until the soak is over."""
+        """Yield the time at each tick, for `for_s` or until the test is over. Change states meanwhile."""
         ends = monotonic() + for_s
         while not self._is_over() and (now := monotonic()) < ends:
             if now >= self._change_due:
@@ -222,13 +256,15 @@ class Soak:
             yield now
             self._interrupted.wait(_TICK_S)
 
-    def _rest(self) -> None:
-        """Let the nodes rest, and note the medians of their memory and descriptors in the second half."""
-        rest_s = self._options.phase_s(*_REST_S)
-        settled = monotonic() + rest_s / 2
+    def _run_idle_phase(self) -> None:
+        """Run an idle phase, and record each node's median resource use during its second half."""
+        idle_s = self._options.phase_s(*_IDLE_PHASE_S)
+        settled = monotonic() + idle_s / 2
         samples: dict[SoakNode, list[ResourceLevel]] = {node: [] for node in self._nodes}
-        for now in self._ticks(rest_s):
-            for node, levels in samples.items() if now >= settled else ():
+        for now in self._ticks(idle_s):
+            if now < settled:
+                continue
+            for node, levels in samples.items():
                 if (level := node.sample_resources()) is not None:
                     levels.append(level)
         for node, levels in samples.items():
@@ -236,7 +272,8 @@ class Soak:
                 node.report.levels.append(ResourceLevel(*map(median, zip(*levels, strict=True))))
 
     def _run_loads(self) -> None:
-        burst_s = self._options.phase_s(*_BURST_S)
+        """Run a load phase: one `gossipd.py load` per node, in parallel. Add the results to the reports."""
+        burst_s = self._options.phase_s(*_LOAD_PHASE_S)
         loads: dict[SoakNode, subprocess.Popen] = {}
         try:
             for node in self._nodes:
@@ -245,12 +282,12 @@ class Soak:
                 if all(load.poll() is not None for load in loads.values()):
                     break
             for load in loads.values():
-                if load.poll() is None:  # interrupted, it gives the figures so far; if it hangs, kill it
+                if load.poll() is None:  # SIGINT yields a partial report; a load that hangs is killed
                     load.send_signal(signal.SIGINT if self._is_over() else signal.SIGKILL)
             self._loads += 1
             for node, load in loads.items():
                 problem = _collect_load_report(node.report, load)
-                if problem and not self._is_over():  # one that was interrupted at its start has no figures
+                if problem and not self._is_over():  # a load interrupted while starting has no report
                     node.report.problems.append(problem)
         finally:
             for load in loads.values():
@@ -260,7 +297,7 @@ class Soak:
 
 
 def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
-    """Start a mixed load against a node; Ctrl-C doesn't reach it."""
+    """Start `gossipd.py load` with the mixed clients against a node. Ctrl-C does not reach it."""
     arguments = ["--mix", _MIX, "--clients", str(_CLIENTS), "--rate", str(_RATE)]
     return subprocess.Popen(
         gossipd_command("load", node.address, *arguments, "--duration-s", str(burst_s), "--json"),
@@ -271,34 +308,36 @@ def _start_load(node: SoakNode, burst_s: float) -> subprocess.Popen:
     )
 
 
-def _collect_load_report(story: SoakNodeReport, load: subprocess.Popen) -> str | None:
-    """Wait until a load ends, and add its figures; return why there are none."""
+def _collect_load_report(report: SoakNodeReport, load: subprocess.Popen) -> str | None:
+    """Wait for a load process and add its JSON output to `report`. Return None, or why that failed."""
     try:
         out, err = load.communicate(timeout=_LOAD_EXTRA_S)
     except subprocess.TimeoutExpired:
         return "it didn't end in time"
     try:
-        story.add_load_report(json.loads(out))
+        report.add_load_report(json.loads(out))
     except ValueError:
         return last_line(err) or f"it ended with status {load.returncode}"
     return None
 
 
 def main(argv: Sequence[str]) -> int:
-    plan = parse_options(argv)
+    """Run the soak test and return the exit status. The nodes' logs are kept if there are failures."""
+    options = parse_options(argv)
     if read_usage(os.getpid()) is None:
         return _fail("a soak reads memory from /proc, which this system doesn't have: run it on Linux")
     interrupted = Event()
-    ending = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-    handlers = [gevent.signal_handler(number, interrupted.set) for number in ending]
-    folder, nodes = Path(tempfile.mkdtemp(prefix="gossipd-soak-")), list[SoakNode]()
+    stop_signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    handlers = [gevent.signal_handler(number, interrupted.set) for number in stop_signals]
+    directory = Path(tempfile.mkdtemp(prefix="gossipd-soak-"))
+    nodes: list[SoakNode] = []
     try:
-        for number, port in enumerate(free_ports(plan.nodes)):
-            nodes.append(SoakNode(folder, port, number % 10, nodes[0].address if nodes else ""))
+        for number, port in enumerate(free_ports(options.nodes)):
+            nodes.append(SoakNode(directory, port, state=number % 10, join=nodes[0].address if nodes else ""))
         print_note("nodes: " + ", ".join(f"{node.address} (pid {node.process.pid})" for node in nodes))
-        verdict = Soak(plan, nodes, interrupted).run()
+        verdict = Soak(options, nodes, interrupted).run()
     except TargetError as error:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
         return _fail("interrupted before the first load" if interrupted.is_set() else str(error))
     finally:
         for node in nodes:
@@ -306,14 +345,15 @@ def main(argv: Sequence[str]) -> int:
         for handler in handlers:
             handler.cancel()
     if verdict.failures:
-        print_note(f"logs: {folder}")
+        print_note(f"logs: {directory}")
     else:
-        shutil.rmtree(folder)
-    print_lines([json.dumps(verdict.as_json())] if plan.as_json else verdict.as_lines())
+        shutil.rmtree(directory)
+    print_lines([json.dumps(verdict.as_json())] if options.as_json else verdict.as_lines())
     return 0 if verdict.has_passed else 1
 
 
 def _fail(line: str) -> int:
+    """Print an error and return exit status 1."""
     print_error(line)
     return 1
 

@@ -1,4 +1,4 @@
-"""The library: real programs with real nodes, as docs/LIBRARY.md and the README tell it."""
+"""The library with real programs and real nodes, including the examples in the manual and the docstrings."""
 
 from __future__ import annotations
 
@@ -77,8 +77,8 @@ def cluster(running: Cluster) -> Cluster:
 
 
 @pytest.fixture(scope="module")
-def patient() -> Iterator[Cluster]:
-    """Give a cluster in which a busy machine isn't taken for a dead one."""
+def tolerant() -> Iterator[Cluster]:
+    """A Cluster with a long probe timeout, so that a busy host causes no false suspicions."""
     with Cluster(name="web-1", settings={"suspicion": {"first_answer_s": 10}}) as cluster:
         yield cluster
 
@@ -91,10 +91,10 @@ def programs(page: str) -> list[str]:
 
 
 class Program:
-    """A Python program in a process of its own; what it prints is in a file."""
+    """A Python program in a subprocess, with its output in a file."""
 
-    def __init__(self, folder: Path, text: str, *args: str) -> None:
-        self._output = folder / f"{len(list(folder.iterdir()))}.txt"
+    def __init__(self, directory: Path, text: str, *args: str) -> None:
+        self._output = directory / f"{len(list(directory.iterdir()))}.txt"
         with self._output.open("wb") as output:
             command = [sys.executable, "-c", text, *args]
             self.popen = subprocess.Popen(command, stdout=output, stderr=output, env=ENVIRONMENT)
@@ -113,11 +113,11 @@ class Program:
         self.popen.wait()
 
 
-# What the documents show.
+# The examples in the documentation.
 
 
 @pytest.mark.portable
-def test_the_programs_of_the_manual_see_each_other_and_who_is_killed(
+def test_the_manuals_programs_see_each_other_and_detect_a_kill(
     tmp_path: Path, tell_figure: ReportFigure
 ) -> None:
     (blocking,), (asynchronous,) = programs("README.md"), programs("docs/LIBRARY.md")
@@ -170,7 +170,7 @@ def test_a_client_written_from_the_protocol_alone_knows_the_members(cluster: Clu
 
 @contextmanager
 def following(served: ControlFixture) -> Iterator[Feed]:
-    """Give a copy of a served console's members that is complete."""
+    """Yield a Feed that follows a served fake node and has finished its first sync."""
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
     try:
@@ -180,14 +180,14 @@ def following(served: ControlFixture) -> Iterator[Feed]:
         feed.close()
 
 
-def test_the_copy_is_right_again_after_events_were_lost(serve: ControlFactory) -> None:
+def test_the_replica_resyncs_after_lost_events(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
         assert feed.replica.snapshot.members[str(PEER)].state == 1
         feed.subscribe(events := Events())
         (peer,) = served.console.others
         served.console.others = [structs.replace(peer, state=9)]
-        for _ in range(300):  # more than wait for one that does not read, and nothing about the peer
+        for _ in range(300):  # overflows the subscriber's queue, without mentioning the peer
             served.server.publish(OwnStateSet(3, 3, 1_630_281_124))
         until(lambda: feed.replica.snapshot.members[str(PEER)].state == 9)
         lost, updated = events.take(DEADLINE_S), events.take(DEADLINE_S)
@@ -195,27 +195,29 @@ def test_the_copy_is_right_again_after_events_were_lost(serve: ControlFactory) -
         assert isinstance(updated, MemberUpdated) and updated.member.state == 9
 
 
-def test_a_member_that_was_back_before_it_was_missed_has_died_all_the_same(serve: ControlFactory) -> None:
+def test_a_key_change_is_reported_as_death_and_join(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
         member = feed.replica.snapshot.members[str(PEER)]
         feed.subscribe(events := Events())
         served.server.publish(KeyChanged(PEER))
-        told: list[object] = []
-        until(lambda: len(told) == 2 or told.extend(filter(None, [events.take(0)])))
-        died, came = told
+        received: list[object] = []
+        until(lambda: len(received) == 2 or received.extend(filter(None, [events.take(0)])))
+        died, came = received
         assert died == MemberDead(replace(member, health="dead"), "restarted")
         assert came == MemberJoined(member)
 
 
-def test_a_program_that_meets_nobody_is_warned_and_goes_on(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_join_logs_a_warning_and_continues(caplog: pytest.LogCaptureFixture) -> None:
     with Cluster("127.0.0.1:1", join_s=0.1) as alone:
         assert len(alone.members()) == 1
-    said = [message for message in caplog.messages if "goes on alone" in message]
-    assert len(said) == 1 and said[0].startswith(f"{alone.address} goes on alone: it knows no other member")
+    warnings = [message for message in caplog.messages if "goes on alone" in message]
+    assert len(warnings) == 1 and warnings[0].startswith(
+        f"{alone.address} goes on alone: it knows no other member"
+    )
 
 
-def test_a_cancelled_start_leaves_its_port_at_once() -> None:
+def test_a_cancelled_start_releases_its_port() -> None:
     where = f"127.0.0.1:{free_ports(1)[0]}"
 
     async def main() -> None:
@@ -231,7 +233,7 @@ def test_a_cancelled_start_leaves_its_port_at_once() -> None:
     Cluster(listen=where).close()
 
 
-def test_a_change_that_never_shows_is_waited_for_only_a_moment(cluster: Cluster) -> None:
+def test_waiting_for_an_overwritten_change_times_out(cluster: Cluster) -> None:
     done = threading.Event()
 
     def chat() -> None:
@@ -242,9 +244,7 @@ def test_a_change_that_never_shows_is_waited_for_only_a_moment(cluster: Cluster)
 
     others = threading.Thread(target=chat)
     others.start()
-    cluster._update_own_member(
-        lambda me: False, "state", "3"
-    )  # as if another thread had set another one at once
+    cluster._update_own_member(lambda me: False, "state", "3")  # as if another thread overwrote the change
     is_in_time = others.is_alive()
     done.set()
     others.join()
@@ -258,10 +258,10 @@ def test_states_and_tags_may_be_of_other_types(cluster: Cluster) -> None:
     assert cluster.me.state == 3
 
 
-# Mistakes.
+# Errors.
 
 
-def test_each_mistake_is_told_in_a_line(cluster: Cluster) -> None:
+def test_each_usage_error_has_a_clear_message(cluster: Cluster) -> None:
     with pytest.raises(NodeFailed, match=f"{cluster.address} didn't start: .* port is in use"):
         Cluster(listen=cluster.address)
     with pytest.raises(NodeFailed, match="expected ip:port, such as"):
@@ -299,7 +299,7 @@ mount -t tmpfs tmpfs /dev/shm; cd /proc; unset TMPDIR XDG_RUNTIME_DIR GOSSIPD_SO
 """
 
 
-def test_a_container_that_is_read_only_needs_no_folder_for_temporary_files() -> None:
+def test_a_read_only_container_needs_no_temporary_directory() -> None:
     if reason := find_skip_reason():
         pytest.skip(reason)
     program = "from gossip import Cluster\nwith Cluster() as cluster: print(cluster.me.address)"
@@ -309,7 +309,7 @@ def test_a_container_that_is_read_only_needs_no_folder_for_temporary_files() -> 
     assert done.stdout.startswith(HOST), done.stderr
 
 
-def test_a_node_without_a_control_socket_says_so_at_once() -> None:
+def test_an_unusable_control_socket_fails_the_start() -> None:
     with pytest.raises(NodeFailed, match=r"didn't start: control\.socket: /proc/sys/c: can't listen"):
         Cluster(settings={"control": {"socket": "/proc/sys/c"}})
 
@@ -322,7 +322,7 @@ def test_a_start_that_is_interrupted_leaves_no_node(cluster: Cluster) -> None:
         Cluster.attach(where)
 
 
-def test_a_cancelled_start_is_ended_once_it_is_done(cluster: Cluster) -> None:
+def test_a_cancelled_start_is_closed_when_it_completes(cluster: Cluster) -> None:
     began, cancelled, opened = threading.Event(), threading.Event(), list[Cluster]()
 
     def open_slowly() -> Cluster:
@@ -344,10 +344,10 @@ def test_a_cancelled_start_is_ended_once_it_is_done(cluster: Cluster) -> None:
     wait_until(lambda: bool(opened) and opened[0]._session.is_closed, "the end of what was opened")
 
 
-# What programs do.
+# Programs that pause, fork and exit.
 
 
-def test_a_program_that_stands_still_is_called_dead_by_nobody(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_frozen_program_is_not_declared_dead(cluster: Cluster, tmp_path: Path) -> None:
     text = f"""
 import sys, time
 from gossip import Cluster
@@ -366,7 +366,7 @@ with Cluster(sys.argv[1], settings={FAST_DETECTION}) as cluster:
             cluster.ask("load", to=joined.member, timeout_s=DEADLINE_S).problem == "it has no hook for load"
         )
         assert next_event_about(events, address, MemberDead, timeout_s=1.0) is None
-        os.kill(node, signal.SIGSTOP)  # and if the node stood still, it would be noticed
+        os.kill(node, signal.SIGSTOP)  # a frozen node, in contrast, is detected
         suspected = next_event_about(events, address, MemberUpdated)
         assert suspected is not None and suspected.member.health == "suspect"
         os.kill(node, signal.SIGCONT)
@@ -425,7 +425,7 @@ os.kill(other, signal.SIGKILL)
 """
 
 
-def test_a_forked_child_goes_on_and_does_not_keep_the_node(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_forked_child_works_and_does_not_keep_the_node_alive(cluster: Cluster, tmp_path: Path) -> None:
     program = Program(tmp_path, FORKING, cluster.address)
     try:
         program.wait_for("has ended; make a new Cluster")
@@ -439,7 +439,7 @@ import ctypes, os, sys
 from gossip import Cluster, NodeGone
 cluster = Cluster(sys.argv[1])
 before = cluster.events()
-for state, fork in (2, os.fork), (4, ctypes.PyDLL(None).fork):  # uWSGI forks in C, and tells no Python of it
+for state, fork in (2, os.fork), (4, ctypes.PyDLL(None).fork):  # uWSGI forks in C, without Python's hooks
     reading, writing = os.pipe()
     if not fork():
         os.read(reading, 1)
@@ -460,7 +460,9 @@ for state, fork in (2, os.fork), (4, ctypes.PyDLL(None).fork):  # uWSGI forks in
 """
 
 
-def test_workers_are_up_to_date_and_their_end_is_not_the_node_s(cluster: Cluster, tmp_path: Path) -> None:
+def test_forked_workers_see_current_members_and_do_not_stop_the_node(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     program = Program(tmp_path, WORKERS, cluster.address)
     try:
         program.popen.wait(DEADLINE_S)
@@ -501,14 +503,14 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize(("text", "nodes"), [(STOPPED, 1), (SERVED, 2)], ids=["alone", "uvicorn"])
-def test_a_program_that_is_stopped_leaves_and_ends_as_ever(
-    patient: Cluster, tmp_path: Path, text: str, nodes: int
+def test_sigterm_makes_the_node_leave_and_then_ends_the_program(
+    tolerant: Cluster, tmp_path: Path, text: str, nodes: int
 ) -> None:
-    program = Program(tmp_path, text, patient.address, name := f"stopped-{nodes}")
+    program = Program(tmp_path, text, tolerant.address, name := f"stopped-{nodes}")
     try:
-        events = patient.events()
+        events = tolerant.events()
         wait_until(
-            lambda: sum(each.name == name for each in patient.members()) == nodes, lambda: program.printed
+            lambda: sum(each.name == name for each in tolerant.members()) == nodes, lambda: program.printed
         )
         program.popen.terminate()
         assert program.popen.wait(DEADLINE_S) == -signal.SIGTERM
@@ -532,13 +534,13 @@ multiprocessing.get_context("fork").Process(target=work).start()
 """
 
 
-def test_a_worker_that_ends_without_closing_leaves_in_order(patient: Cluster, tmp_path: Path) -> None:
-    events = patient.events()
-    program = Program(tmp_path, WORKER, patient.address)
+def test_a_worker_that_exits_without_closing_leaves_gracefully(tolerant: Cluster, tmp_path: Path) -> None:
+    events = tolerant.events()
+    program = Program(tmp_path, WORKER, tolerant.address)
     try:
         address = program.wait_for("is here")
         assert next_event_about(events, address, MemberJoined)
-        patient.send_event("bye")
+        tolerant.send_event("bye")
         assert next_event_about(events, address, MemberLeft)
     finally:
         program.end()
@@ -554,8 +556,8 @@ def test_an_attached_node_may_restart(cluster: Cluster) -> None:
         with pytest.raises(NodeGone, match=r"no node listens there|has gone away"):
             attached.set_state(1)
         assert len(attached.members()) == 2
-        gone = events.take(DEADLINE_S)
-        assert isinstance(gone, MemberUpdated) and gone.member == attached.me
+        suspected = events.take(DEADLINE_S)
+        assert isinstance(suspected, MemberUpdated) and suspected.member == attached.me
         assert attached.me.health == "suspect"
         with Cluster(cluster.address, listen=where, state=6):
             assert events.take(DEADLINE_S) == EventsLost(0)
@@ -568,7 +570,7 @@ def test_an_attached_node_may_restart(cluster: Cluster) -> None:
             closed.members()
 
 
-def test_programs_with_the_secret_meet_and_others_do_not(tmp_path: Path) -> None:
+def test_programs_join_with_a_secret_and_an_unreadable_secret_fails(tmp_path: Path) -> None:
     secret = tmp_path / "cluster.secret"
     secret.write_text(format_secrets([generate_secret()]))
     listen = f"{HOST}:{free_ports(1)[0]}"
@@ -581,14 +583,14 @@ def test_programs_with_the_secret_meet_and_others_do_not(tmp_path: Path) -> None
         Cluster(secret="nowhere")
 
 
-def test_who_leaves_is_not_dead(patient: Cluster) -> None:
-    events = patient.events()
-    with Cluster(patient.address) as guest:
+def test_a_closed_cluster_is_reported_as_left(tolerant: Cluster) -> None:
+    events = tolerant.events()
+    with Cluster(tolerant.address) as guest:
         assert next_event_about(events, guest.address, MemberJoined)
     assert next_event_about(events, guest.address, MemberLeft)
 
 
-def test_importing_it_is_cheap(tell_figure: ReportFigure) -> None:
+def test_importing_gossip_is_cheap(tell_figure: ReportFigure) -> None:
     text = """
 import sys, time
 began = time.process_time()

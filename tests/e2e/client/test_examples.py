@@ -1,4 +1,4 @@
-"""The programs in docs/examples: what they do in a World, and that they run."""
+"""The programs in docs/examples, both in a simulated World and as real processes."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from gossip.testing import World
 from tests.support.library import next_event_about, run_async_in_thread, warm_nodes
 from tests.support.processes import DEADLINE_S, ROOT, free_ports, wait_until
 
-FOLDER = ROOT / "docs" / "examples"
-PATH = os.pathsep.join([str(ROOT), str(FOLDER)])
+EXAMPLES = ROOT / "docs" / "examples"
+PATH = os.pathsep.join([str(ROOT), str(EXAMPLES)])
 ENVIRONMENT = {"PYTHONPATH": PATH}
 
 
 def example(name: str) -> ModuleType:
     """Import a program without running it."""
-    spec = spec_from_file_location(name, FOLDER / f"{name}.py")
+    spec = spec_from_file_location(name, EXAMPLES / f"{name}.py")
     assert spec is not None and spec.loader is not None
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
@@ -37,12 +37,14 @@ def example(name: str) -> ModuleType:
 
 
 @contextmanager
-def running(folder: Path, *command: str) -> Iterator[Path]:
-    """Run a program until the end of the block, and give the file with what it prints."""
-    output = folder / "output"
+def running(directory: Path, *command: str) -> Iterator[Path]:
+    """Run a program for the duration of the block, and yield the file with its output."""
+    output = directory / "output"
     with output.open("ab") as file:
         env = os.environ | ENVIRONMENT
-        process = subprocess.Popen((sys.executable, *command), cwd=folder, env=env, stdout=file, stderr=file)
+        process = subprocess.Popen(
+            (sys.executable, *command), cwd=directory, env=env, stdout=file, stderr=file
+        )
     try:
         yield output
         process.terminate()
@@ -58,15 +60,15 @@ def cluster() -> Iterator[Cluster]:
         yield made
 
 
-def test_they_are_short() -> None:
-    assert [path for path in FOLDER.glob("*.py") if len(path.read_text().splitlines()) >= 100] == []
+def test_the_examples_are_short() -> None:
+    assert [path for path in EXAMPLES.glob("*.py") if len(path.read_text().splitlines()) >= 100] == []
 
 
-# A cache on several machines.
+# The distributed cache.
 
 
-class Machines(httpx.AsyncBaseTransport):
-    """Brings requests to programs in this process, by their host."""
+class HostRouter(httpx.AsyncBaseTransport):
+    """An HTTP transport that routes requests by host to ASGI apps in this process."""
 
     def __init__(self) -> None:
         self.apps: dict[str, Any] = {}
@@ -80,36 +82,38 @@ class Machines(httpx.AsyncBaseTransport):
 KEYS = [f"user:{number}" for number in range(30)]
 
 
-def test_each_entry_is_kept_by_its_owner_and_moves_along() -> None:
-    program, world, machines = example("cache"), World(), Machines()
+def test_cache_entries_live_on_their_owner_and_move_with_ownership() -> None:
+    program, world, router = example("cache"), World(), HostRouter()
     started: list[tuple[Cluster, dict[str, bytes]]] = []
 
     async def start(http: httpx.AsyncClient) -> asyncio.Task[None]:
-        made, kept = world.join(tags={"role": "cache", "http": "80"}), dict[str, bytes]()
-        started.append((made, kept))
+        made, entries = world.join(tags={"role": "cache", "http": "80"}), dict[str, bytes]()
+        started.append((made, entries))
         cluster = await gossip.aio.Cluster.over(made).start()
-        machines.apps[made.me.host] = program.cache(cluster, http, kept)
-        moving = asyncio.create_task(program.hand_over(cluster, http, kept))
-        await asyncio.sleep(0)  # so that it begins before anybody asks
+        router.apps[made.me.host] = program.cache(cluster, http, entries)
+        moving = asyncio.create_task(program.hand_over(cluster, http, entries))
+        await asyncio.sleep(0)  # let the task subscribe before the first request
         return moving
 
     def is_settled() -> bool:
-        return all({key for key in KEYS if made.owner(key) == made.me} == set(kept) for made, kept in started)
+        return all(
+            {key for key in KEYS if made.owner(key) == made.me} == set(entries) for made, entries in started
+        )
 
     async def main() -> None:
-        async with httpx.AsyncClient(transport=machines) as http, asyncio.timeout(DEADLINE_S):
+        async with httpx.AsyncClient(transport=router) as http, asyncio.timeout(DEADLINE_S):
             moving = [await start(http), await start(http)]
             first, last = (f"http://{made.me.host}" for made, _ in started)
             for key in KEYS:
                 assert (await http.put(f"{first}/{key}", content=key.encode())).is_success
-            assert is_settled() and all(kept for _, kept in started)
+            assert is_settled() and all(entries for _, entries in started)
             moving.append(await start(http))
             while not is_settled():
                 await asyncio.sleep(0.001)
             found = [(await http.get(f"{last}/{key}")).text for key in KEYS]
             assert found == KEYS
-            gone, lost = started.pop()
-            del machines.apps[gone.me.host]  # and nobody knows it yet
+            failed, lost = started.pop()
+            del router.apps[failed.me.host]  # the failure has not been detected yet
             answers = {key: (await http.get(f"{last}/{key}")).status_code for key in KEYS}
             assert {key for key, status in answers.items() if status == 404} == set(lost)
             for task in moving:
@@ -121,7 +125,7 @@ def test_each_entry_is_kept_by_its_owner_and_moves_along() -> None:
 def test_caches_find_each_other(tmp_path: Path) -> None:
     first, second = (f"127.{os.getpid() % 250}.{os.getpid() // 250 % 250}.{number}" for number in (1, 2))
     http_port, *gossip_ports = free_ports(9)  # the user's own node may listen on 5001 of every interface
-    source, program = (FOLDER / "cache.py").read_text(), str(tmp_path / "cache.py")
+    source, program = (EXAMPLES / "cache.py").read_text(), str(tmp_path / "cache.py")
     assert ":5001-5008" in source
     Path(program).write_text(source.replace(":5001-5008", f":{gossip_ports[0]}-{gossip_ports[-1]}"))
 
@@ -142,7 +146,7 @@ def test_caches_find_each_other(tmp_path: Path) -> None:
 # A nightly job.
 
 
-def test_the_oldest_runs_the_job_and_the_next_one_begins_anew() -> None:
+def test_the_oldest_runs_the_job_and_its_successor_restarts_it() -> None:
     take_turn, world, ran = example("nightly").take_turn, World(), list[str]()
     one, two = (world.join(name, tags={"role": "worker"}) for name in ("one", "two"))
     for worker in (one, two):
@@ -152,13 +156,13 @@ def test_the_oldest_runs_the_job_and_the_next_one_begins_anew() -> None:
     with pytest.raises(NodeGone):
         take_turn(one, None, lambda: world.kill(one))
     while event := events.take(0):
-        take_turn(two, event, lambda: ran.append("two, anew"))
-    assert ran == ["one", "two, anew"]
+        take_turn(two, event, lambda: ran.append("two, again"))
+    assert ran == ["one", "two, again"]
 
 
-def test_another_worker_goes_on(cluster: Cluster, tmp_path: Path) -> None:
+def test_another_worker_takes_over(cluster: Cluster, tmp_path: Path) -> None:
     def start(name: str) -> AbstractContextManager[Path]:
-        return running(tmp_path, str(FOLDER / "nightly.py"), cluster.address, "0.1", "echo", name)
+        return running(tmp_path, str(EXAMPLES / "nightly.py"), cluster.address, "0.1", "echo", name)
 
     with ExitStack() as second:
         with start("one") as output:
@@ -171,7 +175,7 @@ def test_another_worker_goes_on(cluster: Cluster, tmp_path: Path) -> None:
 # A Celery service.
 
 
-def test_workers_say_what_they_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_workers_publish_their_current_task(monkeypatch: pytest.MonkeyPatch) -> None:
     program, world = example("tasks"), World()
     watching = world.join()
     events = watching.events()
@@ -179,15 +183,15 @@ def test_workers_say_what_they_do(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program.time, "sleep", lambda _: None)
     program.resize.apply(["cat.png"])
     worker = program.cluster.address
-    told = [program.line(event) for event in iter(lambda: events.take(0), None)]
-    assert told == ["", f"{worker}: tasks.resize ['cat.png']", f"{worker}: is free"]
+    lines = [program.line(event) for event in iter(lambda: events.take(0), None)]
+    assert lines == ["", f"{worker}: tasks.resize ['cat.png']", f"{worker}: is free"]
     program.cluster.set_tags(task="tasks.resize ['dog.png']")
     world.kill(program.cluster)
     (*_, last) = (program.line(event) for event in iter(lambda: events.take(0), None))
     assert last == f"{worker} has died over tasks.resize ['dog.png']"
 
 
-def test_celery_s_workers_join_and_take_leave(
+def test_celery_workers_join_and_leave(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "data_in").mkdir()

@@ -1,4 +1,4 @@
-"""A program's own node: where it listens, what it says, and when it ends."""
+"""A program's own node: its address, its log and its lifetime."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import pytest
 
 import gossip.aio
 from gossip import Cluster, MemberJoined, MemberLeft, MemberUpdated, NodeFailed, Refused, TooFew
-from gossip.client import process as own
+from gossip.client import addresses
 from gossip.client.addresses import reserve_address
 from gossip.client.node_log import start_log_forwarding
 from gossip.client.process import NodeProcess
@@ -37,22 +37,22 @@ def cluster() -> Iterator[Cluster]:
         yield made
 
 
-# Where it listens.
+# Parsing the address.
 
 
-def test_a_place_is_understood_as_the_node_reads_it() -> None:
+def test_the_listen_address_is_normalized_as_in_the_node() -> None:
     (port,) = free_ports(1)
     assert NodeProcess({"node": {"listen": f"localhost:{port}"}}).address == f"127.0.0.1:{port}"
 
 
-# When it ends.
+# Lifetime.
 
 
-def test_a_cluster_that_nothing_holds_leaves(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_garbage_collected_cluster_leaves(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     events = cluster.events()
-    for _ in range(2):  # as a cell of a notebook that runs again
+    for _ in range(2):  # like re-running a notebook cell
         guest = Cluster(cluster.address)
-    kept = guest.events()  # holds its Cluster
+    guest_events = guest.events()  # holds its Cluster
     address = guest.address
     del guest
     gc.collect()
@@ -63,12 +63,12 @@ def test_a_cluster_that_nothing_holds_leaves(cluster: Cluster, caplog: pytest.Lo
         f"{first.member.address} leaves, because nothing in the program holds its Cluster" in caplog.messages
     )
     assert address in {member.address for member in cluster.members()}
-    del kept
+    del guest_events
     gc.collect()
     assert next_event_about(events, address, MemberLeft)
 
 
-def test_asyncio_does_not_wait_for_the_programs_own_threads(cluster: Cluster) -> None:
+def test_asyncio_does_not_use_the_default_executor(cluster: Cluster) -> None:
     is_over = threading.Event()
 
     async def main() -> None:
@@ -84,7 +84,7 @@ def test_asyncio_does_not_wait_for_the_programs_own_threads(cluster: Cluster) ->
     run_async_in_thread(main())
 
 
-def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
+def test_close_does_not_mask_a_failed_start(cluster: Cluster) -> None:
     async def main() -> None:
         guest = gossip.aio.Cluster(listen=cluster.address)
         try:
@@ -96,7 +96,7 @@ def test_why_a_start_failed_is_not_hidden_by_the_end(cluster: Cluster) -> None:
         run_async_in_thread(main())
 
 
-# Where it listens.
+# Choosing the address, and starting.
 
 
 def test_several_workers_share_a_range_of_ports_and_one_join(caplog: pytest.LogCaptureFixture) -> None:
@@ -117,7 +117,7 @@ def test_several_workers_share_a_range_of_ports_and_one_join(caplog: pytest.LogC
         Cluster(listen=f"{HOST}:{first}-1")
 
 
-def test_it_can_start_while_the_program_goes_on(cluster: Cluster) -> None:
+def test_wait_false_starts_the_node_in_the_background(cluster: Cluster) -> None:
     with Cluster(cluster.address, name="slow", tags={"role": "db"}, wait=False) as guest:
         events = guest.events()
         assert guest.members(role="db") == [guest.me]
@@ -139,7 +139,7 @@ def test_it_can_start_while_the_program_goes_on(cluster: Cluster) -> None:
     Cluster(wait=False).close()
 
 
-def test_a_name_server_that_does_not_answer_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_resolver_does_not_block_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
     may_answer, answered = threading.Event(), list[bool]()
 
     def own_ip(peers: Sequence[str] = ()) -> str:
@@ -147,23 +147,23 @@ def test_a_name_server_that_does_not_answer_holds_nobody_up(monkeypatch: pytest.
             answered.append(may_answer.wait(DEADLINE_S))
         return "127.0.0.1"
 
-    monkeypatch.setattr(own, "own_ip", own_ip)
+    monkeypatch.setattr(addresses, "own_ip", own_ip)
     with Cluster("db.invalid:5001", wait=False) as cluster:
         assert cluster.members() == [cluster.me] and not answered
     may_answer.set()
 
 
-# What it says, and what is said to it.
+# The node's log, and arguments.
 
 
-def test_its_warnings_are_in_the_logger(caplog: pytest.LogCaptureFixture) -> None:
+def test_node_warnings_reach_the_python_logger(caplog: pytest.LogCaptureFixture) -> None:
     with Cluster("no-such-name.invalid:5001", join_s=0.01) as alone:
-        said = f"{alone.address}: join unresolved: name no-such-name.invalid:5001"
-        wait_until(lambda: any(text.startswith(said) for text in caplog.messages), "the warning")
+        warning = f"{alone.address}: join unresolved: name no-such-name.invalid:5001"
+        wait_until(lambda: any(text.startswith(warning) for text in caplog.messages), "the warning")
     assert all(record.name == "gossip" for record in caplog.records)
 
 
-def test_what_it_says_again_and_again_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_warnings_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     ours, theirs = socket.socketpair()
     line = b'{"ts": "%d", "level": "warning", "event": "join_failed", "node": "n", "name": "%s"}\n'
     with theirs:
@@ -188,7 +188,7 @@ def test_a_name_with_an_equals_sign_sets_nothing_else(cluster: Cluster) -> None:
     cluster.set_tags(**{"--json": None})
 
 
-def test_any_time_to_wait_will_do(cluster: Cluster) -> None:
+def test_infinite_and_negative_timeouts_are_accepted(cluster: Cluster) -> None:
     events = cluster.events(role="cache")
     cluster.send_event("hello")
     assert events.take(math.inf) and events.take(-1) is None
@@ -199,7 +199,7 @@ def test_any_time_to_wait_will_do(cluster: Cluster) -> None:
         cluster.wait_for(1, role="nobody", timeout_s=0.01)
 
 
-def test_it_says_what_it_is() -> None:
+def test_repr_shows_address_and_member_count() -> None:
     world = World()
     one = world.join()
     assert repr(one) == "<Cluster 10.0.0.1:5001, 1 member>"
@@ -223,7 +223,7 @@ with Cluster.attach(sys.argv[1]) as cluster:
 """
 
 
-def test_gevent_may_leave_threads_as_they_are(cluster: Cluster) -> None:
+def test_gevent_without_patched_threads_works(cluster: Cluster) -> None:
     run = subprocess.run(
         [sys.executable, "-c", PATCHED, cluster.address], cwd=ROOT, capture_output=True, text=True
     )

@@ -1,4 +1,4 @@
-"""The load generator: against a real node, against servers that answer badly, and its pure parts."""
+"""The load tester against real nodes and against faulty servers, and its validation of replies."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from tests.support.processes import (
 )
 
 LOAD = [*GOSSIPD, "load"]
-WORD = sign_record(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
+RECORD = sign_record(Address(HOST, 5001), 1795400821123, 8, "", {}, "", secret_of(Address(HOST, 5001)), ED)
 MIX = "honest=50,ask=20,pull=20,never_read=2,slow=2,rubbish=4,flood=2"
 TABLE = b"127.0.0.1:5001,1795400821,8\n127.0.0.1:5002,1795400818,2\n"
 
@@ -53,7 +53,7 @@ def start_load(*args: str, limit: int | None = None) -> subprocess.Popen[str]:
     )
 
 
-# What a command starts, among which a node that stands still.
+# A program that starts a benchmark cluster and freezes one of its nodes.
 RACE = """
 import os, signal, time
 from tools.race.runner import cluster_of, gossipd
@@ -67,13 +67,13 @@ with cluster_of(gossipd(), 2) as (cluster, addresses):
 """
 
 
-def living(mark: str) -> list[str]:
-    """Return the processes with this in their environment."""
+def processes_with(mark: str) -> list[str]:
+    """Return the ids of the processes that have `mark` in their environment."""
     found = []
-    for folder in Path("/proc").glob("[0-9]*"):
+    for directory in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if mark.encode() in (folder / "environ").read_bytes():
-                found.append(folder.name)
+            if mark.encode() in (directory / "environ").read_bytes():
+                found.append(directory.name)
     return found
 
 
@@ -93,13 +93,13 @@ def test_nothing_outlives_a_command_that_is_killed(
     with (tmp_path / "out").open("wb") as out:
         running = subprocess.Popen(command, cwd=ROOT, env=environment, stdout=out, stderr=out)
     try:
-        wait_until(lambda: len(living(mark)) >= number, lambda: (tmp_path / "out").read_text())
+        wait_until(lambda: len(processes_with(mark)) >= number, lambda: (tmp_path / "out").read_text())
         if RACE in command:
-            wait_until(lambda: b"ready" in (tmp_path / "out").read_bytes(), "a node that stands still")
+            wait_until(lambda: b"ready" in (tmp_path / "out").read_bytes(), "a frozen node")
     finally:
         running.kill()
         running.wait()
-    wait_until(lambda: not living(mark), lambda: f"the end of {living(mark)}", 20)
+    wait_until(lambda: not processes_with(mark), lambda: f"the end of {processes_with(mark)}", 20)
 
 
 def end_load(load: subprocess.Popen[str]) -> tuple[int, str, str]:
@@ -120,7 +120,7 @@ def run_load(*args: str) -> tuple[int, dict[str, Any]]:
 
 
 class FakeNode:
-    """A server in a thread that gives its nth caller `answer(n)`, one caller at a time."""
+    """A server in a thread that sends `answer(n)` to its nth client, one client at a time."""
 
     def __init__(self, answer: Callable[[int], bytes]) -> None:
         self.callers = 0
@@ -153,36 +153,36 @@ class FakeNode:
 # Against real nodes.
 
 
-def test_every_honest_pull_of_a_mixed_load_is_answered_whole(tmp_path: Path) -> None:
+def test_every_pull_of_a_mixed_load_gets_a_complete_reply(tmp_path: Path) -> None:
     port = free_ports(1)[0]
     with starting(tmp_path) as start:
         node = start(HeadlessNode, port)
         wait_until(lambda: answers(port), node.log)
-        status, told = run_load(node.address, "--clients", "300", "--pulls", "3000", "--mix", MIX)
-        assert told["errors"] == {}
-        assert (status, told["pulls"], told["failed"]) == (0, 3000, 0)
-        assert sum(told["connections"][kind] for kind in PULLING_CLIENTS) == 3000
-        assert set(told["connections"]) == set(CLIENT_KINDS)
-        assert all(told["connections"].values())
-        assert told["server"]["pid"] == node.popen.pid
-        latency = told["latency_ms"]
+        status, report = run_load(node.address, "--clients", "300", "--pulls", "3000", "--mix", MIX)
+        assert report["errors"] == {}
+        assert (status, report["pulls"], report["failed"]) == (0, 3000, 0)
+        assert sum(report["connections"][kind] for kind in PULLING_CLIENTS) == 3000
+        assert set(report["connections"]) == set(CLIENT_KINDS)
+        assert all(report["connections"].values())
+        assert report["server"]["pid"] == node.popen.pid
+        latency = report["latency_ms"]
         assert 0 < latency["p50"] <= latency["p90"] <= latency["p99"] <= latency["p99_9"] <= latency["max"]
         assert answers(port)
         assert node.stop() == 0
         assert not node.events("greenlet_crashed") + node.events("hub_error")
 
 
-def test_a_node_of_its_own_has_the_members_asked_for_and_is_ended() -> None:
+def test_a_spawned_node_has_the_requested_members_and_is_stopped() -> None:
     args = ("--spawn", "--members", "300", "--set", "node.state=7", "--clients", "50", "--pulls", "500")
-    status, told = run_load(*args)
-    assert (status, told["pulls"], told["errors"]) == (0, 500, {})
+    status, report = run_load(*args)
+    assert (status, report["pulls"], report["errors"]) == (0, 500, {})
     # 300 lines of «127.100.0.1:7000,1795400821,8» or a little longer, 500 times
-    assert 300 * 29 * 500 < told["bytes"] < 300 * 33 * 500
+    assert 300 * 29 * 500 < report["bytes"] < 300 * 33 * 500
     with pytest.raises(ProcessLookupError):
-        os.kill(told["server"]["pid"], 0)
+        os.kill(report["server"]["pid"], 0)
 
 
-def test_a_node_of_its_own_that_cannot_start_is_one_line() -> None:
+def test_a_spawned_node_that_cannot_start_gives_a_one_line_error() -> None:
     status, out, err = end_load(start_load("--spawn", "--set", "node.nose=1"))
     assert (status, out) == (1, "")
     assert err.count("\n") == 1
@@ -197,23 +197,23 @@ def test_a_node_of_its_own_that_cannot_start_is_one_line() -> None:
     [
         (TABLE[:-20], "truncated"),
         (TABLE[:-1], "truncated"),
-        (TABLE + WORD.line[:150] + b"\n", "bad_line"),
+        (TABLE + RECORD.line[:150] + b"\n", "bad_line"),
         (b"", "empty"),
         (TABLE + b"x", "truncated"),
         (TABLE.replace(b",8", b",x"), "bad_line"),
         (b"#cluster prod\n", "no_entry"),
     ],
 )
-def test_a_table_that_is_not_whole_fails(answer: bytes, reason: str) -> None:
+def test_an_invalid_reply_is_rejected_with_its_reason(answer: bytes, reason: str) -> None:
     checker = ReplyChecker()
-    for whole in (WORD.line + b"\n", b"#same\n", TABLE):
+    for whole in (RECORD.line + b"\n", b"#same\n", TABLE):
         assert checker.find_problem(whole) is None
     assert checker.find_problem(answer) == reason
     assert checker.last_valid == TABLE
 
 
-def test_a_client_that_pulls_names_what_it_holds() -> None:
-    table = MemberTable(WORD)
+def test_the_next_pull_carries_the_digests_of_the_last_reply() -> None:
+    table = MemberTable(RECORD)
     table.put(Entry(Address(HOST, 5002), 1795400818, 2), None, "test")
     answer = b"\n".join(
         [table.local_record.line, *table.encode_buckets({*range(BUCKETS)}), b"#suspect 127.0.0.1:5002\n"]
@@ -224,14 +224,14 @@ def test_a_client_that_pulls_names_what_it_holds() -> None:
     assert next_pull_request(held, answer) == EMPTY_DIGEST_PULL
 
 
-def test_a_target_that_truncates_now_and_then_is_found_out() -> None:
+def test_occasional_truncation_is_detected() -> None:
     with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
-        status, told = run_load(node.address, "--clients", "20", "--pulls", "200")
-    assert (status, told["pulls"], told["failed"]) == (1, 180, 20)
-    assert told["errors"] == {"honest": {"truncated": 20}}
+        status, report = run_load(node.address, "--clients", "20", "--pulls", "200")
+    assert (status, report["pulls"], report["failed"]) == (1, 180, 20)
+    assert report["errors"] == {"honest": {"truncated": 20}}
 
 
-def test_clients_with_the_secret_pull_from_a_closed_node_and_others_do_not(tmp_path: Path) -> None:
+def test_only_clients_with_the_secret_can_pull_from_a_secured_node(tmp_path: Path) -> None:
     secret, other = tmp_path / "cluster.secret", tmp_path / "other.secret"
     for file in (secret, other):
         file.write_text(format_secrets([generate_secret()]))
@@ -239,9 +239,9 @@ def test_clients_with_the_secret_pull_from_a_closed_node_and_others_do_not(tmp_p
         node = start(HeadlessNode, free_ports(1)[0], "--secret", str(secret))
         node.wait_event("listener_started")
         few = (node.address, "--clients", "6", "--pulls", "12", "--mix", "honest=1,ask=1,pull=1")
-        status, told = run_load(*few, "--secret", str(secret))
-        assert "PRIVATE KEY" not in json.dumps(told)
-        assert (status, told["pulls"], told["errors"]) == (0, 12, {})
+        status, report = run_load(*few, "--secret", str(secret))
+        assert "PRIVATE KEY" not in json.dumps(report)
+        assert (status, report["pulls"], report["errors"]) == (0, 12, {})
         status, out, err = end_load(start_load(*few, "--secret", str(other)))
         assert (status, out) == (1, "")
         assert err == f"gossipd: {node.address} doesn't answer (tls_certificate_verify_failed)\n"
@@ -254,20 +254,20 @@ def test_a_table_of_several_tls_records_is_read_to_its_end(tmp_path: Path) -> No
     secret = tmp_path / "cluster.secret"
     secret.write_text(format_secrets([generate_secret()]))
     few = ("--spawn", "--members", "1500", "--clients", "5", "--pulls", "5")
-    status, told = run_load(*few, "--secret", str(secret))
-    assert (status, told["pulls"], told["errors"]) == (0, 5, {})
+    status, report = run_load(*few, "--secret", str(secret))
+    assert (status, report["pulls"], report["errors"]) == (0, 5, {})
 
 
-def test_a_table_that_changes_is_still_whole() -> None:
+def test_a_changing_table_is_valid() -> None:
     def answer(nth: int) -> bytes:
         return b"#cluster prod\n127.0.0.1:5001,%d,3\n" % (10**9 + nth // 3) + TABLE
 
     with closing(FakeNode(answer)) as node:
-        status, told = run_load(node.address, "--clients", "10", "--pulls", "200")
-    assert (status, told["pulls"], told["errors"]) == (0, 200, {})
+        status, report = run_load(node.address, "--clients", "10", "--pulls", "200")
+    assert (status, report["pulls"], report["errors"]) == (0, 200, {})
 
 
-def test_a_target_that_says_nothing_is_given_up() -> None:
+def test_a_silent_target_times_out() -> None:
     with socket.socket() as silent:
         silent.bind((HOST, 0))
         silent.listen()
@@ -279,19 +279,19 @@ def test_a_target_that_says_nothing_is_given_up() -> None:
 def test_an_open_loop_does_not_hide_a_stall() -> None:
     def answer(nth: int) -> bytes:
         if nth == 60:
-            time.sleep(0.3)  # what is tested: 60 pulls fall due meanwhile, and there are 4 clients
+            time.sleep(0.3)  # the stall: 60 pulls come due meanwhile, and there are 4 clients
         return TABLE
 
     with closing(FakeNode(answer)) as node:
-        status, told = run_load(node.address, "--clients", "4", "--pulls", "200", "--rate", "200")
-    assert (status, told["pulls"]) == (0, 200)
-    assert told["latency_ms"]["max"] >= 300
-    assert told["latency_ms"]["p90"] >= 100  # timed from when a client was free, four would have been slow
-    assert told["late"]["clients_busy"] >= 40
-    assert told["elapsed_s"] >= 0.99
+        status, report = run_load(node.address, "--clients", "4", "--pulls", "200", "--rate", "200")
+    assert (status, report["pulls"]) == (0, 200)
+    assert report["latency_ms"]["max"] >= 300
+    assert report["latency_ms"]["p90"] >= 100  # timed from when a client was free, four would have been slow
+    assert report["late"]["clients_busy"] >= 40
+    assert report["elapsed_s"] >= 0.99
 
 
-def test_an_interruption_ends_it_with_the_summary_so_far() -> None:
+def test_an_interrupt_prints_the_partial_summary() -> None:
     with closing(FakeNode(lambda nth: TABLE)) as node:
         load = start_load(node.address, "--clients", "5", "--duration-s", "600", "--json")
         try:
@@ -299,12 +299,12 @@ def test_an_interruption_ends_it_with_the_summary_so_far() -> None:
             load.send_signal(signal.SIGINT)
         finally:
             status, out, err = end_load(load)
-    told = json.loads(out)
-    assert (status, err, told["interrupted"]) == (0, "", True)
-    assert told["pulls"] >= 90
+    report = json.loads(out)
+    assert (status, err, report["interrupted"]) == (0, "", True)
+    assert report["pulls"] >= 90
 
 
-def test_a_node_that_hangs_counts_as_an_error_when_the_user_has_enough() -> None:
+def test_hanging_pulls_count_as_errors_after_an_interrupt() -> None:
     hanging: list[socket.socket] = []
 
     def behave(conn: socket.socket, peer: peers.FakePeer) -> None:
@@ -318,15 +318,15 @@ def test_a_node_that_hangs_counts_as_an_error_when_the_user_has_enough() -> None
         load = start_load(str(node.address), "--clients", "5", *long, "--json")
         try:
             wait_until(lambda: len(hanging) == 5 or load.poll() is not None, "all to hang")
-            time.sleep(1.1)  # what is tested: those that wait for more than a second
+            time.sleep(1.1)  # only pulls pending for over a second count as errors
             load.send_signal(signal.SIGINT)
         finally:
             status, out, _ = end_load(load)
-    told = json.loads(out)
-    assert (status, told["errors"]) == (1, {"honest": {"unanswered": 5}})
+    report = json.loads(out)
+    assert (status, report["errors"]) == (1, {"honest": {"unanswered": 5}})
 
 
-def test_one_that_hangs_from_the_start_is_given_up_at_once() -> None:
+def test_an_interrupt_ends_a_hanging_preflight_pull() -> None:
     with socket.socket() as silent:
         silent.bind((HOST, 0))
         silent.listen()
@@ -337,26 +337,26 @@ def test_one_that_hangs_from_the_start_is_given_up_at_once() -> None:
                 status, out, _ = end_load(load)
         finally:
             end_load(load)
-    told = json.loads(out)
-    assert (status, told["errors"], told["interrupted"]) == (1, {"honest": {"unanswered": 1}}, True)
+    report = json.loads(out)
+    assert (status, report["errors"], report["interrupted"]) == (1, {"honest": {"unanswered": 1}}, True)
 
 
-def test_what_comes_before_the_warm_up_is_over_does_not_count() -> None:
+def test_the_warm_up_is_not_counted() -> None:
     def answer(nth: int) -> bytes:
         if nth == 3:
-            time.sleep(1.0)  # what is tested: it shows nowhere
+            time.sleep(1.0)  # a stall during the warm-up, which must not be reported
         return TABLE
 
     args = ("--clients", "2", "--pulls", "20", "--rate", "200", "--warmup-s", "1.2", "--processes", "2")
     with closing(FakeNode(answer)) as node:
-        status, told = run_load(node.address, *args)
+        status, report = run_load(node.address, *args)
         assert node.callers > 21 + 30
-    assert (status, told["pulls"], told["generator"]["processes"]) == (0, 20, 2)
-    assert told["latency_ms"]["max"] < 1000
-    assert sum(count for _, count in told["histogram_us"]) == 20
+    assert (status, report["pulls"], report["generator"]["processes"]) == (0, 20, 2)
+    assert report["latency_ms"]["max"] < 1000
+    assert sum(count for _, count in report["histogram_us"]) == 20
 
 
-def test_more_clients_than_descriptors_is_one_line() -> None:
+def test_more_clients_than_descriptors_gives_a_one_line_error() -> None:
     status, out, err = end_load(start_load("127.0.0.1:5001", "--clients", "500", limit=400))
     assert (status, out) == (2, "")
     assert err.count("\n") == 1

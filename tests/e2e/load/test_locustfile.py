@@ -1,4 +1,4 @@
-"""The locustfile: a swarm of two workers, a target that fails now and then, and wrong arguments."""
+"""The locustfile with a master and two workers, a target that sometimes fails, and invalid arguments."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.support.processes import (
 )
 
 MIX = "honest=50,ask=20,pull=20,slow=1,rubbish=1,flood=1"
-# Locust itself, but its workers report at once, and its files are up to date.
+# Runs Locust with short reporting intervals, so that its files are up to date.
 QUICK = """
 from locust import main, runners, stats
 runners.WORKER_REPORT_INTERVAL = stats.CSV_STATS_INTERVAL_SEC = 0.2
@@ -41,7 +41,7 @@ HEADLESS = ("--headless", "--only-summary", "--json", "--spawn-rate", "100")
 
 @contextmanager
 def locust(home: Path, *args: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run Locust in the project's folder, where it finds the locustfile by itself."""
+    """Run Locust in the project's root, where it finds the locustfile through pyproject.toml."""
     with (home / "out").open("wb") as out, (home / "err").open("wb") as err:
         command = [sys.executable, "-c", QUICK, *args]
         process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=out, stderr=err)
@@ -55,7 +55,7 @@ def locust(home: Path, *args: str) -> Iterator[subprocess.Popen[bytes]]:
 def measure(
     home: Path, target: str, callers: Callable[[], float], *args: str
 ) -> tuple[int, list[dict[str, Any]]]:
-    """Load a node until it had enough callers; return the exit status and what Locust measured."""
+    """Load a node until `callers()` exceeds 500. Return Locust's exit status and statistics."""
     with locust(home, *HEADLESS, "--host", target, *args) as process:
         err = home / "err"
         wait_until(lambda: callers() > 500 and "All users spawned" in err.read_text(), err.read_text)
@@ -68,7 +68,7 @@ def test_a_master_and_two_workers_run_the_clients_that_load_would(tmp_path: Path
     stats = tmp_path / "run_stats.csv"
 
     def reported() -> float:
-        """Return how many pulls the master has heard of, once there are some of each kind."""
+        """Return how many pulls the master has counted, or 0 until it has some of each kind."""
         rows = csv.DictReader(stats.read_text().splitlines() if stats.exists() else ())
         counts = [int(row["Request Count"] or 0) for row in rows if row["Type"] == "pull"]
         return sum(counts) if len(counts) == len(PULLING_CLIENTS) else 0
@@ -91,41 +91,43 @@ def test_a_master_and_two_workers_run_the_clients_that_load_would(tmp_path: Path
     with starting(tmp_path) as start, locust(one, *worker) as first, locust(two, *worker) as second:
         node = start(HeadlessNode, port)
         wait_until(lambda: answers(port), node.log)
-        status, told = measure(tmp_path, node.address, reported, *master, "--users", "20", "--mix", MIX)
+        status, results = measure(tmp_path, node.address, reported, *master, "--users", "20", "--mix", MIX)
         assert (status, first.wait(DEADLINE_S), second.wait(DEADLINE_S)) == (0, 0, 0)
     log = (tmp_path / "err").read_text()
     assert "to 2 ready workers" in log
     spawned = json.loads(re.findall(r"All users spawned: (\{.*\})", log)[0])
     assert {kind: count for kind, count in spawned.items() if count} == distribute_clients(parse_mix(MIX), 20)
-    assert sorted((each["method"], each["name"]) for each in told) == [
+    assert sorted((each["method"], each["name"]) for each in results) == [
         ("pull", kind) for kind in sorted(PULLING_CLIENTS)
     ]
-    for each in told:
+    for each in results:
         assert each["num_requests"] > each["num_failures"] == 0
         assert each["total_content_length"] > each["num_requests"]
 
 
-def test_a_failed_pull_has_no_latency_and_the_name_that_load_gives_it(tmp_path: Path) -> None:
+def test_a_failed_pull_has_a_reason_and_no_latency(tmp_path: Path) -> None:
     with closing(FakeNode(lambda nth: TABLE[:40] if nth % 10 == 0 else TABLE)) as node:
         args = ("--users", "5", "--csv", str(tmp_path / "run"))
-        status, (told,) = measure(tmp_path, node.address, lambda: node.callers, *args)
+        status, (results,) = measure(tmp_path, node.address, lambda: node.callers, *args)
     assert status == 1
     with (tmp_path / "run_stats.csv").open() as file:
         row = next(csv.DictReader(file))
     times = [float(row[column]) for column in row if column.endswith("%")]
     assert any(each % 1 > 0 for each in times), "whole milliseconds are too coarse"
-    assert told["num_requests"] > told["num_failures"] == told["num_none_requests"] > 0
+    assert results["num_requests"] > results["num_failures"] == results["num_none_requests"] > 0
     assert "pull honest: truncated" in (tmp_path / "err").read_text()
 
 
 @pytest.mark.parametrize(
-    ("args", "said"),
+    ("args", "message"),
     [
         (("--host", "192.0.2.1:5001"), "and confirm that with --allow-remote"),
         (("--host", "127.0.0.1:5001", "--mix", "nice=1"), "gossipd: --mix: expected one of honest, ask"),
     ],
 )
-def test_a_mistake_ends_it_before_it_calls_anybody(tmp_path: Path, args: tuple[str, ...], said: str) -> None:
+def test_invalid_arguments_exit_before_any_connection(
+    tmp_path: Path, args: tuple[str, ...], message: str
+) -> None:
     with locust(tmp_path, *HEADLESS, *args) as process:
         assert process.wait(DEADLINE_S) == 2
-    assert said in (tmp_path / "err").read_text().splitlines()[-1]
+    assert message in (tmp_path / "err").read_text().splitlines()[-1]

@@ -1,4 +1,4 @@
-"""`gossip.testing.World`: what happens there, happens to real nodes, too. Each story is told by both."""
+"""`gossip.testing.World` behaves like real nodes: most scenarios here run against both."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def world(request: pytest.FixtureRequest) -> Iterator[World | RealWorld]:
 
 
 @pytest.fixture(params=["memory", "hosts"])
-def divided(request: pytest.FixtureRequest) -> Iterator[World | WorldOfHosts]:
+def partitionable(request: pytest.FixtureRequest) -> Iterator[World | WorldOfHosts]:
     if request.param == "memory":
         yield World()
         return
@@ -49,7 +49,7 @@ def divided(request: pytest.FixtureRequest) -> Iterator[World | WorldOfHosts]:
         yield WorldOfHosts(end, lan)
 
 
-def test_members_come_change_and_go(world: World | RealWorld) -> None:
+def test_joins_updates_and_leaves_are_reported(world: World | RealWorld) -> None:
     one = world.join("one", tags={"role": "cache"})
     events, caches = one.events(), one.events(role="cache")
     two = world.join("two", tags={"role": "cache"})
@@ -65,21 +65,21 @@ def test_members_come_change_and_go(world: World | RealWorld) -> None:
     assert events.take(DEADLINE_S) == UserEvent("deploy", "v42", two.address)
     two.close()
     assert next_event_about(events, two.address, MemberLeft) and one.members() == [one.me]
-    told = [caches.take(0) for _ in range(4)]
-    assert [*map(type, told)] == [MemberJoined, MemberUpdated, MemberUpdated, type(None)]
+    received = [caches.take(0) for _ in range(4)]
+    assert [*map(type, received)] == [MemberJoined, MemberUpdated, MemberUpdated, type(None)]
     with pytest.raises(NodeGone, match="this Cluster is closed"):
         two.members()
 
 
-def test_a_killed_member_is_dead_and_its_program_hears_that(world: World | RealWorld) -> None:
+def test_a_killed_member_is_declared_dead_and_its_cluster_raises(world: World | RealWorld) -> None:
     one, two = world.join("one"), world.join("two")
     events, moves, own = one.events(), one.moves(range(20)), two.events()
     owned = [key for key in range(20) if one.owner(key) == two.me]
     world.kill(two)
     dead = next_event_about(events, two.address, MemberDead)
     assert dead is not None and (dead.member.health, dead.reason) == ("dead", "refused")
-    told = [moves.take(DEADLINE_S) for _ in owned]
-    assert [(move.key, move.before, move.owner) for move in told if move] == [
+    received = [moves.take(DEADLINE_S) for _ in owned]
+    assert [(move.key, move.before, move.owner) for move in received if move] == [
         (key, dead.member, one.me) for key in owned
     ]
     with pytest.raises(NodeGone, match=f"the node at {two.address} has ended"):
@@ -89,7 +89,7 @@ def test_a_killed_member_is_dead_and_its_program_hears_that(world: World | RealW
     two.close()
 
 
-def test_a_member_that_stands_still_is_suspect_and_well_again(world: World | RealWorld) -> None:
+def test_a_frozen_member_is_suspected_and_recovers(world: World | RealWorld) -> None:
     one, two = world.join("one"), world.join("two")
     events = one.events()
     world.suspect(two)
@@ -100,7 +100,7 @@ def test_a_member_that_stands_still_is_suspect_and_well_again(world: World | Rea
     wait_until(lambda: {member.health for member in one.members()} == {"ok"}, lambda: str(one.members()))
 
 
-def test_functions_answer_those_that_the_settings_name(world: World | RealWorld) -> None:
+def test_handlers_answer_only_accepted_senders(world: World | RealWorld) -> None:
     networks = ["10.0.0.0/8", "127.0.0.0/8"]
     one, two = world.join("one"), world.join("two", settings={"hooks": {"accept_from": networks}})
     one.wait_for(2)
@@ -120,7 +120,7 @@ def test_functions_answer_those_that_the_settings_name(world: World | RealWorld)
         one.ask("size", role="db")
 
 
-def test_mistakes_are_told_as_by_real_nodes(world: World | RealWorld) -> None:
+def test_errors_match_those_of_real_nodes(world: World | RealWorld) -> None:
     one = world.join("one")
     with pytest.raises(Refused, match="the state is one digit, 0 to 9, not 12"):
         one.set_state(12)
@@ -130,43 +130,43 @@ def test_mistakes_are_told_as_by_real_nodes(world: World | RealWorld) -> None:
         world.join(settings={"gossip": {"intervall": 1}})
 
 
-def test_who_can_not_reach_each_other_are_dead_for_each_other(divided: World | WorldOfHosts) -> None:
-    one, two = divided.join("one"), divided.join("two")
+def test_partitioned_members_declare_each_other_dead(partitionable: World | WorldOfHosts) -> None:
+    one, two = partitionable.join("one"), partitionable.join("two")
     events = one.events()
-    divided.cut(one, two)
+    partitionable.cut(one, two)
     dead = next_event_about(events, two.address, MemberDead)
     assert dead is not None and dead.reason == "timeout"
     assert (one.members(), two.members()) == ([one.me], [two.me])
-    divided.heal()
+    partitionable.heal()
     assert next_event_about(events, two.address, MemberJoined)
 
 
-def test_who_can_not_be_called_but_lives_stays_a_member(divided: World | WorldOfHosts) -> None:
-    one, two, _ = [divided.join(name) for name in ("one", "two", "three")]
+def test_an_indirectly_reachable_member_stays_a_member(partitionable: World | WorldOfHosts) -> None:
+    one, two, _ = [partitionable.join(name) for name in ("one", "two", "three")]
     events = one.events()
-    divided.cut(one, two)  # the third reaches both
+    partitionable.cut(one, two)  # the third reaches both
 
     def is_out_of_reach() -> bool:
         (found,) = (member for member in one.members() if member.name == "two")
         return found.health == "ok" and found.unreachable_s is not None
 
     wait_until(is_out_of_reach, lambda: str(one.members()))
-    told = list[Member]()
-    while not told or told[-1].unreachable_s is None:
+    received = list[Member]()
+    while not received or received[-1].unreachable_s is None:
         changed = next_event_about(events, two.address, MemberUpdated)
         assert changed is not None
-        told.append(changed.member)
-    assert {member.health for member in told} <= {"ok", "suspect"}
-    divided.heal()
+        received.append(changed.member)
+    assert {member.health for member in received} <= {"ok", "suspect"}
+    partitionable.heal()
     wait_until(
         lambda: {member.unreachable_s for member in one.members()} == {None}, lambda: str(one.members())
     )
 
 
-# What only a World has.
+# Scenarios for the simulated World only.
 
 
-def test_it_lives_with_asyncio() -> None:
+def test_it_works_with_asyncio() -> None:
     world = World()
 
     async def main() -> None:
@@ -199,6 +199,6 @@ def test_a_program_may_come_back_at_its_address() -> None:
     assert events.take(0) == MemberJoined(again.me)
 
 
-def test_its_example_is_true() -> None:
+def test_the_docstring_example_is_true() -> None:
     found = call_in_thread(doctest.testmod, gossip.testing)
     assert found.attempted and not found.failed

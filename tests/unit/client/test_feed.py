@@ -1,4 +1,4 @@
-"""The thread that follows a node: nothing that a program does, or lacks, ends it."""
+"""The feed's thread survives faulty callbacks, resource exhaustion and restarts of the node."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from gevent.event import Event as Flag
 
 from gossip import EventsLost, MemberUpdated, NodeGone, Refused, UserEvent
 from gossip.api import QueryResponse
+from gossip.client import connection
 from gossip.client import feed as feed_module
-from gossip.client import feed as link_module
 from gossip.client.events import Events
 from gossip.client.feed import Feed
 from gossip.client.queries import QueryHandlers
@@ -29,7 +29,7 @@ from tests.support.fake_node import OWN, PEER, FakeNodeApi
 
 @contextmanager
 def following(served: ControlFixture) -> Iterator[Feed]:
-    """Give what follows a served console, once it knows the members."""
+    """Yield a Feed that follows a served fake node and has received its members."""
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
     try:
@@ -39,8 +39,8 @@ def following(served: ControlFixture) -> Iterator[Feed]:
         feed.close()
 
 
-def apart(function: Callable[[], Any]) -> Any:
-    """Return what a function returns, or raises, in a thread: the node that it waits for is in this one."""
+def call_in_thread(function: Callable[[], Any]) -> Any:
+    """Call a function in a thread and return or raise its result, while this thread runs the fake node."""
     done: list[Any] = []
 
     def call() -> None:
@@ -57,14 +57,14 @@ def apart(function: Callable[[], Any]) -> Any:
 
 
 def is_fresh(served: ControlFixture, feed: Feed) -> bool:
-    """Tell whether the copy still follows the node."""
+    """Change the node's state, wait until the replica shows it, and return whether the feed is open."""
     served.console.own = served.console.own._replace(state=(served.console.own.state + 1) % 10)
     served.server.publish(OwnStateSet(3, 3, 1_630_281_124))
     until(lambda: feed.replica.snapshot.members[str(OWN)].state == served.console.own.state)
     return not feed.is_closed
 
 
-def test_a_node_that_is_back_at_another_address_is_still_the_own_one(serve: ControlFactory) -> None:
+def test_the_own_address_follows_a_restart_at_another_address(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
         assert feed.replica.snapshot.own_address == str(OWN)
@@ -76,26 +76,26 @@ def test_a_node_that_is_back_at_another_address_is_still_the_own_one(serve: Cont
         assert feed.replica.snapshot.members.keys() == {"127.0.0.9:5001", str(PEER)}
 
 
-def test_what_a_slow_reader_missed_is_counted() -> None:
+def test_events_dropped_for_a_slow_reader_are_counted() -> None:
     events = Events(2)
-    told = [UserEvent(str(number), "", "") for number in range(5)]
-    for event in told:
+    sent_events = [UserEvent(str(number), "", "") for number in range(5)]
+    for event in sent_events:
         events.put(event)
-    assert [events.take(0) for _ in range(4)] == [EventsLost(3), *told[3:], None]
+    assert [events.take(0) for _ in range(4)] == [EventsLost(3), *sent_events[3:], None]
 
 
-def test_readers_that_come_and_go_in_threads_disturb_nothing(serve: ControlFactory) -> None:
+def test_concurrent_subscriptions_do_not_break_the_feed(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
         is_over = False
 
-        def come_and_go() -> None:
+        def subscribe_repeatedly() -> None:
             while not is_over:
                 held = [Events() for _ in range(20)]
                 for events in held:
                     feed.subscribe(events)
 
-        threads = [threading.Thread(target=come_and_go) for _ in range(3)]
+        threads = [threading.Thread(target=subscribe_repeatedly) for _ in range(3)]
         for thread in threads:
             thread.start()
         for _ in range(200):
@@ -107,7 +107,7 @@ def test_readers_that_come_and_go_in_threads_disturb_nothing(serve: ControlFacto
         assert is_fresh(served, feed)
 
 
-def test_a_wake_that_raises_is_logged_and_ends_nothing(
+def test_a_failing_wake_callback_is_logged_and_the_feed_continues(
     serve: ControlFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
     served = serve()
@@ -123,7 +123,7 @@ def test_a_wake_that_raises_is_logged_and_ends_nothing(
     assert "the `wake` of events() failed" in caplog.messages
 
 
-def test_a_node_is_found_again_once_there_is_a_descriptor(
+def test_the_feed_reconnects_after_running_out_of_descriptors(
     serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     served, tries = serve(), []
@@ -133,16 +133,16 @@ def test_a_node_is_found_again_once_there_is_a_descriptor(
         raise OSError(errno.EMFILE, "Too many open files")
 
     with following(served) as feed:
-        with monkeypatch.context() as lacking:  # `undo` would leave the folder of the socket, too
-            lacking.setattr(link_module, "find", find)
+        with monkeypatch.context() as patch:  # `undo` would also reset the socket directory
+            patch.setattr(connection, "find", find)
             served.server.close()
             until(lambda: len(tries) > 1)
             with pytest.raises(NodeGone, match="Too many open files"):
-                apart(lambda: feed.run_command("state"))
+                call_in_thread(lambda: feed.run_command("state"))
         assert is_fresh(serve(), feed)
 
 
-def test_a_command_that_finds_the_node_ends_the_wait_for_it(
+def test_a_successful_command_cuts_the_reconnect_backoff_short(
     serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(feed_module, "_RECONNECT_BACKOFF_S", (600.0, 600.0))
@@ -151,11 +151,13 @@ def test_a_command_that_finds_the_node_ends_the_wait_for_it(
         served.server.close()
         until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
         served = serve()
-        assert apart(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
+        assert call_in_thread(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
         assert is_fresh(served, feed)
 
 
-def test_if_it_ends_by_a_mistake_all_are_told(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_crash_of_the_thread_is_raised_in_readers(
+    serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     served = serve()
     died: list[object] = []
     monkeypatch.setattr(threading, "excepthook", died.append)
@@ -169,52 +171,52 @@ def test_if_it_ends_by_a_mistake_all_are_told(serve: ControlFactory, monkeypatch
         until(lambda: bool(died))
 
 
-def test_commands_need_no_place_of_their_own_at_the_node(serve: ControlFactory) -> None:
+def test_commands_reuse_the_feeds_connection(serve: ControlFactory) -> None:
     served = serve(max_clients=1)
     with following(served) as feed:
-        said = [apart(lambda: feed.run_command("event", "--", "done", "x  y")) for _ in range(20)]
-        assert said == [["sent done to all members"]] * 20
+        outputs = [call_in_thread(lambda: feed.run_command("event", "--", "done", "x  y")) for _ in range(20)]
+        assert outputs == [["sent done to all members"]] * 20
         assert served.console.sent == [("done", "x  y", {})] * 20
         with pytest.raises(Refused, match="no such command: evnt"):
-            apart(lambda: feed.run_command("evnt"))
+            call_in_thread(lambda: feed.run_command("evnt"))
 
 
-def test_a_slow_command_holds_up_no_other(serve: ControlFactory) -> None:
+def test_a_slow_command_blocks_no_other_command(serve: ControlFactory) -> None:
     served, may_end = serve(), Flag()
     served.console.answers = [QueryResponse(PEER, "web-1", "0.5")]
     served.console.on_answer = may_end.wait
     with following(served) as feed:
-        said: list[list[str]] = []
+        outputs: list[list[str]] = []
         asking = [
             threading.Thread(
-                target=lambda: said.append(feed.run_command("ask", "--json", "load", is_slow=True))
+                target=lambda: outputs.append(feed.run_command("ask", "--json", "load", is_slow=True))
             )
             for _ in range(2)
         ]
         for thread in asking:
             thread.start()
         until(lambda: len(served.console.sent) == 2)
-        assert apart(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
-        assert not said
+        assert call_in_thread(lambda: feed.run_command("state", "4")) == [f"{OWN} --> 4"]
+        assert not outputs
         may_end.set()
-        until(lambda: len(said) == 2)
-        assert all('"text":"0.5"' in line for (line,) in said)
+        until(lambda: len(outputs) == 2)
+        assert all('"text":"0.5"' in line for (line,) in outputs)
 
 
-def test_what_the_node_would_not_read_is_refused_and_the_rest_goes_on(serve: ControlFactory) -> None:
+def test_an_unreadable_request_is_refused_and_the_feed_continues(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
         for text, why in (("x" * LINE_MAX_BYTES, "that is too long"), ("\udce9", "isn't valid UTF-8")):
             with pytest.raises(Refused, match=why):
-                apart(lambda text=text: feed.run_command("event", "--", "x", text))  # type: ignore[misc]
+                call_in_thread(lambda text=text: feed.run_command("event", "--", "x", text))  # type: ignore[misc]
         link = feed._link
         assert link is not None
         with pytest.raises(InvalidRequestError, match="older version than this program"):
-            apart(lambda: link.start_request(do="dance").wait())
+            call_in_thread(lambda: link.start_request(do="dance").wait())
         assert is_fresh(served, feed)
 
 
-def test_functions_answer_what_members_ask(serve: ControlFactory, caplog: pytest.LogCaptureFixture) -> None:
+def test_handlers_answer_queries(serve: ControlFactory, caplog: pytest.LogCaptureFixture) -> None:
     served, answers = serve(), QueryHandlers()
     with following(served) as feed:
         for name, function in {
@@ -225,7 +227,7 @@ def test_functions_answer_what_members_ask(serve: ControlFactory, caplog: pytest
             "long": lambda question: "\0" * LINE_MAX_BYTES,
         }.items():
             answers.add(name, function)
-            apart(lambda: feed.register_handlers(answers))
+            call_in_thread(lambda: feed.register_handlers(answers))
 
         def ask(name: str) -> tuple[str, str]:
             (reply,) = served.server.forward_query(str(PEER), name, "four")
@@ -240,11 +242,11 @@ def test_functions_answer_what_members_ask(serve: ControlFactory, caplog: pytest
             answers.add("two words", str)
 
 
-def test_functions_answer_again_when_the_node_is_back(serve: ControlFactory) -> None:
+def test_handlers_are_registered_again_after_a_reconnect(serve: ControlFactory) -> None:
     first, answers = serve(), QueryHandlers()
     answers.add("load", lambda question: 1)
     with following(first) as feed:
-        apart(lambda: feed.register_handlers(answers))
+        call_in_thread(lambda: feed.register_handlers(answers))
         first.server.close()
         second = serve()
         until(lambda: second.server.handles_query("load"))
@@ -256,7 +258,7 @@ def test_queries_beyond_the_thread_limit_are_refused(serve, monkeypatch):
     served, answers, may_answer = serve(), QueryHandlers(), threading.Event()
     answers.add("load", lambda question: may_answer.wait() and "done")
     with following(served) as feed:
-        apart(lambda: feed.register_handlers(answers))
+        call_in_thread(lambda: feed.register_handlers(answers))
         *accepted, refused = (served.server.ask(str(PEER), "load", "")[0] for _ in range(3))
         assert refused.get(timeout=DEADLINE_S).problem == "its program is busy"
         may_answer.set()

@@ -1,4 +1,4 @@
-"""`load --against` and `--ramp`: a change is told from noise, and the highest rate found."""
+"""`load --against` distinguishes real changes from noise, and `--ramp` finds the highest sustained rate."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from tests.support.processes import ROOT
 
 
 def difference(rng: Random, change: float) -> MetricComparison:
-    """Make figures of a machine whose speed wanders by a third, with noise of 2 % on top."""
+    """Simulate measurements on a host whose speed drifts by a third, with 2 % of noise on top."""
     pace = [rng.uniform(1.0, 1.33) for _ in range(ROUNDS)]
-    there, here = ([each * rng.gauss(1.0, 0.02) for each in pace] for _ in range(2))
-    return MetricComparison(there, [each * (1 + change) for each in here])
+    baseline, current = ([each * rng.gauss(1.0, 0.02) for each in pace] for _ in range(2))
+    return MetricComparison(baseline, [each * (1 + change) for each in current])
 
 
-def test_a_tenth_more_is_found_and_no_change_is_called_one() -> None:
+def test_a_ten_percent_change_is_significant_and_noise_is_not() -> None:
     rng = Random(7)
     assert sum(difference(rng, 0.1).is_significant for _ in range(100)) > 90
     assert sum(difference(rng, 0.0).is_significant for _ in range(100)) <= 3
     assert abs(difference(rng, 0.1).relative_change - 0.1) < 0.05
 
 
-def test_a_listener_that_was_slower_is_found_by_its_cpu_time(
+def test_a_slower_listener_is_detected_by_its_cpu_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.copytree(ROOT / "gossip", tmp_path / "gossip")
@@ -44,7 +44,9 @@ def test_a_listener_that_was_slower_is_found_by_its_cpu_time(
     listener = tmp_path / "gossip" / "net" / "listener.py"
     before, accepted, after = listener.read_text().partition("            self._accepted += 1\n")
     assert accepted
-    listener.write_text(f"{before}{accepted}            sum(range(4000))  # about 40 µs, of some 90\n{after}")
+    listener.write_text(
+        f"{before}{accepted}            sum(range(4000))  # about 40 µs, of about 90\n{after}"
+    )
     monkeypatch.setattr(compare, "ROUNDS", 1)
     monkeypatch.setattr(compare, "_WARMUP_S", 0.0)
     monkeypatch.setattr(compare, "_REPEATS", 4)
@@ -66,7 +68,7 @@ def test_a_comparison_shows_quartiles_and_the_difference() -> None:
     ]
 
 
-def test_another_version_is_a_folder_or_a_commit(tmp_path: Path) -> None:
+def test_another_version_is_a_directory_or_a_commit(tmp_path: Path) -> None:
     with checkout_version(str(ROOT)) as program:
         assert program == ROOT / "gossipd.py"
     for neither in (str(tmp_path), "--output=x"):
@@ -75,7 +77,7 @@ def test_another_version_is_a_folder_or_a_commit(tmp_path: Path) -> None:
 
 
 def measured(options: LoadOptions, limit: float = 1000.0) -> LoadSummary:
-    """Return the summary of a node that answers so many pulls a second, in 1 ms as long as it keeps up."""
+    """Simulate a node that answers up to `limit` pulls per second, in 1 ms as long as it keeps up."""
     assert options.rate is not None and options.duration_s is not None
     tally = Tally(elapsed_s=options.duration_s)
     for _ in range(int(min(options.rate, limit) * options.duration_s)):

@@ -1,4 +1,4 @@
-"""The load generator's pure parts: what it refuses, how clients are shared out, what it reports."""
+"""The load tester's argument validation, distribution of clients, and report."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tests.support.config_helpers import refused_in_one_line
 
 MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
 
-# What it refuses.
+# Invalid arguments.
 
 
 @pytest.mark.parametrize(
-    ("args", "said"),
+    ("args", "message"),
     [
         (["192.0.2.1:5001"], "--allow-remote"),
         (["[2001:db8::1]:5001"], "--allow-remote"),
@@ -41,8 +41,8 @@ MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
         (["127.0.0.1:5001", "--mix", MIX, "--clients", "6"], "too few"),
     ],
 )
-def test_refused_in_one_line(args: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert said in refused_in_one_line(parse_options, args, capsys)
+def test_refused_in_one_line(args: list[str], message: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert message in refused_in_one_line(parse_options, args, capsys)
 
 
 def test_loopback_needs_no_permission() -> None:
@@ -50,13 +50,13 @@ def test_loopback_needs_no_permission() -> None:
         assert str(parse_options([target]).target) == target
 
 
-# Its pure parts.
+# Client distribution and the report.
 
 MIXES = st.dictionaries(st.sampled_from(list(CLIENT_KINDS)), st.integers(1, 1000), min_size=1)
 
 
 @given(MIXES, st.integers(len(CLIENT_KINDS), 5000))
-def test_clients_are_shared_out_by_weight(mix: dict[str, int], clients: int) -> None:
+def test_clients_are_distributed_by_weight(mix: dict[str, int], clients: int) -> None:
     assert parse_mix(",".join(f"{kind}={weight}" for kind, weight in mix.items())) == mix
     given_ = distribute_clients(mix, clients)
     assert sum(given_.values()) == clients
@@ -68,7 +68,7 @@ def test_clients_are_shared_out_by_weight(mix: dict[str, int], clients: int) -> 
 def summary(
     *args: str, failed: int = 0, is_node_busy: bool = False, processes: int = 1, **tally: float
 ) -> LoadSummary:
-    """Return that of a load of 2 s in which a pull took 1 ms, one 2 ms, and so on to 100 ms."""
+    """Return the summary of a 2 s load test with 100 pulls that took 1 ms, 2 ms, ... 100 ms."""
     parts = [Tally(**{"elapsed_s": 2.0, "cpu_s": 1.0, **tally}) for _ in range(processes)]  # type: ignore[arg-type]
     for value in range(1000, 101_000, 1000):
         parts[value // 1000 % processes].latency_us["honest"].record(value)
@@ -79,36 +79,36 @@ def summary(
     return LoadSummary("x", parse_options(["127.0.0.1:5001", *args]), parts, server, False)
 
 
-def test_the_summary_tells_quantiles_and_the_cost_to_the_server() -> None:
-    told = summary_to_json(summary())
+def test_the_summary_reports_quantiles_and_server_cost() -> None:
+    report = summary_to_json(summary())
     times = {"p50": 50.015, "p90": 90.047, "p99": 99.007, "p99_9": 100.0, "max": 100.0, "mean": 50.5}
-    assert told["latency_ms"] == times
-    assert told["pulls_per_s"] == 50
+    assert report["latency_ms"] == times
+    assert report["pulls_per_s"] == 50
     cost = {"cpu_us_per_pull": 100.0, "cpu_share": 0.005, "rss_bytes": 50 * 2**20, "rss_growth_bytes": 2**20}
-    assert told["server"] == {"pid": 123} | cost
-    json.dumps(told)
+    assert report["server"] == {"pid": 123} | cost
+    json.dumps(report)
     assert any("CPU 100 µs a pull" in line for line in format_summary(summary()))
 
 
 @pytest.mark.parametrize(
-    ("made", "said"),
+    ("result", "message"),
     [
         (summary(cpu_s=1.8), "The clients were the bottleneck: they used 90% of a core"),
         (summary(cpu_s=0.2, wait_s=1.6, processes=2), "The clients were the bottleneck: they spent 80%"),
         (summary(generator_late=2), "The clients fell behind"),
     ],
 )
-def test_clients_that_were_the_bottleneck_say_so_first(made: LoadSummary, said: str) -> None:
-    assert made.was_bottleneck
-    assert format_summary(made)[0].startswith(said)
-    for well in (summary(), summary(cpu_s=1.8, is_node_busy=True)):
-        assert (well.was_bottleneck, well.notes) == (False, [])
+def test_a_generator_bottleneck_is_reported_first(result: LoadSummary, message: str) -> None:
+    assert result.was_bottleneck
+    assert format_summary(result)[0].startswith(message)
+    for unhindered in (summary(), summary(cpu_s=1.8, is_node_busy=True)):
+        assert (unhindered.was_bottleneck, unhindered.notes) == (False, [])
 
 
-def test_a_closed_loop_says_what_it_can_not_show() -> None:
-    assert "The node answered nobody for 2.0 s" in summary(quiet_s=2.0).notes[0]
-    assert "with --rate 25 they do" in summary(quiet_s=2.0).notes[0]
-    assert summary("--rate", "50", quiet_s=2.0).notes == []
+def test_a_closed_loop_warns_about_a_hidden_stall() -> None:
+    assert "The node answered nobody for 2.0 s" in summary(longest_stall_s=2.0).notes[0]
+    assert "with --rate 25 they do" in summary(longest_stall_s=2.0).notes[0]
+    assert summary("--rate", "50", longest_stall_s=2.0).notes == []
 
 
 @pytest.mark.parametrize(
@@ -124,20 +124,20 @@ def test_a_closed_loop_says_what_it_can_not_show() -> None:
         ("failed<4", 3, "NO, it was 4"),
     ],
 )
-def test_a_limit_has_an_exit_status_of_its_own(limit: str, status: int, found: str) -> None:
-    made = summary("--expect", limit, failed=4 if "failed" in limit else 0)
-    assert made.exit_status == status
-    assert format_summary(made)[0] == f"expected {limit}: {found}"
-    assert summary_to_json(made)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
+def test_a_missed_limit_gives_exit_status_3(limit: str, status: int, found: str) -> None:
+    result = summary("--expect", limit, failed=4 if "failed" in limit else 0)
+    assert result.exit_status == status
+    assert format_summary(result)[0] == f"expected {limit}: {found}"
+    assert summary_to_json(result)["expected"][0]["is_met"] == (status == 0)  # type: ignore[index]
 
 
-def test_a_load_without_answers_reaches_nothing() -> None:
+def test_a_load_without_replies_misses_its_limit() -> None:
     nothing = LoadSummary(
         "x", parse_options(["127.0.0.1:5001", "--expect", "p99<1s"]), [Tally()], None, False
     )
     assert nothing.exit_status == 3
 
 
-def test_only_a_failed_pull_makes_the_exit_status() -> None:
+def test_failed_pulls_give_exit_status_1() -> None:
     assert (summary().exit_status, summary(failed=3).exit_status) == (0, 1)
     assert any("honest reset 3" in line for line in format_summary(summary(failed=3)))

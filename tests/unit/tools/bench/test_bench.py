@@ -1,4 +1,4 @@
-"""The benchmarks measure what they say: the same bytes from each server, and verdicts from the medians."""
+"""Smoke tests of each benchmark, and tests of the result tables."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_the_table_shows_each_row_with_its_range_and_verdict() -> None:
     assert lines[3] == "| b | 1 | 2 | 0.5 |  |  |"
 
 
-def test_a_page_has_the_figures_that_are_near_their_upper_bound() -> None:
+def test_the_manual_table_lists_only_results_near_their_limit() -> None:
     rows = [
         BenchRow("a", "3 µs", "4 µs", (0.75,), 1.0),
         BenchRow("b", "5 µs", "4 µs C", (1.25,), 1.2),
@@ -61,13 +61,13 @@ def test_a_page_has_the_figures_that_are_near_their_upper_bound() -> None:
 
 
 @needs_compiler
-def test_what_is_compared_serves_the_same_bytes_and_costs_something(tmp_path: Path) -> None:
+def test_node_and_c_server_send_the_same_bytes_and_use_cpu(tmp_path: Path) -> None:
     table = tmp_path / "table"
     with run_node(20) as ours:
         table.write_bytes(fetch_table(ours))
-        with run_c_server(compile_program("minimal", tmp_path), table) as least:
-            assert fetch_table(least) == fetch_table(ours)
-            for server in (ours, least):
+        with run_c_server(compile_program("minimal", tmp_path), table) as c_server:
+            assert fetch_table(c_server) == fetch_table(ours)
+            for server in (ours, c_server):
                 size = len(fetch_table(server))
                 assert cpu_s_per_request(server, size, 64, 16) > 0
                 times = measure_latencies_s(server, size, 10)
@@ -83,19 +83,19 @@ def test_load_is_measured_beside_a_client_in_c(tmp_path: Path) -> None:
     assert row.ratio > 0 and not row.measured.startswith("0 ")
 
 
-def test_a_node_among_many_members_is_watched(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fleet, "_SETTLE_S", 0)
     monkeypatch.setattr(fleet, "_MEMBERS", 50)
-    rest, memory, told = fleet.measure(for_s=1.5)  # at rest, a node wakes up once a second
-    assert min(rest.ratio, told.ratio) > 0 and 0.1 < memory.ratio < 2
+    idle, memory, busy = fleet.measure(for_s=1.5)  # an idle node wakes once a second
+    assert min(idle.ratio, busy.ratio) > 0 and 0.1 < memory.ratio < 2
 
 
 def test_the_library_is_measured_beside_kinship(tmp_path: Path) -> None:
     with pytest.raises(BenchError, match="`make bench` installs it"):
         library.measure(tmp_path / "python")
     kinship = tmp_path / "kinship"
-    told = {"version": "0.4.0", "start": [0.001], "owner": 0.002}
-    kinship.write_text(f"#!/bin/sh\necho '{json.dumps(told)}'\n")
+    timings = {"version": "0.4.0", "start": [0.001], "owner": 0.002}
+    kinship.write_text(f"#!/bin/sh\necho '{json.dumps(timings)}'\n")
     kinship.chmod(0o755)
     rows = library.measure(kinship, starts=1)
     assert all(row.ratio > 0 for row in rows)
@@ -105,20 +105,20 @@ def test_the_library_is_measured_beside_kinship(tmp_path: Path) -> None:
     ]
 
 
-def test_who_was_pinned_to_a_core_may_use_all_afterwards() -> None:
+def test_cpu_affinity_is_restored_afterwards() -> None:
     before = os.sched_getaffinity(0)
     with run_node(3):
         assert len(os.sched_getaffinity(0)) == 1
     assert os.sched_getaffinity(0) == before
 
 
-def test_a_missing_compiler_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_compiler_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "which", lambda name: None)
     with pytest.raises(BenchError, match="apt-get install gcc"):
         compile_program("minimal", tmp_path)
 
 
-def test_a_file_without_marks_is_refused_before_anything_runs(
+def test_a_file_without_markers_is_refused_before_anything_runs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "notes.md"
@@ -128,7 +128,7 @@ def test_a_file_without_marks_is_refused_before_anything_runs(
     assert "<!-- bench -->" in capsys.readouterr().err
 
 
-def test_the_table_replaces_only_what_is_between_the_marks(tmp_path: Path) -> None:
+def test_the_table_replaces_only_the_text_between_the_markers(tmp_path: Path) -> None:
     file = tmp_path / "x.md"
     file.write_text("a\n<!-- x -->\n<!-- end of x -->\nb\n")
     for table in ("one", "two"):
@@ -136,7 +136,7 @@ def test_the_table_replaces_only_what_is_between_the_marks(tmp_path: Path) -> No
     assert file.read_text() == "a\n<!-- x -->\ntwo\n<!-- end of x -->\nb\n"
 
 
-def test_what_the_log_costs_is_measured_for_what_is_written_counted_and_filtered(
+def test_logging_costs_are_measured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(events, "_ROUNDS", 2)
@@ -158,14 +158,14 @@ def test_the_documented_table_can_be_written() -> None:
     assert text.index("<!-- bench -->") < text.index("| what |") < text.index("<!-- end of bench -->")
 
 
-def test_a_node_tells_how_long_it_stands_still_while_it_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fleet, "_READ", 50)
-    monkeypatch.setattr(fleet, "_TIMES", 1)
+def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fleet, "_READ_MEMBERS", 50)
+    monkeypatch.setattr(fleet, "_READ_REPEATS", 1)
     rows = fleet.measure_stalls()
     assert len(rows) == 7 and all(row.ratio > 0 for row in rows)
 
 
-def test_what_tls_costs_is_measured_at_both_ends(tmp_path: Path) -> None:
+def test_tls_cost_is_measured_at_both_ends(tmp_path: Path) -> None:
     rows = tls.measure(tmp_path, rounds=1, calls=3)
     assert [row.label.partition(",")[0] for row in rows] == ["listener", "puller"]
     assert all(row.ratio > 1 for row in rows)

@@ -1,4 +1,4 @@
-"""The race reads logs as they are written, and its table says what happened and what didn't."""
+"""The comparison benchmark: log parsing, result tables, and short runs with real nodes."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ SERF = b"""\
     2026/12/23 04:05:04 [INFO] memberlist: Suspect 127.0.0.1:21001 has failed, no acks received
     2026/12/23 04:05:08 [INFO] serf: EventMemberFailed: 127.0.0.1:21001 127.0.0.1
 """
-LIVES = {
+LIFECYCLE = {
     "joined": [0.25],
     "changed": [0.01, 0.02, 0.5],
     "killed": [2.5],
@@ -66,7 +66,7 @@ def system(name: str, target: int | None = None) -> SystemUnderTest:
     return SystemUnderTest(name, lambda *_: (), limit_index=target)
 
 
-def test_facts_are_read_from_the_logs_of_all() -> None:
+def test_observations_are_parsed_from_each_systems_log() -> None:
     began = 1797497490.094712
     assert list(parse_gossipd_log(B, OURS.splitlines())) == [
         Observation(began, B, "listener_started", B, None),
@@ -85,41 +85,41 @@ def test_facts_are_read_from_the_logs_of_all() -> None:
     ]
 
 
-def test_all_know_when_the_last_one_does() -> None:
-    facts = [
+def test_an_event_is_known_to_all_when_the_last_observer_logs_it() -> None:
+    observations = [
         Observation(1.0, B, "state_changed", A, 7),
         Observation(5.0, B, "state_changed", A, 8),
         Observation(6.0, C, "state_changed", A, 7),
         Observation(6.5, B, "member_blacklisted", A, None),
         Observation(7.0, C, "member_suspected", A, None),
     ]
-    assert observed_by_all_at(facts, [B, C], ["state_changed"]) == 6.0
-    assert observed_by_all_at(facts, [B, C], ["state_changed"], since=2.0, state=7) == inf
-    assert observed_by_all_at(facts, [B], ["state_changed"], since=2.0, state=8) == 5.0
-    assert observed_by_all_at(facts, [B, C], SUSPECT_EVENTS) == 7.0
-    assert observed_by_all_at(facts, [B, C], DEAD_EVENTS) == inf
+    assert observed_by_all_at(observations, [B, C], ["state_changed"]) == 6.0
+    assert observed_by_all_at(observations, [B, C], ["state_changed"], since=2.0, state=7) == inf
+    assert observed_by_all_at(observations, [B], ["state_changed"], since=2.0, state=8) == 5.0
+    assert observed_by_all_at(observations, [B, C], SUSPECT_EVENTS) == 7.0
+    assert observed_by_all_at(observations, [B, C], DEAD_EVENTS) == inf
 
 
-def test_all_take_a_member_for_alive_since_the_last_of_them_does() -> None:
-    facts = [
+def test_a_member_is_alive_to_all_since_the_last_observer_saw_it_join() -> None:
+    observations = [
         Observation(1.0, B, "member_added", A, 0),
         Observation(2.0, C, "member_added", A, 0),
         Observation(3.0, B, "member_blacklisted", A, None),
     ]
-    assert alive_to_all_since(facts, [C]) == 2.0
-    assert alive_to_all_since(facts, [B, C]) == inf
-    facts += [Observation(4.0, B, "member_forgiven", A, 0), Observation(5.0, B, "state_changed", A, 1)]
-    assert alive_to_all_since(facts, [B, C]) == 4.0
+    assert alive_to_all_since(observations, [C]) == 2.0
+    assert alive_to_all_since(observations, [B, C]) == inf
+    observations += [Observation(4.0, B, "member_forgiven", A, 0), Observation(5.0, B, "state_changed", A, 1)]
+    assert alive_to_all_since(observations, [B, C]) == 4.0
 
 
-def test_the_table_has_medians_and_the_worst_and_what_misses_its_target() -> None:
-    crowd = {"crowd_joined": [43.2], "crowd_cpu": [161], "recovered": [2.0]}
+def test_the_table_shows_medians_worst_values_and_missed_targets() -> None:
+    mass_start = {"crowd_joined": [43.2], "crowd_cpu": [161], "recovered": [2.0]}
     late = {"changed": [], "killed": [3.0, inf, inf], "mistakes": [3]}
     late |= {"crowd_joined": [inf], "crowd_cpu": [12], "recovered": [inf]}
     results = [
-        RaceResult(system("gossipd", 0), 20, LIVES | crowd),
-        RaceResult(system("gossipd with a secret", 1), 20, LIVES),
-        RaceResult(system("kinship 0.4.0"), 20, LIVES | late),
+        RaceResult(system("gossipd", 0), 20, LIFECYCLE | mass_start),
+        RaceResult(system("gossipd with a secret", 1), 20, LIFECYCLE),
+        RaceResult(system("kinship 0.4.0"), 20, LIFECYCLE | late),
     ]
     head, _, *rows = format_table(results, 200).split("\n")
     assert (
@@ -142,42 +142,48 @@ def test_the_table_has_medians_and_the_worst_and_what_misses_its_target() -> Non
 
 
 @pytest.mark.parametrize("name", ["gossipd", "Serf"])
-def test_three_real_nodes_run_the_whole_race(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     if name == "Serf" and which("serf") is None:
         pytest.skip("there is no Serf here")
     monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
     racer = serf_system() if name == "Serf" else gossipd_system()
     assert racer is not None and racer.name.startswith(name) and racer.disk_bytes > 1_000_000
-    lives = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
-    times = [time for name in ("joined", "changed", "killed", "stopped") for time in lives[name]]
+    lifecycle = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
+    times = [time for name in ("joined", "changed", "killed", "stopped") for time in lifecycle[name]]
     assert len(times) == 4 and min(times) > 0 and max(times) < inf
-    assert len(lives["suspected"]) == racer.logs_suspicions
-    assert lives["suspected"] <= lives["killed"]
-    assert min(*lives["rss_mib"], *lives["disk_mb"]) > 1
-    assert min(*lives["start_cpu"], *lives["wake_ups"]) > 0
+    assert len(lifecycle["suspected"]) == racer.logs_suspicions
+    assert lifecycle["suspected"] <= lifecycle["killed"]
+    assert min(*lifecycle["rss_mib"], *lifecycle["disk_mb"]) > 1
+    assert min(*lifecycle["start_cpu"], *lifecycle["wake_ups"]) > 0
 
 
-def test_a_crowd_starts_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in (("_CROWD_WITHIN_S", 1.0), ("_LATE_S", 1.0), ("_SETTLE_S", 0.0)):
+def test_a_mass_start_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("_MASS_START_S", 1.0), ("_OVERLOAD_S", 1.0), ("_SETTLE_S", 0.0)):
         monkeypatch.setattr(runner, name, value)
-    crowd = measure_mass_start(gossipd_system(), 3)
-    assert 0 < crowd["crowd_joined"][0] < inf and crowd["crowd_cpu"][0] > 0.1 and crowd["recovered"][0] < inf
+    mass_start = measure_mass_start(gossipd_system(), 3)
+    assert (
+        0 < mass_start["crowd_joined"][0] < inf
+        and mass_start["crowd_cpu"][0] > 0.1
+        and mass_start["recovered"][0] < inf
+    )
 
 
-def test_a_missing_rival_is_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_kinship_is_an_error_and_missing_serf_is_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with pytest.raises(RaceError, match="`make race` installs it"):
         kinship_system(tmp_path / "python")
     monkeypatch.setenv("PATH", str(tmp_path))
     assert serf_system() is None
 
 
-def test_a_node_that_ends_stops_the_race_with_its_reason() -> None:
+def test_a_node_that_exits_aborts_the_benchmark_with_its_error() -> None:
     broken = SystemUnderTest("broken", lambda *_: ("sh", "-c", "echo no luck >&2; exit 1"))
     with pytest.raises(RaceError, match=r"broken at .* ended: no luck"):
         measure_lifecycle(broken, 2, changes=0, deaths=0, rest_s=0.0, rng=Random(1))
 
 
-def test_the_table_has_a_place_in_the_documents() -> None:
+def test_the_performance_page_has_the_tables_markers() -> None:
     parser = ArgumentParser()
     doc_tables.add_write_option(parser, "race")
     page = ROOT / "docs" / "PERFORMANCE.md"
@@ -212,12 +218,12 @@ def test_writing_the_performance_page_updates_the_readme(tmp_path, monkeypatch):
         path.write_text(empty)
     monkeypatch.setattr(race_table, "PERFORMANCE_PAGE", page.resolve())
     monkeypatch.setattr(race_table, "README", readme)
-    figures = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
+    measurements = {"changed": [0.01, 0.02, 0.5], "cpu": [0.0012], "wake_ups": [2.5]}
     ours, rival = system("gossipd", 0), system("Serf 0.8")
     results = [
-        RaceResult(ours, 20, figures),
+        RaceResult(ours, 20, measurements),
         RaceResult(rival, 20, {"cpu": [0.0005]}),
-        RaceResult(ours, 100, figures),
+        RaceResult(ours, 100, measurements),
     ]
     report, summary = format_table(results, 0), format_summary(results, 0)
     assert summary == expected_summary(report)

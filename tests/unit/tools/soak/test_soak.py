@@ -1,4 +1,4 @@
-"""The soak: a short one of real nodes, one that must fail, one that is interrupted, and how it judges."""
+"""The soak test: short runs with real nodes that pass, fail or are interrupted, and the verdict's rules."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tools.soak.runner import describe_difference, parse_options
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
 MIB = 2**20
-SHORT = ("--duration-s", "1", "--nodes", "2")  # three loads all the same
+SHORT = ("--duration-s", "1", "--nodes", "2")  # still runs the minimum of three load phases
 
 
 class Running:
-    """A soak that runs, with its temporary folder under `home`."""
+    """A running soak test, with its temporary directory under `home`."""
 
     def __init__(self, home: Path, *args: str) -> None:
         self.home = home
@@ -54,20 +54,20 @@ class Running:
         return [int(pid) for pid in re.findall(r"\(pid (\d+)\)", self.err)]
 
     def wait_loads(self) -> None:
-        wait_until(lambda: "pulls answered" in self.err or self.popen.poll() is not None, self._said)
-        assert self.popen.poll() is None, self._said()
+        wait_until(lambda: "pulls answered" in self.err or self.popen.poll() is not None, self._output)
+        assert self.popen.poll() is None, self._output()
 
     def wait_exit(self) -> int:
         return self.popen.wait(DEADLINE_S)
 
     def left(self) -> list[int]:
-        """Return the nodes that still run."""
+        """Return the pids of the nodes that are still running."""
         return [pid for pid in self.pids if os.path.exists(f"/proc/{pid}")]
 
-    def folders(self) -> list[Path]:
+    def directories(self) -> list[Path]:
         return list(self.home.glob("gossipd-soak-*"))
 
-    def _said(self) -> str:
+    def _output(self) -> str:
         return self.out + self.err
 
 
@@ -85,16 +85,16 @@ def soaking(home: Path, *args: str) -> Iterator[Running]:
 # With real nodes.
 
 
-def test_two_nodes_stand_a_short_soak(tmp_path: Path, tell_figure: ReportFigure) -> None:
+def test_two_nodes_pass_a_short_soak(tmp_path: Path, tell_figure: ReportFigure) -> None:
     with soaking(tmp_path, *SHORT, "--json") as soak:
         status = soak.wait_exit()
-    told = json.loads(soak.out)
-    assert told["failures"] == []
-    assert (status, told["passed"], told["interrupted"]) == (0, True, False)
-    assert len(soak.pids) == len(told["nodes"]) == 2
-    assert told["loads"] >= 3
-    assert told["changes"] >= 3  # each node changed under load, and all know the last state of each
-    for node in told["nodes"]:
+    output = json.loads(soak.out)
+    assert output["failures"] == []
+    assert (status, output["passed"], output["interrupted"]) == (0, True, False)
+    assert len(soak.pids) == len(output["nodes"]) == 2
+    assert output["loads"] >= 3
+    assert output["changes"] >= 3  # each node changed under load, and all know the last state of each
+    for node in output["nodes"]:
         assert node["pulls"] >= 300
         assert (node["lost"], node["exit_status"]) == ({}, 0)
         assert node["descriptors"]["last"] <= node["descriptors"]["most"]
@@ -102,9 +102,9 @@ def test_two_nodes_stand_a_short_soak(tmp_path: Path, tell_figure: ReportFigure)
         assert node["cpu_us_per_pull"] > 0
         assert node["warnings"]["caller_refused"]  # the clients that send rubbish were there
     assert soak.left() == []
-    assert soak.folders() == []
-    pulls = sum(node["pulls"] for node in told["nodes"])
-    tell_figure(f"soak: {pulls:,} pulls of {told['loads']} loads on 2 nodes, none lost")
+    assert soak.directories() == []
+    pulls = sum(node["pulls"] for node in output["nodes"])
+    tell_figure(f"soak: {pulls:,} pulls of {output['loads']} loads on 2 nodes, none lost")
 
 
 def test_a_node_that_dies_fails_the_soak_and_the_others_are_ended(tmp_path: Path) -> None:
@@ -117,11 +117,11 @@ def test_a_node_that_dies_fails_the_soak_and_the_others_are_ended(tmp_path: Path
     assert f"FAIL: {address}: it ended by itself with status -9" in lines
     assert not [line for line in lines if line.startswith("PASS")]
     assert soak.left() == []
-    logs = [path.name for folder in soak.folders() for path in folder.glob("*.jsonl")]
+    logs = [path.name for directory in soak.directories() for path in directory.glob("*.jsonl")]
     assert len(logs) == 2  # kept, to find out why
 
 
-def test_an_interruption_ends_all_with_the_figures_so_far(tmp_path: Path) -> None:
+def test_an_interrupt_stops_all_nodes_and_prints_partial_results(tmp_path: Path) -> None:
     with soaking(tmp_path, *SHORT) as soak:
         soak.wait_loads()
         soak.popen.send_signal(signal.SIGINT)
@@ -130,11 +130,11 @@ def test_an_interruption_ends_all_with_the_figures_so_far(tmp_path: Path) -> Non
     assert soak.out.splitlines()[-1].startswith("INTERRUPTED")
     assert "Traceback" not in soak.err
     assert soak.left() == []
-    assert soak.folders() == []
+    assert soak.directories() == []
 
 
 @pytest.mark.parametrize(
-    ("args", "said"),
+    ("args", "message"),
     [
         (["--duration-s", "0"], "--duration-s"),
         (["--duration-s", "nan"], "--duration-s"),
@@ -143,15 +143,15 @@ def test_an_interruption_ends_all_with_the_figures_so_far(tmp_path: Path) -> Non
         (["127.0.0.1:5001"], "127.0.0.1:5001"),
     ],
 )
-def test_refused_in_one_line(args: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert said in refused_in_one_line(parse_options, args, capsys)
+def test_refused_in_one_line(args: list[str], message: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert message in refused_in_one_line(parse_options, args, capsys)
 
 
-# How it judges.
+# The verdict.
 
 
 def levels(rss_mib: Sequence[float], descriptors: Sequence[float] = ()) -> list[ResourceLevel]:
-    """Pair them up; without descriptors they are steady."""
+    """Return the levels for these values. The number of descriptors is constant by default."""
     return [
         ResourceLevel(rss * MIB, count)
         for rss, count in zip(rss_mib, descriptors or [8.0] * len(rss_mib), strict=True)
@@ -163,7 +163,7 @@ def events(**others: int) -> Counter[tuple[str, str]]:
     return Counter({("info", "listener_started"): 1, ("warning", "pull_failed"): 4, **errors})
 
 
-WELL = SoakNodeReport(
+HEALTHY = SoakNodeReport(
     address="127.0.0.1:5001",
     pulls=300,
     p99_ms=5.0,
@@ -175,18 +175,18 @@ WELL = SoakNodeReport(
 )
 
 
-def verdict(story: SoakNodeReport, *, interrupted: bool = False) -> SoakVerdict:
-    return SoakVerdict([story], 3, 12, 20.0, interrupted)
+def verdict(report: SoakNodeReport, *, interrupted: bool = False) -> SoakVerdict:
+    return SoakVerdict([report], 3, 12, 20.0, interrupted)
 
 
-def test_a_node_that_is_well_passes() -> None:
-    assert [*WELL.failures()] == []
-    assert verdict(WELL).has_passed
-    assert verdict(WELL).as_lines()[-1] == "PASS: 3 loads on 1 nodes, 12 changes of state, 20 s"
+def test_a_healthy_node_passes() -> None:
+    assert [*HEALTHY.failures()] == []
+    assert verdict(HEALTHY).has_passed
+    assert verdict(HEALTHY).as_lines()[-1] == "PASS: 3 loads on 1 nodes, 12 changes of state, 20 s"
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         (
             {"pulls": 390, "lost": Counter({"honest timeout": 2, "ask reset": 1})},
@@ -202,7 +202,7 @@ def test_a_node_that_is_well_passes() -> None:
         ({"ended_early": 0}, "it ended by itself with status 0"),
         ({"exit_status": 1}, "it ended on SIGTERM with status 1"),
         ({"exit_status": None}, "it didn't end on SIGTERM and was killed"),
-        ({"wrong": "its table lacks it"}, "its table lacks it"),
+        ({"table_error": "its table lacks it"}, "its table lacks it"),
         (
             {"levels": levels([30, 36, 36, 44])},
             "RSS at rest grew from 36.0 to 44.0 MiB; the limit is 43.6",
@@ -213,12 +213,12 @@ def test_a_node_that_is_well_passes() -> None:
         ),
     ],
 )
-def test_what_is_not_well_is_one_line_and_no_pass(change: dict[str, object], said: str) -> None:
-    story = replace(WELL, **change)  # type: ignore[arg-type]
-    assert [*story.failures()] == [said]
-    assert not verdict(story).has_passed
-    assert verdict(story).as_lines()[-1] == f"FAIL: 127.0.0.1:5001: {said}"
-    json.dumps(verdict(story).as_json())
+def test_each_fault_gives_one_failure_line(change: dict[str, object], message: str) -> None:
+    report = replace(HEALTHY, **change)  # type: ignore[arg-type]
+    assert [*report.failures()] == [message]
+    assert not verdict(report).has_passed
+    assert verdict(report).as_lines()[-1] == f"FAIL: 127.0.0.1:5001: {message}"
+    json.dumps(verdict(report).as_json())
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_what_is_not_well_is_one_line_and_no_pass(change: dict[str, object], sai
         ([30, 60, 36, 36, 36, 36, 36, 36], False),  # the first load is the warm-up
         ([30, 36, 36, 36, 36, 36, 36, 43.5], False),  # within a tenth and 4 MiB
         ([30, 33, 34, 35, 36, 37, 38, 39], False),  # caches that fill
-        ([30, 36, 36, 36, 36, 36, 90, 36, 36, 36], False),  # one odd rest
+        ([30, 36, 36, 36, 36, 36, 90, 36, 36, 36], False),  # one outlier
         ([30, 36, 36, 36, 36, 36, 36, 36, 36, 90], True),  # at the end, with one other
         ([30, 36, 38, 40, 42, 44, 46, 48, 50, 52, 54], True),  # little by little
         ([30, 36, 36, 36, 36, 60, 60, 60, 60, 60], True),  # in one step
@@ -244,9 +244,9 @@ def test_growth_of_memory(rss_mib: list[float], is_too_much: bool) -> None:
     ("descriptors", "is_too_much"),
     [
         ([8, 8, 8, 8], False),
-        ([8, 200, 8, 8], False),  # gone at the end
+        ([8, 200, 8, 8], False),  # closed again by the end
         ([8, 16, 16, 16], False),
-        ([8, 40, 40, 40], True),  # what the first load left and never went
+        ([8, 40, 40, 40], True),  # leaked by the first load
         ([8, 10, 12, 14, 16, 18, 20], True),
     ],
 )
@@ -256,33 +256,33 @@ def test_growth_of_descriptors(descriptors: list[float], is_too_much: bool) -> N
     assert growth.exceeds_limit == is_too_much
 
 
-def test_too_few_rests_are_no_pass() -> None:
-    short = replace(WELL, levels=WELL.levels[:3])
+def test_too_few_idle_phases_do_not_pass() -> None:
+    short = replace(HEALTHY, levels=HEALTHY.levels[:3])
     assert short.rss is None
     assert verdict(short).failures == ["127.0.0.1:5001: can't judge growth after only 3 rests"]
     assert verdict(short, interrupted=True).failures == []
     assert not verdict(short, interrupted=True).has_passed
 
 
-def test_only_what_pulls_can_lose_an_answer() -> None:
-    told = {
+def test_only_errors_of_pulling_clients_count_as_lost() -> None:
+    output = {
         "pulls": 7,
         "errors": {"honest": {"truncated": 2}, "ask": {"reset": 1}, "flood": {"refused": 9}},
         "latency_ms": {"p50": 1.0, "p99": 4.5},
         "connections": {"honest": 8, "ask": 2, "flood": 30},
         "server": {"cpu_us_per_pull": 50.0},
     }
-    story = SoakNodeReport("x")
-    story.add_load_report(told)
+    report = SoakNodeReport("x")
+    report.add_load_report(output)
     lost = {"honest truncated": 2, "ask reset": 1}
-    assert story == SoakNodeReport("x", 7, Counter(lost), p99_ms=4.5, connections=40, cpu_us=2000.0)
-    story.add_load_report({**told, "server": None})
-    assert (story.pulls, story.cpu_us) == (14, 2000.0)
+    assert report == SoakNodeReport("x", 7, Counter(lost), p99_ms=4.5, connections=40, cpu_us=2000.0)
+    report.add_load_report({**output, "server": None})
+    assert (report.pulls, report.cpu_us) == (14, 2000.0)
 
 
-def test_a_table_that_is_not_as_it_should_be() -> None:
+def test_table_differences_are_described() -> None:
     assert describe_difference({"a": 1, "b": 2}, {"b": 2, "a": 1}) is None
-    said = describe_difference({"a": 1, "x": 2}, {"a": 3, "b": 2})
-    assert said == (
+    message = describe_difference({"a": 1, "x": 2}, {"a": 3, "b": 2})
+    assert message == (
         "its table lacks b; lists x, which isn't one of these nodes; has state 1 for a, which was set to 3"
     )
