@@ -150,7 +150,8 @@ class World:
         Return once each side sees the other as unreachable or dead.
         """
         with self._lock:
-            one, other = _addresses(some), _addresses(others)
+            one = _addresses(some)
+            other = _addresses(others)
             self._sim.network.filters.append(block_between(one, other))
             self._sim.streams.watch_for_silence()
             pairs = [*product(one, other), *product(other, one)]

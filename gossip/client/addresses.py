@@ -34,10 +34,8 @@ def bind_candidates(
     generator is advanced or closed. A single address is yielded unchecked. `advertise` is "" where the listen
     address will do.
     """
-    listen, advertise = (
-        normalize_node_address(str(node.get("listen", ""))),
-        normalize_node_address(str(node.get("advertise", ""))),
-    )
+    listen = normalize_node_address(str(node.get("listen", "")))
+    advertise = normalize_node_address(str(node.get("advertise", "")))
     join = node["join"] if isinstance(node.get("join"), list) else []
     if not listen:
         ip = source_ip_for(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
@@ -67,7 +65,9 @@ def expand_port_range(text: str) -> list[str]:
     found = _PORT_RANGE.fullmatch(text)
     if found is None:
         return [text]
-    host, first, last = found[1], int(found[2]), int(found[3])
+    host = found[1]
+    first = int(found[2])
+    last = int(found[3])
     if not 0 < first <= last <= _PORT_MAX:
         raise NodeFailed(f"{text}: expected the first and the last port, such as {host}5001-5008")
     return [f"{host}{port}" for port in range(first, last + 1)]

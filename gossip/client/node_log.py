@@ -34,7 +34,9 @@ def _forward_log(sock: socket.socket) -> None:
         for line in lines:
             try:
                 event = json.loads(line)
-                name, node, level = event["event"], event["node"], event["level"].upper()
+                name = event["event"]
+                node = event["node"]
+                level = event["level"].upper()
             except (ValueError, LookupError, TypeError):  # not an event, so probably output of Python itself
                 LOG.error("%s", line.decode("utf-8", "replace").rstrip())
                 continue

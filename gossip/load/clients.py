@@ -35,16 +35,21 @@ from gossip.util.system import defer_handshake_ack
 
 _CHUNK = 65_536
 _TABLE_MAX = 64 * 1024 * 1024
-_READ, _WRITE = 1, 2  # the event flags of a gevent I/O watcher
+# The event flags of a gevent I/O watcher.
+_READ = 1
+_WRITE = 2
 _NONBLOCK = getattr(_socket, "SOCK_NONBLOCK", 0)  # saves a system call where it is available
 _STREAM = int(socket.SOCK_STREAM) | _NONBLOCK
 _SMALL_BUFFER = 2048  # so that the target, not the kernel, has to hold the table
 _HOLD_S = 5.0
-_SLOW_BYTES, _SLOW_EVERY_S = 64, 0.05
+_SLOW_BYTES = 64
+_SLOW_EVERY_S = 0.05
 _REQUESTS = (b"", b"#pull ", b"#stream ")
-_RUBBISH_MAX, _RUBBISH_PAUSE_S = 4096, 0.02
+_RUBBISH_MAX = 4096
+_RUBBISH_PAUSE_S = 0.02
 _REAP_EVERY_S = 0.1
-_FLOOD_BURST, _FLOOD_PAUSE_S = 20, 0.1
+_FLOOD_BURST = 20
+_FLOOD_PAUSE_S = 0.1
 _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: close() sends a reset
 
 

@@ -28,7 +28,9 @@ from gossip.util.system import raise_open_files_limit
 from gossip.util.terminal import print_error, print_lines
 
 _OTHER_DESCRIPTORS = 64  # standard streams, the event loop, files of this program
-_FIRST_RATE, _STEP_S, _WARMUP_S = 100.0, 1.0, 0.2
+_FIRST_RATE = 100.0
+_STEP_S = 1.0
+_WARMUP_S = 0.2
 _GROWTH: Final = 1.5
 _SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
 _BISECTION_STEPS: Final = 2  # steps between the last sustained rate and the first failed one

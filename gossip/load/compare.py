@@ -42,7 +42,8 @@ from gossip.load.target import TargetError, spawn_node
 from gossip.load.usage import read_cpu_s, read_usage
 
 ROUNDS: Final = 10
-_TURN_S, _WARMUP_S = 0.4, 0.1
+_TURN_S = 0.4
+_WARMUP_S = 0.1
 _BURST_MAX = 100  # the listener accepts this many connections in one batch
 _REPEATS = 12
 _SIGNIFICANCE_LEVEL: Final = 0.01  # the accepted probability of a false positive

@@ -17,7 +17,8 @@ from gossip.core.wire.address import Address, AddressError, parse_user_address
 from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, Credentials
 from gossip.load.report import MS_PER_UNIT, Expectation, LoadOptions
 
-_PULLS, _MEMBERS = 100_000, 250
+_DEFAULT_PULLS = 100_000
+_DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
 A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest reads the
 classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING_CLIENTS)}."""
@@ -80,14 +81,16 @@ def _build_parser() -> argparse.ArgumentParser:
     many = bounded_int(1, 2**63)
     add("target", nargs="?", metavar="TARGET", help="a running node, such as 127.0.0.1:5001")
     add("--spawn", action="store_true", help="start a node, call it and stop it")
-    members = f"members in that node's table (default {_MEMBERS})"
+    members = f"members in that node's table (default {_DEFAULT_MEMBERS})"
     add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
     setting = "a setting for that node; repeatable"
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=setting)
     clients = "clients at the same time (default 1000)"
     add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
-    length.add_argument("--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_PULLS})")
+    length.add_argument(
+        "--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_DEFAULT_PULLS})"
+    )
     length.add_argument("--duration-s", type=positive_number, metavar="S", help="stop after S seconds")
     add(
         "--rate",
@@ -123,7 +126,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     """Build LoadOptions from parsed arguments. Raise ValueError if they conflict or the secret is bad."""
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
-    pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _PULLS
+    pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
     clients = distribute_clients(parse_mix(args.mix), args.clients)
     if (pulls is not None or args.against) and not any(kind in clients for kind in PULLING_CLIENTS):
         other = "" if args.against else ", or give --duration-s"
@@ -140,7 +143,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         timeout_s=args.timeout_s,
         warmup_s=args.warmup_s,
         processes=args.processes,
-        members=args.members or _MEMBERS,
+        members=args.members or _DEFAULT_MEMBERS,
         settings=(*own_settings, *args.set),
         expected=tuple(args.expect),
         against=args.against,

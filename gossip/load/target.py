@@ -30,10 +30,14 @@ from gossip.core.wire.record import Record, sign_record
 from gossip.net.signatures import Ed25519
 
 HOST = "127.0.0.1"
-_FIRST_PORT, _LAST_PORT = 10_000, 18_000  # below the ephemeral ports and those that the tests use
-_START_S, _STOP_S = 30.0, 10.0
+# Below the ephemeral ports and those that the tests use.
+_FIRST_PORT = 10_000
+_LAST_PORT = 18_000
+_START_TIMEOUT_S = 30.0
+_STOP_TIMEOUT_S = 10.0
 _TCP_LISTEN_STATE = "0A"
-_BACKLOG_MAX, _CALLERS_MAX = 65_535, 100_000
+_BACKLOG_MAX = 65_535
+_CLIENTS_MAX = 100_000
 
 
 class TargetError(Exception):
@@ -145,7 +149,7 @@ def spawn_node(
             yield address, node.pid
         finally:
             node.terminate()
-            wait_or_kill(node, _STOP_S)
+            wait_or_kill(node, _STOP_TIMEOUT_S)
 
 
 def _load_test_settings(directory: Path, members: int, clients: int) -> list[str]:
@@ -157,7 +161,7 @@ def _load_test_settings(directory: Path, members: int, clients: int) -> list[str
         "gossip.interval_s=3600.0",
         f"gossip.max_members={max(defaults.gossip.max_members, members)}",
         f"listener.backlog={min(_BACKLOG_MAX, max(defaults.listener.backlog, 2 * clients))}",
-        f"listener.max_callers={min(_CALLERS_MAX, max(defaults.listener.max_callers, 2 * clients))}",
+        f"listener.max_callers={min(_CLIENTS_MAX, max(defaults.listener.max_callers, 2 * clients))}",
     ]
 
 
@@ -198,7 +202,7 @@ def _wait_until_up(node: subprocess.Popen[bytes], address: Address, control: str
 
     Raise TargetError if it exits or times out.
     """
-    deadline = monotonic() + _START_S
+    deadline = monotonic() + _START_TIMEOUT_S
     while monotonic() < deadline:
         if node.poll() is not None:
             reason = last_line(stderr.read_bytes())
@@ -207,4 +211,4 @@ def _wait_until_up(node: subprocess.Popen[bytes], address: Address, control: str
             if not control or os.path.exists(control):  # the control socket opens last
                 return
         gevent.sleep(0.02)
-    raise TargetError(f"the spawned node did not listen on {address} within {_START_S:.0f} s")
+    raise TargetError(f"the spawned node did not listen on {address} within {_START_TIMEOUT_S:.0f} s")

@@ -34,8 +34,11 @@ from gossip.monitoring.metrics import EventMetrics
 from tools.bench.rows import BenchRow, format_core_share, format_us, row_with_baseline, row_with_limit
 from tools.bench.servers import BenchError, run_helper_process, run_in_new_process
 
-_ROUNDS, _WRITTEN, _FILTERED = 15, 2_000, 50_000
-_WRITTEN_MAX_S, _FILTERED_MAX_S = 20e-6, 0.3e-6
+_ROUNDS = 15
+_WRITTEN_PER_ROUND = 2_000
+_FILTERED_PER_ROUND = 50_000
+_WRITTEN_MAX_S = 20e-6
+_FILTERED_MAX_S = 0.3e-6
 _COUNTED_SHARE = 0.25  # counting an event may cost this share of logging it
 _PEER = Address("10.0.0.2", 7000)
 _FINISHED = ev.PullFinished(
@@ -64,18 +67,16 @@ def measure() -> list[BenchRow]:
     """Measure the CPU time per event of the log and of the metrics counters, without any I/O."""
     logs = create_event_log(_NullOutput(), LogSettings())
     log = logs.bind("127.0.0.1:5001").emit
-    written = _time_rounds(log, _FINISHED, _WRITTEN)
-    repeated = _time_rounds(log, _FAILED, _WRITTEN)
-    filtered = _time_rounds(log, _RESTAMPED, _FILTERED)
+    written = _time_rounds(log, _FINISHED, _WRITTEN_PER_ROUND)
+    repeated = _time_rounds(log, _FAILED, _WRITTEN_PER_ROUND)
+    filtered = _time_rounds(log, _RESTAMPED, _FILTERED_PER_ROUND)
     logs.close()
-    count, log_all = (
-        EventMetrics(lambda: 1_700_000_003.5).handle_event,
-        EventLog(_NullOutput(), "debug").bind("bench").emit,
-    )
+    count = EventMetrics(lambda: 1_700_000_003.5).handle_event
+    log_all = EventLog(_NullOutput(), "debug").bind("bench").emit
     counted, logged = (
         [
             spent / len(_SAMPLE_EVENTS)
-            for spent in _time_rounds(lambda take: [*map(take, _SAMPLE_EVENTS)], take, _WRITTEN)
+            for spent in _time_rounds(lambda take: [*map(take, _SAMPLE_EVENTS)], take, _WRITTEN_PER_ROUND)
         ]
         for take in (count, log_all)
     )
@@ -103,9 +104,12 @@ def _time_rounds(function: Callable[[Any], object], argument: object, number: in
 
 # A node that logs 1,000 events a second, and ships them to a collector on this host.
 
-_RATE, _FOR_S = 1000, 10.0
+_RATE = 1000
+_DURATION_S = 10.0
 _SHIPPED_MAX = 0.1  # of a core
-_STEP_S, _DRAIN_TIMEOUT_S, _POLL_S = 0.01, 10.0, 0.05
+_STEP_S = 0.01
+_DRAIN_TIMEOUT_S = 10.0
+_POLL_S = 0.05
 
 
 def measure_shipping(directory: Path) -> list[BenchRow]:
@@ -133,7 +137,7 @@ def measure_cpu_share(*sets: str, for_s: float = 0.0) -> float:
 
     Raise BenchError unless every event was shipped.
     """
-    for_s = for_s or _FOR_S
+    for_s = for_s or _DURATION_S
     settings = (f"node.listen={HOST}:{free_ports(1)[0]}", "control.socket=", *sets)
     logged, used_s, sent = run_in_new_process(_run_logging_node, for_s, settings)
     if not 0 < logged <= sent:

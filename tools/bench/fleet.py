@@ -31,9 +31,12 @@ from gossip.util.system import raise_open_files_limit
 from tools.bench.rows import BenchRow, format_core_share, format_ms, row_with_limit
 from tools.bench.servers import BenchError, run_helper_process, run_node
 
-_MEMBERS, _RECORDS_PER_S = 1000, 200
+_MEMBERS = 1000
+_RECORDS_PER_S = 200
 _SETTLE_S = 10.0  # excludes start-up, the first round and the first snapshot
-_CPU_IDLE_MAX, _CPU_BUSY_MAX, _RSS_MAX_MIB = 0.003, 0.1, 48
+_CPU_IDLE_MAX = 0.003
+_CPU_BUSY_MAX = 0.1
+_RSS_MAX_MIB = 48
 
 
 def measure(for_s: float = 30.0) -> list[BenchRow]:
@@ -72,8 +75,11 @@ def _measure_node(records_per_s: int, for_s: float) -> tuple[float, float]:
 
 # How long the event loop stalls while a client reads 10,000 members.
 
-_READ_MEMBERS, _READ_REPEATS, _STALL_MAX_S = 10_000, 3, 0.02
-_TICK_S, _POLL_S = 0.001, 0.01
+_READ_MEMBERS = 10_000
+_READ_REPEATS = 3
+_STALL_MAX_S = 0.02
+_TICK_S = 0.001
+_POLL_S = 0.01
 _COMMANDS = ("members", "members --json", "members 127.100.1.1")
 _PAGES = ("/members", "/sd", "/metrics", "/page/machines")
 _INSTRUMENTED_NODE = """

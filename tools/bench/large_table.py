@@ -26,12 +26,17 @@ from gossip.net.signatures import Ed25519
 from tools.bench.rows import BenchRow, format_ms, row_with_limit
 from tools.bench.servers import BenchError, run_in_new_process
 
-_MEMBERS, _PULLS, _CHANGED, _CHUNK = 10_000, 40, 10, 65_536
+_MEMBERS = 10_000
+_PULLS = 40
+_CHANGED = 10
+_CHUNK = 65_536
 _DIFFERENCES = 3
 _NOW = 1_700_000_000
 _OWN = Address("127.0.0.1", 5001)
-_RSS_MEMBERS, _RSS_PER_MEMBER_MAX = 20_000, 2048
-_RECORDS_PER_REPLY, _ROUNDS_MAX = 500, 2000  # candidates per reply; rounds before giving up
+_RSS_MEMBERS = 20_000
+_RSS_PER_MEMBER_MAX = 2048
+_RECORDS_PER_REPLY = 500
+_ROUNDS_MAX = 2000
 
 
 def measure() -> list[BenchRow]:

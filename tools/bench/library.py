@@ -23,8 +23,13 @@ from tools.bench.rows import BenchRow, format_ms, format_table, format_us, row_w
 from tools.bench.servers import BenchError
 from tools.race.systems import KINSHIP_PROGRAMS, KINSHIP_PYTHON
 
-_STARTS, _MEMBERS, _KEYS, _ROUNDS = 5, 1000, 100, 9
-_START_S, _MEMBERS_S, _OWNER_S = 0.2, 0.000_01, 0.000_1
+_STARTS = 5
+_MEMBERS = 1000
+_KEYS = 100
+_ROUNDS = 9
+_START_MAX_S = 0.2
+_MEMBERS_CALL_MAX_S = 0.000_01
+_OWNER_CALL_MAX_S = 0.000_1
 
 
 def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
@@ -40,12 +45,12 @@ def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchR
     cached = _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
     return [
-        row_with_limit("a `Cluster`, until it can be used", usable, _START_S, format_ms),
+        row_with_limit("a `Cluster`, until it can be used", usable, _START_MAX_S, format_ms),
         row_with_baseline("`Cluster(wait=False)`", [no_wait_s], [median(kinship["start"])], format_ms, name),
         row_with_limit(
-            f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_S, format_us
+            f"`members(role=...)`, {_MEMBERS:,} of them, none new", [listed], _MEMBERS_CALL_MAX_S, format_us
         ),
-        row_with_limit(f"{among}, asked before", [cached], _OWNER_S, format_us),
+        row_with_limit(f"{among}, asked before", [cached], _OWNER_CALL_MAX_S, format_us),
         row_with_baseline(f"{among}, a new key", [new], [kinship["owner"]], format_us, name),
     ]
 

@@ -28,10 +28,13 @@ from tools.bench.servers import (
 )
 
 _ROUNDS = 15
-_STALLED_CLIENTS, _TABLE_MEMBERS, _TIMED_PULLS = 10_000, 10_000, 1500
+_STALLED_CLIENTS = 10_000
+_TABLE_MEMBERS = 10_000
+_TIMED_PULLS = 1500
 _RECEIVE_BUFFER = 4096
 _TIMEOUT_S = 20.0
-_TURNS, _TURN_S = 12, 1.0
+_TURNS = 12
+_TURN_S = 1.0
 _CLIENTS = 50
 
 
@@ -152,7 +155,8 @@ def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _T
 
     They take turns against one node, which runs on a separate core.
     """
-    ours, theirs = [], []
+    ours = []
+    theirs = []
     with run_node(3) as server:
         load = gossipd_command("load", str(server.address), "--processes", "1", "--json")
         for _ in range(rounds):

@@ -17,7 +17,9 @@ from gossip.util import terminal
 from tools.bench.rows import BenchRow, format_table, format_us, row_with_baseline
 from tools.bench.servers import BenchError, BenchServer, run_node
 
-_ROUNDS, _CALLS, _MEMBERS = 15, 60, 250
+_ROUNDS = 15
+_CALLS = 60
+_MEMBERS = 250
 
 
 def measure(directory: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list[BenchRow]:

@@ -51,9 +51,13 @@ from tools.race.table import Measurements, RaceResult, format_summary, format_ta
 _WAIT_S = 90.0
 _POLL_S = 0.05  # also the timing error for logs without exact timestamps
 _SETTLE_S = 10.0
-_MASS_START_S, _MASS_START_POLL_S = 50.0, 0.5
+_MASS_START_S = 50.0
+_MASS_START_POLL_S = 0.5
 _MASS_START_TIMEOUT_S = 150.0
-_OVERLOAD_S, _PARTS, _TURN_S = 20.0, 10, 0.2  # during overload, each node runs in one of _PARTS turns
+# During overload, each node runs in one of _PARTS turns.
+_OVERLOAD_S = 20.0
+_PARTS = 10
+_TURN_S = 0.2
 _LOW_PRIORITY = (
     "nice",
     "-n",

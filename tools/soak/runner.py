@@ -45,14 +45,19 @@ from gossip.net.client import send_request
 from gossip.util.terminal import print_error, print_lines, print_note
 from tools.soak.verdict import ResourceLevel, SoakNodeReport, SoakVerdict
 
-_CLIENTS, _RATE = 40, 200  # per node; misbehaving clients come on top of the rate
+# The load on each node. Misbehaving clients come on top of the rate.
+_CLIENTS = 40
+_RATE = 200
 _MIX = "honest=11,ask=10,pull=10,never_read=3,slow=3,rubbish=2,flood=1"
 _LOADS_MIN = 3  # growth cannot be judged from fewer load phases
-_LOAD_PHASE_S, _IDLE_PHASE_S = (1.0, 20.0), (1.0, 4.0)  # the shortest and longest duration of each phase
+# The shortest and longest duration of each phase.
+_LOAD_PHASE_S = (1.0, 20.0)
+_IDLE_PHASE_S = (1.0, 4.0)
 _PHASE_SHARE = 0.08  # within those bounds, a phase lasts this share of the whole test
 _LOAD_EXTRA_S = 60.0  # time to start and stop on a busy host, and for the last pulls
 _INTERVAL_S = 0.5
-_TICK_S, _CHANGE_EVERY_S = 0.1, 2 * _INTERVAL_S
+_TICK_S = 0.1
+_CHANGE_EVERY_S = 2 * _INTERVAL_S
 _START_TIMEOUT_S = 60.0
 _CONVERGE_TIMEOUT_S = 60 * _INTERVAL_S
 _STOP_TIMEOUT_S = 15.0

@@ -22,9 +22,12 @@ from typing import Any, NamedTuple
 from gossip.load.clients import PULLING_CLIENTS
 from gossip.util.tables import align_columns
 
-_RSS_SHARE, _RSS_SPARE_BYTES = 0.10, 4 * 1024 * 1024
+_RSS_SHARE = 0.10
+_RSS_SPARE_BYTES = 4 * 1024 * 1024
 _DESCRIPTORS_SPARE = 8
-_WARM_UP_SHARE, _WARM_UP_MIN = 0.25, 2  # skip at least the levels before and after the first load
+# Skip at least the levels before and after the first load.
+_WARM_UP_SHARE = 0.25
+_WARM_UP_MIN = 2
 _MIB = 1024 * 1024
 _COLUMNS = ("node", "pulls", "lost", "p99 ms", "CPU µs", "RSS MiB", "descriptors", "warnings")
 
@@ -205,7 +208,8 @@ class SoakVerdict(NamedTuple):
 
 def _format_row(node: Mapping[str, Any]) -> Sequence[str]:
     """Return the table cells for one node's JSON object."""
-    rss, descriptors = node["rss_bytes"], node["descriptors"]
+    rss = node["rss_bytes"]
+    descriptors = node["descriptors"]
     return (
         node["address"],
         f"{node['pulls']:,}",

@@ -147,7 +147,7 @@ def test_a_hanging_resolver_does_not_block_the_start(monkeypatch: pytest.MonkeyP
             answered.append(may_answer.wait(DEADLINE_S))
         return "127.0.0.1"
 
-    monkeypatch.setattr(addresses, "own_ip", own_ip)
+    monkeypatch.setattr(addresses, "detect_own_ip", own_ip)
     with Cluster("db.invalid:5001", wait=False) as cluster:
         assert cluster.members() == [cluster.me] and not answered
     may_answer.set()

@@ -56,8 +56,9 @@ def start_load(*args: str, limit: int | None = None) -> subprocess.Popen[str]:
 # A program that starts a benchmark cluster and freezes one of its nodes.
 RACE = """
 import os, signal, time
-from tools.race.runner import cluster_of, gossipd
-with cluster_of(gossipd(), 2) as (cluster, addresses):
+from tools.race.runner import temporary_cluster
+from tools.race.systems import gossipd_system
+with temporary_cluster(gossipd_system(), 2) as (cluster, addresses):
     for address in addresses:
         cluster.start(address, addresses[0])
     cluster.wait(cluster.all_listen_at)

@@ -134,7 +134,7 @@ def test_the_feed_reconnects_after_running_out_of_descriptors(
 
     with following(served) as feed:
         with monkeypatch.context() as patch:  # `undo` would also reset the socket directory
-            patch.setattr(connection, "find", find)
+            patch.setattr(connection, "locate_node", find)
             served.server.close()
             until(lambda: len(tries) > 1)
             with pytest.raises(NodeGone, match="Too many open files"):
