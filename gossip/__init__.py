@@ -71,6 +71,7 @@ __all__ = [
 if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept any attribute
 
     def __getattr__(name: str) -> object:
+        """Import a public name on first use."""
         if name not in __all__:
             raise AttributeError(f"module 'gossip' has no attribute {name!r}")
         from importlib import import_module

@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, Any
 from gossip.client.members import NodeFailed
 from gossip.config.own_address import detect_own_ip, normalize_node_address, wildcard_addresses
 
-# Signals.
-
 if TYPE_CHECKING:
     pass
 

@@ -11,8 +11,6 @@ from typing import TYPE_CHECKING
 
 from gossip.client.callbacks import LOG
 
-# Signals.
-
 if TYPE_CHECKING:
     pass
 

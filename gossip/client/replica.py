@@ -48,11 +48,8 @@ class Replica:
         self.address = address
         self.snapshot = snapshot or MemberSnapshot()
         self.is_frozen = False
-        self._rows_since_request: dict[str, ControlMessage] | None = (
-            None  # None unless a full sync is pending
-        )
-        # Threads subscribe while another thread emits. Single dict operations are atomic, so there is no
-        # lock.
+        self._rows_since_request: dict[str, ControlMessage] | None = None  # set while a sync is pending
+        # No lock: threads subscribe while another thread emits, but single dict operations are atomic.
         self._subscribers: dict[int, weakref.ref[Events]] = {}
 
     def subscribe(self, events: Events) -> None:

@@ -8,8 +8,6 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-# Signals.
-
 if TYPE_CHECKING:
     pass
 

@@ -26,9 +26,8 @@ class Histogram:
             raise ValueError(f"expected a value from 0 up, found {value}")
         shift = max(0, value.bit_length() - _BITS - 1)
         upper_bound = (((value >> shift) + 1) << shift) - 1
-        self._counts[upper_bound] = (
-            self._counts.get(upper_bound, 0) + 1
-        )  # `+= 1` on a Counter takes a microsecond longer
+        # `+= 1` on a Counter takes a microsecond longer.
+        self._counts[upper_bound] = self._counts.get(upper_bound, 0) + 1
         self.count += 1
         self.total += value
         if value > self.max:

@@ -75,6 +75,7 @@ def _preflight(options: LoadOptions, target: Address, interrupted: Event) -> Tal
     load = LoadContext(target, options.timeout_s, Random(), options.credentials)
 
     def pull() -> OSError | BadReply | None:
+        """Return the pull's error if it makes the load test pointless, otherwise None."""
         try:
             pull_legacy_table(load)
         except (OSError, BadReply) as error:
@@ -124,6 +125,7 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
     ]
 
     def read(index: int) -> None:
+        """Store each tally that worker `index` writes, until EOF."""
         while True:
             try:
                 tallies[index] = pickle.load(processes[index].stdout)

@@ -71,6 +71,7 @@ def parse_options(argv: Sequence[str]) -> LoadOptions:
 
 
 def _build_parser() -> argparse.ArgumentParser:
+    """Return the argument parser of `gossipd.py load`."""
     parser = CommandLineParser(
         prog="gossipd.py load",
         usage="gossipd.py load {TARGET | --spawn} [options]",

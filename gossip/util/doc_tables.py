@@ -17,6 +17,7 @@ def add_write_option(parser: ArgumentParser, name: str) -> None:
     """Add the option `--write FILE`, which accepts only a file that has the markers of the table `name`."""
 
     def page(text: str) -> Path:
+        """Convert the argument to a Path. Raise ArgumentTypeError unless the file has both markers."""
         path = Path(text)
         begin, end = _markers(name)
         if not os.path.isfile(path) or end not in path.read_text("utf-8").partition(begin)[2]:

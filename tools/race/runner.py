@@ -335,7 +335,7 @@ class RaceCluster:
 
     def __init__(self, system: SystemUnderTest, directory: Path) -> None:
         self._system = system
-        self._folder = directory
+        self._directory = directory
         self._read_to: dict[str, int] = defaultdict(int)
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
         self.observations: dict[str, list[Observation]] = defaultdict(list)  # by observed member
@@ -402,7 +402,7 @@ class RaceCluster:
 
     def _file(self, address: str, kind: str) -> Path:
         """Return the path of a node's file with the extension `kind`."""
-        return self._folder / f"{address.replace(':', '_')}.{kind}"
+        return self._directory / f"{address.replace(':', '_')}.{kind}"
 
 
 @contextmanager

@@ -259,7 +259,7 @@ def test_queries_beyond_the_thread_limit_are_refused(serve, monkeypatch):
     answers.add("load", lambda question: may_answer.wait() and "done")
     with following(served) as feed:
         call_in_thread(lambda: feed.register_handlers(answers))
-        *accepted, refused = (served.server.ask(str(PEER), "load", "")[0] for _ in range(3))
+        *accepted, refused = (served.server.forward_query(str(PEER), "load", "")[0] for _ in range(3))
         assert refused.get(timeout=DEADLINE_S).problem == "its program is busy"
         may_answer.set()
         assert [reply.get(timeout=DEADLINE_S).text for reply in accepted] == ["done", "done"]
