@@ -58,11 +58,8 @@ _MASS_START_TIMEOUT_S = 150.0
 _OVERLOAD_S = 20.0
 _PARTS = 10
 _TURN_S = 0.2
-_LOW_PRIORITY = (
-    "nice",
-    "-n",
-    "5",
-)  # lets this process keep starting nodes on a saturated host
+# Lets this process keep starting nodes on a saturated host.
+_LOW_PRIORITY = ("nice", "-n", "5")
 
 
 def main(argv: Sequence[str]) -> int:
