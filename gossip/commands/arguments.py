@@ -1,4 +1,4 @@
-"""TODO: split from gossip/commands/registry.py."""
+"""Parsers for command arguments: addresses, references to nodes, and tags. All raise UsageError."""
 
 from __future__ import annotations
 
@@ -16,41 +16,48 @@ from gossip.util.slices import in_slices
 
 
 def parse_address_argument(text: str) -> Address:
+    """Parse an address, or raise UsageError with the reason."""
     try:
         return parse_user_address(text)
     except AddressError as error:
         raise UsageError(f"{as_text.escape_input(text)} is not an address: {error}") from None
 
 
-def resolve_node(console: NodeApi, text: str, *, prefer_tombstone: bool = False) -> Address:
-    """Read an address, or a port, a name or an IP that only one known node has.
+def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) -> Address:
+    """Resolve an address, port, name or IP to the address of one node, without using DNS.
 
-    If a member and a former one have the same name, the member is meant, or else with `is_gone`.
+    A full address is accepted even if the node is unknown, and so is an IP that no known node has. If a
+    member and a tombstone share a name, the member wins unless `prefer_tombstone` is set. Raise UsageError if
+    the text matches several nodes or none.
     """
     text = normalize_text(text)
     if ":" in text:
-        with suppress(AddressError):  # another node may be called so
+        with suppress(AddressError):  # a node's name may contain a colon
             return parse_user_address(text)
-    members, rows = console.members(), console.blacklist()
-    gone = filter_former_members(rows)
-    names = addresses_by_name(members, gone) if prefer_tombstone else addresses_by_name(gone, members)
+    members, rows = node.members(), node.blacklist()
+    tombstones = filter_former_members(rows)
+    names = (
+        addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
+    )
     port = text.removeprefix(":")
     is_port = port.isascii() and port.isdigit()
-    everyone = [view.entry.address for view in in_slices([*members, *gone])]
-    listed = [*everyone[: len(members)], *(row.entry.address for row in rows)]
-    ways = {
-        f"have port {port}": [one for one in listed if str(one.port) == port],
+    everyone = [view.entry.address for view in in_slices([*members, *tombstones])]
+    with_blacklisted = [*everyone[: len(members)], *(row.entry.address for row in rows)]
+    matches_by_criterion = {
+        f"have port {port}": [one for one in with_blacklisted if str(one.port) == port],
         f"are called {as_text.escape_input(text)}": names.get(text, []),
         f"have the IP {as_text.escape_input(text)}": [one for one in everyone if one.host == text],
     }
-    what, found = next(((what, found) for what, found in ways.items() if found), ("", []))
-    if len(found) == 1:
-        return found[0]
-    if found:
-        choices = as_text.escape_text(", ".join(map(str, found)))
-        raise UsageError(f"{len(found)} nodes {what}: expected one of {choices}")
+    criterion, matches = next(
+        ((criterion, matches) for criterion, matches in matches_by_criterion.items() if matches), ("", [])
+    )
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        choices = as_text.escape_text(", ".join(map(str, matches)))
+        raise UsageError(f"{len(matches)} nodes {criterion}: expected one of {choices}")
     if not is_port:
-        with suppress(AddressError):  # an IP alone
+        with suppress(AddressError):  # an IP without a port
             return parse_user_address(text)
     if ":" in port:
         return parse_address_argument(text)
@@ -66,7 +73,7 @@ def resolve_node(console: NodeApi, text: str, *, prefer_tombstone: bool = False)
 def parse_tag_argument(
     tag: str, expected: str = "expected --tag KEY=VALUE, such as role=web, or KEY= for those without it"
 ) -> tuple[str, str]:
-    """Split `KEY=VALUE` or `KEY=`; raise UsageError if a user gave anything else."""
+    """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError, starting with `expected`."""
     pair = split_key_value(tag)
     if pair is None:
         raise UsageError(f"{expected}; got {as_text.escape_input(tag)}")

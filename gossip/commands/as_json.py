@@ -1,7 +1,7 @@
-"""What `--json` prints: one JSON value on one line of printable ASCII. And a node as a picture, for programs.
+"""JSON output for `--json`: one JSON value on one line of printable ASCII.
 
-Fields never change their meaning. Those that end in `_s` are seconds, a `timestamp` is in Unix seconds, and
-unknown values are null.
+The keys are a released interface and never change their meaning. Keys that end in `_s` are durations in
+seconds, a `timestamp` is in Unix seconds, and unknown values are null.
 """
 
 from __future__ import annotations
@@ -21,38 +21,47 @@ JsonObject = dict[str, Any]
 
 
 def encode_line(value: JsonObject | Sequence[JsonObject]) -> StyledLine:
+    """Encode a value as one line of compact JSON, escaping everything but printable ASCII."""
     return StyledLine(
         json.dumps(value, separators=(",", ":"), ensure_ascii=True).replace("\x7f", "\\u007f"), DATA
     )
 
 
-def entry_fields(own: Entry) -> JsonObject:
-    return {"address": str(own.address), "state": own.state, "timestamp": own.timestamp}
+def entry_fields(entry: Entry) -> JsonObject:
+    """Return the JSON object for a legacy entry: its address, state and timestamp."""
+    return {"address": str(entry.address), "state": entry.state, "timestamp": entry.timestamp}
 
 
-def status_fields(now: NodeStatus) -> JsonObject:
-    """Return what `status` and a picture have of a node itself."""
-    return entry_fields(now.own) | {
-        "members": now.members,
-        "blacklisted": now.blacklisted,
-        "strategy": now.strategy,
-        "round": now.round,
-        "trust": now.trust,
+def status_fields(status: NodeStatus) -> JsonObject:
+    """Return the basic keys of `status --json`: the local node's entry, member counts and modes."""
+    return entry_fields(status.own) | {
+        "members": status.members,
+        "blacklisted": status.blacklisted,
+        "strategy": status.strategy,
+        "round": status.round,
+        "trust": status.trust,
     }
 
 
 def member_fields(view: MemberView) -> JsonObject:
+    """Return the JSON object for a row of `members`, without the retry keys that only tombstones use."""
     fields: JsonObject = msgspec.to_builtins(view)
-    del fields["retry_in_s"], fields["retries"]  # only nodes on the blacklist have any
+    del fields["retry_in_s"], fields["retries"]  # these apply to tombstones only
     return fields
 
 
 def encode_members(views: Iterable[MemberView]) -> StyledLine:
+    """Encode the rows of `members` as one line with a JSON array. May yield to other greenlets."""
     return StyledLine(f"[{','.join(map(_encode_member, in_slices(views)))}]", DATA)
 
 
 def _encode_member(view: MemberView) -> str:
-    """Write the same as `line` would of `member`, in a tenth of the time."""
+    """Encode one row of `members` with msgspec, which is ten times faster than `encode_line`.
+
+    A row with non-ASCII text falls back to `encode_line(member_fields(view))`, because msgspec does not
+    escape it. Unlike that fallback, the fast path drops the retry keys only if they have their default
+    values.
+    """
     try:
         text = msgspec.json.encode(view).replace(b',"retry_in_s":null,"retries":0', b"").decode("ascii")
         return text.replace("\x7f", "\\u007f")
@@ -61,7 +70,7 @@ def _encode_member(view: MemberView) -> str:
 
 
 def tombstone_fields(row: MemberView) -> JsonObject:
-    """Return a row of `blacklist`; `retry_in_s` is null for an address blocked by hand."""
+    """Return the JSON object for a row of `blacklist`. `retry_in_s` is null if the operator blocked it."""
     return {
         "address": row.address,
         "status": row.status,

@@ -1,4 +1,8 @@
-"""What the shell shows, as text: listings, the toolbar, the news. No line contains a control character."""
+"""Text formatting for the shell: tables, durations, member health and the toolbar.
+
+Names, tags and reasons come from other nodes and are escaped here, so that no line contains a control
+character.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,11 @@ from gossip.core.wire.entry import Entry
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import iter_aligned_rows
 
-HEADER, OWN, BAD, SUSPECT, DATA = "header", "own", "bad", "suspect", "data"  # the kinds of a Line
-_TEXT_MAX = 200  # characters of a reason or a source; nobody reads more
+HEADER, OWN, BAD, SUSPECT, DATA = "header", "own", "bad", "suspect", "data"  # line kinds
+_TEXT_MAX = 200  # characters of untrusted text to display
 _DAY_S = 86_400
-_INPUT_MAX = 40  # characters of the user's input that an error repeats
-REJECTION_REASONS = {  # why a node that answered isn't a member
+_INPUT_MAX = 40  # characters of user input to quote in an error
+REJECTION_REASONS = {  # why a peer that responded was not admitted
     "cluster_mismatch": "it belongs to another cluster",
     "no_own_entry": "it doesn't list itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
@@ -38,9 +42,10 @@ REJECTION_REASONS = {  # why a node that answered isn't a member
 
 
 class StyledLine(str):
-    """A line of text with its kind, which tells a terminal how to show it.
+    """A line of text with a `kind`, such as `HEADER` or `BAD`, which selects its style in a terminal.
 
-    News also says what it is `about`: addresses, names and settings, as users type them.
+    For a notice, `subjects` lists the addresses, names and settings that it concerns, as a user would type
+    them.
     """
 
     __slots__ = ("kind", "subjects")
@@ -54,21 +59,22 @@ class StyledLine(str):
 
 
 def line_kind(line: str) -> str:
+    """Return the kind of a `StyledLine`, or "" for a plain string."""
     return line.kind if isinstance(line, StyledLine) else ""
 
 
 def escape_text(text: str) -> str:
-    """Escape and shorten a name, a reason or a source."""
+    """Escape untrusted text, such as a name or a reason, for a terminal, and cut it to 200 characters."""
     return printable(escape_invisible(text), _TEXT_MAX)
 
 
 def escape_input(text: str) -> str:
-    """Escape and shorten what a user typed, to repeat it in an error or a table."""
+    """Escape user input and cut it to 40 characters, for quoting in an error message or a table."""
     return printable(text, _INPUT_MAX)
 
 
 def format_duration(seconds: float | None) -> str:
-    """Render seconds in two units at most: `3s`, `2m05s`, `1h02m`, `4d03h`; `never` for None."""
+    """Format seconds in at most two units: `3s`, `2m05s`, `1h02m`, `4d03h`. None or infinity is `never`."""
     if seconds is None or not math.isfinite(seconds):
         return "never"
     sign = "-" if seconds <= -1 else ""  # a member's clock may be ahead of ours
@@ -80,7 +86,7 @@ def format_duration(seconds: float | None) -> str:
 
 
 def format_round_trip(seconds: float | None) -> str:
-    """Render how long a pull took: `12ms`, `1.2s`; `-` for None."""
+    """Format a round-trip time: `<1ms`, `12ms`, `1.2s`, or `-` for None."""
     if seconds is None:
         return "-"
     if seconds < 0.9995:
@@ -89,22 +95,23 @@ def format_round_trip(seconds: float | None) -> str:
 
 
 def format_state(entry: Entry) -> str:
-    """Render an address and its state as Pygossip does: `ip:port --> digit`."""
+    """Format an address and its state as Pygossip does: `ip:port --> digit`."""
     return f"{entry.address} --> {entry.state}"
 
 
 def format_table(
     header: Sequence[str], rows: Iterable[Sequence[str]], kinds: Iterable[str] = ()
 ) -> list[StyledLine]:
+    """Align a header and rows in columns. `kinds` gives the line kind of each row. Cells are not escaped."""
     lines = zip_longest(iter_aligned_rows([header, *rows]), [HEADER, *kinds], fillvalue="")
     return [StyledLine(text, kind) for text, kind in in_slices(lines)]
 
 
 def format_member_table(members: Sequence[MemberView], *, has_times: bool = False) -> list[StyledLine]:
-    """Render `members`: a header, and one aligned line per member.
+    """Format the output of `members`: a header and one aligned line per member.
 
-    There are columns for names and tags only if a member has any. `has_times` shows times instead of tags.
-    A member without a name has a `-` there, or scripts would find its address in another column.
+    `has_times` shows age, last contact and round-trip time instead of tags. Columns that are empty for all
+    members are omitted. A missing name is shown as `-`, so that scripts find each address in the same column.
     """
     cells: dict[str, Callable[[MemberView], str]] = {
         "name": lambda member: escape_text(member.name or "-"),
@@ -127,59 +134,65 @@ def format_member_table(members: Sequence[MemberView], *, has_times: bool = Fals
 
 
 def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
-    """Name the live members that have the same name, a line for each name."""
+    """Return one warning line for each name that several live members share."""
     by_name: dict[str, list[str]] = {}
     for member in in_slices(members):
         if member.name and member.tombstone_status is None:
             by_name.setdefault(member.name, []).append(str(member.entry.address))
     return [
         StyledLine(
-            f"{len(same)} members are called {escape_text(name)}: {escape_text(', '.join(same))}", SUSPECT
+            f"{len(addresses)} members are called {escape_text(name)}: {escape_text(', '.join(addresses))}",
+            SUSPECT,
         )
-        for name, same in by_name.items()
-        if len(same) > 1
+        for name, addresses in by_name.items()
+        if len(addresses) > 1
     ]
 
 
 def format_tags(tags: Mapping[str, str]) -> str:
-    """Render tags by name, as a user types them: `rack='a 1' role=db`."""
+    """Format tags as a user types them, sorted by key and escaped: `rack='a 1' role=db`."""
     typable = {name: quote(value) if " " in value else value for name, value in tags.items()}
     return escape_text(" ".join(f"{name}={typable[name]}" for name in sorted(tags)))
 
 
 def format_name_and_tags(name: str, tags: Mapping[str, str]) -> str:
-    """Render a name and tags: `web-1, role=db`; nothing if there are neither."""
+    """Format a name and tags, escaped: `web-1, role=db`. Return "" if both are empty."""
     return ", ".join(filter(None, (escape_text(name), format_tags(tags))))
 
 
 def format_status_reason(status: str, reason: str) -> str:
-    """Render what became of a blacklisted node, and why: `dead: refused`, `left`."""
+    """Format a tombstone's status with its reason, unless the reason adds nothing: `dead: refused`, `left`."""
     return status if reason in ("", status) else f"{status}: {escape_text(reason)}"
 
 
-def format_status_age(fate: str, since_s: float | None) -> str:
-    """Say what became of a node, and when: `left 5s ago`, `dead for 3m05s`."""
+def format_status_age(status: str, since_s: float | None) -> str:
+    """Format a tombstone's status with its age, if known: `left 5s ago`, `dead for 3m05s`."""
     if since_s is None:
-        return fate
+        return status
     since = format_duration(since_s)
-    return f"{fate} {since} ago" if fate in ("left", "blocked") else f"{fate} for {since}"
+    return f"{status} {since} ago" if status in ("left", "blocked") else f"{status} for {since}"
 
 
 def format_tombstone_counts(counts: Mapping[TombstoneStatus, int]) -> str:
-    """Count the nodes that are no members any more, by what became of them: `2 dead, 1 left`."""
-    return ", ".join(f"{counts[fate]} {fate}" for fate in TOMBSTONE_STATUSES if counts.get(fate))
+    """Format the number of tombstones per status, omitting zeros: `2 dead, 1 left`."""
+    return ", ".join(f"{counts[status]} {status}" for status in TOMBSTONE_STATUSES if counts.get(status))
 
 
 def format_source(source: str) -> str:
-    """Render the source of an event: `first-hand`, `signed, through ADDRESS`, `from ADDRESS`."""
+    """Format the `source` field of an event: `first-hand`, `signed, through ADDRESS` or `from ADDRESS`."""
     return escape_text(source if is_authentic_source(source) else f"from {source}")
 
 
 def is_authentic_source(source: str) -> bool:
+    """Return whether an event's `source` is the member itself, directly or through a signed record."""
     return source == events.FIRST_HAND or source.startswith(events.SIGNED_PREFIX)
 
 
 def member_line_kind(member: MemberView) -> str:
+    """Return the line kind for a member's row: `BAD` for a tombstone, `SUSPECT` if it has any problem.
+
+    A node that left gracefully gets no style, and the healthy local node gets `OWN`.
+    """
     if member.tombstone_status == "left":
         return ""
     if member.tombstone_status is not None:
@@ -190,14 +203,14 @@ def member_line_kind(member: MemberView) -> str:
 
 
 def format_last_contact(member: MemberView) -> str:
-    """Say how long ago a member answered last; `-` where nobody calls."""
+    """Format the time since a member last answered, or `-` for the local node and for tombstones."""
     return "-" if member.is_own or member.tombstone_status else format_duration(member.contact_s)
 
 
 def format_health(member: MemberView) -> str:
-    """Say in a few words how a member is, or what became of it."""
+    """Format the `health` column for a member or a tombstone: `ok`, `suspect (2)`, `dead for 3m05s`."""
     if member.tombstone_status == "left" and member.blacklisted not in (None, "", "left"):
-        return escape_text(member.blacklisted)  # by whom it was replaced
+        return escape_text(member.blacklisted)  # names the node that replaced it
     if member.tombstone_status is not None:
         return format_status_age(member.tombstone_status, member.gone_s)
     if member.failures:
@@ -206,7 +219,10 @@ def format_health(member: MemberView) -> str:
 
 
 def format_live_health(member: MemberView) -> str:
-    """Say in a few words what there is to know of a member that lives; `ok` if nothing speaks against it."""
+    """Describe a live member's most serious problem in a few words, or return `ok`.
+
+    Failed probes are not considered here; `format_health` covers them.
+    """
     if member.distrusted_s is not None:
         return "distrusted"
     if member.strikes:
@@ -223,9 +239,10 @@ def format_live_health(member: MemberView) -> str:
 
 
 def urgency_key(member: MemberView) -> tuple[int, float]:
-    """Return what to sort by, so that people see first what needs them.
+    """Return a sort key that puts the members that need attention first.
 
-    Who died or misbehaved comes first, the last one on top; then who is in doubt, who is well, and who left.
+    The order is: dead or misbehaving nodes, most recent first; members with a problem; healthy members; nodes
+    that left or are blocked.
     """
     if member.status in ("dead", "misbehaving"):
         return 0, member.gone_s or 0.0
@@ -235,7 +252,7 @@ def urgency_key(member: MemberView) -> tuple[int, float]:
 
 
 def format_blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:
-    """Render `blacklist`: a header and one aligned line per address, or one line if it is empty."""
+    """Format the output of `blacklist`: a header and one line per address, or a note that it is empty."""
     if not rows:
         return ["the blacklist is empty"]
     cells = [
@@ -252,6 +269,7 @@ def format_blacklist_table(rows: Sequence[MemberView]) -> Sequence[str]:
 
 
 def format_join_report(report: JoinReport) -> str:
+    """Format the result of `join` as one line: whether the peer is now a member and, if not, why."""
     if report.failure is not None:
         blacklisted = "; it is blacklisted" if report.is_blacklisted else ""
         return f"{report.address} failed: {escape_text(report.failure)}{blacklisted}"
@@ -264,17 +282,22 @@ def format_join_report(report: JoinReport) -> str:
 
 
 def format_rejection(reason: str, detail: str | None) -> str:
+    """Explain why a peer was not admitted, given the reason code and an optional detail."""
     if reason in REJECTION_REASONS:
         return escape_text(detail or REJECTION_REASONS[reason])
     return escape_text(f"{reason}: {detail}" if detail else reason)
 
 
-def format_setting_change(each: SettingDifference) -> str:
-    return f"{each.setting}: {format_setting(each.previous)} -> {format_setting(each.value)}"
+def format_setting_change(change: SettingDifference) -> str:
+    """Format a changed setting: `section.key: old -> new`."""
+    return f"{change.setting}: {format_setting(change.previous)} -> {format_setting(change.value)}"
 
 
 def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
-    """Render `set`: a line per setting, with the default if it differs; all others fit 80 columns."""
+    """Format the output of `set`: one line per setting, with its default if the value differs.
+
+    Values are cut to 40 characters, and columns that are empty for all settings are omitted.
+    """
     rows = [
         (
             setting.key,
@@ -290,19 +313,32 @@ def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
 
 
 def format_setting_details(view: SettingRow) -> list[str]:
-    """Render one setting: its value, the allowed values, and what a change needs."""
-    own, value, default = view.type, format_setting(view.value), format_setting(view.default)
+    """Format one setting in three lines: its value, the allowed values, and whether it needs a restart."""
+    setting_type, value, default = view.type, format_setting(view.value), format_setting(view.default)
     as_default = "the default" if view.value == view.default else f"by default {default}"
-    choices = f": {', '.join(own.choices)}" if own.choices and own.choices[0] not in own.allowed else ""
-    instead = f"; {own.restart.instead} takes effect at once" if own.restart and own.restart.instead else ""
-    change = f"needs a restart{instead}" if own.restart else "takes effect at once"
-    return [f"{own.key} is {value}, {as_default}", f"allowed: {own.allowed}{choices}", f"a change {change}"]
+    choices = (
+        f": {', '.join(setting_type.choices)}"
+        if setting_type.choices and setting_type.choices[0] not in setting_type.allowed
+        else ""
+    )
+    instead = (
+        f"; {setting_type.restart.instead} takes effect at once"
+        if setting_type.restart and setting_type.restart.instead
+        else ""
+    )
+    change = f"needs a restart{instead}" if setting_type.restart else "takes effect at once"
+    return [
+        f"{setting_type.key} is {value}, {as_default}",
+        f"allowed: {setting_type.allowed}{choices}",
+        f"a change {change}",
+    ]
 
 
 def format_toolbar(status: NodeStatus, *, has_round: bool = False) -> str:
-    """Render the node and what is unusual, the least important part last: narrow terminals cut it.
+    """Summarise the local node and its problems in one line, with parts separated by ` | `.
 
-    `has_round` adds what changes all the time.
+    The least important parts come last, because narrow terminals drop them. `has_round` adds the round
+    number, which changes constantly.
     """
     parts = (
         format_state(status.own),
@@ -315,17 +351,17 @@ def format_toolbar(status: NodeStatus, *, has_round: bool = False) -> str:
         *format_lab_modes(status.strategy, status.trust),
         f"round {status.round}" if has_round else "",
     )
-    is_well = (
+    is_healthy = (
         status.is_reachable
         and not (status.is_partitioned or status.unhealthy_reason)
         and status.clock_ahead_s is None
     )
-    kind = BAD if status.strategy is not None else "" if is_well else SUSPECT
+    kind = BAD if status.strategy is not None else "" if is_healthy else SUSPECT
     return StyledLine(" | ".join(filter(None, parts)), kind)
 
 
 def format_lab_modes(strategy: str | None, trust: str) -> tuple[str, str]:
-    """Say whether a node lies, and whether it believes others about a third; mostly it does neither."""
+    """Return labels for the adversarial strategy and the trust mode. Each is "" in normal operation."""
     return (
         "" if strategy is None else f"ADVERSARIAL: {escape_text(strategy)}",
         "" if trust == "verify" else f"trust {escape_text(trust)}",
@@ -338,15 +374,15 @@ def event_fields(event: events.Event) -> dict[str, object]:
 
 
 def style_event_line(event: events.Event, text: str) -> StyledLine:
-    """Return the line of an event, which stands out if the log would warn."""
+    """Return `text` as a line that lists the event's subjects and is highlighted if the event is a warning."""
     fields = event_fields(event)
-    about = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
+    subjects = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
     kind = SUSPECT if events.get_log_level(event) == "warning" else ""
-    return StyledLine(text, kind, tuple(str(each) for each in about if each))
+    return StyledLine(text, kind, tuple(str(each) for each in subjects if each))
 
 
 def format_clock_skew(ahead_s: float) -> str:
-    """Say how far this node's clock is ahead of the others', or behind."""
+    """Warn that the local clock is `ahead_s` seconds ahead of the peers' clocks, or behind if negative."""
     where = "ahead of" if ahead_s > 0 else "behind"
     return (
         f"this machine's clock is {format_duration(abs(ahead_s))} {where} the others': they refuse this node"

@@ -1,4 +1,7 @@
-"""Completion of arguments: what can be typed, and what it means."""
+"""Completers for command arguments: each suggests what can be typed next, with a description.
+
+A completer returns all its suggestions. `line_completion` filters them by the word being typed.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,9 @@ from gossip.util.slices import in_slices
 
 
 class Suggestion(Struct, frozen=True):
-    """A text that replaces the last `replaces` characters before the cursor.
+    """A completion: `text` replaces the last `replaces` characters before the cursor.
 
-    If it is the name of a node, `address` can be typed instead.
+    If `text` is the name of a node, `address` is its address, which the user may type instead.
     """
 
     text: str
@@ -29,132 +32,149 @@ class Suggestion(Struct, frozen=True):
     address: str = ""
 
 
-# A completer gets the words between the command and the one to complete.
+# A completer receives the node and the arguments before the one being completed.
 ArgumentCompleter = Callable[[NodeApi, Sequence[str]], Iterable[Suggestion]]
 
 
-def complete_join_target(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Offer other nodes, non-members first; a blocked node can't join."""
-    others = [member for member in console.members() if not member.is_own]
-    return _suggest_nodes(console, [*_tombstones_not_blocked(console), *others])
+def complete_join_target(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest nodes to join: tombstones first, except blocked ones, then the other members."""
+    others = [member for member in node.members() if not member.is_own]
+    return _suggest_nodes(node, [*_tombstones_not_blocked(node), *others])
 
 
-def complete_block_target(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Offer all other nodes that aren't blocked yet."""
-    others = [member for member in _suspects_first(console) if not member.is_own]
-    return _suggest_nodes(console, [*others, *_tombstones_not_blocked(console)])
+def complete_block_target(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest all other nodes that are not blocked yet, suspects first."""
+    others = [member for member in _suspects_first(node) if not member.is_own]
+    return _suggest_nodes(node, [*others, *_tombstones_not_blocked(node)])
 
 
-def complete_known_node(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Offer every known node: suspects, then blacklisted ones, then the rest and the node itself."""
-    members = _suspects_first(console)
+def complete_known_node(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest every known node: suspects, then tombstones, then the other members and the local node."""
+    members = _suspects_first(node)
     suspects = [member for member in members if member.failures]
-    return _suggest_nodes(console, [*suspects, *console.blacklist(), *members[len(suspects) :]])
+    return _suggest_nodes(node, [*suspects, *node.blacklist(), *members[len(suspects) :]])
 
 
-def complete_blacklisted_node(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    return _suggest_nodes(console, console.blacklist(), is_gone=True)
+def complete_blacklisted_node(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the nodes on the blacklist."""
+    return _suggest_nodes(node, node.blacklist(), is_gone=True)
 
 
 def addresses_by_name(*groups: Sequence[MemberView]) -> dict[str, list[Address]]:
-    """Return whom each name means: those of the last group that has it."""
-    found: dict[str, list[Address]] = {}
+    """Map each node name to the addresses that have it. For a name in several groups, the last group wins."""
+    by_name: dict[str, list[Address]] = {}
     for group in groups:
-        here: dict[str, list[Address]] = {}
+        in_group: dict[str, list[Address]] = {}
         for view in in_slices(group):
-            here.setdefault(view.name or "", []).append(view.entry.address)
-        found |= here
-    found.pop("", None)
-    return found
+            in_group.setdefault(view.name or "", []).append(view.entry.address)
+        by_name |= in_group
+    by_name.pop("", None)
+    return by_name
 
 
-def _tombstones_not_blocked(console: NodeApi) -> list[MemberView]:
-    return [row for row in console.blacklist() if row.retry_in_s is not None]
+def _tombstones_not_blocked(node: NodeApi) -> list[MemberView]:
+    """Return the rows of the blacklist that the operator did not block by hand."""
+    return [row for row in node.blacklist() if row.retry_in_s is not None]
 
 
-def _suspects_first(console: NodeApi) -> list[MemberView]:
-    """Return the members: suspects, those caught misbehaving, the others, then the node itself."""
+def _suspects_first(node: NodeApi) -> list[MemberView]:
+    """Return the members in this order: suspects, misbehaving members, the rest, the local node."""
 
     def order(member: MemberView) -> tuple[bool, int, bool, int]:
         return member.is_own, -member.failures, member.distrusted_s is None, -member.strikes
 
-    return sorted(console.members(), key=order)
+    return sorted(node.members(), key=order)
 
 
 def _suggest_nodes(
-    console: NodeApi, nodes: Iterable[MemberView], *, is_gone: bool = False
+    node: NodeApi, views: Iterable[MemberView], *, prefer_tombstone: bool = False
 ) -> list[Suggestion]:
-    """Offer nodes, each by its name if that can be typed and means only this node, or else by its address."""
-    members, gone = console.members(), filter_former_members(console.blacklist())
-    meant = addresses_by_name(members, gone) if is_gone else addresses_by_name(gone, members)
-    offers = []
-    for node in nodes:
-        name, meaning, text = node.name or "", _describe_node(node), node.address
-        # Otherwise it would be taken for an option, a port or an address.
-        is_word = (
+    """Suggest each node by name if the name is unambiguous and can be typed, and otherwise by address.
+
+    `prefer_tombstone` must match what the command passes to `resolve_node`.
+    """
+    members, tombstones = node.members(), filter_former_members(node.blacklist())
+    by_name = (
+        addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
+    )
+    suggestions = []
+    for view in views:
+        name, description, text = view.name or "", _describe_node(view), view.address
+        # Any other name would be parsed as an option, a port or an address.
+        is_typable = (
             name.isprintable() and ":" not in name and not name.isdigit() and name[:1] not in ("", "-", "+")
         )
-        if is_word and meant[name] == [node.entry.address]:
-            offers.append(Suggestion(name, f"{text}, {meaning}", address=text))
+        if is_typable and by_name[name] == [view.entry.address]:
+            suggestions.append(Suggestion(name, f"{text}, {description}", address=text))
         else:
-            offers.append(Suggestion(text, f"{as_text.escape_text(name)}, {meaning}" if name else meaning))
-    return offers
+            suggestions.append(
+                Suggestion(text, f"{as_text.escape_text(name)}, {description}" if name else description)
+            )
+    return suggestions
 
 
-def _describe_node(node: MemberView) -> str:
-    if node.tombstone_status is not None:
-        since = f"{as_text.format_duration(node.gone_s)} ago"
-        if node.retry_in_s is None:
+def _describe_node(view: MemberView) -> str:
+    """Describe a member or tombstone in a few words for the completion menu."""
+    if view.tombstone_status is not None:
+        since = f"{as_text.format_duration(view.gone_s)} ago"
+        if view.retry_in_s is None:
             return f"blocked by hand {since}"
-        return f"{as_text.format_status_reason(node.status, node.blacklisted or '')}, {since}"
-    state = f"state {node.state}"
-    if node.is_own:
+        return f"{as_text.format_status_reason(view.status, view.blacklisted or '')}, {since}"
+    state = f"state {view.state}"
+    if view.is_own:
         return f"this node, {state}"
-    if node.failures:
-        return f"suspect, {state}, {format_count(node.failures, 'failed pull', 'failed pulls')}"
-    if (standing := as_text.format_live_health(node)) != "ok":
-        return f"member, {state}, {standing}"
-    contact = "" if node.contact_s is None else f", answered {as_text.format_duration(node.contact_s)} ago"
+    if view.failures:
+        return f"suspect, {state}, {format_count(view.failures, 'failed pull', 'failed pulls')}"
+    if (health := as_text.format_live_health(view)) != "ok":
+        return f"member, {state}, {health}"
+    contact = "" if view.contact_s is None else f", answered {as_text.format_duration(view.contact_s)} ago"
     return f"member, {state}{contact}"
 
 
-def complete_state(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    own = console.status().own.state
+def complete_state(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the digits 0 to 9, marking the current state."""
+    own = node.status().own.state
     return [Suggestion(str(digit), "the current state" if digit == own else "") for digit in range(10)]
 
 
-def complete_local_tag(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Offer this node's tags, then the names of tags that other members have."""
-    own, *others = console.members()
+def complete_local_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the local tags, then the keys that only other members have, except keys already typed."""
+    own, *others = node.members()
     named = {name for member in others for name in member.tags} - {*own.tags}
     given = {word.partition("=")[0] for word in before}
-    offers = [Suggestion(f"{name}={value}", "what it is now") for name, value in sorted(own.tags.items())]
-    offers += [Suggestion(f"{name}=", "other members have it") for name in sorted(named)]
-    return [offer for offer in offers if offer.text.partition("=")[0] not in given]
+    suggestions = [
+        Suggestion(f"{name}={value}", "what it is now") for name, value in sorted(own.tags.items())
+    ]
+    suggestions += [Suggestion(f"{name}=", "other members have it") for name in sorted(named)]
+    return [suggestion for suggestion in suggestions if suggestion.text.partition("=")[0] not in given]
 
 
-def complete_member_tag(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    tags = (f"{name}={value}" for member in console.members() for name, value in member.tags.items())
+def complete_member_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest every `KEY=VALUE` that a member has, with the number of members that have it."""
+    tags = (f"{name}={value}" for member in node.members() for name, value in member.tags.items())
     having = sorted(Counter(tags).items())
     return [Suggestion(tag, format_count(number, "member", "members")) for tag, number in having]
 
 
-def complete_member_name(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    everyone = [*console.members(), *filter_former_members(console.blacklist())]
+def complete_member_name(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the names of current and former members."""
+    everyone = [*node.members(), *filter_former_members(node.blacklist())]
     return [Suggestion(name, "") for name in sorted({view.name for view in everyone if view.name})]
 
 
-def complete_name_or_tag(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    return [*complete_member_tag(console, before), *complete_member_name(console, before)]
+def complete_name_or_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest the members' tags, then the names of current and former members."""
+    return [*complete_member_tag(node, before), *complete_member_name(node, before)]
 
 
-def complete_strategy(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    named = [Suggestion(name, summary) for name, summary in console.strategies().items()]
+def complete_strategy(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest `on`, `off` and the adversarial strategies."""
+    named = [Suggestion(name, summary) for name, summary in node.strategies().items()]
     return [Suggestion("on", f"same as {named[0].text}"), Suggestion("off", "be honest"), *named]
 
 
-def complete_setting(console: NodeApi, before: Sequence[str]) -> list[Suggestion]:
-    """Offer the settings, then the values of a setting that has only a few."""
+def complete_setting(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
+    """Suggest setting keys or, after a key, that setting's values if it has a fixed set of choices."""
     if before:
         setting = find_setting_type(" ".join(before))
         return [Suggestion(choice, "") for choice in setting.choices] if setting else []
@@ -163,5 +183,5 @@ def complete_setting(console: NodeApi, before: Sequence[str]) -> list[Suggestion
             f"{setting.key} ",
             f"now {format_setting(now)}, {setting.allowed}{'; needs a restart' if setting.restart else ''}",
         )
-        for setting, now, _ in list_settings(console.config.current)
+        for setting, now, _ in list_settings(node.config.current)
     ]

@@ -1,4 +1,8 @@
-"""What `explain` shows: a node's story in plain words or, for experts, what this node heard of it."""
+"""Formatting for `explain` and `history`: a member's condition, its history, and its provenance log.
+
+The provenance log, shown by `explain --records`, lists what the local node received about an address and from
+which peer.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +29,11 @@ from gossip.core.views.outage import Outage
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.util.tables import align_columns
 
-_HISTORY_LINES = 12  # of what happened to a node; it may have sent many events
+_HISTORY_LINES = 12  # a node may have sent many user events
 
 
 class ClusterState(NamedTuple):
-    """What a node knows of all machines, those that are no members any more included, and what is wrong."""
+    """The current and former members, and the outages among them, at the Unix time `wall`."""
 
     members: Sequence[MemberView]
     tombstones: Sequence[MemberView]
@@ -37,55 +41,65 @@ class ClusterState(NamedTuple):
     wall: float
 
 
-def read_cluster_state(console: NodeApi, wall: float) -> ClusterState:
-    members, gone = console.members(), filter_former_members(console.blacklist())
-    is_cut_off, past = console.status().is_partitioned, console.history.entries_for
+def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
+    """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
+    members, tombstones = node.members(), filter_former_members(node.blacklist())
+    is_cut_off, history_of = node.status().is_partitioned, node.history.entries_for
     return ClusterState(
-        members, gone, outage.detect_outages(members, gone, wall, past, is_partitioned=is_cut_off), wall
+        members,
+        tombstones,
+        outage.detect_outages(members, tombstones, wall, history_of, is_partitioned=is_cut_off),
+        wall,
     )
 
 
-def outage_condition(console: NodeApi, found: MemberReport) -> Condition | None:
-    """Return how a lost machine is in the light of the others, such as cut off with its rack."""
-    if found.row is None or found.row.tombstone_status is None:
-        return None
-    return outage.infer_conditions(read_cluster_state(console, found.wall).outages).get(found.address)
+def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
+    """Return a tombstone's condition as part of an outage, such as a partitioned rack.
 
-
-def format_report(found: MemberReport, condition: Condition | None = None) -> list[str]:
-    """Render how a node is and what happened to it, the latest last. Of strangers there are only records.
-
-    `among` is as in `plain.story`.
+    Return None for a live member, an unknown address, or a tombstone that belongs to no outage.
     """
-    head, *more = member_text.format_member_report(found, _format_day_and_time, condition) or [""]
+    if report.row is None or report.row.tombstone_status is None:
+        return None
+    return outage.infer_conditions(read_cluster_state(node, report.wall).outages).get(report.address)
+
+
+def format_report(report: MemberReport, condition: Condition | None = None) -> list[str]:
+    """Format the output of `explain`: a node's condition, then its latest history entries, oldest first.
+
+    `condition` is the result of `outage_condition`. For an address that was never listed, the provenance log
+    is returned instead.
+    """
+    head, *more = member_text.format_member_report(report, _format_day_and_time, condition) or [""]
     if not head:
-        return format_provenance(found)
-    row = found.row
-    about = (
+        return format_provenance(report)
+    row = report.row
+    details = (
         [] if row is None or row.state is None else [f"state {row.state}", format_name_and_tags("", row.tags)]
     )
-    latest = found.history[-_HISTORY_LINES:]
-    earlier = len(found.history) - len(latest)
-    happened = align_columns(
+    latest = report.history[-_HISTORY_LINES:]
+    earlier = len(report.history) - len(latest)
+    history_lines = align_columns(
         [(_format_time(each.at), member_text.format_history_entry(each)) for each in latest] or [("", "")]
     )
     if earlier:
-        happened.insert(0, f"({earlier} more before; history {found.address} --all shows them)")
+        history_lines.insert(0, f"({earlier} more before; history {report.address} --all shows them)")
     return [
         StyledLine(head, "" if row is None else member_line_kind(row)),
         *more,
-        *filter(None, [", ".join(filter(None, about))]),
-        *(f"  {line}" for line in happened if line),
+        *filter(None, [", ".join(filter(None, details))]),
+        *(f"  {line}" for line in history_lines if line),
     ]
 
 
-def report_fields(found: MemberReport, condition: Condition | None) -> as_json.JsonObject:
-    """Return the same for programs: `story` is in sentences, and `happened` has times in Unix seconds."""
-    is_gone = found.row is not None and found.row.tombstone_status is not None
+def report_fields(report: MemberReport, condition: Condition | None) -> as_json.JsonObject:
+    """Return the JSON object for `explain --json`. Its `story` holds sentences, and `happened` the history."""
+    is_tombstone = report.row is not None and report.row.tombstone_status is not None
     return {
-        "address": str(found.address),
-        "member": None if found.row is None or is_gone else as_json.member_fields(found.row),
-        "blacklisted": as_json.tombstone_fields(found.row) if found.row is not None and is_gone else None,
+        "address": str(report.address),
+        "member": None if report.row is None or is_tombstone else as_json.member_fields(report.row),
+        "blacklisted": as_json.tombstone_fields(report.row)
+        if report.row is not None and is_tombstone
+        else None,
         "records": [
             {
                 "first_timestamp": record.first,
@@ -95,44 +109,46 @@ def report_fields(found: MemberReport, condition: Condition | None) -> as_json.J
                 "source": record.source or None,
                 "detail": record.detail or None,
             }
-            for record in found.provenance
+            for record in report.provenance
         ],
-        "story": member_text.format_member_report(found, inferred=condition),
-        "happened": [*map(history_entry_fields, found.history)],
+        "story": member_text.format_member_report(report, inferred=condition),
+        "happened": [*map(history_entry_fields, report.history)],
     }
 
 
-def history_entry_fields(each: HistoryEntry) -> as_json.JsonObject:
-    return {"timestamp": int(each.at), "kind": each.kind, "what": member_text.format_history_entry(each)}
+def history_entry_fields(entry: HistoryEntry) -> as_json.JsonObject:
+    """Return the JSON object for a history entry: its Unix timestamp, kind and description."""
+    return {"timestamp": int(entry.at), "kind": entry.kind, "what": member_text.format_history_entry(entry)}
 
 
-def format_history(happenings: Iterable[HistoryEntry], machines: Sequence[MemberView]) -> list[str]:
-    """Render what happened to several nodes, `machines` being all that are known.
+def format_history(entries: Iterable[HistoryEntry], members: Sequence[MemberView]) -> list[str]:
+    """Format the history of several nodes as aligned lines, merging changes that happened together.
 
-    What happened to several at once has one line.
+    `members` holds all known nodes, current and former.
     """
-    lines = timeline.build_timeline(dict(enumerate(happenings)), machines)
+    lines = timeline.build_timeline(dict(enumerate(entries)), members)
     return align_columns([(_format_time(each.at), escape_text(each.who), each.what) for each in lines])
 
 
 def _format_day_and_time(at: float, wall: float) -> str:
-    """Say when something was within the last day, by this machine's clock, as news and `members` have it."""
+    """Format a Unix time within a day before `wall` in local time: `at 18:39` or `yesterday at 18:39`."""
     is_today = localtime(at).tm_yday == localtime(wall).tm_yday
     return f"{'' if is_today else 'yesterday '}at {_format_time(at)}"
 
 
 def _format_time(at: float) -> str:
+    """Format a Unix time as local `HH:MM`."""
     return strftime("%H:%M", localtime(at))
 
 
-def format_provenance(found: MemberReport) -> list[str]:
-    """Render where this node's knowledge of an address comes from, then what it heard, oldest first."""
-    row = found.row
+def format_provenance(report: MemberReport) -> list[str]:
+    """Format `explain --records`: a summary of the node, then its provenance log, oldest first."""
+    row = report.row
     if row is None:
-        known = "not a member" if found.provenance else "nothing is known about it"
-        head = f"{found.address}: {known}"
+        summary = "not a member" if report.provenance else "nothing is known about it"
+        head = f"{report.address}: {summary}"
     elif row.tombstone_status is None:
-        head = StyledLine(_format_member_summary(row, found.wall), member_line_kind(row))
+        head = StyledLine(_format_member_summary(row, report.wall), member_line_kind(row))
     else:
         what = f"blocked by hand {_format_ago(row.gone_s)}"
         if row.retry_in_s is not None:
@@ -140,21 +156,21 @@ def format_provenance(found: MemberReport) -> list[str]:
             ended = as_text.format_status_age(row.status, row.gone_s)
             what = f"{ended}{why}; next retry in {format_duration(row.retry_in_s)}"
         was = format_name_and_tags(row.name or "", row.tags)
-        head = StyledLine(f"{found.address}: {was and f'{was}; '}{what}", member_line_kind(row))
-    rows = [_provenance_row(found, record) for record in found.provenance]
+        head = StyledLine(f"{report.address}: {was and f'{was}; '}{what}", member_line_kind(row))
+    rows = [_provenance_row(report, record) for record in report.provenance]
     return [head, *([f"  {line}" for line in align_columns(rows)] if rows else [])]
 
 
 def _format_member_summary(member: MemberView, wall: float) -> str:
-    """Say in a line what a member said, and how it behaves."""
+    """Summarise a live member in one line: its record, where that came from, and its recent probes."""
     parts = [
         format_name_and_tags(member.name or "", member.tags),
         "" if member.distrusted_s is None else f"distrusted for {format_duration(member.distrusted_s)}",
         format_count(member.strikes, "strike", "strikes") if member.strikes else "",
         "this node itself" if member.is_own else f"learned from {escape_text(member.learned_from or '')}",
     ]
-    told = f" ({format_source(member.told_by)})" if member.told_by else ""
-    more = [f"said {_format_ago(member.age_s)}{told}"]
+    source = f" ({format_source(member.told_by)})" if member.told_by else ""
+    more = [f"said {_format_ago(member.age_s)}{source}"]
     if not member.is_own:
         failed = f"{format_count(member.failures, 'failed pull', 'failed pulls')} in a row"
         more += [f"last contact {_format_ago(member.contact_s)}", failed if member.failures else "answering"]
@@ -163,12 +179,13 @@ def _format_member_summary(member: MemberView, wall: float) -> str:
     return f"{as_text.format_state(member.entry)}: {', '.join(['; '.join(filter(None, parts)), *more])}"
 
 
-def _provenance_row(found: MemberReport, record: ProvenanceEntry) -> tuple[str, ...]:
-    began, ended = _format_ago(found.wall - record.first), _format_ago(found.wall - record.last)
+def _provenance_row(report: MemberReport, record: ProvenanceEntry) -> tuple[str, ...]:
+    """Return the cells for one provenance entry: when and how often, what happened, detail and source."""
+    began, ended = _format_ago(report.wall - record.first), _format_ago(report.wall - record.last)
     when = began if began == ended else f"{began} to {ended}"
     if record.count > 1:
         when = f"{when}, {record.count} times"
-    source = "from itself" if record.source == str(found.address) else format_source(record.source)
+    source = "from itself" if record.source == str(report.address) else format_source(record.source)
     return (
         when,
         record.what,
@@ -177,4 +194,5 @@ def _provenance_row(found: MemberReport, record: ProvenanceEntry) -> tuple[str, 
 
 
 def _format_ago(seconds: float | None) -> str:
+    """Format an age as `3s ago`, or `never` for None."""
     return "never" if seconds is None else f"{format_duration(seconds)} ago"

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/commands/registry.py."""
+"""Tab completion for a whole command line: command names, options and arguments."""
 
 from __future__ import annotations
 
@@ -18,79 +18,100 @@ from gossip.commands.registry import (
     split_words,
 )
 
-# The last word of a line that isn't complete; its quote may still be open.
+# The last word of an unfinished line, whose quote may still be open.
 _LAST_WORD = re.compile(r"""(?:(?<=\s)|^)(?:([^\s"'=]+=)?(["'])((?:(?!\2).)*)\2?|\S*)$""")
-_UNQUOTED = ("+", "set")  # commands that take quotes as they are
+_UNQUOTED = ("+", "set")  # commands whose arguments cannot be quoted
 
 
 def suggest_command_names() -> list[Suggestion]:
+    """Suggest all commands longer than one character, with a trailing space if an argument should follow."""
     return [
-        Suggestion(found.name + (" " if found.takes != NONE and not found.is_list else ""), found.summary)
-        for found in sorted_commands()
-        if len(found.name) > 1
+        Suggestion(
+            command.name + (" " if command.takes != NONE and not command.is_list else ""), command.summary
+        )
+        for command in sorted_commands()
+        if len(command.name) > 1
     ]
 
 
-def complete_line(console: NodeApi, text: str) -> list[Suggestion]:
-    """Return what could complete the last word of the text before the cursor."""
+def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
+    """Return the suggestions for the last word of `text`, which is the line up to the cursor.
+
+    Each suggestion is quoted if necessary, and its `replaces` covers the whole word.
+    """
     text = re.sub(r"^\s*\+", "+ ", text)
-    typed = _LAST_WORD.search(text)
-    assert typed is not None  # even nothing is a word
-    name, *before = split_words(text[: typed.start()]) or [""]
-    last = typed[0] if typed[2] is None else (typed[1] or "") + typed[3]
-    found = command_in_line([name])
-    offers = _filter_by_prefix(
-        _suggest_next_word(console, found, before, last) if name else suggest_command_names(), last
+    last_match = _LAST_WORD.search(text)
+    assert last_match is not None  # the pattern also matches an empty word
+    name, *before = split_words(text[: last_match.start()]) or [""]
+    last = last_match[0] if last_match[2] is None else (last_match[1] or "") + last_match[3]
+    command = command_in_line([name])
+    suggestions = _filter_by_prefix(
+        _suggest_next_word(node, command, before, last) if name else suggest_command_names(), last
     )
-    quoted = (_quote_suggestion(offer, "" if name in _UNQUOTED else "'\"") for offer in offers)
-    return [replace(offer, replaces=len(typed[0])) for offer in quoted if offer.text]
+    quoted = (_quote_suggestion(suggestion, "" if name in _UNQUOTED else "'\"") for suggestion in suggestions)
+    return [replace(suggestion, replaces=len(last_match[0])) for suggestion in quoted if suggestion.text]
 
 
-def _quote_suggestion(offer: Suggestion, quotes: str) -> Suggestion:
-    """Put a text with spaces in one of these quotes; if it has them all, offer the address instead."""
-    text = offer.text.rstrip()
+def _quote_suggestion(suggestion: Suggestion, quotes: str) -> Suggestion:
+    """Quote a suggestion that contains a space or starts with a quote, using a character from `quotes`.
+
+    If none of them is usable, suggest the node's address instead, which is empty for anything but a node.
+    """
+    text = suggestion.text.rstrip()
     if not (" " in text or text.startswith(("'", '"'))):
-        return offer
+        return suggestion
     quote = next((quote for quote in quotes if quote not in text), "")
-    return replace(offer, text=f"{quote}{text}{quote}" if quote else offer.address)
+    return replace(suggestion, text=f"{quote}{text}{quote}" if quote else suggestion.address)
 
 
 def _suggest_next_word(
-    console: NodeApi, found: Command, before: Sequence[str], last: str
+    node: NodeApi, command: Command, before: Sequence[str], last: str
 ) -> Iterable[Suggestion]:
-    """Return what may come next after a command: an option's value, an argument, or an option."""
-    by_name = {f"--{name}": option for name, option in found.options_by_name.items()}
+    """Suggest what may follow the words `before`: an option's value, an argument or an unused option.
+
+    `last` is the word being typed. If it starts with `-`, arguments are not suggested.
+    """
+    by_name = {f"--{name}": option for name, option in command.options_by_name.items()}
     args: list[str] = []
     given: set[str] = set()
-    wanted: CommandOption | None = None  # the option whose value comes next
+    pending_option: CommandOption | None = None  # the option whose value comes next
     for word in before:
         name, equals, _ = word.partition("=")
-        if wanted is not None:
-            wanted = None
+        if pending_option is not None:
+            pending_option = None
         elif name in by_name:
             given.add(name)
-            wanted = by_name[name] if by_name[name].metavar and not equals else None
+            pending_option = by_name[name] if by_name[name].metavar and not equals else None
         else:
             args.append(word)
-    if wanted is not None:
+    if pending_option is not None:
         return (
-            wanted.completer(console, args)
-            if wanted.completer
-            else [Suggestion(one, "") for one in wanted.choices]
+            pending_option.completer(node, args)
+            if pending_option.completer
+            else [Suggestion(one, "") for one in pending_option.choices]
         )
-    left = [option for name, option in by_name.items() if option.repeatable or name not in given]
-    options = [Suggestion(f"--{one.name}" + (" " if one.metavar else ""), one.description) for one in left]
-    if found.arguments is None or len(args) >= found.takes[1] or last.startswith("-"):
+    unused = [option for name, option in by_name.items() if option.repeatable or name not in given]
+    options = [Suggestion(f"--{one.name}" + (" " if one.metavar else ""), one.description) for one in unused]
+    if command.arguments is None or len(args) >= command.takes[1] or last.startswith("-"):
         return options
-    return [*found.arguments(console, args), *(options if found.is_list else ())]
+    return [*command.arguments(node, args), *(options if command.is_list else ())]
 
 
-def _filter_by_prefix(offers: Iterable[Suggestion], word: str) -> list[Suggestion]:
-    offers = list(offers)
-    found = [offer for offer in offers if offer.text.startswith(word)]
+def _filter_by_prefix(suggestions: Iterable[Suggestion], word: str) -> list[Suggestion]:
+    """Keep the suggestions whose text or address starts with `word` or, failing that, whose port does."""
+    suggestions = list(suggestions)
+    matches = [suggestion for suggestion in suggestions if suggestion.text.startswith(word)]
     if word:  # the address of a node whose name is offered
-        found += [replace(offer, text=offer.address) for offer in offers if offer.address.startswith(word)]
-    if not found and word.isdigit():  # the port of an address
-        addresses = [replace(offer, text=offer.address or offer.text) for offer in offers]
-        found = [offer for offer in addresses if offer.text.rpartition(":")[2].startswith(word)]
-    return found
+        matches += [
+            replace(suggestion, text=suggestion.address)
+            for suggestion in suggestions
+            if suggestion.address.startswith(word)
+        ]
+    if not matches and word.isdigit():  # the port of an address
+        addresses = [
+            replace(suggestion, text=suggestion.address or suggestion.text) for suggestion in suggestions
+        ]
+        matches = [
+            suggestion for suggestion in addresses if suggestion.text.rpartition(":")[2].startswith(word)
+        ]
+    return matches

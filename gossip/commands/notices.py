@@ -1,4 +1,4 @@
-"""TODO: split from gossip/commands/as_text.py."""
+"""Notices: the one-line messages about cluster events that the shell prints above its prompt."""
 
 from __future__ import annotations
 
@@ -26,9 +26,12 @@ from gossip.core.wire.messages import describe_cluster_mismatch
 
 
 def format_notice(event: events.Event, view_of: Callable[[Address], MemberView]) -> StyledLine | None:
-    """Render an event as a line above the prompt, or return None if a user needn't know."""
+    """Format an event as a notice, or return None if it is not worth showing to a user.
+
+    `view_of` looks up any address, for member names that the event does not carry.
+    """
     if isinstance(event, events.MemberBlacklisted) and view_of(event.member).state is None:
-        # It never was a member, so it isn't dead.
+        # It was never a member, so do not call it dead.
         why, retry = member_text.format_failure_cause(event.reason), format_duration(event.retry_in_s)
         return style_event_line(event, f"{event.member} can't be joined: {why}; next retry in {retry}")
     text = _member_notice(event, lambda node: _member_label(node, view_of(node).name))
@@ -36,11 +39,15 @@ def format_notice(event: events.Event, view_of: Callable[[Address], MemberView])
 
 
 def _member_label(member: Address, name: str | None) -> str:
+    """Format a member as `name (address)`, or as its address alone if it has no name."""
     return f"{escape_text(name)} ({member})" if name else str(member)
 
 
-def _member_notice(event: events.Event, who: Callable[[Address], str]) -> str | None:
-    """Say what happened to others, and what they say."""
+def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> str | None:
+    """Return the text for an event about another member; pass any other event on to `_local_notice`.
+
+    `label_of` formats an address with its member's name.
+    """
     match event:
         case events.StateChanged():
             now = f"{_member_label(event.member, event.name)} --> {event.state}"
@@ -48,8 +55,8 @@ def _member_notice(event: events.Event, who: Callable[[Address], str]) -> str | 
         case events.MemberAdded():
             return f"{_member_label(event.member, event.name)} has joined, its state is {event.state}"
         case events.HintDisproved():
-            said = f"{event.member} --> {event.state}"
-            return f"{who(event.source)} said {said}, which {who(event.member)} denies"
+            claim = f"{event.member} --> {event.state}"
+            return f"{label_of(event.source)} said {claim}, which {label_of(event.member)} denies"
         case events.MemberDescribed(previous_name=None):
             return None  # its first name and tags; it has just joined
         case events.MemberDescribed() if event.name != event.previous_name:
@@ -59,11 +66,11 @@ def _member_notice(event: events.Event, who: Callable[[Address], str]) -> str | 
             tags = f"the tags {format_tags(event.tags)}" if event.tags else "no tags"
             return f"{_member_label(event.member, event.name)} has {tags} now"
         case events.UserEventReceived():
-            return f"event {event.name} from {who(event.sender)}{_text_suffix(event.text)}"
+            return f"event {event.name} from {label_of(event.sender)}{_text_suffix(event.text)}"
         case events.QueryReceived(name=user_messages.RETIRE_QUERY):
-            return f"{who(event.sender)} retires {escape_text(event.text)}"
+            return f"{label_of(event.sender)} retires {escape_text(event.text)}"
         case events.QueryReceived():
-            return f"{who(event.sender)} asks {event.name}{_text_suffix(event.text)}"
+            return f"{label_of(event.sender)} asks {event.name}{_text_suffix(event.text)}"
         case events.MemberBlacklisted(reason="left"):
             return f"{_member_label(event.member, event.name)} has left"
         case events.MemberBlacklisted():
@@ -71,9 +78,11 @@ def _member_notice(event: events.Event, who: Callable[[Address], str]) -> str | 
             why = f"{member_text.format_failure_cause(event.reason)}; next retry in {format_duration(event.retry_in_s)}"
             return f"{_member_label(event.member, event.name)} is {what}: {why}"
         case events.MemberUnreachable() if event.source == event.member:
-            return f"{who(event.member)} is alive and calls this node, but this node can't reach it"
+            return f"{label_of(event.member)} is alive and calls this node, but this node can't reach it"
         case events.MemberUnreachable():
-            return f"{who(event.member)} lives, but only others reach it, such as {who(event.source)}"
+            return (
+                f"{label_of(event.member)} lives, but only others reach it, such as {label_of(event.source)}"
+            )
         case events.MemberFlapping():
             what = _member_label(event.member, event.name)
             return f"{what} is unsteady: it died or came back {event.changes} times within five minutes"
@@ -90,25 +99,27 @@ def _member_notice(event: events.Event, who: Callable[[Address], str]) -> str | 
         case events.NameConflict():
             return f"{event.member} and {event.other} have the same name, {escape_text(event.name)}"
         case events.MemberExcluded():
-            return f"{who(event.member)} is forgotten: {REJECTION_REASONS['not_allowed']}"
+            return f"{label_of(event.member)} is forgotten: {REJECTION_REASONS['not_allowed']}"
         case events.MemberForgotten():
-            return f"{who(event.member)} forgotten"
+            return f"{label_of(event.member)} forgotten"
         case events.OwnEntryRefuted():
-            return f"{who(event.peer)} has a false entry for this node, state {event.seen_state}; refuted"
+            return (
+                f"{label_of(event.peer)} has a false entry for this node, state {event.seen_state}; refuted"
+            )
         case events.StrikeGiven():
-            return f"{who(event.peer)} misbehaved: {escape_text(event.reason)} (strike {event.strikes})"
+            return f"{label_of(event.peer)} misbehaved: {escape_text(event.reason)} (strike {event.strikes})"
         case events.PeerDistrusted():
-            return f"{who(event.peer)} is distrusted for {format_duration(event.for_s)}"
+            return f"{label_of(event.peer)} is distrusted for {format_duration(event.for_s)}"
         case _:
             return _local_notice(event)
 
 
 def _local_notice(event: events.Event) -> str | None:
-    """Say what this node does, and how it stands with the others."""
+    """Return the text for an event about the local node, or None if the event has no notice."""
     match event:
         case events.ClusterMismatch():
             return f"{event.peer} {escape_text(describe_cluster_mismatch(event.theirs, event.ours))}"
-        case events.JoinFailed() if event.reason != "cluster_mismatch":  # ClusterMismatch already says so
+        case events.JoinFailed() if event.reason != "cluster_mismatch":  # reported by ClusterMismatch
             return f"can't join {escape_text(event.name)}: {format_rejection(event.reason, event.detail)}; trying again"
         case events.HookFailed():
             return f"the hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {escape_text(event.reason)}"
@@ -141,4 +152,5 @@ def _local_notice(event: events.Event) -> str | None:
 
 
 def _text_suffix(text: str) -> str:
+    """Return `: text`, escaped, or "" if the text is empty."""
     return f": {escape_text(text)}" if text else ""

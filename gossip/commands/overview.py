@@ -1,4 +1,4 @@
-"""TODO: split from gossip/commands/as_json.py."""
+"""Lookups on a running node: the overview that `watch` displays, a member's view, the node's own name."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.core.wire.address import Address
 from gossip.util.slices import in_slices
 
-# A snapshot of a node as data: what `watch` shows, and what the control socket sends for it.
-
 
 class NodeOverview(msgspec.Struct, frozen=True):
-    """A node and its last state change; `rows` has the node itself, other members, and blacklisted nodes."""
+    """A node's view of the cluster at one moment. The control socket sends it as `picture`.
+
+    `rows` holds the local node, then the other members, then the tombstones. `members` and `blacklisted` are
+    counts, and `convergence` tracks the latest state change in the cluster.
+    """
 
     address: str
     state: int
@@ -33,37 +35,39 @@ class NodeOverview(msgspec.Struct, frozen=True):
     tombstone_counts: dict[TombstoneStatus, int] = msgspec.field(default_factory=dict, name="gone")
 
 
-def build_overview(console: NodeApi) -> NodeOverview:
-    now, members, gone = console.status(), console.members(), console.blacklist()
-    rows = *in_slices(members), *in_slices(gone)
+def build_overview(node: NodeApi) -> NodeOverview:
+    """Collect the node's status, members and tombstones. May yield to other greenlets."""
+    status, members, tombstones = node.status(), node.members(), node.blacklist()
+    rows = *in_slices(members), *in_slices(tombstones)
     return NodeOverview(
-        address=str(now.own.address),
-        state=now.own.state,
-        members=now.members,
-        blacklisted=now.blacklisted,
-        strategy=now.strategy,
-        round=now.round,
-        trust=now.trust,
+        address=str(status.own.address),
+        state=status.own.state,
+        members=status.members,
+        blacklisted=status.blacklisted,
+        strategy=status.strategy,
+        round=status.round,
+        trust=status.trust,
         rows=rows,
-        convergence=console.convergence(),
-        tombstone_counts={**now.tombstones},
+        convergence=node.convergence(),
+        tombstone_counts={**status.tombstones},
     )
 
 
-def member_view_of(console: NodeApi, address: Address) -> MemberView:
-    """Return the row of any address, whatever became of it."""
-    return console.explain(address).row or MemberView(str(address), status="unknown")
+def member_view_of(node: NodeApi, address: Address) -> MemberView:
+    """Return the view of a member or tombstone, or a view with status `unknown` for any other address."""
+    return node.explain(address).row or MemberView(str(address), status="unknown")
 
 
-def notice_for_event(console: NodeApi, event: Event) -> StyledLine | None:
-    """Render an event as a line above the prompt, or return None if a user needn't know."""
-    return notices.format_notice(event, partial(member_view_of, console))
+def notice_for_event(node: NodeApi, event: Event) -> StyledLine | None:
+    """Format an event as a notice, with member names from `node`. Return None if it is not worth showing."""
+    return notices.format_notice(event, partial(member_view_of, node))
 
 
-def local_name(console: NodeApi) -> str:
-    return member_view_of(console, console.status().own.address).name or ""
+def local_name(node: NodeApi) -> str:
+    """Return the local node's name, unescaped, or "" if it has none."""
+    return member_view_of(node, node.status().own.address).name or ""
 
 
-def local_display_name(console: NodeApi) -> str:
-    """Return the node's name as a screen shows it, or else its address."""
-    return escape_text(local_name(console)) or str(console.status().own.address)
+def local_display_name(node: NodeApi) -> str:
+    """Return the local node's name, escaped for a terminal, or its address if it has no name."""
+    return escape_text(local_name(node)) or str(node.status().own.address)

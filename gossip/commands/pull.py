@@ -1,6 +1,7 @@
-"""`pull` shows another node's table to the byte, and how this node judges each line; `disagree` compares all.
+"""The diagnostic commands that read other nodes' tables: `pull` and `disagree`.
 
-It believes nothing and blacklists nobody. `join` and the node's regular pulls do that.
+`pull` shows a peer's table byte for byte, with the local node's verdict on each line. `disagree` compares the
+members' views of the cluster. Neither merges what it reads or blacklists a peer.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ from gossip.core.wire.legacy_table import RejectReason, escape_bytes
 from gossip.core.wire.reply import ReplyEnd
 from gossip.util.tables import align_columns
 
-DEFAULT_LINES_MAX = 200  # lines without --all
-_LINE_BYTES_MAX = 128  # shown of each line; valid entries have up to 64
+DEFAULT_LINES_MAX = 200  # lines listed without --all
+_LINE_BYTES_MAX = 128  # bytes displayed per line; a valid entry has at most 64
 _VERDICT_DESCRIPTIONS: dict[str, str] = {
     OK: "a valid entry that this node doesn't have: news, or a lie",
     KNOWN: "an entry or word that this node has, too",
@@ -80,7 +81,7 @@ _REJECTION_DESCRIPTIONS = {
     doing="reading the table of {}",
 )
 def _pull(
-    console: NodeApi,
+    node: NodeApi,
     args: list[str],
     *,
     raw: bool = False,
@@ -88,68 +89,77 @@ def _pull(
     all: bool = False,
     json: bool = False,
 ) -> CommandResult:
-    reading = console.read_table(resolve_node(console, args[0]))
-    found, size = reading.inspection, format_count(reading.bytes, "byte", "bytes")
-    verdicts = () if found is None or not (raw or refused or all) else found.verdicts
+    """Run `pull`: read a peer's table and summarise it. The options also list its lines with verdicts."""
+    result = node.read_table(resolve_node(node, args[0]))
+    inspection, size = result.inspection, format_count(result.bytes, "byte", "bytes")
+    verdicts = () if inspection is None or not (raw or refused or all) else inspection.verdicts
     chosen = [(number, each) for number, each in enumerate(verdicts, 1) if each.is_refused or not refused]
     if json:
-        return CommandResult((as_json.encode_line(_pull_fields(reading, chosen)),), ok=found is not None)
-    if found is None:
-        why = f"{as_text.escape_text(reading.failure or '')}, after {size} without a full line"
-        return CommandResult((f"{reading.address} failed: {why}, in {reading.duration_ms} ms",), ok=False)
-    lines = format_count(len(found.verdicts), "line", "lines")
-    head = f"{reading.address}: {lines}, {size} in {reading.duration_ms} ms, ended by {_END_DESCRIPTIONS[reading.end]}"
+        return CommandResult((as_json.encode_line(_pull_fields(result, chosen)),), ok=inspection is not None)
+    if inspection is None:
+        why = f"{as_text.escape_text(result.failure or '')}, after {size} without a full line"
+        return CommandResult((f"{result.address} failed: {why}, in {result.duration_ms} ms",), ok=False)
+    lines = format_count(len(inspection.verdicts), "line", "lines")
+    head = f"{result.address}: {lines}, {size} in {result.duration_ms} ms, ended by {_END_DESCRIPTIONS[result.end]}"
     return CommandResult(
-        (head, *_format_verdicts(chosen, len(chosen) if all else DEFAULT_LINES_MAX), *_format_summary(found))
+        (
+            head,
+            *_format_verdicts(chosen, len(chosen) if all else DEFAULT_LINES_MAX),
+            *_format_summary(inspection),
+        )
     )
 
 
-def _format_verdicts(chosen: Sequence[tuple[int, LineVerdict]], most: int) -> list[str]:
+def _format_verdicts(chosen: Sequence[tuple[int, LineVerdict]], limit: int) -> list[str]:
+    """Format up to `limit` numbered lines with their verdicts as a table, noting how many were omitted."""
     if not chosen:
         return []
     cells = [
         (f"{number:>5}", verdict.finding, str(verdict.subject), _escape_line(verdict.line))
-        for number, verdict in chosen[:most]
+        for number, verdict in chosen[:limit]
     ]
-    kinds = [as_text.BAD if verdict.is_refused else "" for _, verdict in chosen[:most]]
+    kinds = [as_text.BAD if verdict.is_refused else "" for _, verdict in chosen[:limit]]
     rows = as_text.format_table((" line", "verdict", "about", "bytes"), cells, kinds)
-    left_out = len(chosen) - most
+    left_out = len(chosen) - limit
     return [*rows, *([f"({left_out} more lines; --all shows them)"] if left_out > 0 else [])]
 
 
 def _escape_line(line: bytes) -> str:
-    shown = escape_bytes(line[:_LINE_BYTES_MAX])
-    return shown if len(line) <= _LINE_BYTES_MAX else f"{shown}... ({len(line)} bytes)"
+    """Escape a raw line for display. A line over 128 bytes is cut and followed by its length."""
+    escaped = escape_bytes(line[:_LINE_BYTES_MAX])
+    return escaped if len(line) <= _LINE_BYTES_MAX else f"{escaped}... ({len(line)} bytes)"
 
 
-def _format_summary(found: TableInspection) -> list[str]:
-    """Render how many lines have each verdict, and how this node judges the whole table."""
+def _format_summary(inspection: TableInspection) -> list[str]:
+    """Format the number of lines per verdict, the peer's own entry, and any reason to reject the table."""
     counted = [
-        (f"  {word}", str(number), _VERDICT_DESCRIPTIONS[word])
-        for word, number in found.count_findings().items()
+        (f"  {finding}", str(number), _VERDICT_DESCRIPTIONS[finding])
+        for finding, number in inspection.count_findings().items()
     ]
     lines = align_columns(counted) if counted else ["  no lines"]
-    if found.entry is not None:
-        lines.append(f"it says about itself: state {found.entry.state}, since {found.entry.timestamp}")
-    is_listed = any(verdict.subject is LineSubject.PEER for verdict in found.verdicts)
-    if found.rejection == "no_own_entry" and is_listed:
+    if inspection.entry is not None:
+        lines.append(
+            f"it says about itself: state {inspection.entry.state}, since {inspection.entry.timestamp}"
+        )
+    is_listed = any(verdict.subject is LineSubject.PEER for verdict in inspection.verdicts)
+    if inspection.rejection == "no_own_entry" and is_listed:
         return [*lines, "its own entry is invalid: as a stranger it wouldn't be admitted"]
-    return lines + ([_REJECTION_DESCRIPTIONS[found.rejection]] if found.rejection else [])
+    return lines + ([_REJECTION_DESCRIPTIONS[inspection.rejection]] if inspection.rejection else [])
 
 
-def _pull_fields(reading: TableReadResult, chosen: Sequence[tuple[int, LineVerdict]]) -> as_json.JsonObject:
-    """Return the result as data; `table` has the chosen lines, cut as in the text."""
-    found = reading.inspection
+def _pull_fields(result: TableReadResult, chosen: Sequence[tuple[int, LineVerdict]]) -> as_json.JsonObject:
+    """Return the JSON object for `pull --json`. Its `table` lists the `chosen` lines, cut as in the text."""
+    inspection = result.inspection
     fields: as_json.JsonObject = {
-        "address": str(reading.address),
-        "failure": reading.failure,
-        "duration_ms": reading.duration_ms,
-        "bytes": reading.bytes,
-        "end": reading.end or None,
-        "lines": 0 if found is None else len(found.verdicts),
-        "verdicts": {} if found is None else found.count_findings(),
-        "state": None if found is None or found.entry is None else found.entry.state,
-        "against": None if found is None else found.rejection or None,
+        "address": str(result.address),
+        "failure": result.failure,
+        "duration_ms": result.duration_ms,
+        "bytes": result.bytes,
+        "end": result.end or None,
+        "lines": 0 if inspection is None else len(inspection.verdicts),
+        "verdicts": {} if inspection is None else inspection.count_findings(),
+        "state": None if inspection is None or inspection.entry is None else inspection.entry.state,
+        "against": None if inspection is None else inspection.rejection or None,
     }
     if not chosen:
         return fields
@@ -172,17 +182,18 @@ def _pull_fields(reading: TableReadResult, chosen: Sequence[tuple[int, LineVerdi
     rare=True,
     doing="waiting for the answers of the others",
 )
-def _disagree(console: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    opinions = survey_members(console)
+def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `disagree`: survey the members and show the nodes on whose liveness they differ."""
+    survey = survey_members(node)
     if not json:
-        return CommandResult(tuple(describe_survey(opinions)))
+        return CommandResult(tuple(describe_survey(survey)))
     fields = {
-        "others": opinions.peer_count,
-        "answered": [*map(str, opinions.alive_by_peer)],
-        "silent": [*map(str, opinions.unresponsive)],
+        "others": survey.peer_count,
+        "answered": [*map(str, survey.alive_by_peer)],
+        "silent": [*map(str, survey.unresponsive)],
         "differences": [
             {"address": str(subject), "alive": [*map(str, alive)], "dead": [*map(str, dead)]}
-            for subject, alive, dead in find_disagreements(opinions)
+            for subject, alive, dead in find_disagreements(survey)
         ],
     }
     return CommandResult((as_json.encode_line(fields),))

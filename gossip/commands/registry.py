@@ -1,8 +1,9 @@
-"""The register of commands: runs and completes a line of text.
+"""The command registry, and the parser that turns a typed line into a call of a handler.
 
-A new command is one function under `@command`: in `show.py` if it only shows something, in `change.py` if it
-changes something. The function gets the console, the words after the command and, by keyword, the options. It
-returns a Result and never prints. Help and completion come from the registration.
+To add a command, write a function under `@command`: in `show.py` if it is read-only, in `change.py`
+otherwise. Then list its name in `gossip.util.command_names`. The handler receives the `NodeApi`, the list of
+arguments, and each option as a keyword argument of the same name. It returns a `CommandResult` or raises
+`CommandError`, and never prints. Help and completion are derived from the registration.
 """
 
 from __future__ import annotations
@@ -24,18 +25,23 @@ from gossip.core.wire.address import try_parse_address
 from gossip.util.command_names import CLI_SUBCOMMANDS
 from gossip.util.program import program_command as program
 
-LINE_MAX = 4096  # characters; only a list of settings needs more than a few
-CommandLine = str | Sequence[str]  # a line, or its words, which may have spaces then
+LINE_MAX = 4096  # characters; only list-valued settings need long lines
+CommandLine = str | Sequence[str]  # a line, or its words already split, which may contain spaces
 STATE_RULE = "the state is one digit, 0 to 9"
-DETACH_COMMANDS = ("quit", "exit", "q", "detach")  # leave an attached shell
+DETACH_COMMANDS = ("quit", "exit", "q", "detach")  # these leave an attached shell without stopping the node
 
 
 class CommandResult(Struct, frozen=True):
-    """What a command shows; `stop` ends the shell, `opens` is what the shell shows live from now on.
+    """The output and status of a command.
 
-    If it isn't `ok`, `is_misuse` says that no node could run such a line; otherwise this node refused it.
-    `hint`: what somebody may want to know who has typed that by mistake; programs don't get it.
-    `unsaved`: why a restart would undo what the command did.
+    Attributes:
+        lines: the output.
+        ok: whether the command succeeded.
+        stop: whether the shell should exit.
+        is_usage_error: if not `ok`, whether the line is invalid on any node, rather than refused by this one.
+        opens: a live view that the shell should open now, such as `watch` or `trace ADDRESS`.
+        hint: an extra line for interactive users, such as how to undo the command.
+        unsaved: why the change could not be saved, in which case a restart undoes it.
     """
 
     lines: tuple[str, ...] = ()
@@ -48,10 +54,11 @@ class CommandResult(Struct, frozen=True):
 
 
 class CommandOption(Struct, frozen=True):
-    """`--name`, or `--name VALUE` if it has a `value`. The handler gets it as a keyword argument.
+    """An option of a command: the flag `--name` or, if it has a `metavar`, `--name VALUE`.
 
-    Without `choices` the value can be any word, and `offers` completes it. An option that can be given `many`
-    times is a tuple.
+    The handler receives it as the keyword argument `name`: True, a string or, if `repeatable`, a tuple. The
+    value must be one of `choices`. Without `choices`, any non-empty value is accepted and `completer`
+    suggests values.
     """
 
     name: str
@@ -63,23 +70,29 @@ class CommandOption(Struct, frozen=True):
 
     @property
     def usage(self) -> str:
+        """The option as `help` shows it, such as `--sort KEY`."""
         return f"--{self.name} {self.metavar}" if self.metavar else f"--{self.name}"
 
 
 CommandHandler = Callable[..., CommandResult]
 GROUPS = LOOK, CHANGE, SHELL = "show", "change", "shell"  # in the order of `help` and Tab
-# How many words a command takes, at least and at most.
+# The minimum and maximum number of arguments, for `Command.takes`.
 NONE, ONE, MAYBE_ONE, ANY, SOME = (0, 0), (1, 1), (0, 1), (0, LINE_MAX), (1, LINE_MAX)
 
 
 class Command(Struct, frozen=True):
-    """A command that `takes` so many arguments; `arguments` completes them.
+    """A registered command, with everything that parsing, help and completion need.
 
-    `explained`: its help lists them with their meanings. `rare`: only `help more` lists the command.
-    `is_live`: its handler calls `show` with each line that it has before it ends.
-    `risk`: what it does to the node, if people should think twice; `off` and no argument do nothing of that.
-    `doing`: what it waits for if it is slow; {} is its first argument.
-    `has_text`: its last arguments are a text for people, which may have a word such as #42.
+    Attributes:
+        arguments: the completer for its arguments.
+        takes: the minimum and maximum number of arguments.
+        explained: whether its help lists the possible arguments with their descriptions.
+        group: its section in `help`; `LOOK` also marks it as read-only.
+        rare: whether only `help more` lists it.
+        is_live: whether the handler takes a `show` callback for lines that it outputs before it returns.
+        risk: the dangerous action that the shell asks the user to confirm, such as "stop"; see `risk_of`.
+        has_text: whether its last arguments are free text, in which `#42` does not start a comment.
+        doing: the progress message to show if it is slow; `{}` stands for its first argument.
     """
 
     name: str
@@ -104,26 +117,26 @@ class Command(Struct, frozen=True):
 
     @property
     def is_slow(self) -> bool:
-        """Whether it may wait for other nodes, which nothing else should wait for."""
+        """Whether the command may block on other nodes, so that other requests should not queue behind it."""
         return bool(self.doing) and self.group != SHELL
 
     @property
     def is_list(self) -> bool:
-        """Whether it shows all without an argument, and arguments only narrow that."""
+        """Whether the command is a read-only listing whose optional arguments only filter it."""
         return self.group == LOOK and self.takes[0] == 0 < self.takes[1]
 
 
 class CommandError(Exception):
-    """The node refuses a command; the text is the line to show."""
+    """The node refuses a command. The message is the line to show to the user."""
 
 
 class UsageError(CommandError):
-    """No node could run the line as typed."""
+    """The command line is invalid, and would be on any node."""
 
 
 REGISTRY: dict[str, Command] = {}
 _UNKNOWN = Command("", "", "", CommandResult, group="")
-# What other tools call our commands.
+# Names that other tools use for these commands. They are suggested, never run.
 _SYNONYMS = {
     **dict.fromkeys(("ls", "list", "nodes", "peers", "who", "ps", "\\d", "\\l"), "members"),
     **dict.fromkeys(("top", "monitor", "tail"), "watch"),
@@ -142,20 +155,20 @@ _WORD = re.compile(r"""([^\s"'=]+=)?(["'])(.*?)\2(?=\s|$)|\S+""")
 _QUOTED_OR_COMMENT = re.compile(r"""(?<!\w)(["']).*?\1|(?<!\S)#(\s|$)?""")
 
 
-def register_command(new: Command) -> None:
-    """Add a command; raise ValueError if its name is taken, which is our bug."""
-    if new.name in REGISTRY:
-        raise ValueError(f"the command {new.name} is registered twice")
-    REGISTRY[new.name] = new
+def register_command(spec: Command) -> None:
+    """Add a command to `REGISTRY`. Raise ValueError if its name is already registered."""
+    if spec.name in REGISTRY:
+        raise ValueError(f"the command {spec.name} is registered twice")
+    REGISTRY[spec.name] = spec
 
 
 def command(
     usage: str, summary: str, *, name: str = "", **more: Any
 ) -> Callable[[CommandHandler], CommandHandler]:
-    """Register the decorated function as the handler of a command; `more` are further fields of Command.
+    """Return a decorator that registers a function as the handler of a command.
 
-    The usage begins with the name, or it is for several commands. A handler that takes `json` gives the
-    command its `--json`.
+    The name defaults to the first word of `usage`, and `more` holds further fields of `Command`. If the
+    handler has a keyword-only parameter `json` with a default, the command gets the option `--json`.
     """
 
     def decorate(handler: CommandHandler) -> CommandHandler:
@@ -170,12 +183,11 @@ def command(
     return decorate
 
 
-def run_command(
-    console: NodeApi, line: CommandLine, show: Callable[[str], None] | None = None
-) -> CommandResult:
-    """Run one line, and return a Result whatever the line says.
+def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | None = None) -> CommandResult:
+    """Parse and run one command line. Invalid input and refusals are returned as a result, not raised.
 
-    `show` gets the lines that a live command has before it ends; without it, they are part of the Result.
+    `show` receives the lines that a live command outputs before it returns. Without `show`, those lines are
+    prepended to the result. Blocks for as long as the handler does.
     """
     length = len(line if isinstance(line, str) else " ".join(line))
     if length > LINE_MAX:
@@ -189,65 +201,75 @@ def run_command(
         and words[-1].endswith(";")
         and command_in_line([words[0].rstrip(";")]).group == LOOK
     ):
-        words = split_words(strip_comment(line).rstrip("; "))  # as people type who use SQL
+        words = split_words(strip_comment(line).rstrip("; "))  # tolerate an SQL-style semicolon
     if words[1:] in (["--help"], ["-h"]):
         words = ["help", words[0]]
     try:
-        found = find_command(words[0], console)
-        args, options = _parse_arguments(found, words[1:])
-        early: list[str] = []
-        if found.is_live:
-            options["show"] = show or early.append
-        result = found.handler(console, args, **options)
-        return replace(result, lines=(*early, *result.lines)) if early else result
+        spec = find_command(words[0], node)
+        args, options = _parse_arguments(spec, words[1:])
+        partial_lines: list[str] = []
+        if spec.is_live:
+            options["show"] = show or partial_lines.append
+        result = spec.handler(node, args, **options)
+        return replace(result, lines=(*partial_lines, *result.lines)) if partial_lines else result
     except CommandError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=isinstance(error, UsageError))
-    except ImportError as error:  # some are loaded when they are needed
+    except ImportError as error:  # some modules are imported lazily
         why = f"a part of the program can't be loaded: {as_text.escape_text(str(error))}"
         return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)
 
 
 def strip_comment(line: str) -> str:
-    """Return a line without the comment that may end it, as in a runbook; in quotes a # is text."""
+    """Return the line without a trailing `# comment` or surrounding whitespace.
+
+    A `#` is literal inside quotes and inside a word. In free text, such as that of `event`, it starts a
+    comment only if whitespace or the end of the line follows.
+    """
     has_text = command_in_line(line.split(maxsplit=1)).has_text
-    for found in _QUOTED_OR_COMMENT.finditer(line):
-        if found[1] is None and (found[2] is not None or not has_text):
-            return line[: found.start()].strip()
+    for match in _QUOTED_OR_COMMENT.finditer(line):
+        if match[1] is None and (match[2] is not None or not has_text):
+            return line[: match.start()].strip()
     return line.strip()
 
 
 def command_in_line(line: CommandLine) -> Command:
-    """Return the command in a line; if there is none, one without a name."""
+    """Return the command that a line starts with, or a placeholder with an empty name if there is none."""
     return REGISTRY.get(next(iter(split_words(line)), ""), _UNKNOWN)
 
 
 def terminal_required_message(opens: str) -> str:
-    """Say that a command needs a terminal, and what to use without one."""
+    """Return the message that the view `opens` needs a terminal, with the command to use instead."""
     name = as_text.escape_input(opens.partition(" ")[0])
     instead = f"call {opens}" if name == "trace" else "attach"
     return f"{name} needs a terminal; use {program()} {instead}"
 
 
 def progress_message(line: CommandLine) -> str:
-    """Say what a command waits for that takes a while."""
+    """Return a message about what the command in a line is waiting for, to show if it is slow."""
     doing = command_in_line(line).doing or "still waiting"
     return doing.format(as_text.escape_input(next(iter(split_words(line)[1:]), "")))
 
 
 def risk_of(line: CommandLine) -> str:
-    """Return what a line does to its node if that ends or endangers it, or nothing."""
-    found = command_in_line(line)
-    is_harmless = found.takes != NONE and split_words(line)[1:2] in ([], ["off"], ["--json"])
-    return "" if is_harmless else found.risk
+    """Return the dangerous action that a line would perform, such as "stop", or "" if it is harmless.
+
+    A risky command that accepts arguments is harmless without one, or with `off`.
+    """
+    spec = command_in_line(line)
+    is_harmless = spec.takes != NONE and split_words(line)[1:2] in ([], ["off"], ["--json"])
+    return "" if is_harmless else spec.risk
 
 
-def find_command(name: str, console: NodeApi | None = None) -> Command:
-    """Return a command; raise UsageError with a suggestion if there is none, or if it is a node's name."""
+def find_command(name: str, node: NodeApi | None = None) -> Command:
+    """Return the command with this name, or raise UsageError with a hint at what the user meant.
+
+    If `node` is given, the hint also recognises the names of its members.
+    """
     if name in REGISTRY:
         return REGISTRY[name]
     if name.removeprefix("-").isdigit():
         raise UsageError(f"{STATE_RULE}, not {as_text.escape_input(name)}")
-    if console is not None and any(view.name == name for view in console.members()):
+    if node is not None and any(view.name == name for view in node.members()):
         hint = f"type explain {as_text.escape_input(name)}"
     elif try_parse_address(name[:64]) is not None:
         hint = f"type +{name} to join it, or explain {name}"
@@ -256,32 +278,34 @@ def find_command(name: str, console: NodeApi | None = None) -> Command:
     elif name.startswith("--"):
         hint = "an option comes after a command, as in members --json"
     else:
-        close = (
-            suggest_command(name) if len(name) > 1 else ""
-        )  # nobody is led to what one key does, such as lying
+        close = suggest_command(name) if len(name) > 1 else ""  # one letter is too little to guess from
         hint = f"did you mean {close}? (help lists all)" if close else "help lists all"
     raise UsageError(f"no such command: {as_text.escape_input(name)}; {hint}")
 
 
 def suggest_command(name: str, others: Iterable[str] = ()) -> str:
-    """Return the command, or one of these others, that somebody probably means by an unknown name."""
+    """Return the command, or one of `others`, that an unknown name most likely means, or "".
+
+    It tries the name in lower case, synonyms from other tools, prefixes, and then similar spellings.
+    """
     lower = name.lower()[:40]
-    known = [*(found.name for found in sorted_commands() if len(found.name) > 1), *others]
-    close = [lower] if lower in known else [_SYNONYMS[lower]] if lower in _SYNONYMS else []
-    close += [each for each in known if each.startswith(lower)]
-    close += difflib.get_close_matches(lower, known, 1)
+    names = [*(spec.name for spec in sorted_commands() if len(spec.name) > 1), *others]
+    close = [lower] if lower in names else [_SYNONYMS[lower]] if lower in _SYNONYMS else []
+    close += [each for each in names if each.startswith(lower)]
+    close += difflib.get_close_matches(lower, names, 1)
     return close[0] if close else ""
 
 
 def sorted_commands() -> list[Command]:
-    """Return the commands by group, the rare ones of each last."""
-    return sorted(REGISTRY.values(), key=lambda found: (GROUPS.index(found.group), found.rare))
+    """Return all commands in the order of `help`: by group, with the rare ones last in each."""
+    return sorted(REGISTRY.values(), key=lambda spec: (GROUPS.index(spec.group), spec.rare))
 
 
 def split_words(line: CommandLine) -> list[str]:
-    """Split a line into words, the command first; `+` needs no space after it.
+    """Split a line into words, command first, dropping any comment. A sequence is taken as already split.
 
-    A word, or what follows its `=`, may be in quotes and then have spaces. What `set` gets is TOML.
+    A word, or the part after its `=`, may be quoted to include spaces. `+` needs no space after it. The
+    arguments of `set` keep their quotes, because they are TOML.
     """
     if not isinstance(line, str):
         return list(line)
@@ -293,31 +317,34 @@ def split_words(line: CommandLine) -> list[str]:
     return [word[0] if word[2] is None else (word[1] or "") + word[3] for word in _WORD.finditer(stripped)]
 
 
-def _parse_arguments(found: Command, words: Sequence[str]) -> tuple[list[str], dict[str, Any]]:
-    """Split the words after a command into arguments and options; what comes after `--` is no option."""
+def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], dict[str, Any]]:
+    """Split the words after a command into its arguments and a dict of options; `--` ends the options.
+
+    Raise UsageError for an unknown, repeated or malformed option, or for the wrong number of arguments.
+    """
     args: list[str] = []
     given: dict[str, Any] = {}
     rest = list(reversed(words))
     while rest:
         word = rest.pop()
-        if found.group == LOOK and word.startswith(("|", ">")):
-            instead = f"in a script, put it after {program()} {found.name}"
+        if spec.group == LOOK and word.startswith(("|", ">")):
+            instead = f"in a script, put it after {program()} {spec.name}"
             raise UsageError(f"{word[0]} works at a terminal; {instead}")
-        if not word.startswith("--") or (found.takes == NONE and not found.options):
-            if meant := suggest_option(word, {*found.options_by_name}):
-                raise UsageError(f"{as_text.escape_input(word)}: did you mean {meant}?")
+        if not word.startswith("--") or (spec.takes == NONE and not spec.options):
+            if suggestion := suggest_option(word, {*spec.options_by_name}):
+                raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")
             args.append(word)
             continue
         if word == "--":
             args += reversed(rest)
             break
         name, equals, value = word[2:].partition("=")
-        if name not in found.options_by_name:
-            close = difflib.get_close_matches(name.lower()[:40], found.options_by_name, 1)
-            listed = ", ".join(f"--{other}" for other in found.options_by_name)
-            hint = f"did you mean --{close[0]}?" if close else f"it has {listed or 'none'}"
-            raise UsageError(f"{found.name} has no option {as_text.escape_input('--' + name)}; {hint}")
-        option = found.options_by_name[name]
+        if name not in spec.options_by_name:
+            close = difflib.get_close_matches(name.lower()[:40], spec.options_by_name, 1)
+            available = ", ".join(f"--{other}" for other in spec.options_by_name)
+            hint = f"did you mean --{close[0]}?" if close else f"it has {available or 'none'}"
+            raise UsageError(f"{spec.name} has no option {as_text.escape_input('--' + name)}; {hint}")
+        option = spec.options_by_name[name]
         if option.name in given and not option.repeatable:
             raise UsageError(f"--{option.name} is given twice")
         if not option.metavar and equals:
@@ -326,11 +353,12 @@ def _parse_arguments(found: Command, words: Sequence[str]) -> tuple[list[str], d
             value = rest.pop() if rest else ""
         chosen = _check_option_value(option, value) if option.metavar else True
         given[option.name] = (*given.get(option.name, ()), chosen) if option.repeatable else chosen
-    _check_argument_count(found, args)
+    _check_argument_count(spec, args)
     return args, given
 
 
 def _check_option_value(option: CommandOption, value: str) -> str:
+    """Return an option's cleaned value. Raise UsageError if it is empty or not among the choices."""
     value = normalize_text(value)
     if value not in option.choices if option.choices else not value:
         got = as_text.escape_input(value) if value else "nothing"
@@ -339,12 +367,13 @@ def _check_option_value(option: CommandOption, value: str) -> str:
     return value
 
 
-def _check_argument_count(found: Command, args: Sequence[str]) -> None:
-    if found.takes[0] <= len(args) <= found.takes[1]:
+def _check_argument_count(spec: Command, args: Sequence[str]) -> None:
+    """Raise UsageError unless the command accepts this number of arguments."""
+    if spec.takes[0] <= len(args) <= spec.takes[1]:
         return
-    if found.takes == NONE:
-        raise UsageError(f"{found.name} takes no arguments, got {as_text.escape_input(' '.join(args))}")
+    if spec.takes == NONE:
+        raise UsageError(f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}")
     got = as_text.escape_input(" ".join(args)) if args else "nothing"
-    is_name = len(args) > 1 and found.usage.endswith("ADDRESS") and not any(":" in word for word in args)
+    is_name = len(args) > 1 and spec.usage.endswith("ADDRESS") and not any(":" in word for word in args)
     hint = ": one node at a time, and a name with spaces in quotes" if is_name else ""
-    raise UsageError(f"expected {found.usage}, got {got} after {found.name}{hint}")
+    raise UsageError(f"expected {spec.usage}, got {got} after {spec.name}{hint}")

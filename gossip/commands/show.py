@@ -1,4 +1,4 @@
-"""The commands that only show something, and those of the shell itself, such as `help` and `quit`."""
+"""The read-only commands, such as `members` and `status`, and the shell's own, such as `help` and `quit`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import align_columns
 from gossip.util.typos import find_quote_typo, find_tag_typo
 
-_HISTORY_LINES = 20  # what has room on most screens
+_HISTORY_LINES = 20  # fits on most screens
 _STATE = CommandOption(
     "state", "only nodes in this state; repeatable", "DIGIT", tuple("0123456789"), repeatable=True
 )
@@ -53,7 +53,7 @@ _MEMBER_KEYS: dict[str, Callable[[MemberView], Any]] = {
     "round-trip": lambda view: math.inf if view.round_trip_s is None else view.round_trip_s,
     "failures": lambda view: view.failures,
 }
-_TIME_COLUMNS = ("age", "contact", "round-trip")  # which only --times shows
+_TIME_COLUMNS = ("age", "contact", "round-trip")  # shown only with --times
 _BLACKLIST_KEYS: dict[str, Callable[[MemberView], Any]] = {
     "address": _MEMBER_KEYS["address"],
     "status": lambda row: (row.status, row.blacklisted),
@@ -64,8 +64,9 @@ _BLACKLIST_KEYS: dict[str, Callable[[MemberView], Any]] = {
 
 
 @command("!", "list the table in CSV: ip:port,timestamp,state")
-def _csv(console: NodeApi, args: list[str]) -> CommandResult:
-    return CommandResult(tuple(view.entry.line.decode("ascii") for view in in_slices(console.members())))
+def _csv(node: NodeApi, args: list[str]) -> CommandResult:
+    """Run `!`: list the members as legacy entries, in Pygossip's wire format."""
+    return CommandResult(tuple(view.entry.line.decode("ascii") for view in in_slices(node.members())))
 
 
 @command(
@@ -76,10 +77,9 @@ def _csv(console: NodeApi, args: list[str]) -> CommandResult:
     example="table --state 7",
 )
 @command("?", "list the table: ip:port --> state", options=(_STATE,), rare=True)
-def _table(
-    console: NodeApi, args: list[str], *, state: Sequence[str] = (), json: bool = False
-) -> CommandResult:
-    entries = [view.entry for view in in_slices(_filter_by_state(console.members(), state))]
+def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: bool = False) -> CommandResult:
+    """Run `table` or `?`: list each member's address and state as Pygossip does."""
+    entries = [view.entry for view in in_slices(_filter_by_state(node.members(), state))]
     if json:
         return CommandResult((as_json.encode_line([*map(as_json.entry_fields, entries)]),))
     return CommandResult(tuple(map(as_text.format_state, in_slices(entries))))
@@ -115,7 +115,7 @@ def _table(
     example="members --tag role=web --alive",
 )
 def _members(
-    console: NodeApi,
+    node: NodeApi,
     args: list[str],
     *,
     state: Sequence[str] = (),
@@ -129,11 +129,16 @@ def _members(
     reverse: bool = False,
     json: bool = False,
 ) -> CommandResult:
+    """Run `members`: list the current and former members that match all arguments and options.
+
+    An argument selects by tag, name or address or, if that matches nothing, by the start of the health
+    column. Text output is sorted by urgency unless `sort` is given.
+    """
     if alive and gone:
         raise UsageError("--alive and --gone leave nobody")
-    members = [] if gone else list(console.members())
-    members += [] if alive else filter_former_members(console.blacklist())
-    namesakes = as_text.format_name_conflicts(members)
+    members = [] if gone else list(node.members())
+    members += [] if alive else filter_former_members(node.blacklist())
+    name_conflicts = as_text.format_name_conflicts(members)
     members = [view for view in _filter_by_state(members, state) if view.failures or not suspect]
     members = [
         view
@@ -146,9 +151,9 @@ def _members(
         members = _select_members(members, text) or [
             view for view in in_slices(members) if as_text.format_health(view).startswith(text)
         ]
-    if not members and (slip := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
+    if not members and (typo := next(filter(None, [find_quote_typo(name), *map(find_tag_typo, tag)]), "")):
         wanted = " and ".join(map(as_text.escape_input, filter(None, [name, *tag])))
-        raise UsageError(f"no member has {wanted}: {slip}")
+        raise UsageError(f"no member has {wanted}: {typo}")
     yield_if_due()
     if sort:
         members.sort(key=_MEMBER_KEYS[sort])
@@ -162,7 +167,7 @@ def _members(
     if not members:
         return CommandResult(("no member matches",))
     return CommandResult(
-        (*as_text.format_member_table(members, has_times=times or sort in _TIME_COLUMNS), *namesakes)
+        (*as_text.format_member_table(members, has_times=times or sort in _TIME_COLUMNS), *name_conflicts)
     )
 
 
@@ -174,15 +179,14 @@ def _members(
     options=(CommandOption("records", "what this node heard of it, and from whom"),),
     example="explain 127.0.0.1:5002",
 )
-def _explain(
-    console: NodeApi, args: list[str], *, records: bool = False, json: bool = False
-) -> CommandResult:
-    found = console.explain(resolve_node(console, args[0]))
-    among = explain.outage_condition(console, found)
+def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: bool = False) -> CommandResult:
+    """Run `explain`: report a node's condition and history or, with `records`, its provenance log."""
+    report = node.explain(resolve_node(node, args[0]))
+    condition = explain.outage_condition(node, report)
     if json:
-        return CommandResult((as_json.encode_line(explain.report_fields(found, among)),))
+        return CommandResult((as_json.encode_line(explain.report_fields(report, condition)),))
     return CommandResult(
-        tuple(explain.format_provenance(found) if records else explain.format_report(found, among))
+        tuple(explain.format_provenance(report) if records else explain.format_report(report, condition))
     )
 
 
@@ -194,25 +198,26 @@ def _explain(
     options=(CommandOption("all", f"not only the last {_HISTORY_LINES}"),),
     example="history role=web",
 )
-def _history(console: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
-    everyone, found = [*console.members(), *filter_former_members(console.blacklist())], list(console.history)
+def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
+    """Run `history`: list the last day's membership changes, filtered by member or by text."""
+    everyone, entries = [*node.members(), *filter_former_members(node.blacklist())], list(node.history)
     for text in map(normalize_text, args):
         named = {view.entry.address for view in _select_members(everyone, text)}
-        found = [
-            each for each in found if each.member in named or text in member_text.format_history_entry(each)
+        entries = [
+            each for each in entries if each.member in named or text in member_text.format_history_entry(each)
         ]
     if json:
         rows = [
             {"address": str(each.member), "name": each.name or None, **explain.history_entry_fields(each)}
-            for each in found
+            for each in entries
         ]
         return CommandResult((as_json.encode_line(rows),))
-    if not found:
+    if not entries:
         return CommandResult(("nothing that this node knows of",))
-    latest = found if all else found[-_HISTORY_LINES:]
-    earlier = f"({len(found) - len(latest)} more before; --all shows them)"
+    latest = entries if all else entries[-_HISTORY_LINES:]
+    earlier = f"({len(entries) - len(latest)} more before; --all shows them)"
     return CommandResult(
-        (*([earlier] if len(found) > len(latest) else []), *explain.format_history(latest, everyone))
+        (*([earlier] if len(entries) > len(latest) else []), *explain.format_history(latest, everyone))
     )
 
 
@@ -225,10 +230,11 @@ def _history(console: NodeApi, args: list[str], *, all: bool = False, json: bool
     rare=True,
     example="trace 127.0.0.1:5002",
 )
-def _trace(console: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    found = resolve_node(console, args[0])
-    present = () if json else (explain.format_report(console.explain(found))[0],)
-    return CommandResult(present, opens=f"trace {found}{' --json' if json else ''}")
+def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `trace`: summarise the node in one line and ask the shell to stream the events about it."""
+    address = resolve_node(node, args[0])
+    summary = () if json else (explain.format_report(node.explain(address))[0],)
+    return CommandResult(summary, opens=f"trace {address}{' --json' if json else ''}")
 
 
 @command(
@@ -237,23 +243,24 @@ def _trace(console: NodeApi, args: list[str], *, json: bool = False) -> CommandR
     options=(CommandOption("brief", "only the line that is under a prompt"),),
     example="status --json",
 )
-def _status(console: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
-    now = console.status()
+def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
+    """Run `status`: show the toolbar line and, unless `brief`, current outages and local problems."""
+    status = node.status()
     if brief and not json:
-        return CommandResult((as_text.format_toolbar(now),))
-    outages = [] if brief else explain.read_cluster_state(console, time()).outages
+        return CommandResult((as_text.format_toolbar(status),))
+    outages = [] if brief else explain.read_cluster_state(node, time()).outages
     if json:
-        in_plain = console.plaintext_members()
+        plaintext = node.plaintext_members()
         fields = {
-            **as_json.status_fields(now),
-            "is_called": now.is_reachable,
-            "is_cut_off": now.is_partitioned,
-            "clock_ahead_s": round_seconds(now.clock_ahead_s),
-            "failing_sinks": console.failing_sinks,
-            "unsaved": console.save_error or None,
-            "secrets": console.secrets,
-            "refused": console.certificate_problem(),
-            "in_plain_text": None if in_plain is None else [*map(str, in_plain)],
+            **as_json.status_fields(status),
+            "is_called": status.is_reachable,
+            "is_cut_off": status.is_partitioned,
+            "clock_ahead_s": round_seconds(status.clock_ahead_s),
+            "failing_sinks": node.failing_sinks,
+            "unsaved": node.save_error or None,
+            "secrets": node.secrets,
+            "refused": node.certificate_problem(),
+            "in_plain_text": None if plaintext is None else [*map(str, plaintext)],
             "outages": [
                 {
                     "is": each.kind,
@@ -268,26 +275,27 @@ def _status(console: NodeApi, args: list[str], *, brief: bool = False, json: boo
             ],
         }
         return CommandResult((as_json.encode_line(fields),))
-    unsaved = console.save_error and f"a restart undoes changes, as none can be saved: {console.save_error}"
-    said = [
-        console.certificate_problem() or "",
+    unsaved = node.save_error and f"a restart undoes changes, as none can be saved: {node.save_error}"
+    problems = [
+        node.certificate_problem() or "",
         *map(format_outage, outages),
         format_more_services(count_unnamed_checks(outages)),
     ]
-    said += [] if brief else [printable(unsaved)]
-    wrong = [as_text.StyledLine(each, as_text.BAD) for each in said if each]
-    return CommandResult((as_text.format_toolbar(now, has_round=True), *wrong))
+    problems += [] if brief else [printable(unsaved)]
+    problem_lines = [as_text.StyledLine(each, as_text.BAD) for each in problems if each]
+    return CommandResult((as_text.format_toolbar(status, has_round=True), *problem_lines))
 
 
 @command(
     "checks", "make this machine's checks now, and show what fails", rare=True, doing="making the checks"
 )
-def _checks(console: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    found = console.run_health_checks()
+def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `checks`: run the local health checks now and show each result."""
+    results = node.run_health_checks()
     if json:
-        return CommandResult((as_json.encode_line(dict(found)),))
+        return CommandResult((as_json.encode_line(dict(results)),))
     rows = [
-        (name, "ok" if why is None else f"fails: {as_text.escape_text(why)}") for name, why in found.items()
+        (name, "ok" if why is None else f"fails: {as_text.escape_text(why)}") for name, why in results.items()
     ]
     return CommandResult(
         tuple(align_columns(rows)) or ("this machine has no checks; [checks] in the settings has them",)
@@ -301,7 +309,8 @@ def _checks(console: NodeApi, args: list[str], *, json: bool = False) -> Command
     arguments=completion.complete_name_or_tag,
     example="watch role=web",
 )
-def _watch(console: NodeApi, args: list[str]) -> CommandResult:
+def _watch(node: NodeApi, args: list[str]) -> CommandResult:
+    """Run `watch`: ask the shell to open the full-screen view, with an optional filter."""
     return CommandResult(opens=" ".join(["watch", *args]))
 
 
@@ -316,7 +325,7 @@ def _watch(console: NodeApi, args: list[str]) -> CommandResult:
     example="blacklist --sort retry",
 )
 def _blacklist(
-    console: NodeApi,
+    node: NodeApi,
     args: list[str],
     *,
     blocked: bool = False,
@@ -324,7 +333,8 @@ def _blacklist(
     reverse: bool = False,
     json: bool = False,
 ) -> CommandResult:
-    rows = [row for row in console.blacklist() if row.retry_in_s is None or not blocked]
+    """Run `blacklist`: list the tombstones and blocked addresses, with the time of their next retry."""
+    rows = [row for row in node.blacklist() if row.retry_in_s is None or not blocked]
     if sort:
         rows.sort(key=_BLACKLIST_KEYS[sort])
     if reverse:
@@ -337,12 +347,15 @@ def _blacklist(
 
 
 def _select_members(members: Sequence[MemberView], text: str) -> list[MemberView]:
-    """Return who has this tag, name, address or port, or else the text in the name or IP."""
+    """Return the members that `text` selects: a `KEY=VALUE` tag, a name pattern, an address, IP or port.
+
+    If none of the latter matches exactly, fall back to a substring of the name or address.
+    """
     if "=" in text:
         key, value = parse_tag_argument(text)
         return [view for view in in_slices(members) if _has_tag(view, key, value)]
 
-    def is_called(view: MemberView) -> bool:
+    def matches_exactly(view: MemberView) -> bool:
         address = view.entry.address
         return _matches_pattern(view.name or "", text) or text in (
             view.address,
@@ -350,21 +363,24 @@ def _select_members(members: Sequence[MemberView], text: str) -> list[MemberView
             str(address.port),
         )
 
-    is_ip = any(mark in text for mark in ".:")  # a digit alone isn't a part of one
-    return [view for view in in_slices(members) if is_called(view)] or [
+    is_ip = any(character in text for character in ".:")  # a bare number must not match part of an IP
+    return [view for view in in_slices(members) if matches_exactly(view)] or [
         view for view in in_slices(members) if text in (view.name or "") or (is_ip and text in view.address)
     ]
 
 
 def _filter_by_state(members: Iterable[MemberView], states: Sequence[str]) -> list[MemberView]:
+    """Return the members whose state digit is in `states`, or all of them if `states` is empty."""
     return [view for view in members if not states or str(view.state) in states]
 
 
 def _has_tag(view: MemberView, key: str, value: str) -> bool:
+    """Return whether the member's tag `key` matches the pattern `value`. An empty value matches no tag."""
     return _matches_pattern(view.tags[key], value) if key in view.tags else not value
 
 
 def _matches_pattern(text: str, pattern: str) -> bool:
+    """Match text against a case-sensitive glob in which only `*` and `?` are special."""
     return fnmatchcase(text, pattern.replace("[", "[[]"))
 
 
@@ -380,34 +396,33 @@ _shell_command = partial(command, group=SHELL)
     "help [COMMAND|more]",
     "list the commands, or explain one",
     takes=MAYBE_ONE,
-    arguments=lambda console, before: [*suggest_command_names(), Suggestion(_MORE, "the other commands")],
+    arguments=lambda node, before: [*suggest_command_names(), Suggestion(_MORE, "the other commands")],
     example="help members",
 )
-def _help(console: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+def _help(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
+    """Run `help`: list the everyday commands, list the others (`help more`), or describe one command."""
     is_more = args == [_MORE]
-    shown = [find_command(args[0])] if args and not is_more else sorted_commands()
+    specs = [find_command(args[0])] if args and not is_more else sorted_commands()
     if json:
-        return CommandResult((as_json.encode_line([_command_fields(found) for found in shown]),))
+        return CommandResult((as_json.encode_line([_command_fields(spec) for spec in specs]),))
     if is_more or not args:
         hint = "help COMMAND explains one; Tab completes"
         lines = _format_command_list(is_more=is_more)
         return CommandResult((*lines, hint if is_more else f"help {_MORE} lists the rest; {hint}"))
-    return CommandResult(
-        (f"{shown[0].usage}  {shown[0].summary}", *_format_command_details(console, shown[0]))
-    )
+    return CommandResult((f"{specs[0].usage}  {specs[0].summary}", *_format_command_details(node, specs[0])))
 
 
 def _format_command_list(*, is_more: bool) -> list[str]:
-    """List the everyday commands in groups, or else the rare ones and those of one character.
+    """List the everyday commands by group or, with `is_more`, the rare and one-character commands.
 
     Each list fits a terminal of 24 lines and 80 columns.
     """
-    # By usage, so that the ten digits are one line.
+    # Keyed by usage, so that the ten digits share one line.
     grouped: dict[str, dict[str, str]] = {group: {} for group in (*GROUPS, _SHORT)}
-    for found in sorted_commands():
-        is_short = len(found.name) == 1
-        if (found.rare or is_short) is is_more:
-            grouped[_SHORT if is_short else found.group][found.usage] = found.summary
+    for spec in sorted_commands():
+        is_short = len(spec.name) == 1
+        if (spec.rare or is_short) is is_more:
+            grouped[_SHORT if is_short else spec.group][spec.usage] = spec.summary
     rows = []
     for group, members in grouped.items():
         rows += [(f"{group}:", "")] if members else []
@@ -418,23 +433,25 @@ def _format_command_list(*, is_more: bool) -> list[str]:
     ]
 
 
-def _format_command_details(console: NodeApi, found: Command) -> list[str]:
+def _format_command_details(node: NodeApi, spec: Command) -> list[str]:
+    """Format the body of `help COMMAND`: its options, its arguments if it lists them, and an example."""
     rows = [
         (f"  {option.usage}", ": ".join(filter(None, [option.description, ", ".join(option.choices)])))
-        for option in found.options
+        for option in spec.options
     ]
-    if found.explained and found.arguments is not None:
-        rows += [(f"  {offer.text}", offer.description) for offer in found.arguments(console, ())]
-    return [*align_columns(rows), *([f"example: {found.example}"] if found.example else [])]
+    if spec.explained and spec.arguments is not None:
+        rows += [(f"  {suggestion.text}", suggestion.description) for suggestion in spec.arguments(node, ())]
+    return [*align_columns(rows), *([f"example: {spec.example}"] if spec.example else [])]
 
 
-def _command_fields(found: Command) -> dict[str, Any]:
+def _command_fields(spec: Command) -> dict[str, Any]:
+    """Return the JSON object that describes a command in `help --json`."""
     options = [
         {"name": f"--{option.name}", "meaning": option.description, "choices": option.choices}
-        for option in found.options
+        for option in spec.options
     ]
-    named = {"name": found.name, "usage": found.usage, "summary": found.summary}
-    return {**named, "options": options, "example": found.example or None}
+    named = {"name": spec.name, "usage": spec.usage, "summary": spec.summary}
+    return {**named, "options": options, "example": spec.example or None}
 
 
 _quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops the node unless attached")
@@ -450,14 +467,19 @@ _quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops th
 @_shell_command("q", "same as quit")
 @_quit_command(name="exit")
 @_quit_command(name="quit")
-def _quit(console: NodeApi, args: list[str]) -> CommandResult:
-    console.stop()
+def _quit(node: NodeApi, args: list[str]) -> CommandResult:
+    """Run `quit`, `exit`, `q` or `stop`: begin a graceful stop of the node and end the shell.
+
+    For attached shells, the control server intercepts all but `stop` and leaves the node running.
+    """
+    node.stop()
     return CommandResult(stop=True)
 
 
-_shell_command("clear", "clear the screen", rare=True)(lambda console, args: CommandResult(opens="clear"))
+_shell_command("clear", "clear the screen", rare=True)(lambda node, args: CommandResult(opens="clear"))
 
 
 @_shell_command("detach", "leave an attached shell; the node runs on", rare=True)
-def _detach(console: NodeApi, args: list[str]) -> CommandResult:
+def _detach(node: NodeApi, args: list[str]) -> CommandResult:
+    """Refuse `detach` in the node's own shell. For attached shells, the control server handles it."""
     raise CommandError("this shell belongs to the node; quit leaves it and stops the node")

@@ -1,4 +1,7 @@
-"""TODO: split from gossip/commands/pull.py."""
+"""Survey which nodes the members consider alive, for `disagree` and the web UI.
+
+Nodes of every version serve their table to any client, so the survey needs no protocol support.
+"""
 
 from __future__ import annotations
 
@@ -13,34 +16,36 @@ from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.reply import TRUNCATING_ENDS
 from gossip.util.slices import enable_time_slicing, in_slices
 
-# `disagree`: asks the members whom they call alive, and shows who differs.
 #
-# Nodes of every version send their table to any caller, so all can be asked.
 
 SURVEY_PEERS_MAX = 50
-_LINES_MAX = 100_000  # each answer has one for every member
+_LINES_MAX = 100_000  # in all tables together; each has a line per member
 _CONCURRENT_PULLS = 8
 
 
 def survey_members(node: NodeApi) -> LivenessSurvey:
-    """Ask the members whom they call alive; of very many only some, chosen at random."""
-    from gevent.pool import Pool  # 30 ms and 5 MiB, for programs without it
+    """Read the other members' tables, eight at a time, and return which nodes each one lists.
+
+    In a large cluster only a random sample is read: at most `SURVEY_PEERS_MAX` members, and about 100,000
+    lines in total. Blocks until every pull has finished or timed out. Nothing is merged into the local table.
+    """
+    from gevent.pool import Pool  # saves 30 ms and 5 MiB in programs that do not use gevent
 
     own, *others = node.members()
-    most = min(SURVEY_PEERS_MAX, 1 + _LINES_MAX // (len(others) + 1), len(others))
-    asked = [view.entry.address for view in sample(others, most)]
+    sample_size = min(SURVEY_PEERS_MAX, 1 + _LINES_MAX // (len(others) + 1), len(others))
+    asked = [view.entry.address for view in sample(others, sample_size)]
     alive = {view.entry.address: view.name or "" for view in (own, *others)}
-    known = {str(address).encode("ascii"): address for address in in_slices(alive)}
+    parsed = {str(address).encode("ascii"): address for address in in_slices(alive)}
 
     def ask(member: Address) -> frozenset[Address] | None:
         enable_time_slicing()
-        return _listed_addresses(node.read_table(member), known)
+        return _listed_addresses(node.read_table(member), parsed)
 
     pool = Pool(_CONCURRENT_PULLS)
     try:
-        answers = dict(zip(asked, pool.map(ask, asked), strict=True))
+        tables = dict(zip(asked, pool.map(ask, asked), strict=True))
     finally:
-        pool.kill()  # the user has stopped waiting
+        pool.kill()  # in case the caller was interrupted
     return LivenessSurvey(
         own.entry.address,
         alive,
@@ -49,18 +54,21 @@ def survey_members(node: NodeApi) -> LivenessSurvey:
             for view in filter_former_members(node.blacklist())
             if view.tombstone_status != "left"
         },
-        {address: listed for address, listed in answers.items() if listed is not None},
-        [address for address, listed in answers.items() if listed is None],
+        {address: listed for address, listed in tables.items() if listed is not None},
+        [address for address, listed in tables.items() if listed is None],
         len(others),
     )
 
 
-def _listed_addresses(reading: TableReadResult, known: Mapping[bytes, Address]) -> frozenset[Address] | None:
-    """Return whom a table lists, or None if there is no whole one. `known` has most of them already."""
-    if reading.inspection is None or reading.end in TRUNCATING_ENDS:
+def _listed_addresses(result: TableReadResult, parsed: Mapping[bytes, Address]) -> frozenset[Address] | None:
+    """Return the addresses in a peer's table, or None if the read failed or was truncated.
+
+    `parsed` maps the encoded addresses of known members to their `Address`, which saves parsing them again.
+    """
+    if result.inspection is None or result.end in TRUNCATING_ENDS:
         return None
-    verdicts = in_slices(reading.inspection.verdicts)
+    verdicts = in_slices(result.inspection.verdicts)
     entries = (each.line for each in verdicts if each.subject is not LineSubject.NOBODY)
     named = (line.partition(b",")[0] for line in entries if not line.startswith(b"#"))
-    found = (known.get(text) or try_parse_address(text.decode("ascii")) for text in named)
+    found = (parsed.get(text) or try_parse_address(text.decode("ascii")) for text in named)
     return frozenset(filter(None, found))

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/commands/explain.py."""
+"""Select and format events for `trace` and for programs that follow a node's events."""
 
 from __future__ import annotations
 
@@ -12,18 +12,16 @@ from gossip.core import events as ev
 from gossip.core.text import format_count
 from gossip.core.wire.address import Address
 
-# What `trace` shows: the events about one address, as lines.
-
 _LOCAL_NODE_EVENTS = (
     ev.OwnStateSet,
     ev.OwnEntryRefuted,
     ev.ClockJumped,
     ev.AdversarySet,
-)  # without an address
+)  # these carry no address
 _NAME_WIDTH = 18
 _TITLES = {"member_blacklisted": "member gone", "member_forgiven": "member back"}
 
-# How to show a field where "name value" would read badly.
+# Formatters, by released field name, for fields where "name value" would read badly.
 _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
     "against": str,
     "bytes": lambda value: f"{value} bytes",
@@ -50,7 +48,10 @@ _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
 def format_traced_event(
     event: ev.Event, wall: float, address: Address, own: Address, *, json: bool = False
 ) -> str | None:
-    """Return the line of an event at `wall` (Unix seconds), or None if it isn't about this address."""
+    """Format an event as a line of a trace, or return None if it does not concern `address`.
+
+    `wall` is the event's Unix time, and `own` is the local node's address.
+    """
     if not event_concerns(event, address, own):
         return None
     return (
@@ -61,19 +62,23 @@ def format_traced_event(
 
 
 def is_published_event(event: ev.Event) -> bool:
-    """Tell whether a program that follows a node gets an event: all but pulls and details."""
+    """Return whether programs that follow the node receive this event.
+
+    They receive refreshes, key changes, and every event above debug level except the outcomes of pulls.
+    """
     is_pull = isinstance(event, ev.PullFinished | ev.PullFailed)
     return isinstance(event, ev.EntryRefreshed | ev.KeyChanged) or (event.level != "debug" and not is_pull)
 
 
 def event_subject(event: ev.Event, own: Address) -> Address:
+    """Return the address that an event is about: its member, sender or peer, or else the local `own`."""
     values = as_text.event_fields(event)
-    found = (values.get(name) for name in ("member", "sender", "peer"))
-    return next((value for value in found if isinstance(value, Address)), own)
+    addresses = (values.get(name) for name in ("member", "sender", "peer"))
+    return next((value for value in addresses if isinstance(value, Address)), own)
 
 
 def event_concerns(event: ev.Event, address: Address, own: Address) -> bool:
-    """Tell whether an event is about an address or came from it; `own` is this node's address."""
+    """Return whether an event is about `address` or came from it. `own` is the local node's address."""
     if address == own and isinstance(event, _LOCAL_NODE_EVENTS):
         return True
     names = (address, str(address), ev.format_relayed_source(address))
@@ -81,16 +86,16 @@ def event_concerns(event: ev.Event, address: Address, own: Address) -> bool:
 
 
 def format_event_text(event: ev.Event, address: Address, wall: float) -> str:
-    """Render an event about an address: the time of day, what happened, and details."""
+    """Format an event for a trace of `address`: the local time, the event's name and its fields."""
     details = (_format_field(field, value, address) for field, value in as_text.event_fields(event).items())
-    shown = ", ".join(filter(None, details))
+    text = ", ".join(filter(None, details))
     clock = strftime("%H:%M:%S", localtime(wall))
-    what = _TITLES.get(_event_name(event), _event_name(event).replace("_", " "))
-    return f"{clock}  {what:{_NAME_WIDTH}}  {shown}".rstrip()
+    title = _TITLES.get(_event_name(event), _event_name(event).replace("_", " "))
+    return f"{clock}  {title:{_NAME_WIDTH}}  {text}".rstrip()
 
 
 def format_event_json(event: ev.Event, wall: float, own: Address) -> str:
-    """Render an event as one JSON object, as the log does: without fields that are None."""
+    """Format an event as one JSON object with the keys of the log. Fields that are None are omitted."""
     at = f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
     head = {"ts": at, "level": ev.get_log_level(event), "event": _event_name(event), "node": str(own)}
     return as_json.encode_line(head | ev.to_json_fields(event))
@@ -101,7 +106,7 @@ def _event_name(event: ev.Event) -> str:
 
 
 def _format_field(field: str, value: object, address: Address) -> str:
-    """Render a field; nothing if it is empty or the traced address."""
+    """Format one field of an event. Return "" if it is empty or only repeats the traced address."""
     if value in (None, "") or value is False or value == {}:
         return ""
     if value in (address, str(address)):

@@ -1,10 +1,10 @@
-"""`gossipd.py call` runs one command at a running node; `gossipd.py attach` opens a shell on it.
+"""`gossipd call`: run a command on a running node through its control socket.
 
-Exit status: 0 done; 1 the node refused; 2 the command or its arguments are wrong, or several nodes are
-running and the user chose none; 3 there is no node, or it went away.
+The exit status is 0 on success, 1 if the node refused the command, 2 for a usage error or if several nodes
+are running and none was chosen, and 3 if there is no node or the connection was lost.
 
-Scripts run `call` every few seconds, so it must start fast: this module imports only the standard library and
-a little of ours. `attach` imports the rest late.
+Scripts run `call` every few seconds, so it must start fast. This module therefore imports `gossip.commands`
+only on the paths that need it.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from gossip.util.command_names import OTHER_COMMANDS, READ_ONLY_COMMANDS
 from gossip.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 
 EXIT_OK, EXIT_REFUSED, EXIT_USAGE, EXIT_NO_NODE = 0, 1, 2, 3
-_STOP_S = 90.0  # longer than node.shutdown_s may be
-_TRACE_QUEUE_MAX = 500  # lines of a trace that wait for a slow output
-_STREAMING_COMMANDS = ("ask",)  # commands that have lines before they end
+_STOP_S = 90.0  # longer than the maximum of node.shutdown_s
+_TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
+_STREAMING_COMMANDS = ("ask",)  # commands that output lines before they finish
 _CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [--socket NODE]"
 _CALL_EPILOG = """\
 NODE is a node's name, port, ip:port or control socket.
@@ -41,7 +41,10 @@ NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; not need
 
 
 def run_call(argv: Sequence[str]) -> int:
-    """Run one command at a running node, print the answer, and return the exit status."""
+    """Run the command in `argv` on a running node, print its output, and return the exit status.
+
+    Without a command, run each line of standard input and return the status of the first one that failed.
+    """
     parser = CommandLineParser(
         prog="gossipd.py call",
         usage=_CALL_USAGE,
@@ -50,7 +53,7 @@ def run_call(argv: Sequence[str]) -> int:
         allow_abbrev=False,
     )
     parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
-    # The rest belongs to the command, and the node checks it: also the -h of `call ask df -h`.
+    # The remaining words are for the node to parse, including the -h of `call ask df -h`.
     args, words = parser.parse_known_args([*argv[:1], *(_HELP.get(word, word) for word in argv[1:])])
     words = [word.removeprefix("\0") for word in words]
     if words in (["-h"], ["--help"]):
@@ -68,7 +71,10 @@ def run_call(argv: Sequence[str]) -> int:
 
 
 def _begins_with_node(words: Sequence[str]) -> bool:
-    """Tell whether a node comes before the command, as `attach` has it."""
+    """Return whether the first word selects a node, as in `call web-1 members`, rather than a command.
+
+    If the command names do not settle it, try to connect to a node of that name.
+    """
     are_commands = [
         word.startswith("+") or word in READ_ONLY_COMMANDS or word in OTHER_COMMANDS for word in words[:2]
     ]
@@ -76,14 +82,17 @@ def _begins_with_node(words: Sequence[str]) -> bool:
         return False
     if are_commands[1] and not words[1].isdigit():
         return True
-    with suppress(SocketError):  # one of the two is a slip, or a command that only this node has
+    with suppress(SocketError):  # one word is a typo, or a command of another version
         connect_to_node(words[0]).close()
         return True
     return False
 
 
 def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
-    """Yield the commands from standard input as they come, with their line numbers; None is no command."""
+    """Yield the line number and text of each command on standard input, unless that is a terminal.
+
+    Blank lines and comments are skipped. The text is None if the line is too long or not valid UTF-8.
+    """
     from gossip.commands.registry import LINE_MAX, strip_comment
     from gossip.util.text_file import UnreadableError, split_lines
 
@@ -102,36 +111,43 @@ def _read_stdin_commands() -> Iterator[tuple[int, str | None]]:
         print_error(f"standard input: {error}")
 
 
-def _run_script_line(number: int, line: str | None, where: str | None) -> int:
-    """Run a line of a file, and return the exit status; say which line it was that failed."""
-    status = EXIT_USAGE if line is None else _run_remote_command(line, where)
+def _run_script_line(number: int, line: str | None, target: str | None) -> int:
+    """Run one line from standard input and return its exit status. Print its number if it fails."""
+    status = EXIT_USAGE if line is None else _run_remote_command(line, target)
     if status != EXIT_OK:
         print_error(f"line {number} failed" + (": it is too long, or no UTF-8" if line is None else ""))
     return status
 
 
-def _run_remote_command(line: str | Sequence[str], where: str | None) -> int:
+def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
+    """Connect to the node `target`, run one command, print its output, and return the exit status.
+
+    `trace` streams until it is interrupted, and `stop` waits until the node is down. Help works without a
+    node.
+    """
     name, *more = line.split() if isinstance(line, str) else line
     try:
         with (
-            progress_note(lambda: _registry().progress_message(line)) as answered,
-            closing(ControlClient(connect_to_node(where))) as node,
+            progress_note(lambda: _registry().progress_message(line)) as cancel_progress,
+            closing(ControlClient(connect_to_node(target))) as client,
         ):
-            early = (lambda message: _print_lines([message["line"]])) if name in _STREAMING_COMMANDS else None
-            outcome = node.request(early, do="run", line=line)
+            on_partial = (
+                (lambda message: _print_lines([message["line"]])) if name in _STREAMING_COMMANDS else None
+            )
+            outcome = client.request(on_partial, do="run", line=line)
             opens = outcome["opens"]
             if opens.split()[:1] == ["trace"]:
-                answered()
-                return _stream_trace(node, outcome["lines"], opens.split()[1:])
+                cancel_progress()
+                return _stream_trace(client, outcome["lines"], opens.split()[1:])
             if outcome["stop"]:
                 with suppress(TimeoutError):
-                    while node.read(_STOP_S):  # the node ends the connection once it is down
+                    while client.read(_STOP_S):  # the node closes the connection once it is down
                         pass
     except SocketError as error:
         if name != "help" and more not in (["-h"], ["--help"]):
             return report_socket_error(error)
         outcome, opens = _run_help_locally(line), ""
-    except BrokenPipeError:  # nobody reads the lines that come early
+    except BrokenPipeError:  # standard output was closed during streamed output
         redirect_to_null(sys.stdout)
         return EXIT_OK
     if opens:
@@ -143,7 +159,7 @@ def _run_remote_command(line: str | Sequence[str], where: str | None) -> int:
 
 
 def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:
-    """Return the outcome of a line that asks for help, which needs no node."""
+    """Run a help command without a node, and return its result in the form of an `outcome` message."""
     from gossip.core.adversary.controller import list_strategies
     from gossip.core.settings import AdversarySettings
 
@@ -152,54 +168,65 @@ def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:
 
 
 def _registry() -> Any:
+    """Import and return the command registry, which is too slow to import at start-up."""
     from gossip.commands import registry
 
     return registry
 
 
-def _stream_trace(node: ControlClient, first: Sequence[str], words: Sequence[str]) -> int:
-    traced: Queue[Sequence[str]] = Queue(_TRACE_QUEUE_MAX)
+def _stream_trace(client: ControlClient, first: Sequence[str], words: Sequence[str]) -> int:
+    """Print the lines `first`, then the trace that `words` (an address and options) asks for.
+
+    Return `EXIT_OK` on Ctrl-C or when standard output is closed. Raise SocketError if the node disconnects.
+    """
+    queue: Queue[Sequence[str]] = Queue(_TRACE_QUEUE_MAX)
     try:
         _print_lines(first)
-        node.request(do="trace", address=words[0], json="--json" in words)
-        Thread(target=_queue_trace_lines, args=(node, traced), daemon=True).start()
-        while lines := traced.get():
+        client.request(do="trace", address=words[0], json="--json" in words)
+        Thread(target=_queue_trace_lines, args=(client, queue), daemon=True).start()
+        while lines := queue.get():
             _print_lines(lines)
     except BrokenPipeError:
         redirect_to_null(sys.stdout)
         return EXIT_OK
     except KeyboardInterrupt:
         return EXIT_OK
-    raise node.disconnected_error
+    raise client.disconnected_error
 
 
-def _queue_trace_lines(node: ControlClient, traced: Queue[Sequence[str]]) -> None:
-    """Queue the lines of a trace: if a stuck output stopped the reading, the node would disconnect."""
+def _queue_trace_lines(client: ControlClient, queue: Queue[Sequence[str]]) -> None:
+    """Read trace messages into a queue until the connection ends, then queue an empty list.
+
+    This runs in its own thread, because the node would disconnect a client that stopped reading while its
+    output was blocked. Lines that do not fit in the queue are dropped and counted.
+    """
     lost = 0
-    while answer := node.read():
-        if answer.get("is") != "trace":  # a newer node may send other messages
+    while message := client.read():
+        if message.get("is") != "trace":  # a newer node may send other messages
             continue
-        lost += answer["lost"]
+        lost += message["lost"]
         lines = [f"({lost} lines left out)"] if lost else []
-        lines += [answer["line"]] if answer["line"] else []
+        lines += [message["line"]] if message["line"] else []
         try:
-            traced.put_nowait(lines)
+            queue.put_nowait(lines)
             lost = 0
         except Full:
             lost += 1
-    traced.put([])
+    queue.put([])
 
 
 def _print_result(outcome: dict[str, Any]) -> None:
-    """Print data and results to standard output, a refusal to standard error."""
+    """Print an `outcome` message: to standard output if it succeeded or has data, else to standard error."""
     is_result = outcome["ok"] or "data" in outcome["kinds"].values()
     print_lines_to(sys.stdout if is_result else sys.stderr, map(printable, outcome["lines"]))
 
 
 def _print_lines(lines: Iterable[str]) -> None:
+    """Escape lines and write them to standard output."""
     write_lines(sys.stdout, map(printable, lines))
 
 
 def report_socket_error(error: SocketError) -> int:
+    """Print the error to standard error and return the exit status for it."""
     print_error(error)
     return EXIT_USAGE if isinstance(error, AmbiguousNodeError | InvalidRequestError) else EXIT_NO_NODE

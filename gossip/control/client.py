@@ -1,7 +1,8 @@
-"""The client of a node's control socket, as docs/CONTROL.md has it, with the standard library alone.
+"""The client side of the control socket. It handles plain JSON and needs neither gevent nor msgspec.
 
-Any thread or greenlet can `begin` a request and `wait` for its reply, while one reads all messages and gives
-them to `settle`. `ask` does all that for who is alone.
+Requests are multiplexed by id. Any thread or greenlet may call `start_request` and wait on the returned
+`PendingRequest`, while a single reader passes every message from `read` to `dispatch`. A client with only one
+thread calls `request`, which does all of that. docs/CONTROL.md specifies the protocol.
 """
 
 from __future__ import annotations
@@ -23,46 +24,53 @@ from gossip.core.text import printable
 _HELLO_S = 5.0
 _SEND_AGAIN_S = 0.005
 _CHUNK_BYTES = 65_536
-_MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # a hundred thousand members and more
+_MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
 ControlMessage = dict[str, Any]
-_PLAIN_WORD = re.compile(r"[\w.:/+,=@%-]+", re.ASCII)  # means the same in a line as by itself
+_PLAIN_WORD = re.compile(r"[\w.:/+,=@%-]+", re.ASCII)  # a word that needs no quoting
 _FINAL_RESPONSES = (
     "outcome",
     "offers",
     "picture",
     "problem",
-)  # what ends a request; newer nodes may send more
-LIVE_STATUSES = ("ok", "suspect")  # the `status` of members in a row; all others are none any more
+)  # message types that end a request
+LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
 
 class InvalidRequestError(SocketError):
-    """The node can't read this request; the text is why."""
+    """The request cannot be encoded, is too long, or was rejected by the node as malformed."""
 
 
 def join_if_plain(words: Sequence[str]) -> str | Sequence[str]:
-    """Return a command as one line if that says the same, which nodes of every version read."""
+    """Join a command's words into one line if none needs quoting; otherwise return them unchanged.
+
+    Nodes of every version accept a line, but older ones do not accept a list of words.
+    """
     return " ".join(words) if all(map(_PLAIN_WORD.fullmatch, words)) else words
 
 
 class PendingRequest:
-    """What the node answers to a request, once that is there.
+    """A future for the node's response to one request.
 
-    `early` gets the messages that come before the answer. The node answers others meanwhile.
+    `on_partial`, if given, receives the `early` messages that precede the response.
     """
 
-    def __init__(self, link: ControlClient, early: Callable[[ControlMessage], object] | None) -> None:
-        self.on_partial = early
-        self.done = link.make_event()
-        self._disconnected_error = link.disconnected_error
+    def __init__(self, client: ControlClient, on_partial: Callable[[ControlMessage], object] | None) -> None:
+        self.on_partial = on_partial
+        self.done = client.make_event()
+        self._disconnected_error = client.disconnected_error
         self._message: ControlMessage | None = None
 
     def resolve(self, message: ControlMessage | None) -> None:
-        """Take the answer, or None if the connection has ended."""
+        """Store the response, or None if the connection has ended, and wake the waiter."""
         self._message = message
         self.done.set()
 
     def wait(self, timeout_s: float | None = None) -> ControlMessage:
-        """Wait for the answer; raise TimeoutError, Unfit, or SocketError if the connection ends first."""
+        """Block until the response arrives, and return it. Another thread or greenlet must be reading.
+
+        Raise TimeoutError after `timeout_s`, InvalidRequestError if the node rejected the request, or
+        SocketError if the connection ended first.
+        """
         if not self.done.wait(timeout_s):
             raise TimeoutError
         if self._message is None:
@@ -74,36 +82,41 @@ class PendingRequest:
 
 
 class ControlClient:
-    """A connection to a running node, which says who it is first.
+    """A connection to a running node's control socket.
 
-    `where` leads to the same node later. `hello` is what the node says about itself.
+    Attributes:
+        hello: the node's greeting, from which `address`, `pid` and `directory` are taken.
+        target: what to pass to `connect_to_node` to reach the same node again.
+        disconnected: an event that `mark_disconnected` sets.
+        disconnected_error: the error to raise once the connection has ended.
     """
 
     def __init__(
         self, sock: socket.socket, response_timeout_s: float | None = None, *, target: str | None = None
     ) -> None:
-        """Take over a connection; raise SocketError if no node answers, or it has too many clients.
+        """Take ownership of a connected socket and wait up to five seconds for the node's greeting.
 
-        A node counts as gone if `ask` waits longer than `answer_s`; by default a command may take long.
+        Raise SocketError if none arrives or the node refuses the connection. `request` treats the node as
+        disconnected after `response_timeout_s` without a message; by default it waits indefinitely.
         """
         self._sock = sock
         self._response_timeout_s = response_timeout_s
-        self._lines: list[bytearray] = []  # whole lines, the last one first
+        self._lines: list[bytearray] = []  # complete lines, in reverse order
         self._partial_line = bytearray()
         self._send_lock = threading.Lock()
         self._ids = count(1)
         self._pending: dict[int, PendingRequest] = {}  # in the order of the requests
         self.disconnected = self.make_event()
-        self.skipped = 0  # messages that came while `ask` waited for an answer
+        self.skipped = 0  # unrelated messages that `request` dropped
         self.hello: ControlMessage = {}
         with suppress(TimeoutError):
             self.hello = self.read(_HELLO_S) or {}
         if self.hello.get("is") != "hello":
-            why = "no answer at the control socket: the node hangs, or it is another program's"
+            reason = "no answer at the control socket: the node hangs, or it is another program's"
             if problem := self.hello.get("problem"):
-                why = f"the node refuses this connection: {printable(problem, 200)}"
+                reason = f"the node refuses this connection: {printable(problem, 200)}"
             sock.close()
-            raise SocketError(why)
+            raise SocketError(reason)
         self.address, self.pid = printable(self.hello["node"], 100), int(self.hello.get("pid", 0))
         self.directory = str(self.hello.get("folder", ""))
         self.target = target or self.address
@@ -111,14 +124,18 @@ class ControlClient:
 
     @staticmethod
     def make_event() -> Any:
-        """Return what others wait for while one reads."""
+        """Create the event on which callers wait for the reader. Subclasses may return a gevent event."""
         return threading.Event()
 
     def send(self, **request: object) -> None:
-        """Send a request, or raise Unfit; if the node is gone, the next `read` says so."""
+        """Send one message without waiting for a response. Safe to call from several threads.
+
+        Raise InvalidRequestError if it is too long or not valid UTF-8. A broken connection is not reported
+        here, but by the next `read`.
+        """
         try:
             line = json.dumps(request, ensure_ascii=False).encode() + b"\n"
-        except UnicodeEncodeError:  # such as a file's name in an old encoding
+        except UnicodeEncodeError:  # such as a file name in a legacy encoding
             raise InvalidRequestError("a word isn't valid UTF-8") from None
         if len(line) > LINE_MAX_BYTES:
             raise InvalidRequestError(f"that is too long: {len(line)} bytes, at most {LINE_MAX_BYTES}")
@@ -127,7 +144,7 @@ class ControlClient:
             while rest:
                 try:
                     rest = rest[self._sock.send(rest) :]
-                except (BlockingIOError, TimeoutError):  # who reads chooses how long the socket waits
+                except (BlockingIOError, TimeoutError):  # the reader sets the socket's timeout
                     time.sleep(_SEND_AGAIN_S)
                 except OSError:
                     return
@@ -135,55 +152,69 @@ class ControlClient:
     def request(
         self, on_partial: Callable[[ControlMessage], object] | None = None, **request: object
     ) -> ControlMessage:
-        """Send a request, and read until the answer comes; raise Unfit, or SocketError if the node goes."""
-        reply = self.start_request(on_partial, **request)
+        """Send a request, read until its response arrives, and return that. No other thread may be reading.
+
+        Unrelated messages are dropped and counted in `skipped`. Raise InvalidRequestError, or SocketError if
+        the node disconnects or times out.
+        """
+        pending = self.start_request(on_partial, **request)
         with suppress(TimeoutError):
-            while not reply.done.is_set() and (message := self.read(self._response_timeout_s)):
+            while not pending.done.is_set() and (message := self.read(self._response_timeout_s)):
                 self.skipped += not self.dispatch(message)
-        if not reply.done.is_set():
+        if not pending.done.is_set():
             raise self.disconnected_error
-        return reply.wait()
+        return pending.wait()
 
     def start_request(
         self, on_partial: Callable[[ControlMessage], object] | None = None, **request: object
     ) -> PendingRequest:
-        """Send a request, and return what will have the answer; raise Unfit."""
-        reply, id = PendingRequest(self, on_partial), next(self._ids)
-        self._pending[id] = reply
+        """Send a request with a fresh id and return the future for its response.
+
+        With `on_partial`, the request is marked `live`, so the node streams its output and serves other
+        requests meanwhile. Raise InvalidRequestError as `send` does.
+        """
+        pending, request_id = PendingRequest(self, on_partial), next(self._ids)
+        self._pending[request_id] = pending
         try:
-            self.send(**request, id=id, **({"live": True} if on_partial is not None else {}))
+            self.send(**request, id=request_id, **({"live": True} if on_partial is not None else {}))
         except InvalidRequestError:
-            self._pending.pop(id, None)
+            self._pending.pop(request_id, None)
             raise
         if self.disconnected.is_set():
             self.mark_disconnected()
-        return reply
+        return pending
 
     def dispatch(self, message: ControlMessage) -> bool:
-        """Give a message to the request that it answers; return False if there is none."""
-        id = message.get("id", 0)
-        if message["is"] == "problem":  # it has no id, but the node answers all others in order
+        """Pass a message to the pending request that it belongs to. Return False if there is none."""
+        request_id = message.get("id", 0)
+        if message["is"] == "problem":  # has no id, but non-live requests are answered in order
             waiting = self._pending.copy()
-            id = min(waiting, key=lambda id: waiting[id].on_partial is not None, default=0)
-        reply = self._pending.get(id)
-        if reply is not None and message["is"] in _FINAL_RESPONSES:
-            self._pending.pop(id, None)
-            reply.resolve(message)
+            request_id = min(
+                waiting, key=lambda request_id: waiting[request_id].on_partial is not None, default=0
+            )
+        pending = self._pending.get(request_id)
+        if pending is not None and message["is"] in _FINAL_RESPONSES:
+            self._pending.pop(request_id, None)
+            pending.resolve(message)
             return True
-        if reply is None or reply.on_partial is None or message["is"] != "early":
+        if pending is None or pending.on_partial is None or message["is"] != "early":
             return False
-        reply.on_partial(message)
+        pending.on_partial(message)
         return True
 
     def mark_disconnected(self) -> None:
-        """Let nobody wait for an answer any more: the connection has ended."""
+        """Record that the connection has ended, and fail all pending requests."""
         self.disconnected.set()
-        for id in list(self._pending):
-            if (reply := self._pending.pop(id, None)) is not None:
-                reply.resolve(None)
+        for request_id in list(self._pending):
+            if (pending := self._pending.pop(request_id, None)) is not None:
+                pending.resolve(None)
 
     def read(self, timeout_s: float | None = None) -> ControlMessage | None:
-        """Return the next message, or None at the end of the connection; raise TimeoutError."""
+        """Return the next message, or None once the connection has ended. Malformed lines are skipped.
+
+        Raise TimeoutError if no data arrives for `timeout_s`. A line over 64 MiB counts as the end of the
+        connection.
+        """
         while True:
             while self._lines:
                 with suppress(ValueError, RecursionError):
@@ -205,12 +236,12 @@ class ControlClient:
                 self._lines = lines[::-1]
 
     def close(self) -> None:
-        """Disconnect; this also ends a `read` in another thread."""
+        """Shut down and close the connection. This also ends a `read` in another thread."""
         with suppress(OSError):
             self._sock.shutdown(socket.SHUT_RDWR)
         self._sock.close()
 
     def close_after_fork(self) -> None:
-        """Close only this process's copy, after a fork; the other one stays connected."""
+        """Close only this process's descriptor, leaving the connection open for the other side of a fork."""
         with suppress(OSError):
             os.close(self._sock.detach())

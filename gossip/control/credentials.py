@@ -1,4 +1,8 @@
-"""TODO: split from gossip/control/sockets.py."""
+"""Identify the user at the other end of a control socket, and decide how far to trust that user.
+
+Both ends use SO_PEERCRED. A client refuses a socket that another user may have planted, and the server grants
+write access only to root and its own user.
+"""
 
 from __future__ import annotations
 
@@ -10,35 +14,35 @@ import struct
 import sys
 from pathlib import Path
 
-# The user at the other end of a control socket.
-
-_LINKS_MAX = 40  # as many as the system follows
+_LINKS_MAX = 40  # the kernel's limit for symlinks in one path
 _CREDENTIALS = struct.Struct("3I")  # pid, uid and gid; on OpenBSD uid, gid and pid
 _NOBODY = 65_534  # what a service with PrivateUsers= sees for all other users
 
 
 class UntrustedSocketError(Exception):
-    """A socket isn't to be trusted; the text says why."""
+    """Another user may have planted a socket. The message gives the reason."""
 
 
 def trusted_uids(path: Path) -> set[int]:
-    """Return the users who may answer at a path: this one, root and, if nobody else could make it, its owner.
+    """Return the users that may listen at `path`: root, the current user, and possibly the socket's owner.
 
-    In a folder such as /tmp anybody can make what isn't there yet. Raise Planted if somebody else did.
+    The path is walked component by component, following symlinks. The owner is trusted only if no directory
+    on the way is world-writable, like /tmp. Raise UntrustedSocketError if an entry of such a directory
+    belongs to another user, and OSError if a component cannot be examined.
     """
     trusted = {0, os.geteuid()}
     here, ahead, links, is_open_to_all = Path("/"), [*reversed((Path.cwd() / path).parts[1:])], 0, False
     while ahead and links <= _LINKS_MAX:
         name = ahead.pop()
         step = here.parent if name == ".." else here / name
-        found = step.lstat()
+        info = step.lstat()
         if here.lstat().st_mode & stat.S_IWOTH:
             is_open_to_all = True
-            if found.st_uid not in trusted:
+            if info.st_uid not in trusted:
                 raise UntrustedSocketError(
-                    f"{step} belongs to {user_name(found.st_uid)}, and anybody can write to {here}"
+                    f"{step} belongs to {user_name(info.st_uid)}, and anybody can write to {here}"
                 )
-        if stat.S_ISLNK(found.st_mode):
+        if stat.S_ISLNK(info.st_mode):
             links += 1
             target = Path(os.readlink(step))
             here = Path("/") if target.is_absolute() else here
@@ -49,25 +53,28 @@ def trusted_uids(path: Path) -> set[int]:
 
 
 def can_identify_peers() -> bool:
-    """Tell whether a node can tell clients of its own user from those of others."""
+    """Return whether this process can distinguish its own user's clients from those of other users."""
     return hasattr(socket, "SO_PEERCRED") and os.geteuid() != _NOBODY
 
 
 def has_write_access(sock: socket.socket) -> bool:
-    """Tell whether a client belongs to root or the node's own user; others may only read.
+    """Return whether a client runs as root or as the node's user. Other clients may only read.
 
-    Where the system doesn't say so, as on macOS, FreeBSD and NetBSD, no others can open the socket.
+    Where peers cannot be identified, as on macOS, FreeBSD and NetBSD, every client has write access, because
+    the socket is then open to its owner only.
     """
     return not can_identify_peers() or peer_uid(sock) in (0, os.geteuid())
 
 
 def peer_uid(sock: socket.socket) -> int:
-    said = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    return int(_CREDENTIALS.unpack(said)[0 if sys.platform.startswith("openbsd") else 1])
+    """Return the user id of the process at the other end of a Unix socket. Requires SO_PEERCRED."""
+    credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return int(_CREDENTIALS.unpack(credentials)[0 if sys.platform.startswith("openbsd") else 1])
 
 
-def user_name(number: int) -> str:
+def user_name(uid: int) -> str:
+    """Return the login name for a user id, or `user N` if it has none."""
     try:
-        return pwd.getpwuid(number).pw_name
+        return pwd.getpwuid(uid).pw_name
     except KeyError:
-        return f"user {number}"
+        return f"user {uid}"

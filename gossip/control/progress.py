@@ -1,4 +1,4 @@
-"""TODO: split from gossip/control/client.py."""
+"""A progress note for command-line tools that wait for a node, so that they do not appear to hang."""
 
 from __future__ import annotations
 
@@ -9,17 +9,18 @@ from threading import Timer
 
 from gossip.util.terminal import print_note
 
-# Says what a program waits for if it takes more than a second. Nobody knows otherwise that it still runs.
-
 PROGRESS_DELAY_S = 1.0
 
 
 @contextmanager
-def progress_note(what: Callable[[], str]) -> Iterator[Callable[[], None]]:
-    """Say at a terminal what is going on, unless the block ends soon or calls what it gets."""
-    timer = Timer(PROGRESS_DELAY_S, lambda: print_note(f"{what()}; Ctrl-C ends that"))
+def progress_note(describe: Callable[[], str]) -> Iterator[Callable[[], None]]:
+    """Print `describe()` to standard error if the block runs for over a second and that is a terminal.
+
+    The context manager yields a function that cancels the note.
+    """
+    timer = Timer(PROGRESS_DELAY_S, lambda: print_note(f"{describe()}; Ctrl-C ends that"))
     timer.daemon = True
-    if sys.stderr is not None and sys.stderr.isatty():  # a script has a log, and nobody who waits
+    if sys.stderr is not None and sys.stderr.isatty():  # keep the note out of scripts' logs
         timer.start()
     try:
         yield timer.cancel

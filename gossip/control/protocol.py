@@ -1,6 +1,7 @@
-"""The messages of the control socket, one JSON object per line, both ways: docs/CONTROL.md describes them.
+"""The messages of the control socket: one JSON object per line, in both directions.
 
-A request has `do`, which names it, and an `id`, which the answer repeats. An answer has `is`.
+A client's message names its type in `do` and has an `id`, which the response repeats. A server's message
+names its type in `is`. Tags and field names are a released interface, specified in docs/CONTROL.md.
 """
 
 from __future__ import annotations
@@ -19,49 +20,71 @@ class _Request(
     forbid_unknown_fields=True,
     omit_defaults=True,
 ):
+    """The base of all messages from a client. Unknown fields are rejected."""
+
     id: int
 
 
 class RunRequest(_Request, frozen=True, tag="run"):
+    """Run a shell command, given as a line or as words.
+
+    With `live`, a slow command streams `PartialOutput` and does not delay the client's other requests.
+    """
+
     line: str | tuple[str, ...]
     live: bool = False
 
 
 class CompleteRequest(_Request, frozen=True, tag="complete"):
+    """Ask for the completions of the last word of `text`."""
+
     text: str
 
 
 class FollowRequest(_Request, frozen=True, tag="follow"):
+    """Subscribe to the node's events, as `NoticeMessage` or, with `json`, as `EventMessage`."""
+
     json: bool = False
 
 
 class OverviewRequest(_Request, frozen=True, tag="look"):
-    pass
+    """Ask for the node's current `NodeOverview`."""
 
 
 class TraceRequest(_Request, frozen=True, tag="trace"):
+    """Subscribe to the events about one address, replacing any earlier trace."""
+
     address: str
     json: bool = False
 
 
 class UntraceRequest(_Request, frozen=True, tag="untrace"):
-    pass
+    """End the current trace."""
 
 
 class RegisterQueryRequest(_Request, frozen=True, tag="answer"):
+    """Register this client as the handler of the queries called `name`."""
+
     name: str
 
 
 class QueryReply(_Request, frozen=True, tag="reply"):
+    """Reply to the `QueryMessage` with this `id`, with a text or the reason why there is none."""
+
     text: str = ""
     problem: str = ""
 
 
 class _ServerMessage(msgspec.Struct, frozen=True, tag_field="is"):
-    pass
+    """The base of all messages from the node."""
 
 
 class Hello(_ServerMessage, frozen=True, tag="hello"):
+    """The node's greeting, with its address in `node` and its working directory.
+
+    It is the first message, and is sent again to followers of notices when the node's name changes.
+    """
+
     node: str
     version: int = 1
     pid: int = 0
@@ -71,6 +94,8 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
+    """The result of a request, with the fields of `CommandResult`. `kinds` maps line numbers to line kinds."""
+
     id: int
     ok: bool
     lines: tuple[str, ...] = ()
@@ -83,46 +108,62 @@ class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
 
 
 class PartialOutput(_ServerMessage, frozen=True, tag="early"):
+    """A line that a live command outputs before its `ResultMessage`."""
+
     id: int
     line: str
     kind: str = ""
 
 
 class CompletionItem(msgspec.Struct, frozen=True):
+    """A completion: `text` replaces the last `replaces` characters, and `meaning` describes it."""
+
     text: str
     meaning: str
     replaces: int
 
 
 class CompletionsMessage(_ServerMessage, frozen=True, tag="offers"):
+    """The response to a `CompleteRequest`."""
+
     id: int
     offers: tuple[CompletionItem, ...]
 
 
 class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
+    """The response to an `OverviewRequest`. `incomplete` is why the node may not know all members yet."""
+
     id: int
     overview: NodeOverview = msgspec.field(name="picture")
     incomplete: str | None = None
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):
+    """A line of a trace. `lost` counts the lines dropped before it; if only that is reported, `line` is ""."""
+
     line: str = ""
     lost: int = 0
     kind: str = ""
 
 
 class NoticeMessage(TraceMessage, frozen=True, tag="news"):
+    """A notice, with its Unix time in `at` and the addresses, names and settings it concerns in `about`."""
+
     at: float = 0.0
     about: tuple[str, ...] = ()
 
 
 class EventMessage(_ServerMessage, frozen=True, tag="event"):
+    """An event as the log has it, with the current view of its member. `lost` counts dropped events."""
+
     event: msgspec.Raw = msgspec.Raw(b"null")
     member: MemberView | None = None
     lost: int = 0
 
 
 class QueryMessage(_ServerMessage, frozen=True, tag="question"):
+    """A query from the member `sender`, which the client should answer with a `QueryReply`."""
+
     id: int
     name: str
     text: str
@@ -130,6 +171,8 @@ class QueryMessage(_ServerMessage, frozen=True, tag="question"):
 
 
 class ErrorMessage(_ServerMessage, frozen=True, tag="problem"):
+    """Why a request was malformed, or why the node is closing the connection. It has no id."""
+
     problem: str
 
 
@@ -161,7 +204,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def encode_message(message: ClientMessage | ServerMessage) -> bytes:
-    """Write a message as one line; characters that UTF-8 can't encode become question marks."""
+    """Encode a message as one line, with its newline. Characters that UTF-8 cannot encode become `?`."""
     try:
         return _encode(message) + b"\n"
     except UnicodeEncodeError:
@@ -169,7 +212,7 @@ def encode_message(message: ClientMessage | ServerMessage) -> bytes:
 
 
 def parse_request(line: bytes) -> ClientMessage:
-    """Read a client's request; raise ValueError, with a text for the client, if it isn't one."""
+    """Parse one line from a client. Raise ValueError, with a message for the client, if it is malformed."""
     try:
         request: ClientMessage = _request_decoder.decode(line)
         return request

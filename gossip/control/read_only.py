@@ -1,4 +1,7 @@
-"""TODO: split from gossip/control/server.py."""
+"""Read-only access to a node, for control clients in the service's group who are not the node's user.
+
+Access is by allowlist, so anything added to `NodeApi` is refused until it is listed here.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,6 @@ from gossip.commands.registry import CommandError
 from gossip.control.credentials import user_name
 from gossip.core.wire.address import Address
 
-# What those may do who can only read: users of the service's group who aren't the node's own user.
-
 _READABLE = (
     *("blacklist", "convergence", "explain", "failing_sinks", "history", "in_plain_text", "members"),
     *("secrets", "status", "strategies", "unsaved", "why_refused"),
@@ -19,32 +20,32 @@ _READABLE = (
 
 
 def read_only_message() -> str:
-    """Say that a reader has asked for more, and who may do it."""
+    """Return the message that refuses a read-only client, naming the users who have full access."""
     owners = " and ".join(dict.fromkeys([user_name(os.geteuid()), "root"]))
     return f"only {owners} may do that; its group may read, as with members, status and explain"
 
 
 class _AllowlistProxy:
-    """Some attributes of an object, and others in their place; all that it gets one day is refused, too."""
+    """Expose only the attributes `names` of `target`, plus `overrides`. Any other raises CommandError."""
 
-    def __init__(self, whole: object, names: tuple[str, ...], **others: object) -> None:
-        self._whole, self._names = whole, names
-        self.__dict__.update(others)
+    def __init__(self, target: object, names: tuple[str, ...], **overrides: object) -> None:
+        self._target, self._names = target, names
+        self.__dict__.update(overrides)
 
     def __getattr__(self, name: str) -> Any:
         if name not in self._names:
             raise CommandError(read_only_message())
-        return getattr(self._whole, name)
+        return getattr(self._target, name)
 
 
-def read_only_node(console: NodeApi) -> NodeApi:
-    """Return a node that can't be changed, and calls nobody but its members."""
+def read_only_node(node: NodeApi) -> NodeApi:
+    """Wrap a node so that every change raises CommandError, as does reading the table of a non-member."""
 
     def read(address: Address) -> TableReadResult:
-        row = console.explain(address).row
+        row = node.explain(address).row
         if row is None or row.tombstone_status is not None:
             raise CommandError(f"{address} is no member; {read_only_message()}")
-        return console.read_table(address)
+        return node.read_table(address)
 
-    tuning = _AllowlistProxy(console.config, ("now",))
-    return cast(NodeApi, _AllowlistProxy(console, _READABLE, tuning=tuning, read=read))
+    tuning = _AllowlistProxy(node.config, ("now",))
+    return cast(NodeApi, _AllowlistProxy(node, _READABLE, tuning=tuning, read=read))

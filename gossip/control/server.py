@@ -1,8 +1,10 @@
-"""The node's end of the control socket: takes commands from other processes of the same user.
+"""The server side of the control socket: runs commands for local processes and publishes events to them.
 
-No client can delay the node or another client. Each has two greenlets: one runs its requests in turn, the
-other sends. The queue between them is bounded: news that doesn't fit is counted and left out. A client that
-doesn't read its answers is disconnected.
+A slow client cannot delay the node or another client. Each connection has two greenlets: one runs its
+requests in order, and the other writes to the socket. The queue between them is bounded. Events that do not
+fit are dropped and counted, and a client that does not read its responses is disconnected.
+
+Root and the node's own user have full access. Other users who can open the socket get `read_only_node`.
 """
 
 from __future__ import annotations
@@ -48,17 +50,21 @@ from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LiveSettings
 from gossip.util.slices import enable_time_slicing, in_slices
 
-_QUEUE_MAX = 256  # lines of news, and one answer, that wait for a client
+_QUEUE_MAX = 256  # queued messages per client, of which at most one is a response
 _CHUNK_BYTES = 16_384
-_IDLE_S = 300.0  # until a silent client is disconnected, unless it follows news or a trace
-_INVALID_LINES_MAX = 20  # invalid lines, after which a client is disconnected
-_QUERY_NAMES_MAX = 256  # of questions that a client answers
+_IDLE_S = 300.0  # idle timeout for a client without a subscription
+_INVALID_LINES_MAX = 20  # a client is disconnected after this many
+_QUERY_NAMES_MAX = 256  # query names that one client may register
 _LONG, _PIECE = 65_536, 8192  # characters of a line
 _CLOSE_S = 0.5  # to send the rest before disconnecting
 
 
 class ControlServer:
-    """Serves one node's control socket; calls `crashed` with each greenlet that dies of a bug."""
+    """Serve a node's control socket, given as a socket that is already listening at `path`.
+
+    `on_crash` is called with any greenlet that dies of an unexpected exception. `why_incomplete` returns why
+    the node may not know all members yet, or None.
+    """
 
     def __init__(
         self,
@@ -71,7 +77,7 @@ class ControlServer:
     ) -> None:
         self.path = path
         self._inode = path.lstat().st_ino
-        self._console = node
+        self._node = node
         self._address = str(node.status().own.address)
         self._settings = settings
         self._on_crash = on_crash
@@ -84,12 +90,13 @@ class ControlServer:
         )
 
     def start(self) -> None:
+        """Start accepting connections, and return at once."""
         self._server.start()
 
     def publish(self, event: Event) -> None:
-        """Send an event to clients that follow the news or trace its address; never waits."""
+        """Queue an event for the clients that follow the node or trace its address. Never blocks."""
         followers = [client for client in self._clients if client.follows == "text"]
-        line = overview.notice_for_event(self._console, event) if followers else None
+        line = overview.notice_for_event(self._node, event) if followers else None
         for client in followers:
             if line is not None:
                 client.publish(
@@ -99,33 +106,37 @@ class ControlServer:
                 client.try_send(self._hello())
         programs = [client for client in self._clients if client.follows == "json"]
         if programs and is_published_event(event):
-            own = self._console.status().own.address
+            own = self._node.status().own.address
             raw = msgspec.Raw(format_event_json(event, time(), own).encode())
-            happened = protocol.EventMessage(
-                raw, overview.member_view_of(self._console, event_subject(event, own))
+            event_message = protocol.EventMessage(
+                raw, overview.member_view_of(self._node, event_subject(event, own))
             )
             for client in programs:
-                client.publish(happened)
+                client.publish(event_message)
         for client in list(self._clients):
-            seen = client.tracer(event, time()) if client.tracer is not None else None
-            if seen is not None:
-                client.publish(protocol.TraceMessage(str(seen), kind=as_text.line_kind(seen)))
+            trace_line = client.tracer(event, time()) if client.tracer is not None else None
+            if trace_line is not None:
+                client.publish(protocol.TraceMessage(str(trace_line), kind=as_text.line_kind(trace_line)))
 
     def handles_query(self, name: str) -> bool:
+        """Return whether a connected client has registered for queries of this name."""
         return any(name in client.query_names for client in self._clients)
 
     def forward_query(self, sender: str, name: str, text: str) -> list[AsyncResult[QueryReply]]:
-        """Ask all clients that answer questions of this name; return what will have their replies."""
+        """Send a query to every client registered for its name, and return futures for their replies.
+
+        Never blocks, and applies no timeout.
+        """
         return [
             client.forward_query(sender, name, text) for client in self._clients if name in client.query_names
         ]
 
     def begin_stop(self) -> None:
-        """Refuse commands from now on; callable from any greenlet, returns at once."""
+        """Refuse commands from now on. Returns at once, and may be called from any greenlet."""
         self._is_stopping = True
 
     def close(self) -> None:
-        """Send what is queued, disconnect all clients and remove the socket; takes a second at most."""
+        """Flush and close all connections and remove the socket file. Blocks for at most a second."""
         self.begin_stop()
         self._closed.set()
         self._server.stop()
@@ -135,48 +146,51 @@ class ControlServer:
         gevent.joinall([gevent.spawn(client.finish) for client in self._clients], timeout=2 * _CLOSE_S)
 
     def _serve(self, sock: socket.socket, _: object) -> None:
+        """Serve one connection until it ends, or refuse it if `control.max_clients` is reached."""
         client = _Connection(
-            sock, self._console, self._settings, self._on_crash, may_change=has_write_access(sock)
+            sock, self._node, self._settings, self._on_crash, can_write=has_write_access(sock)
         )
         try:
-            alike = sum(other.may_change is client.may_change for other in self._clients)
-            most = self._settings.current.control.max_clients
-            if alike >= most:  # so readers never lock the node's user out
+            same_access = sum(other.can_write is client.can_write for other in self._clients)
+            limit = self._settings.current.control.max_clients
+            if same_access >= limit:  # counted per access level, so readers cannot lock the node's user out
                 client.send_response(
-                    protocol.ErrorMessage(f"too many clients: control.max_clients is {most}")
+                    protocol.ErrorMessage(f"too many clients: control.max_clients is {limit}")
                 )
                 return
             self._clients.add(client)
             client.send_response(self._hello())
             self._run_requests(client)
         except Full:
-            pass  # the client doesn't read
+            pass  # the client stopped reading
         finally:
             client.finish()
             self._clients.discard(client)
 
     def _hello(self) -> protocol.Hello:
+        """Build the greeting from the node's current name and settings."""
         try:
-            folder = os.getcwd()
-            folder.encode()
+            directory = os.getcwd()
+            directory.encode()
         except (OSError, UnicodeEncodeError):
-            folder = ""  # it is gone, or has no name in UTF-8
-        name = overview.local_name(self._console)
-        keeps_history = bool(self._console.config.current.shell.history)
+            directory = ""  # deleted, or its name is not valid UTF-8
+        name = overview.local_name(self._node)
+        keeps_history = bool(self._node.config.current.shell.history)
         return protocol.Hello(
-            self._address, pid=os.getpid(), directory=folder, name=name, keeps_history=keeps_history
+            self._address, pid=os.getpid(), directory=directory, name=name, keeps_history=keeps_history
         )
 
     def _run_requests(self, client: _Connection) -> None:
+        """Run a client's requests in order until it disconnects, quits or sends too many malformed lines."""
         enable_time_slicing()
-        problems = 0
+        invalid_lines = 0
         for line in client.read_lines():
             try:
                 request = protocol.parse_request(line)
             except ValueError as error:
-                problems += 1
+                invalid_lines += 1
                 client.send_response(protocol.ErrorMessage(as_text.escape_text(str(error))))
-                if problems >= _INVALID_LINES_MAX:
+                if invalid_lines >= _INVALID_LINES_MAX:
                     return
                 continue
             if (
@@ -186,29 +200,33 @@ class ControlServer:
             ):
                 client.run_live(partial(self._run_live, client, request))
                 continue
-            answer = self._handle_request(client, request)
-            if answer is not None:
-                client.send_response(answer)
-            if isinstance(answer, protocol.ResultMessage) and answer.stop:
+            response = self._handle_request(client, request)
+            if response is not None:
+                client.send_response(response)
+            if isinstance(response, protocol.ResultMessage) and response.stop:
                 if self._is_stopping:
                     self._closed.wait()  # so that the connection ends when the node is down
                 return
             gevent.sleep(0)  # so that a burst of requests doesn't block the node
 
     def _handle_request(self, client: _Connection, request: protocol.ClientMessage) -> ServerMessage | None:
-        problem, is_misuse = "", False
+        """Handle one request and return its response, or None for a `QueryReply`, which gets none."""
+        problem, is_usage_error = "", False
         match request:
-            case protocol.RunRequest(id, text):
-                return _result_message(id, self._run(client, text))
-            case protocol.CompleteRequest(id, text):
-                found = complete_line(client.console, text)
+            case protocol.RunRequest(request_id, text):
+                return _result_message(request_id, self._run(client, text))
+            case protocol.CompleteRequest(request_id, text):
+                suggestions = complete_line(client.node, text)
                 return protocol.CompletionsMessage(
-                    id,
-                    tuple(protocol.CompletionItem(one.text, one.description, one.replaces) for one in found),
+                    request_id,
+                    tuple(
+                        protocol.CompletionItem(one.text, one.description, one.replaces)
+                        for one in suggestions
+                    ),
                 )
-            case protocol.OverviewRequest(id):
+            case protocol.OverviewRequest(request_id):
                 return protocol.OverviewMessage(
-                    id, overview.build_overview(self._console), self._why_incomplete()
+                    request_id, overview.build_overview(self._node), self._why_incomplete()
                 )
             case QueryReply():
                 client.accept_query_reply(request)
@@ -217,15 +235,15 @@ class ControlServer:
                 client.follows = "json" if json else "text"
             case protocol.TraceRequest(_, text, json):
                 try:
-                    own = self._console.status().own.address
+                    own = self._node.status().own.address
                     client.tracer = partial(
                         format_traced_event, address=parse_address_argument(text), own=own, json=json
                     )
                 except UsageError as error:
-                    problem, is_misuse = str(error), True
+                    problem, is_usage_error = str(error), True
             case protocol.UntraceRequest():
                 client.tracer = None
-            case protocol.RegisterQueryRequest(_, name) if not client.may_change:
+            case protocol.RegisterQueryRequest(_, name) if not client.can_write:
                 problem = read_only_message()
             case protocol.RegisterQueryRequest(_, name) if (
                 len(client.query_names | {name}) > _QUERY_NAMES_MAX
@@ -234,79 +252,86 @@ class ControlServer:
             case protocol.RegisterQueryRequest(_, name):
                 client.query_names.add(name)
         return protocol.ResultMessage(
-            request.id, not problem, (problem,) if problem else (), is_misuse=is_misuse
+            request.id, not problem, (problem,) if problem else (), is_misuse=is_usage_error
         )
 
     def _run_live(self, client: _Connection, request: protocol.RunRequest) -> None:
+        """Run a slow command, sending each line as it is output and then the result."""
         enable_time_slicing()
 
         def show(line: str) -> None:
             client.send_response(protocol.PartialOutput(request.id, str(line), as_text.line_kind(line)))
 
-        with suppress(Full):  # the client doesn't read
+        with suppress(Full):  # the client stopped reading
             client.send_response(_result_message(request.id, self._run(client, request.line, show)))
 
     def _run(
         self, client: _Connection, line: CommandLine, show: Callable[[str], None] | None = None
     ) -> CommandResult:
+        """Run a command with the client's privileges. `quit` and its synonyms only end the connection."""
         if command_in_line(line).name in DETACH_COMMANDS:
             return CommandResult(
-                (f"{overview.local_display_name(self._console)} keeps running; stop stops it",), stop=True
+                (f"{overview.local_display_name(self._node)} keeps running; stop stops it",), stop=True
             )
         if self._is_stopping:
             return CommandResult((f"{self._address} is stopping",), ok=False)
-        result = run_command(client.console, line, show)
+        result = run_command(client.node, line, show)
         if result.stop:
             self.begin_stop()
             return CommandResult((f"{self._address} stops",), stop=True)
         return result
 
 
-def _result_message(id: int, result: CommandResult) -> protocol.ResultMessage:
+def _result_message(request_id: int, result: CommandResult) -> protocol.ResultMessage:
+    """Convert a command's result into the response to a request. May yield to other greenlets."""
     lines = tuple(_pre_encode_if_long(line) for line in in_slices(result.lines))
     kinds = enumerate(map(as_text.line_kind, result.lines))
     marked = {number: kind for number, kind in in_slices(kinds) if kind}
     more = (each or msgspec.UNSET for each in (result.hint, result.unsaved))
     return protocol.ResultMessage(
-        id, result.ok, lines, result.stop, result.is_usage_error, result.opens, marked, *more
+        request_id, result.ok, lines, result.stop, result.is_usage_error, result.opens, marked, *more
     )
 
 
 def _pre_encode_if_long(line: str) -> str:
-    """Return a line for an Outcome. One of JSON can have 5 MB, and is written in slices."""
+    """Return a line for a `ResultMessage`, encoding it as JSON in advance if it is long and ASCII.
+
+    A line of `--json` output can be 5 MB. Encoding it here, in time slices, keeps the node responsive. The
+    result is then a `msgspec.Raw`, typed as `str` to fit the message.
+    """
     if len(line) < _LONG or not line.isascii():
         return str(line)
     pieces = (line[at : at + _PIECE] for at in range(0, len(line), _PIECE))
-    written = b"".join(msgspec.json.encode(piece)[1:-1] for piece in in_slices(pieces))
-    return cast(str, msgspec.Raw(b'"%s"' % written))
+    encoded = b"".join(msgspec.json.encode(piece)[1:-1] for piece in in_slices(pieces))
+    return cast(str, msgspec.Raw(b'"%s"' % encoded))
 
 
 class _Connection:
-    """One connection: lines in, a queue of answers out, and the questions that it answers."""
+    """One client's connection: its input, its bounded send queue, its subscriptions and pending queries."""
 
     def __init__(
         self,
         sock: socket.socket,
-        console: NodeApi,
+        node: NodeApi,
         settings: LiveSettings,
-        crashed: Callable[[Greenlet], None],
+        on_crash: Callable[[Greenlet], None],
         *,
-        may_change: bool,
+        can_write: bool,
     ) -> None:
-        self.may_change = may_change
-        self.console = console if may_change else read_only_node(console)  # as this client may use it
+        self.can_write = can_write
+        self.node = node if can_write else read_only_node(node)  # with this client's privileges
         self.follows: Literal["", "text", "json"] = ""
         self.tracer: Callable[[Event, float], str | None] | None = None
-        self.query_names: set[str] = set()  # of the questions that it answers
+        self.query_names: set[str] = set()  # of the queries that this client handles
         self._settings = settings
         self._sock = sock
         self._lost = dict[type[protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage], int]()
-        self._queue: Queue[tuple[bytes, bool] | None] = Queue(_QUEUE_MAX)  # and whether it is an answer
-        self._response_slot = Semaphore(1)  # only one answer waits, because it can be as large as the table
+        self._queue: Queue[tuple[bytes, bool] | None] = Queue(_QUEUE_MAX)  # (data, is_response)
+        self._response_slot = Semaphore(1)  # one response at a time: it can be as large as the table
         self._sender = gevent.spawn(self._send_queued)
-        self._sender.link_exception(crashed)
+        self._sender.link_exception(on_crash)
         self._live: Greenlet | None = None
-        self._on_crash = crashed
+        self._on_crash = on_crash
         self._ids = count(1)
         self._pending_queries: dict[int, AsyncResult[QueryReply]] = {}
         self._has_ended = False
@@ -316,7 +341,7 @@ class _Connection:
         return self._settings.current.control.timeout_s
 
     def read_lines(self) -> Iterator[bytes]:
-        """Yield each line until the client disconnects or is idle for too long."""
+        """Yield each non-blank line until the client disconnects, idles too long or exceeds the line limit."""
         pending = b""
         while chunk := self._receive():
             *ended, pending = (pending + chunk).split(b"\n")
@@ -327,60 +352,68 @@ class _Connection:
             yield from (line for line in ended if line.strip())
 
     def run_live(self, function: Callable[[], None]) -> None:
-        """Call a function beside the client's other requests, instead of the last one that still runs."""
+        """Run a function in a greenlet of its own, killing the previous one if it is still running."""
         if self._live is not None:
             self._live.kill()
         self._live = gevent.spawn(function)
         self._live.link_exception(self._on_crash)
         self._live.link_exception(lambda _: self._shut_down_socket())
 
-    def send_response(self, answer: ServerMessage) -> None:
-        """Queue an answer; raise Full if the client has gone, or hasn't read for `timeout_s`."""
+    def send_response(self, response: ServerMessage) -> None:
+        """Queue a response, blocking until the previous one has been sent.
+
+        Raise Full if the client has disconnected or has not read for `control.timeout_s`.
+        """
         if not self._response_slot.acquire(timeout=self._timeout_s) or self._sender.ready():
             raise Full
         try:
-            self._queue.put((protocol.encode_message(answer), True), timeout=self._timeout_s)
-        except BaseException:  # it was not queued, so `_send` won't release this
+            self._queue.put((protocol.encode_message(response), True), timeout=self._timeout_s)
+        except BaseException:  # not queued, so `_send_queued` will not release the slot
             self._response_slot.release()
             raise
 
     def try_send(self, message: ServerMessage) -> bool:
-        """Queue a message if there is room for it; never waits."""
+        """Queue a message without blocking. Return False if the queue is full."""
         try:
             self._queue.put_nowait((protocol.encode_message(message), False))
         except Full:
             return False
         return True
 
-    def publish(self, told: protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage) -> None:
-        """Queue news or a line of the trace, or count it as lost."""
-        lost = self._lost.pop(type(told), 0)
-        if not self.try_send(replace(told, lost=lost) if lost else told):
-            self._lost[type(told)] = lost + 1
+    def publish(
+        self, message: protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage
+    ) -> None:
+        """Queue a notice, trace line or event without blocking. If the queue is full, count it as lost.
+
+        The count is reported with the next message of the same type.
+        """
+        lost = self._lost.pop(type(message), 0)
+        if not self.try_send(replace(message, lost=lost) if lost else message):
+            self._lost[type(message)] = lost + 1
 
     def forward_query(self, sender: str, name: str, text: str) -> AsyncResult[QueryReply]:
-        """Queue a question, and return what will have the reply."""
-        question, reply = protocol.QueryMessage(next(self._ids), name, text, sender), AsyncResult()
-        self._pending_queries[question.id] = reply
-        reply.rawlink(lambda _: self._pending_queries.pop(question.id, None))
+        """Queue a query and return the future for its reply, which has a `problem` if it cannot be sent."""
+        query, reply = protocol.QueryMessage(next(self._ids), name, text, sender), AsyncResult()
+        self._pending_queries[query.id] = reply
+        reply.rawlink(lambda _: self._pending_queries.pop(query.id, None))
         if self._has_ended:
-            reply.set(QueryReply(question.id, problem="its program has ended"))
-        elif not self.try_send(question):
-            reply.set(QueryReply(question.id, problem="its program is busy"))
+            reply.set(QueryReply(query.id, problem="its program has ended"))
+        elif not self.try_send(query):
+            reply.set(QueryReply(query.id, problem="its program is busy"))
         return reply
 
     def accept_query_reply(self, reply: QueryReply) -> None:
-        """Take a reply; one that nobody waits for any more is left out."""
+        """Resolve the pending query that a reply belongs to. A late or unknown reply is ignored."""
         if reply.id in self._pending_queries:
             self._pending_queries[reply.id].set(reply)
 
     def finish(self) -> None:
-        """Send what is queued, for a moment at most, and disconnect; a second call does nothing."""
+        """Fail pending queries, flush the queue for at most half a second, and disconnect. Idempotent."""
         if self._live is not None:
             self._live.kill()
         self._has_ended = True
-        for id, reply in list(self._pending_queries.items()):
-            reply.set(QueryReply(id, problem="its program has ended"))
+        for query_id, reply in list(self._pending_queries.items()):
+            reply.set(QueryReply(query_id, problem="its program has ended"))
         with suppress(Full):
             self._queue.put_nowait(None)
             self._sender.join(_CLOSE_S)
@@ -388,29 +421,32 @@ class _Connection:
         self._shut_down_socket()
 
     def _receive(self) -> bytes:
+        """Return the next bytes from the client, or b"" if it disconnected or idled without a subscription."""
         try:
             listens = self.follows or self.tracer or self._live or self.query_names
             with Timeout(None if listens else _IDLE_S, TimeoutError):
                 data: bytes = self._sock.recv(_CHUNK_BYTES)
                 return data
-        except OSError:  # the client has gone, or is idle
+        except OSError:  # disconnected, or idle for too long
             return b""
 
     def _send_queued(self) -> None:
+        """Write queued messages to the socket until None is queued or a write fails or times out."""
         try:
-            for data, is_answer in iter(self._queue.get, None):
+            for data, is_response in iter(self._queue.get, None):
                 with Timeout(self._timeout_s, TimeoutError):
                     self._sock.sendall(data)
-                if is_answer:
+                if is_response:
                     self._response_slot.release()
-                if self._lost and self._queue.empty():  # it may be long until there is more to tell
-                    for kind in list(self._lost):
-                        self.publish(kind())
-        except OSError:  # the client has gone, or doesn't read
-            self._shut_down_socket()  # ends `lines`
+                if self._lost and self._queue.empty():  # report losses now; the next event may be far off
+                    for message_type in list(self._lost):
+                        self.publish(message_type())
+        except OSError:  # the client disconnected or stopped reading
+            self._shut_down_socket()  # ends `read_lines`
         finally:
-            self._response_slot.release()  # so that `put` doesn't wait in vain
+            self._response_slot.release()  # wake a blocked `send_response`
 
     def _shut_down_socket(self) -> None:
+        """Shut the socket down in both directions, which ends `read_lines`."""
         with suppress(OSError):
             self._sock.shutdown(socket.SHUT_RDWR)

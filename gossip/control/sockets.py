@@ -1,8 +1,10 @@
-"""Where control sockets are: makes one, and finds those of running nodes.
+"""Create control sockets, and find and connect to those of running nodes.
 
-Only its owner can open a socket. That of the machine's service is also for the service's group.
+By default a socket is named after its node's address and lies in a directory private to the user. Only its
+owner can open it, except that the system service's socket is also open to the service's group.
 
-It waits by the standard library: `call` has to start fast, and nodes and `attach` have patched that library.
+Blocking calls use the standard library rather than gevent. `call` must start fast, and in nodes and `attach`
+gevent has patched the standard library anyway.
 """
 
 from __future__ import annotations
@@ -33,13 +35,13 @@ from gossip.control.credentials import (
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import Address, AddressError, parse_user_address
 
-SERVICE_SOCKET = Path("/run/gossipd/control.sock")  # as the unit has it
+SERVICE_SOCKET = Path("/run/gossipd/control.sock")  # must match the systemd unit
 SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory for default control sockets
 _BACKLOG = 16
-_PATH_BYTES_MAX = 103  # the strictest system allows 103 and a zero
-_LOCK_TRIES, _LOCK_EVERY_S = 50, 0.02  # another start holds it for a moment only
-_CONNECT_S, _CONNECT_EVERY_S = 2.0, 0.02  # while the node's queue of new clients is full
-_HELLO_TIMEOUT_S = 0.2  # for one node of many to say its name
+_PATH_BYTES_MAX = 103  # the shortest sun_path holds 103 bytes and a NUL
+_LOCK_TRIES, _LOCK_EVERY_S = 50, 0.02  # another starting node holds the lock only briefly
+_CONNECT_S, _CONNECT_EVERY_S = 2.0, 0.02  # while the node's listen backlog is full
+_HELLO_TIMEOUT_S = 0.2  # per node, when many are asked for their names
 _SOCKETS_MAX = 256
 _HELLO_BYTES_MAX = 65_536
 LINE_MAX_BYTES = 32_768  # of a request; fits the longest command, even with every character escaped
@@ -48,15 +50,15 @@ _EXPECTED_PRIVATE = "expected a folder with mode 0700 that belongs to you"
 
 
 class SocketError(Exception):
-    """A control socket can't be made or reached; the text is one line for the user."""
+    """A control socket cannot be created or reached. The message is one line for the user."""
 
 
 class UnusablePathError(SocketError):
-    """This path takes no socket; another one may."""
+    """A socket cannot be created at this path, but another directory may work."""
 
 
 class AmbiguousNodeError(SocketError):
-    """Several nodes are running, and the user chose none."""
+    """Several running nodes match, and the user must choose one."""
 
 
 def _socket_file_name(address: Address) -> str:
@@ -64,40 +66,45 @@ def _socket_file_name(address: Address) -> str:
 
 
 def _socket_directories() -> list[Path]:
-    """Return the folders for sockets, in the order in which they are tried and searched.
+    """Return the directories for default sockets, in the order in which they are tried and searched.
 
-    Services often lack XDG_RUNTIME_DIR, TMPDIR may be too deep for a socket, and a container may have only
-    /dev/shm. Nothing is written to find out.
+    There are several because services often lack XDG_RUNTIME_DIR, TMPDIR may be too long for a socket path,
+    and a container may have only /dev/shm. GOSSIPD_SOCKET_DIR replaces them all. Nothing is created here.
     """
     if only := os.environ.get(SOCKET_DIR_VARIABLE):
         return [Path(only).absolute()]
     runtime = os.environ.get("XDG_RUNTIME_DIR", "")
-    found = {runtime: Path(runtime) / "gossipd"}
+    by_parent = {runtime: Path(runtime) / "gossipd"}
     for name in (os.environ.get("TMPDIR", ""), *_TEMP_DIRECTORIES):
-        found.setdefault(name, Path(name) / f"gossipd-{os.geteuid()}")
-    there = [folder for name, folder in found.items() if os.path.isabs(name) and os.path.isdir(name)]
-    return there or [found[_TEMP_DIRECTORIES[0]]]
+        by_parent.setdefault(name, Path(name) / f"gossipd-{os.geteuid()}")
+    existing = [
+        directory for name, directory in by_parent.items() if os.path.isabs(name) and os.path.isdir(name)
+    ]
+    return existing or [by_parent[_TEMP_DIRECTORIES[0]]]
 
 
 def may_use_service() -> bool:
-    """Return whether the host's service counts as a candidate when no socket path is given."""
+    """Return whether to consider the system service's socket when no socket path is given."""
     return not os.environ.get(SOCKET_DIR_VARIABLE) and SERVICE_SOCKET.parent.exists()
 
 
-def _is_private(folder: Path) -> bool:
-    """Tell whether only this user can open a folder; elsewhere, others may have planted a socket."""
+def _is_private(directory: Path) -> bool:
+    """Return whether this is a directory that only this user can open. Any other may hold a planted socket."""
     try:
-        found = folder.lstat()
+        info = directory.lstat()
     except OSError:
         return False
-    return stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077
+    return stat.S_ISDIR(info.st_mode) and info.st_uid == os.geteuid() and not info.st_mode & 0o077
 
 
 def listen_for(address: Address) -> tuple[socket.socket, Path]:
-    """Listen in the first folder that takes a socket for this node; raise SocketError if none does."""
+    """Listen on a node's default socket in the first usable directory; return the socket and its path.
+
+    Raise SocketError if no directory is usable or the path is taken.
+    """
     problems: list[UnusablePathError] = []
-    for folder in _socket_directories():
-        path = folder / _socket_file_name(address)
+    for directory in _socket_directories():
+        path = directory / _socket_file_name(address)
         try:
             return listen_at(path, is_default=True), path
         except UnusablePathError as problem:
@@ -106,32 +113,33 @@ def listen_for(address: Address) -> tuple[socket.socket, Path]:
 
 
 def listen_at(path: Path, *, is_default: bool) -> socket.socket:
-    """Listen on a socket that only its owner can ever open; raise SocketError if that fails.
+    """Listen on a socket at `path` that only its owner, and for the service its group, can ever open.
 
-    The service's group can open the service's, too. The socket is made in a private folder and then moved,
-    which also replaces a stale one in one step.
+    The socket is bound in a private temporary directory, given its mode, and renamed into place, which also
+    replaces a stale socket atomically. With `is_default`, the directory is created if needed, must be
+    private, and is cleared of stale sockets. Raise SocketError on failure.
     """
-    folder = path.parent
+    directory = path.parent
     if len(os.fsencode(path)) > _PATH_BYTES_MAX:
         raise UnusablePathError(f"{path}: expected a path of at most {_PATH_BYTES_MAX} bytes")
     try:
         if is_default:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not _is_private(folder):
-                raise UnusablePathError(f"{folder}: {_EXPECTED_PRIVATE}")
-        with _directory_lock(folder), tempfile.TemporaryDirectory(prefix=".", dir=folder) as private:
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if not _is_private(directory):
+                raise UnusablePathError(f"{directory}: {_EXPECTED_PRIVATE}")
+        with _directory_lock(directory), tempfile.TemporaryDirectory(prefix=".", dir=directory) as private:
             _check_free(path)
-            # A new socket always listens, so one that refuses is that of a killed process.
-            for other in islice(folder.glob("*.sock"), _SOCKETS_MAX) if is_default else ():
+            # A socket listens before it is renamed into place, so one that refuses is stale.
+            for other in islice(directory.glob("*.sock"), _SOCKETS_MAX) if is_default else ():
                 if _is_stale(other):
                     other.unlink(missing_ok=True)
-            made = Path(private) / "s"
+            bound = Path(private) / "s"
             sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
             try:
-                sock.bind(str(made))
-                made.chmod(0o660 if path == SERVICE_SOCKET and can_identify_peers() else 0o600)
+                sock.bind(str(bound))
+                bound.chmod(0o660 if path == SERVICE_SOCKET and can_identify_peers() else 0o600)
                 sock.listen(_BACKLOG)
-                made.replace(path)
+                bound.replace(path)
             except OSError:
                 sock.close()
                 raise
@@ -141,12 +149,13 @@ def listen_at(path: Path, *, is_default: bool) -> socket.socket:
 
 
 @contextmanager
-def _directory_lock(folder: Path) -> Iterator[None]:
-    """Keep this user's other nodes out while this one checks a path and takes it.
+def _directory_lock(directory: Path) -> Iterator[None]:
+    """Hold a lock that excludes this user's other nodes while a socket path is checked and claimed.
 
-    It locks a file that nobody else can open, because any user can lock a folder that is readable.
+    It locks a private file rather than the directory, because any user can lock a readable directory. Raise
+    SocketError if the lock is not free within a second.
     """
-    path = folder / f".gossipd-{os.geteuid()}.lock"
+    path = directory / f".gossipd-{os.geteuid()}.lock"
     for _ in range(_LOCK_TRIES):
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         with suppress(BlockingIOError):
@@ -165,7 +174,7 @@ def _directory_lock(folder: Path) -> Iterator[None]:
 
 
 def _check_free(path: Path) -> None:
-    """Raise SocketError if there is something at a path, unless it is a socket without a listener."""
+    """Raise SocketError if anything other than a stale socket exists at the path."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:
@@ -177,22 +186,24 @@ def _check_free(path: Path) -> None:
 
 
 def _is_stale(path: Path) -> bool:
-    """Tell whether a socket has no listener, because its process was killed; never waits."""
+    """Return whether a socket refuses connections, as it does after its process was killed. Never blocks."""
     with closing(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) as sock:
         sock.setblocking(False)
         return bool(sock.connect_ex(str(path)) == errno.ECONNREFUSED)
 
 
 def has_inode(path: Path, inode: int) -> bool:
+    """Return whether the path exists and still has this inode, without following a final symlink."""
     with suppress(OSError):
         return path.lstat().st_ino == inode
     return False
 
 
 def connect(path: Path) -> socket.socket:
-    """Connect to a control socket; raise SocketError, caused by the OSError, if that fails.
+    """Connect to the control socket at `path`, and return a blocking socket on which nothing has been sent.
 
-    Nothing is said to a socket that another user may have planted.
+    Raise SocketError if the connection fails, with the OSError as its cause, or if an untrusted user may have
+    planted the socket.
     """
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -213,6 +224,7 @@ def connect(path: Path) -> socket.socket:
 
 
 def _describe_connect_error(error: OSError, path: Path) -> str:
+    """Explain to the user why connecting to the socket at `path` failed."""
     if error.errno in (errno.ENOENT, errno.ECONNREFUSED):
         return "no node listens there"
     if isinstance(error, PermissionError) and path == SERVICE_SOCKET:
@@ -223,7 +235,7 @@ def _describe_connect_error(error: OSError, path: Path) -> str:
 
 
 def _connect_with_retry(sock: socket.socket, path: str, deadline: float) -> None:
-    """Connect, and try again while the node's queue is full: no system call waits for that."""
+    """Connect, polling while the listener's backlog is full. Raise TimeoutError at the monotonic `deadline`."""
     sock.setblocking(False)
     while True:
         try:
@@ -236,19 +248,22 @@ def _connect_with_retry(sock: socket.socket, path: str, deadline: float) -> None
 
 
 def connect_to_node(target: str | None, option_name: str = "--socket") -> socket.socket:
-    """Connect to the node at a path or an address, or of this name or port.
+    """Connect to the node that `target` names: a socket path, an address, a node name or a port.
 
-    Without any, take this user's only one or, if there is none, the machine's service. Raise SocketError if
-    there is none either, Ambiguous if there are several; `choice` is how the user names one.
+    If `target` is None, use this user's only running node or, if there is none, the system service. Raise
+    SocketError if no node is found, or AmbiguousNodeError, which mentions `option_name`, if several are.
     """
     return locate_node(target, option_name)[0]
 
 
 def locate_node(target: str | None, option_name: str = "--socket") -> tuple[socket.socket, str | None]:
-    """Connect as `reach` does. Return also what leads to the same node later, or None for its address."""
+    """Connect as `connect_to_node` does, and also return a target that reaches the same node later.
+
+    That target is None if the node's address will do.
+    """
     if target is not None:
         path = _resolve_target(target, option_name)
-        return connect(path), target if ":" in target else str(path)  # it may get another name
+        return connect(path), target if ":" in target else str(path)  # the node may be renamed
     live = {}
     for path in _list_sockets():
         with suppress(SocketError):
@@ -259,112 +274,123 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         sock.close()
     if live:
         service = [str(SERVICE_SOCKET)] if may_use_service() and _read_hello(SERVICE_SOCKET) else []
-        listed = ", ".join([*_target_names(live), *service])
-        raise AmbiguousNodeError(f"several nodes are running; choose one with {option_name}: {listed}")
+        choices = ", ".join([*_target_names(live), *service])
+        raise AmbiguousNodeError(f"several nodes are running; choose one with {option_name}: {choices}")
     if may_use_service():
         return connect(SERVICE_SOCKET), str(SERVICE_SOCKET)
-    loose = [folder for folder in _socket_directories() if os.path.exists(folder) and not _is_private(folder)]
-    why = "".join(f"; {folder}: {_EXPECTED_PRIVATE}" for folder in loose)
+    not_private = [
+        directory
+        for directory in _socket_directories()
+        if os.path.exists(directory) and not _is_private(directory)
+    ]
+    why = "".join(f"; {directory}: {_EXPECTED_PRIVATE}" for directory in not_private)
     raise SocketError(
         f"found no running node of yours in {' or '.join(map(str, _socket_directories()))}{why}"
     )
 
 
-def _resolve_target(where: str, choice: str) -> Path:
-    """Return the socket that a user has chosen by its path, or by its node's address, name or port."""
-    path = _socket_path(where)
-    if "/" in where or os.path.exists(path):
+def _resolve_target(target: str, option_name: str) -> Path:
+    """Return the socket path for a path, address, node name or port. The socket may not exist.
+
+    Raise AmbiguousNodeError if several nodes have that name or port, and SocketError if none has.
+    """
+    path = _socket_path(target)
+    if "/" in target or os.path.exists(path):
         return path
-    if where.isdigit():
-        called = [path for path in _list_sockets() if path.stem.endswith(f"_{where}")]
+    if target.isdigit():
+        matches = [path for path in _list_sockets() if path.stem.endswith(f"_{target}")]
     else:
-        called = [
+        matches = [
             path
             for path in _list_sockets()
-            if ":" not in where and _read_hello(path).get("name") == normalize_text(where)
+            if ":" not in target and _read_hello(path).get("name") == normalize_text(target)
         ]
-    if len(called) > 1:
-        listed = ", ".join(map(_address_or_path, called))
+    if len(matches) > 1:
+        choices = ", ".join(map(_address_or_path, matches))
         raise AmbiguousNodeError(
-            f"{len(called)} nodes are called {where}; choose one with {choice}: {listed}"
+            f"{len(matches)} nodes are called {target}; choose one with {option_name}: {choices}"
         )
-    if called:
-        return called[0]
-    if may_use_service() and _is_service(where):
+    if matches:
+        return matches[0]
+    if may_use_service() and _is_service(target):
         return SERVICE_SOCKET
-    if path != Path(where).expanduser() or path.suffix == ".sock":  # an address or a path
+    if path != Path(target).expanduser() or path.suffix == ".sock":  # an address or a path
         return path
-    silent = "".join(
+    unresponsive = "".join(
         f"; {_address_or_path(path)} doesn't answer" for path in _list_sockets() if _is_unresponsive(path)
     )
     running = ", ".join(
         _target_names(path for path in _list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S))
     )
     others = f"; running: {running}" if running else ""
-    raise SocketError(f"no running node of yours is called {printable(where)}{others}{silent}")
+    raise SocketError(f"no running node of yours is called {printable(target)}{others}{unresponsive}")
 
 
-def _is_service(where: str) -> bool:
-    """Tell whether the machine's service has this address, name or port."""
+def _is_service(target: str) -> bool:
+    """Return whether the system service is running with this address, name or port."""
     hello = _read_hello(SERVICE_SOCKET)
     address = str(hello.get("node", ""))
     with suppress(AddressError):
-        return address == str(parse_user_address(where))
-    return normalize_text(where) in (address.rpartition(":")[2], hello.get("name"))
+        return address == str(parse_user_address(target))
+    return normalize_text(target) in (address.rpartition(":")[2], hello.get("name"))
 
 
 def local_target_at(address: str) -> str:
-    """Return how this user chooses the node that they run at an address, or nothing if there is none."""
-    there = [
+    """Return the name or address that selects this user's node at `address`, or "" if none runs there."""
+    paths = [
         path
         for path in _list_sockets()
         if _address_or_path(path) == address and _read_hello(path, _HELLO_TIMEOUT_S)
     ]
-    return "".join(_target_names(there))
+    return "".join(_target_names(paths))
 
 
-def _socket_path(where: str) -> Path:
-    """Turn an address into the path of its node's socket; anything else is a path."""
+def _socket_path(target: str) -> Path:
+    """Return the default socket path for an address, and take any other text as a path.
+
+    Raise SocketError if the address has a socket only in a directory that is not private.
+    """
     try:
-        name = _socket_file_name(parse_user_address(where))
+        name = _socket_file_name(parse_user_address(target))
     except AddressError:
-        return Path(where).expanduser()
-    there = [folder for folder in _socket_directories() if os.path.exists(folder / name)]
-    private = next(filter(_is_private, there), None)
-    if there and private is None:
+        return Path(target).expanduser()
+    existing = [directory for directory in _socket_directories() if os.path.exists(directory / name)]
+    private = next(filter(_is_private, existing), None)
+    if existing and private is None:
         raise SocketError(
-            f"{there[0] / name}: not used, because anybody may answer there; {_EXPECTED_PRIVATE}"
+            f"{existing[0] / name}: not used, because anybody may answer there; {_EXPECTED_PRIVATE}"
         )
     return (private or _socket_directories()[0]) / name
 
 
 def _address_or_path(path: Path) -> str:
-    """Return the address that leads to a socket, or else its path."""
+    """Return the address that resolves to this socket or, if it resolves to another, the socket's path."""
     address = str(Address.from_file_name(path.stem))
     return address if _socket_path(address) == path else str(path)
 
 
 def _list_sockets() -> list[Path]:
-    private = [folder for folder in _socket_directories() if _is_private(folder)]
-    return sorted(path for folder in private for path in folder.glob("*.sock"))[:_SOCKETS_MAX]
+    """Return the socket files in this user's private socket directories, stale ones included."""
+    private = [directory for directory in _socket_directories() if _is_private(directory)]
+    return sorted(path for directory in private for path in directory.glob("*.sock"))[:_SOCKETS_MAX]
 
 
 def _target_names(paths: Iterable[Path]) -> list[str]:
-    """Return what the user can type to choose each of these: its name or, if that is unclear, its address."""
+    """Return what a user can type to select each socket: its node's name if unambiguous, else its address."""
     names = {
         path: normalize_text(str(_read_hello(path, _HELLO_TIMEOUT_S).get("name") or "")) for path in paths
     }
-    unclear = {name for name, times in Counter(names.values()).items() if times > 1 or name.isdigit()}
+    ambiguous = {name for name, times in Counter(names.values()).items() if times > 1 or name.isdigit()}
     return [
         _address_or_path(path)
-        if name in ("", *unclear) or ":" in name or "/" in name
+        if name in ("", *ambiguous) or ":" in name or "/" in name
         else quote(printable(name))
         for path, name in names.items()
     ]
 
 
 def _is_unresponsive(path: Path) -> bool:
-    """Tell whether a node listens at a socket, but says nothing."""
+    """Return whether a socket accepts connections but sends no greeting in time."""
     with suppress(SocketError):
         connect(path).close()
         return not _read_hello(path, _HELLO_TIMEOUT_S)
@@ -372,7 +398,7 @@ def _is_unresponsive(path: Path) -> bool:
 
 
 def _read_hello(path: Path, within_s: float = _CONNECT_S) -> dict[str, Any]:
-    """Return what a node says at first, or nothing if none answers."""
+    """Connect to a socket and return the node's greeting, or an empty dict on any failure."""
     with suppress(SocketError, OSError, ValueError, RecursionError), closing(connect(path)) as sock:
         sock.settimeout(within_s)
         with sock.makefile("rb") as file:

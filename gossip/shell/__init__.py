@@ -1,5 +1,5 @@
-"""The shell: its commands, the control socket, and the terminal.
+"""The interactive shell: the prompt, the full-screen `watch` view, and commands from a pipe.
 
-The commands are named here, too: `call` needs no more of them, and saves 90 ms and 9 MiB. Tests hold this to
-the registry.
+The prompt drives a `LocalShell` for a node in this process, or a `RemoteShell` for one reached through its
+control socket. The commands themselves are in `gossip.commands`.
 """

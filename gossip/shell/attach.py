@@ -1,4 +1,7 @@
-"""TODO: split from gossip/control/call.py."""
+"""`gossipd attach` and `gossipd watch`: the terminal shell on a node that runs in another process.
+
+The exit statuses are those of `gossip.control.call`.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +22,17 @@ _ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop stops it."
 
 
 def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> int:
-    """Open a shell on a running node in this terminal, and return the exit status."""
+    """Open a shell on a running node in this terminal, and return the exit status.
+
+    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`.
+    """
     parser = CommandLineParser(
         prog="gossipd.py attach", description="Open a shell on a running node.", epilog=_ATTACH_EPILOG
     )
     parser.add_argument(
         "socket", nargs="?", default=argparse.SUPPRESS, metavar="SOCKET", help=NODE_ARGUMENT_HELP
     )
-    parser.add_argument("--socket", help=argparse.SUPPRESS)  # as `call` has it
+    parser.add_argument("--socket", help=argparse.SUPPRESS)  # for symmetry with `call`
     args = parser.parse_args(argv)
     if not (sys.stdin and sys.stdin.isatty() and sys.stdout and sys.stdout.isatty()):
         parser.error(f"attach needs a terminal; without one, use `{program_command()} call COMMAND`")
@@ -34,7 +40,7 @@ def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> i
 
 
 def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
-    """Show a running node live in this terminal, and return the exit status."""
+    """Show a running node's full-screen live view in this terminal, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py watch", description="Show a running node live, in full screen."
     )
@@ -44,33 +50,33 @@ def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
     return _open_shell(args.socket, "", keys, shlex.join(["watch", *args.wanted]))
 
 
-def _open_shell(where: str | None, history_file: str, keys: str, only: str = "") -> int:
-    """Open a shell on a running node, or run `only` one command there."""
+def _open_shell(target: str | None, history_file: str, keys: str, only: str = "") -> int:
+    """Connect to the node `target` and run a prompt on it, or just the command `only`; return the status."""
     import gevent
 
     from gossip.shell.prompt import Prompt
     from gossip.shell.remote import RemoteShell
 
     try:
-        with progress_note(lambda: f"waiting for {where or 'the node'} to answer"):
-            sock, again = locate_node(where)
-            node = ControlClient(sock, target=again)
+        with progress_note(lambda: f"waiting for {target or 'the node'} to answer"):
+            sock, reconnect_target = locate_node(target)
+            client = ControlClient(sock, target=reconnect_target)
     except SocketError as error:
         return report_socket_error(error)
-    shell = RemoteShell(node)
+    shell = RemoteShell(client)
     try:
-        history_file = history_file if node.hello.get("keeps_history", True) else ""
+        history_file = history_file if client.hello.get("keeps_history", True) else ""
         prompt = Prompt(shell, history_file=history_file, keys=keys)
-        held = gevent.signal_handler(signal.SIGTERM, prompt.close)
+        sigterm_handler = gevent.signal_handler(signal.SIGTERM, prompt.close)
         try:
             shell.follow(prompt.notify)
-            called = node.address if shell.name() == node.address else f"{shell.name()} ({node.address})"
-            banner = [f"attached to {called}; Ctrl-D leaves it running, stop stops it"]
+            label = client.address if shell.name() == client.address else f"{shell.name()} ({client.address})"
+            banner = [f"attached to {label}; Ctrl-D leaves it running, stop stops it"]
             prompt.run([] if only else banner, only)
         finally:
-            held.cancel()
+            sigterm_handler.cancel()
     except SocketError as error:
         return report_socket_error(error)
     finally:
         shell.close()
-    return report_socket_error(node.disconnected_error) if shell.left_while_disconnected else EXIT_OK
+    return report_socket_error(client.disconnected_error) if shell.left_while_disconnected else EXIT_OK

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/shell/keys.py."""
+"""The prompt's command history: its file, and the fuzzy search behind Ctrl-R."""
 
 from __future__ import annotations
 
@@ -15,18 +15,17 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from gossip.commands import as_text
 from gossip.commands.registry import DETACH_COMMANDS, command_in_line, risk_of
 
-# The menu under the prompt: completions or, during a search, lines that the user typed before.
-
 _SEARCHED_MAX = 5000  # lines; each key starts a new search
 _MATCHES_MAX = 40
 
 
 def fuzzy_search(letters: str, lines: Iterable[str]) -> list[str]:
-    """Return the lines with these letters in this order: the closest letters first, then the newest lines.
+    """Return up to 40 distinct lines that contain `letters` as a subsequence, ignoring case.
 
-    `lines` are oldest first. Upper and lower case are the same.
+    `lines` is oldest first, and only the last 5,000 are searched. The tightest matches come first, then the
+    newest.
     """
-    # Atomic groups take the next letter and never try another, or a long line would take forever.
+    # Atomic groups prevent backtracking, which would take far too long on a long line.
     first, rest = re.escape(letters[:1]), (f"(?>.*?{re.escape(letter)})" for letter in letters[1:])
     pattern = re.compile(f"(?=({first}{''.join(rest)}))", re.IGNORECASE)
     newest = dict.fromkeys(reversed(list(lines)[-_SEARCHED_MAX:]))
@@ -36,14 +35,15 @@ def fuzzy_search(letters: str, lines: Iterable[str]) -> list[str]:
 
 
 def _is_safe_to_persist(line: str) -> bool:
-    """Tell whether a line may be offered at another node: none is that could end or endanger it."""
+    """Return whether a line may go into the shared history: it must not stop or endanger a node."""
     return not risk_of(line) and command_in_line(line).name not in DETACH_COMMANDS
 
 
 class _SafeFileHistory(FileHistory):
-    """A history file of all nodes; if its disk is full, the prompt warns once and goes on.
+    """The history file that the shells of all nodes share. A write error produces one warning.
 
-    What could end another node by Up and Enter is remembered only until this shell ends.
+    Dangerous commands are remembered only until this shell ends, so that Up and Enter cannot stop another
+    node.
     """
 
     def __init__(self, path: str, warn: Callable[[str], None]) -> None:
@@ -65,7 +65,10 @@ class _SafeFileHistory(FileHistory):
 
 
 def open_history(path: str, warn: Callable[[str], None]) -> tuple[History, str]:
-    """Open the history file; if that fails, return a history in memory, and a line that says why."""
+    """Open or create the history file, and return the history and a warning, which is "" on success.
+
+    If `path` is empty or unusable, the history is kept in memory. `warn` reports a later write error.
+    """
     if not path:
         return InMemoryHistory(), ""
     expanded = os.path.expanduser(path)
@@ -73,7 +76,7 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[History, str]:
         if expanded.startswith("~"):
             raise ValueError(f"{path}: this user has no home")
         os.makedirs(os.path.dirname(expanded) or ".", mode=0o700, exist_ok=True)
-        # Other users mustn't read what was typed.
+        # Other users must not be able to read the history.
         fd = os.open(expanded, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK, 0o600)
         with os.fdopen(fd) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):  # reading a pipe could wait forever
@@ -84,26 +87,26 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[History, str]:
 
 
 class HistorySearch:
-    """A search in the history; it is on from `begin` until `take` or `leave`."""
+    """The state of an incremental history search, which is active from `begin` until `accept` or `cancel`."""
 
     def __init__(self) -> None:
         self.is_on = False
         self._before = Document()
 
     def begin(self, buffer: Buffer) -> None:
-        """Begin to search for what the prompt contains, now and as the user types on."""
+        """Start searching for the buffer's text, remembering it for `cancel`."""
         self.is_on, self._before = True, buffer.document
         buffer.cursor_position = len(buffer.text)
         self.refresh(buffer)
 
     def refresh(self, buffer: Buffer) -> None:
-        """Show the matches at once, because an Enter could overtake a task."""
+        """Update the menu of matches, synchronously, because an Enter could overtake a task."""
         if self.is_on and buffer.completer is not None:
-            found = list(buffer.completer.get_completions(buffer.document, CompleteEvent()))
-            buffer.complete_state = CompletionState(buffer.document, found) if found else None
+            matches = list(buffer.completer.get_completions(buffer.document, CompleteEvent()))
+            buffer.complete_state = CompletionState(buffer.document, matches) if matches else None
 
     def accept(self, buffer: Buffer) -> None:
-        """End the search and put the chosen or first match into the prompt; the next Enter runs it."""
+        """End the search and put the selected or first match into the buffer, without running it."""
         state = buffer.complete_state
         self.is_on = False
         if state is not None:
@@ -111,5 +114,6 @@ class HistorySearch:
             buffer.document = Document(text, len(text))
 
     def cancel(self, buffer: Buffer) -> None:
+        """End the search and restore the text that the buffer had before it."""
         self.is_on = False
         buffer.document = self._before

@@ -1,4 +1,4 @@
-"""How a line is typed: the prompt's keys, its menu, and a search in what was typed before."""
+"""The prompt's key bindings and its completion menu."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _INPUTRC_MAX_BYTES = 1024 * 1024
 
 
 def uses_vi_keys(keys: str, environment: Mapping[str, str] = os.environ) -> bool:
-    """Tell whether the setting `shell.keys` asks for vi's keys, or leaves it to a file that does."""
+    """Return whether the value `keys` of `shell.keys` selects vi mode.
+
+    For `inputrc`, the first readable file of the user's inputrc and /etc/inputrc decides.
+    """
     if keys != "inputrc":
         return keys == "vi"
     for path in (environment.get("INPUTRC") or "~/.inputrc", "/etc/inputrc"):
@@ -38,7 +41,7 @@ def uses_vi_keys(keys: str, environment: Mapping[str, str] = os.environ) -> bool
 
 
 def _editing_mode(lines: Iterable[str]) -> str:
-    """Return the last mode that is set for all programs; what follows `$if` is for some."""
+    """Return the last `editing-mode` that an inputrc sets outside any `$if` block, or ""."""
     mode, depth = "", 0
     for line in lines:
         words = line.lower().split()
@@ -49,20 +52,20 @@ def _editing_mode(lines: Iterable[str]) -> str:
 
 
 def prompt_key_bindings(search: HistorySearch, suspend: Callable[[], None]) -> KeyBindings:
-    """Return the key bindings of a prompt with this history search; `suspend` is what Ctrl-Z does."""
-    made = KeyBindings()
+    """Return the prompt's bindings for Tab, pasting, history search, and Ctrl-Z, which calls `suspend`."""
+    bindings = KeyBindings()
 
-    made.add(Keys.ControlZ)(lambda event: suspend())
-    made.add(Keys.Tab)(lambda event: _complete_on_tab(event.current_buffer))
+    bindings.add(Keys.ControlZ)(lambda event: suspend())
+    bindings.add(Keys.Tab)(lambda event: _complete_on_tab(event.current_buffer))
 
-    for word in "w", "W":  # vi changes a word and leaves the space after it, as `ce` does
+    for motion in "w", "W":  # as in vi, `cw` keeps the space after the word, like `ce`
 
-        @made.add("c", word, filter=vi_navigation_mode)
-        def _change(event: KeyPressEvent, end: str = {"w": "e", "W": "E"}[word]) -> None:
+        @bindings.add("c", motion, filter=vi_navigation_mode)
+        def _change(event: KeyPressEvent, end: str = {"w": "e", "W": "E"}[motion]) -> None:
             times = str(event.arg) if event.arg_present else ""
             event.app.key_processor.feed_multiple([KeyPress(key) for key in (*times, "c", end)], first=True)
 
-    @made.add(Keys.BracketedPaste)
+    @bindings.add(Keys.BracketedPaste)
     def _paste(event: KeyPressEvent) -> None:
         """Type the pasted text with an Enter for each newline; later lines wait for the next prompt."""
         *lines, last = event.data.replace("\r\n", "\n").replace("\r", "\n").split("\n")
@@ -76,85 +79,98 @@ def prompt_key_bindings(search: HistorySearch, suspend: Callable[[], None]) -> K
 
     searching = Condition(lambda: search.is_on)
 
-    # Elsewhere, Ctrl-S and Ctrl-Q stop and start the output. Ctrl-Q would make the next key a letter here.
-    made.add(Keys.ControlQ)(lambda event: None)
+    # Users press Ctrl-Q to resume output. By default it would insert the next key literally.
+    bindings.add(Keys.ControlQ)(lambda event: None)
 
     # A dumb terminal can't show a menu, so it keeps the default search.
-    @made.add(Keys.ControlS, filter=Condition(lambda: not is_dumb_terminal()))
-    @made.add(Keys.ControlR, filter=Condition(lambda: not is_dumb_terminal()))
+    @bindings.add(Keys.ControlS, filter=Condition(lambda: not is_dumb_terminal()))
+    @bindings.add(Keys.ControlR, filter=Condition(lambda: not is_dumb_terminal()))
     def _search(event: KeyPressEvent) -> None:
         if search.is_on:
             event.current_buffer.complete_next()
         else:
             search.begin(event.current_buffer)
 
-    made.add(Keys.ControlM, filter=searching, eager=True)(lambda event: search.accept(event.current_buffer))
+    bindings.add(Keys.ControlM, filter=searching, eager=True)(
+        lambda event: search.accept(event.current_buffer)
+    )
     for key in Keys.Escape, Keys.ControlG, Keys.ControlC, Keys.ControlD:
-        made.add(key, filter=searching, eager=True)(lambda event: search.cancel(event.current_buffer))
-    return made
+        bindings.add(key, filter=searching, eager=True)(lambda event: search.cancel(event.current_buffer))
+    return bindings
 
 
 def _complete_on_tab(buffer: Buffer) -> None:
-    """Complete at once: the default starts a task, and an Enter right after the Tab would overtake it."""
+    """Handle Tab: insert the only completion or the common prefix, or open or advance the menu.
+
+    This is synchronous. prompt_toolkit's default starts a task, which an Enter right after the Tab could
+    overtake.
+    """
     if buffer.complete_state is not None:
         buffer.complete_next()
         return
-    found = _completions(buffer)
-    if len(found) == 1 and len(found[0].text.rstrip()) == -found[0].start_position:
+    completions = _completions(buffer)
+    if len(completions) == 1 and len(completions[0].text.rstrip()) == -completions[0].start_position:
         # The word is complete, so show what can come next.
         buffer.insert_text(" ")
-        found = _completions(buffer)
-        if not found:
+        completions = _completions(buffer)
+        if not completions:
             buffer.delete_before_cursor()
-        elif len(found) == 1:
+        elif len(completions) == 1:
             return  # the next Tab inserts it
-    if len(found) == 1:
-        buffer.apply_completion(found[0])
-    elif found:
-        suffix = get_common_complete_suffix(buffer.document, found)
+    if len(completions) == 1:
+        buffer.apply_completion(completions[0])
+    elif completions:
+        suffix = get_common_complete_suffix(buffer.document, completions)
         if suffix:
             buffer.insert_text(suffix)
-            found = _completions(buffer)
-        buffer.complete_state = CompletionState(buffer.document, found)
+            completions = _completions(buffer)
+        buffer.complete_state = CompletionState(buffer.document, completions)
 
 
 def _completions(buffer: Buffer) -> list[Completion]:
+    """Return the completions at the buffer's cursor, synchronously."""
     return list(buffer.completer.get_completions(buffer.document, CompleteEvent(completion_requested=True)))
 
 
-MENU_ROWS = 8  # kept free under the prompt
-_MARGIN = 4  # columns of the menu besides its texts
+MENU_ROWS = 8  # rows reserved for the menu under the prompt
+_MARGIN = 4  # columns that the menu's padding takes
 
 
 class MenuCompleter(Completer):
-    """Offers the shell's completions or, during a search, lines from the history."""
+    """Fill the menu with the shell's completions or, during a history search, with matching lines."""
 
     def __init__(self, shell: Shell, search: HistorySearch) -> None:
         self._shell = shell
         self._search = search
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
+        """Yield the menu's entries for the text before the cursor."""
         if self._search.is_on:
             lines = get_app().current_buffer.history.get_strings()
             for line in fuzzy_search(document.text_before_cursor, lines):
                 yield Completion(line, start_position=-document.cursor_position)
             return
-        offers = self._shell.complete(document.text_before_cursor)
-        shown = menu_labels(offers, get_app().output.get_size().columns)
-        for offer, display in zip(offers, shown, strict=True):
-            meaning = (
-                offer.description if display == offer.text.rstrip() else ""
+        suggestions = self._shell.complete(document.text_before_cursor)
+        labels = menu_labels(suggestions, get_app().output.get_size().columns)
+        for suggestion, display in zip(suggestions, labels, strict=True):
+            description = (
+                suggestion.description if display == suggestion.text.rstrip() else ""
             )  # otherwise `display` has it
             yield Completion(
-                offer.text, start_position=-offer.replaces, display=display, display_meta=meaning
+                suggestion.text,
+                start_position=-suggestion.replaces,
+                display=display,
+                display_meta=description,
             )
 
 
-def menu_labels(offers: Sequence[Suggestion], columns: int) -> list[str]:
-    """Return what the menu shows: the texts with their meanings if all fit, otherwise only the texts."""
-    texts = [offer.text.rstrip() for offer in offers]
-    full = align_columns([(text, offer.description) for text, offer in zip(texts, offers, strict=True)])
+def menu_labels(suggestions: Sequence[Suggestion], columns: int) -> list[str]:
+    """Return the menu's labels: with descriptions if all have one and fit, and otherwise the bare texts."""
+    texts = [suggestion.text.rstrip() for suggestion in suggestions]
+    full = align_columns(
+        [(text, suggestion.description) for text, suggestion in zip(texts, suggestions, strict=True)]
+    )
     widest = max(map(display_width, full), default=0)
     room = columns - _MARGIN
-    fits = widest <= room and len(offers) <= MENU_ROWS * (room // max(1, widest))
-    return full if fits and all(offer.description for offer in offers) else texts
+    fits = widest <= room and len(suggestions) <= MENU_ROWS * (room // max(1, widest))
+    return full if fits and all(suggestion.description for suggestion in suggestions) else texts

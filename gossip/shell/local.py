@@ -1,7 +1,6 @@
-"""What a prompt gets its results, news and log lines from, and the shell without a terminal.
+"""The shell backend for a node in this process, and the buffers that feed lines to the prompt.
 
-`LocalShell` is the shell of a node in this process; `RemoteShell` in `control/remote_shell.py` is that of
-another process.
+`RemoteShell` in `remote.py` offers the same methods for a node in another process.
 """
 
 from __future__ import annotations
@@ -22,18 +21,18 @@ from gossip.commands.trace import format_traced_event
 from gossip.core.events import Event
 from gossip.util.slices import enable_time_slicing
 
-_LINES_MAX = 500  # that wait to be shown; more are dropped and counted
+_LINES_MAX = 500  # queued lines; further ones are dropped and counted
 
 
 class LineQueue:
-    """Lines between a greenlet that mustn't wait and a terminal that may stand still."""
+    """A bounded queue between a producer that must not block and a terminal that may stall."""
 
     def __init__(self) -> None:
         self._lost = 0
         self._queue: Queue[str | None] = Queue(_LINES_MAX)
 
     def put(self, line: str | None) -> None:
-        """Add a line, or count it as lost if there is no room. None makes `show` return."""
+        """Queue a line without blocking, or count it as lost if the queue is full. None ends `consume`."""
         if line is None and self._queue.full():
             self._queue.get_nowait()
         try:
@@ -42,6 +41,7 @@ class LineQueue:
             self._lost += 1
 
     def consume(self, show: Callable[[str], None]) -> None:
+        """Pass each line to `show` until None is queued. Lost lines are reported when the queue runs empty."""
         for line in iter(self._queue.get, None):
             show(line)
             if self._lost and self._queue.empty():
@@ -50,57 +50,68 @@ class LineQueue:
 
 
 class LocalShell:
-    """The shell of a node in this process; the node stops when the shell ends.
+    """The backend of a node's own shell. The node stops when the shell ends.
 
     KeyboardInterrupt ends `run` and `trace`.
     """
 
     is_local = True
 
-    def __init__(self, console: NodeApi) -> None:
-        self._console = console
+    def __init__(self, node: NodeApi) -> None:
+        self._node = node
 
     def run(self, line: str, show: Callable[[str], None] | None = None) -> CommandResult:
-        """Run a command and wait for its result.
+        """Run a command and return its result.
 
-        `show` gets the lines that a command has before it ends; without it, they are part of the Result.
+        `show` receives the lines that a live command outputs before it ends. Without `show`, they are part of
+        the result.
         """
         enable_time_slicing()
-        return run_command(self._console, line, show)
+        return run_command(self._node, line, show)
 
-    def trace(self, about: str, show: Callable[[str], None], *, json: bool = False) -> None:
-        own, found, lines = self._console.status().own.address, parse_address_argument(about), LineQueue()
+    def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
+        """Pass each event about `address` to `show`, until interrupted. Raise UsageError for a bad address."""
+        own, traced_address, lines = (
+            self._node.status().own.address,
+            parse_address_argument(address),
+            LineQueue(),
+        )
 
-        def take(event: Event) -> None:
-            line = format_traced_event(event, time(), found, own, json=json)
+        def on_event(event: Event) -> None:
+            line = format_traced_event(event, time(), traced_address, own, json=json)
             if line is not None:
                 lines.put(line)
 
-        unwatch = self._console.watch(take)
+        unwatch = self._node.watch(on_event)
         try:
             lines.consume(show)
         finally:
             unwatch()
 
     def complete(self, text: str) -> Sequence[Suggestion]:
-        return complete_line(self._console, text)
+        """Return the completions for the last word of `text`."""
+        return complete_line(self._node, text)
 
-    def name(self) -> str:  # what people call the node, or else its address
-        return overview.local_display_name(self._console)
+    def name(self) -> str:
+        """Return the node's escaped name, or its address if it has none."""
+        return overview.local_display_name(self._node)
 
-    def toolbar(self) -> str:  # never waits
-        return as_text.format_toolbar(self._console.status())
+    def toolbar(self) -> str:
+        """Return the status line under the prompt. Never blocks."""
+        return as_text.format_toolbar(self._node.status())
 
-    def fetch_overview(self) -> NodeOverview | None:  # None if the node doesn't answer within seconds
+    def fetch_overview(self) -> NodeOverview | None:
+        """Return the node's overview. Only `RemoteShell` ever returns None."""
         enable_time_slicing()
-        return overview.build_overview(self._console)
+        return overview.build_overview(self._node)
 
-    def leave(self) -> None:  # stops the node, or only the connection to it
-        self._console.stop()
+    def leave(self) -> None:
+        """Begin a graceful stop of the node, because its shell is ending."""
+        self._node.stop()
 
 
 class PromptLogSink:
-    """A sink that shows the lines of the log above the prompt, if the log goes to the prompt's terminal."""
+    """A log sink that prints above the prompt, for a log that would go to the prompt's terminal."""
 
     def __init__(self) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
@@ -108,11 +119,11 @@ class PromptLogSink:
         self._notify: Callable[[str], None] = self._buffered.append  # until there is a prompt
 
     def write(self, line: bytes) -> None:
-        """Show a line, or keep it until there is a prompt."""
+        """Show a log line, or buffer it until `attach` is called."""
         self._notify(as_text.StyledLine(line.decode("ascii").rstrip("\n"), as_text.DATA))
 
-    def attach(self, tell: Callable[[str], None]) -> None:
-        """Show the lines kept so far, and all later ones, by calling `tell`."""
-        self._notify = tell
+    def attach(self, notify: Callable[[str], None]) -> None:
+        """Pass the buffered lines, and all later ones, to `notify`."""
+        self._notify = notify
         for text in self._buffered:
-            tell(text)
+            notify(text)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/shell/output.py."""
+"""The notices that wait to be printed above the prompt, each with its time."""
 
 from __future__ import annotations
 
@@ -7,20 +7,18 @@ from collections import deque
 
 from gossip.commands.as_text import DATA, StyledLine, line_kind
 
-# The news above the prompt, each line with its time.
-
 _LINES_MAX = 500  # older ones are dropped and counted
 
 
 def add_timestamp(line: str, at: float | None = None) -> str:
-    """Put the time before a line of news, by default the present; a line of the log has its own."""
+    """Prefix a notice with the local time of `at`, or of now. Log lines have their own and are unchanged."""
     if line_kind(line) == DATA:
         return line
     return StyledLine(f"{time.strftime('%H:%M:%S', time.localtime(at))} {line}", line_kind(line))
 
 
 class NoticeQueue:
-    """A bounded queue of lines; one with the date comes before the first line of a day."""
+    """A bounded queue of notices that drops the oldest, and inserts the date when the day changes."""
 
     def __init__(self) -> None:
         self._lines: deque[str] = deque(maxlen=_LINES_MAX)
@@ -28,7 +26,7 @@ class NoticeQueue:
         self._day = time.strftime("%F")
 
     def add(self, line: str, at: float | None = None) -> None:
-        """Add a line that happened `at` this Unix time, or now; never waits."""
+        """Queue a notice that happened at the Unix time `at`, or now. Never blocks."""
         day = time.strftime("%F", time.localtime(at))
         if day != self._day:
             self._day = day
@@ -36,6 +34,7 @@ class NoticeQueue:
         self._add(add_timestamp(line, at))
 
     def drain(self) -> list[str]:
+        """Remove and return all queued lines, preceded by a count of any that were dropped."""
         lines = [f"({self._lost} lines of news left out)"] if self._lost else []
         lines += self._lines
         self._lines.clear()

@@ -1,7 +1,4 @@
-"""What lines look like at a terminal: their colours, and how those that are too long are broken or cut.
-
-Also, where a command's lines go instead: `members | grep web`, `members > file`, or a pager.
-"""
+"""Fit output to a terminal: line styles, word wrapping, and narrowing of tables and the toolbar."""
 
 from __future__ import annotations
 
@@ -11,14 +8,14 @@ from collections.abc import Mapping, Sequence
 from gossip.commands.as_text import DATA, HEADER, StyledLine, line_kind
 from gossip.util.tables import display_width
 
-# Only ANSI colours, because users choose those themselves: the two that are readable on white and on black.
+# Only ANSI colours, which follow the user's theme, and only the two that are legible on white and black.
 # Bold, dim, reverse and underline work without colours, too (NO_COLOR).
 STYLES: Mapping[str, str] = {
     "header": "bold underline",
     "own": "bold",
     "bad": "ansired",
     "suspect": "ansimagenta",
-    "prompt": "bold ansidefault",  # with a colour, the space at its end is sent, for which programs wait
+    "prompt": "bold ansidefault",  # a colour makes the trailing space be sent; scripts wait for it
     "auto-suggestion": "dim",
     "bottom-toolbar": "reverse",
     "completion-menu": "bg:ansibrightblack ansiwhite",
@@ -28,12 +25,12 @@ STYLES: Mapping[str, str] = {
 
 
 def style_for_kind(kind: str) -> str:
-    """Return the style of a line of this kind; a kind that only a newer node knows has none."""
+    """Return the prompt_toolkit style for a line kind, or "" for an unknown one from a newer node."""
     return f"class:{kind}" if kind in STYLES else ""
 
 
 def has_colours(environment: Mapping[str, str]) -> bool:
-    """Tell whether the environment allows colours and names a terminal that has them."""
+    """Return whether TERM names a capable terminal and NO_COLOR is unset or empty."""
     has_some = environment.get("TERM", "").lower() not in ("", "dumb", "unknown")
     return has_some and not environment.get("NO_COLOR")
 
@@ -42,15 +39,16 @@ _COLUMN_GAP = re.compile(r" {2,}(?=\S)")
 _CONTINUATION_MIN = 24  # columns that the continuation of a line needs
 _INDENT = 2
 _TOOLBAR_SEPARATOR = " | "
-_DROPPABLE_COLUMNS = ("address", "state")  # go first, as in `watch`
+_DROPPABLE_COLUMNS = ("address", "state")  # dropped in this order, as in `watch`
 _LAST_COLUMN_MIN = 12  # columns that the last column of a table needs
 _SHELL_COMMAND = re.compile(r"gossipd(?:\.py)? (?:call|attach|--)")
 
 
 def wrap_line(line: str, columns: int) -> str:
-    """Break a line between words, so that no part of it is wider than `columns`.
+    """Wrap a line between words to `columns`, indenting continuations under a table column if possible.
 
-    Data and commands for the user's own shell stay whole, because users copy them.
+    An overlong word is not broken. Data lines and lines with a `gossipd` command stay whole, because users
+    copy them.
     """
     if display_width(line) <= columns or line_kind(line) == DATA or _SHELL_COMMAND.search(line):
         return line
@@ -71,32 +69,36 @@ def wrap_line(line: str, columns: int) -> str:
 
 
 def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
-    """Leave the addresses and the states out of a table with names if its last column has no room."""
+    """Drop the address column, then the state column, while a table's last column does not fit.
+
+    Only a table in which every row has a name is narrowed. Other lines are returned unchanged.
+    """
     is_named = (
         bool(lines) and lines[0].startswith("name ") and not any(line.startswith("- ") for line in lines)
     )
     for name in _DROPPABLE_COLUMNS if is_named and line_kind(lines[0]) == HEADER else ():
-        found = re.search(rf"(?<=  ){name} +", lines[0])
-        if found is not None and lines[0].rfind("  ") + 2 + _LAST_COLUMN_MIN > columns:
-            lines = [_remove_cell(line, *found.span()) for line in lines]
+        match = re.search(rf"(?<=  ){name} +", lines[0])
+        if match is not None and lines[0].rfind("  ") + 2 + _LAST_COLUMN_MIN > columns:
+            lines = [_remove_cell(line, *match.span()) for line in lines]
     return lines
 
 
 def _remove_cell(line: str, start: int, end: int) -> str:
-    """Leave out a cell of a table, given by its place on the terminal; a line that is no row stays."""
+    """Remove the terminal columns `start` to `end` from a table row. Return any other line unchanged."""
     first, last = _index_at_column(line, start), _index_at_column(line, end)
     is_row = line[first - 2 : first] == line[last - 2 : last] == "  "
     return StyledLine(line[:first] + line[last:], line_kind(line)) if is_row else line
 
 
 def _index_at_column(line: str, room: int) -> int:
+    """Return the index at which a line reaches the terminal column `room`, allowing for wide characters."""
     if line.isascii():
         return room
     return next(end for end in range(min(room, len(line)), -1, -1) if display_width(line[:end]) <= room)
 
 
 def shorten_toolbar(text: str, columns: int) -> str:
-    """Leave out the last parts of a line such as `a | b | c` until it fits; the first part stays."""
+    """Drop trailing parts of a line such as `a | b | c` until it fits. The first part always stays."""
     while len(text) > columns and _TOOLBAR_SEPARATOR in text:
         text = text.rpartition(_TOOLBAR_SEPARATOR)[0]
     return text

@@ -1,4 +1,7 @@
-"""TODO: split from gossip/shell/local.py."""
+"""The shell without a terminal: run commands from a pipe or a file, as Pygossip does.
+
+Reads and writes happen in gevent's thread pool, so that a stalled pipe does not block the node.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +21,18 @@ from gossip.util.text_file import UnreadableError, split_lines
 _CHUNK_BYTES = 65_536
 
 
-# The shell without a terminal: runs the lines of a pipe or a file, as Pygossip does.
+def run_piped_commands(node: NodeApi, input: IO[Any] | None, output: IO[Any] | None) -> None:
+    """Run each line of `input` until it ends, a command stops the node, or a stream fails.
 
-
-def run_piped_commands(console: NodeApi, input: IO[Any] | None, output: IO[Any] | None) -> None:
-    """Run each line of the input until it ends, a command stops the node, or the output breaks.
-
-    A stream is None if it was closed when Python started.
+    A stream is None if it was closed when Python started, in which case nothing runs. Stream errors are not
+    raised.
     """
     if input is None or output is None:
         return
     try:
         source, sink, encoding = input.fileno(), output.fileno(), getattr(output, "encoding", None)
         for number, line in enumerate(split_lines(_read_chunks(source), LINE_MAX), 1):
-            result = _run_line(console, line, number)
+            result = _run_line(node, line, number)
             _write_lines(sink, result.lines, encoding)
             if result.stop:
                 return
@@ -41,21 +42,21 @@ def run_piped_commands(console: NodeApi, input: IO[Any] | None, output: IO[Any] 
         return  # closed or broken: the node runs on without a shell
 
 
-def _run_line(console: NodeApi, raw: bytes | None, number: int) -> CommandResult:
+def _run_line(node: NodeApi, raw: bytes | None, number: int) -> CommandResult:
+    """Run input line `number`, where None stands for an overlong line. Views such as `watch` are refused."""
     if raw is None:
         return CommandResult((f"the line is too long: at most {LINE_MAX} bytes",))
     try:
-        result = run_command(console, raw.decode("utf-8"))
+        result = run_command(node, raw.decode("utf-8"))
     except UnicodeDecodeError:
         return CommandResult((f"line {number} isn't valid UTF-8",))
     return CommandResult((terminal_required_message(result.opens),)) if result.opens else result
 
 
 def _read_chunks(source: int) -> Iterator[bytes]:
-    """Yield what comes, until the stream ends.
+    """Yield data from a file descriptor until end of file.
 
-    This reads the descriptor, not `sys.stdin`: a thread that waits in `sys.stdin` holds a lock that Python
-    needs to exit.
+    This bypasses `sys.stdin`, because a thread blocked in it holds a lock that Python needs in order to exit.
     """
     while True:
         try:
@@ -69,7 +70,7 @@ def _read_chunks(source: int) -> Iterator[bytes]:
 
 
 def _write_lines(sink: int, lines: Iterable[str], encoding: str | None) -> None:
-    """Write lines in a thread, so that a slow reader doesn't block the node."""
+    """Write lines to a file descriptor, adapted to `encoding`. Only the calling greenlet blocks."""
     rest = "".join(f"{make_encodable(line, encoding)}\n" for line in lines).encode(encoding or "utf-8")
     while rest:
         try:
@@ -78,10 +79,10 @@ def _write_lines(sink: int, lines: Iterable[str], encoding: str | None) -> None:
             wait_write(sink)
 
 
-def _in_thread(call: Callable[..., Any], *args: object) -> Any:
-    """Make a blocking call in a thread, so that other greenlets can run."""
-    # The pool would print a traceback of what is raised there, but a broken pipe isn't a bug.
-    found = get_hub().threadpool.apply(wrap_errors(OSError, call), args)
-    if isinstance(found, OSError):
-        raise found
-    return found
+def _in_thread(function: Callable[..., Any], *args: object) -> Any:
+    """Call a blocking function in the thread pool and return its result, re-raising any OSError."""
+    # The pool prints a traceback for any exception, but a broken pipe is not a bug.
+    result = get_hub().threadpool.apply(wrap_errors(OSError, function), args)
+    if isinstance(result, OSError):
+        raise result
+    return result

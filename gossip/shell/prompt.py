@@ -1,7 +1,8 @@
-"""The shell at a terminal: a prompt with the news above it.
+"""The interactive prompt, with notices printed above it and a status toolbar below.
 
-prompt_toolkit runs in the main greenlet. With gevent's patches its event loop waits in gevent's selector, so
-the node's greenlets run while the user types. Other greenlets may call only `tell` and `close`.
+prompt_toolkit runs in the main greenlet. With gevent's patches, its asyncio loop waits in gevent's selector,
+so the node's greenlets keep running while the user types. Other greenlets may call only `Prompt.notify` and
+`Prompt.close`.
 """
 
 from __future__ import annotations
@@ -49,18 +50,26 @@ class _LineCancelled(Exception):
     """The user pressed Ctrl-C at the prompt."""
 
 
-def is_reported_by_command(news: str, by: str, own: str) -> bool:
-    """Tell whether the result of the line `by` reports this news, too; `own` is what people call the node."""
-    about = news.subjects if isinstance(news, as_text.StyledLine) else ()
-    name, *words = [word for word in split_words(by) if not word.startswith("--")] or [""]
+def is_reported_by_command(notice: str, command_line: str, local_name: str) -> bool:
+    """Return whether the running `command_line` reports this notice itself, so that it would appear twice.
+
+    `local_name` is the node's display name.
+    """
+    subjects = notice.subjects if isinstance(notice, as_text.StyledLine) else ()
+    name, *words = [word for word in split_words(command_line) if not word.startswith("--")] or [""]
     if name in ("+", "join", "trace", "event"):
-        return any(word in about for word in words[:1])
+        return any(word in subjects for word in words[:1])
     if name in ("drain", "undrain"):
-        return own in about
-    return name in ("set", "reload", "tags") and any(each.startswith(_SETTING_PREFIXES) for each in about)
+        return local_name in subjects
+    return name in ("set", "reload", "tags") and any(each.startswith(_SETTING_PREFIXES) for each in subjects)
 
 
 class Prompt:
+    """A read-eval-print loop on a `LocalShell` or `RemoteShell`. Create and run it in the main greenlet.
+
+    `history_file` is "" for no persistent history, and `keys` is the setting `shell.keys`.
+    """
+
     def __init__(self, shell: Shell, *, history_file: str = "", keys: str = "emacs") -> None:
         self._shell = shell
         self._notices = NoticeQueue()
@@ -68,9 +77,9 @@ class Prompt:
         self._loop: asyncio.AbstractEventLoop | None = None  # while the prompt is open
         self._input_task: asyncio.Task[str] | None = None
         self._is_flush_scheduled = False
-        self._is_redirecting = False  # the terminal, to another program
+        self._is_redirecting = False  # while another program has the terminal
         self._watch: WatchScreen | None = None  # while it is open
-        self._running: str | None = None  # the command
+        self._running: str | None = None  # the command being run
         self._main = gevent.getcurrent()
         self._search = HistorySearch()
         self._style = Style.from_dict(dict(output.STYLES))
@@ -104,25 +113,25 @@ class Prompt:
         )
         self._active_session = self._session
         for session in (self._session, self._confirmation):
-            # Terminals that don't say where their cursor is work, too, so there is nothing to warn of.
+            # The prompt also works without cursor position reports, so suppress the warning.
             session.app.renderer.cpr_not_supported_callback = None
         self._session.app.ttimeoutlen = ESCAPE_TIMEOUT_S
         for control in self._session.layout.find_all_controls():
             if isinstance(control, MultiColumnCompletionMenuControl):
-                control.suggested_max_column_width = 1000  # as wide as its texts
+                control.suggested_max_column_width = 1000  # never truncate a label
         terminal.keep_toolbar_visible(self._session)
         self._session.default_buffer.on_text_changed += self._search.refresh
         self._session.default_buffer.on_cursor_position_changed += self._search.refresh
 
     def run(self, banner: Sequence[str] = (), only: str = "") -> None:
-        """Run the user's commands until the user leaves or another greenlet closes the prompt.
+        """Print the banner, then run commands until the user leaves or another greenlet calls `close`.
 
-        With `only`, run that command, and return.
+        With `only`, run just that command and leave. SIGINT and the terminal's modes are restored on return.
         """
         self._print([*banner, *([self._warning] if self._warning else [])])
         # By default, Python raises KeyboardInterrupt in the current greenlet, which may be one of the node's.
-        # With prompt_toolkit's handler that happens, too, at the moment when prompt_toolkit removes it.
-        before = signal.signal(signal.SIGINT, self._interrupt)
+        # prompt_toolkit's own handler has the same race at the moment when it is removed.
+        previous_handler = signal.signal(signal.SIGINT, self._interrupt)
         # patch_stdout keeps a stray traceback from tearing the prompt.
         with terminal.no_echo(may_suspend=not self._shell.is_local), patch_stdout():
             try:
@@ -136,14 +145,14 @@ class Prompt:
                     raise
                 self._shell.leave()  # the terminal is gone
             finally:
-                signal.signal(signal.SIGINT, before)
+                signal.signal(signal.SIGINT, previous_handler)
         flush_output()
         self._is_closing = True
 
     def notify(self, line: str, at: float | None = None) -> None:
-        """Show a line of news above the prompt, unless the running command reports it; never waits.
+        """Show a notice above the prompt or in `watch`, unless the running command reports it itself.
 
-        `at` is when it happened, in Unix seconds; by default now. Any greenlet may call this.
+        `at` is its Unix time, by default now. Any greenlet may call this; it does not wait for the prompt.
         """
         if self._watch is not None:
             self._watch.notify(add_timestamp(line, at))
@@ -160,11 +169,12 @@ class Prompt:
             self._loop.call_soon_threadsafe(self._loop.call_later, _NOTICES_EVERY_S, self._flush_notices)
 
     def close(self) -> None:
-        """Make `run` return soon, even during a command; any greenlet may call this."""
+        """Make `run` return soon, interrupting any running command. Any greenlet may call this."""
         self._is_closing = True
         self._interrupt()
 
     def _message(self) -> FormattedText:
+        """Return the text before the cursor: the node's name, or the state of the history search."""
         text = f"{self._shell.name()}> "
         if self._search.is_on:
             has_found = self._session.default_buffer.complete_state is not None
@@ -172,6 +182,7 @@ class Prompt:
         return FormattedText([("class:prompt", text)])
 
     def _run_commands(self) -> None:
+        """Read, confirm and run lines until end of input, a command that ends the shell, or `close`."""
         while not self._is_closing:
             try:
                 text = self._read_input(self._session)
@@ -197,9 +208,10 @@ class Prompt:
                 self._print(["interrupted"])
 
     def _confirm(self, line: str) -> bool:
-        """Ask before a line ends or endangers the node, and name the node."""
-        is_habit = self._shell.is_local and command_in_line(line).name == "q"  # from pagers
-        risk = "stop" if is_habit else risk_of(line)
+        """Return whether to run a line, asking the user first if it would stop or endanger the node."""
+        # `q` may have been meant for a pager.
+        is_pager_habit = self._shell.is_local and command_in_line(line).name == "q"
+        risk = "stop" if is_pager_habit else risk_of(line)
         if not risk:
             return True
         self._confirmation.message = FormattedText(
@@ -207,10 +219,14 @@ class Prompt:
         )
         try:
             return self._read_input(self._confirmation).strip().lower() in ("y", "yes")
-        except EOFError:  # Ctrl-D, which mustn't end the shell and its node here
+        except EOFError:  # Ctrl-D here means no, and must not stop the node
             return False
 
     def _read_input(self, session: PromptSession[str]) -> str:
+        """Read one line with this session, in a new event loop, then print the queued notices.
+
+        Raise _LineCancelled on Ctrl-C, EOFError on Ctrl-D, and CancelledError after SIGINT or `close`.
+        """
         self._active_session = session
         try:
             return asyncio.run(self._read_input_async())
@@ -218,9 +234,10 @@ class Prompt:
             self._print_notices()
 
     async def _read_input_async(self) -> str:
+        """Read one line while refreshing the toolbar, exposing the loop and task to `notify` and `close`."""
         self._loop, self._input_task = asyncio.get_running_loop(), asyncio.current_task()
         try:
-            if self._is_closing:  # since the last check
+            if self._is_closing:  # `close` was called after the caller checked
                 raise asyncio.CancelledError
             refresher = asyncio.create_task(self._refresh_toolbar())
             try:
@@ -232,6 +249,7 @@ class Prompt:
             self._is_flush_scheduled = self._search.is_on = False
 
     async def _read_line(self) -> str:
+        """Read one line with prompt_toolkit or, on a dumb terminal, directly."""
         if is_dumb_terminal():
             self._write_message()
             try:
@@ -242,40 +260,44 @@ class Prompt:
         return await self._active_session.prompt_async(handle_sigint=False)
 
     def _write_message(self) -> None:
+        """Write the prompt's text without styles, for a dumb terminal."""
         self._session.output.write(fragment_list_to_text(to_formatted_text(self._active_session.message)))
         self._session.output.flush()
 
     async def _refresh_toolbar(self) -> None:
-        """Draw the prompt again when the toolbar has changed; an idle terminal gets nothing."""
-        shown = self._shell.toolbar()
+        """Redraw the prompt whenever the toolbar's text changes, so that an idle terminal receives nothing."""
+        displayed = self._shell.toolbar()
         while True:
             await asyncio.sleep(_TOOLBAR_EVERY_S)
-            if self._shell.toolbar() != shown:
-                shown = self._shell.toolbar()
+            if self._shell.toolbar() != displayed:
+                displayed = self._shell.toolbar()
                 self._active_session.app.invalidate()
 
     def _suspend(self) -> None:
-        """Lead to the login shell, until `fg` there leads back."""
+        """Handle Ctrl-Z: suspend an attached shell, but refuse if that would also suspend the node."""
         if self._shell.is_local:
             self.notify("Ctrl-Z would silence this node; use it in an attached shell")
         else:
             run_in_terminal(terminal.suspend)
 
     def _run_command(self, line: str) -> bool:
-        """Run one command, and tell whether to go on; Ctrl-C ends it and drops the rest of a paste."""
-        typed = redirection.parse_redirection(line)
-        self._running = typed.command
+        """Run one line and output its result. Return whether the shell should continue.
+
+        Ctrl-C interrupts the command and discards the rest of any pasted input.
+        """
+        parsed = redirection.parse_redirection(line)
+        self._running = parsed.command
         try:
-            early: list[str] = []
-            show = early.append if typed.operator else lambda line: self._print([line])
-            result = self._run_with_progress(typed.command, show)
-            if typed.operator and result.opens:
-                why = f"{result.opens.split()[0]} is live, and can't go to a program or a file"
-                result = CommandResult((why,), ok=False)
-            if typed.operator and early:  # answers; who gave none is no part of them
-                self._redirect(early, typed)
-                typed = redirection.RedirectedLine(typed.command)
-            self._output_result(result, typed)
+            partial_lines: list[str] = []
+            show = partial_lines.append if parsed.operator else lambda line: self._print([line])
+            result = self._run_with_progress(parsed.command, show)
+            if parsed.operator and result.opens:
+                reason = f"{result.opens.split()[0]} is live, and can't go to a program or a file"
+                result = CommandResult((reason,), ok=False)
+            if parsed.operator and partial_lines:  # redirect the responses, but print the list of failures
+                self._redirect(partial_lines, parsed)
+                parsed = redirection.RedirectedLine(parsed.command)
+            self._output_result(result, parsed)
             self._print(filter(None, [result.hint]))
         except KeyboardInterrupt:
             clear_typeahead(self._session.input)
@@ -288,7 +310,7 @@ class Prompt:
         return not result.stop and not self._is_closing
 
     def _run_with_progress(self, command: str, show: Callable[[str], None]) -> CommandResult:
-        """Run a command, and say what it waits for if it takes long, as at a node that hangs."""
+        """Run a command, showing what it is waiting for if it takes more than a second."""
         hint = gevent.spawn_later(
             _PROGRESS_DELAY_S, self.notify, f"{progress_message(command)}; Ctrl-C ends that"
         )
@@ -297,36 +319,39 @@ class Prompt:
         finally:
             hint.kill(block=False)
 
-    def _output_result(self, result: CommandResult, typed: redirection.RedirectedLine) -> None:
-        """Print a result, or send it where the user wants it; a pager shows what has no room."""
+    def _output_result(self, result: CommandResult, parsed: redirection.RedirectedLine) -> None:
+        """Print a result or redirect it as typed. Output taller than the terminal goes to the pager.
+
+        A failed result is always printed.
+        """
         size, lines = self._session.output.get_size(), result.lines
-        if not typed.operator:
+        if not parsed.operator:
             lines = tuple(output.narrow_table(lines, size.columns))
-            folded = [output.wrap_line(line, size.columns) for line in lines]
-            is_long = "\n".join(folded).count("\n") + 1 >= size.rows
-            may_ask = not (is_dumb_terminal() or terminal.has_typeahead(self._session.input))
-            if is_long and may_ask and redirection.pager_command():
-                lines, typed = (
-                    tuple(folded),
-                    redirection.RedirectedLine(typed.command, "|", redirection.pager_command()),
+            wrapped = [output.wrap_line(line, size.columns) for line in lines]
+            is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
+            may_page = not (is_dumb_terminal() or terminal.has_typeahead(self._session.input))
+            if is_long and may_page and redirection.pager_command():
+                lines, parsed = (
+                    tuple(wrapped),
+                    redirection.RedirectedLine(parsed.command, "|", redirection.pager_command()),
                 )
-        if not (typed.operator and result.ok):
+        if not (parsed.operator and result.ok):
             self._print(lines, "" if result.ok else as_text.BAD)
             return
-        self._redirect(lines, typed)
+        self._redirect(lines, parsed)
 
-    def _redirect(self, lines: Sequence[str], typed: redirection.RedirectedLine) -> None:
-        """Send lines where the user wants them, and lend the terminal meanwhile."""
+    def _redirect(self, lines: Sequence[str], parsed: redirection.RedirectedLine) -> None:
+        """Send lines to a program or file, holding back notices meanwhile, and print any error."""
         self._is_redirecting = True
         try:
-            problem = redirection.redirect_output(lines, typed)
+            problem = redirection.redirect_output(lines, parsed)
         finally:
             self._is_redirecting = False
             self._print_notices()
         self._print(filter(None, [problem]), as_text.BAD)
 
     def _open_view(self, opens: str) -> Sequence[str]:
-        """Show what a command opens until the user leaves it; return what to print afterwards."""
+        """Run the view that a result `opens` (`trace`, `watch` or `clear`); return lines to print afterwards."""
         name, _, wanted = opens.partition(" ")
         if name == "trace":
             return self._trace(opens)
@@ -344,6 +369,7 @@ class Prompt:
             self._watch = None
 
     def _trace(self, opens: str) -> Sequence[str]:
+        """Print the trace `trace ADDRESS [--json]` until Ctrl-C; return lines to print afterwards."""
         _, address, *options = opens.split()
         self._running = opens
         self._print([f"tracing {address}; Ctrl-C ends it"])
@@ -357,20 +383,21 @@ class Prompt:
             self._running = None
 
     def _flush_notices(self) -> None:
+        """Print the queued notices above the open prompt and redraw it. Runs in the prompt's event loop."""
         self._is_flush_scheduled = False
         if is_dumb_terminal() and not terminal.is_echoing():
             self._print(["", *self._notices.drain()])
             self._write_message()
             return
         app = get_app_or_none()
-        if app is not None and not app.is_done:  # otherwise `_ask` prints the rest
+        if app is not None and not app.is_done:  # otherwise `_read_input` prints the rest
             run_in_terminal(self._print_notices)
 
     def _print_notices(self) -> None:
         self._print(self._notices.drain())
 
     def _print(self, lines: Iterable[str], kind: str = "") -> None:
-        """Print lines in the colours of their kinds, or of `kind` where they have none."""
+        """Print lines, wrapped to the terminal and styled by their own kind or, if they have none, by `kind`."""
         out, columns = self._session.output, self._columns()
         parts = [
             (
@@ -388,10 +415,13 @@ class Prompt:
     def _columns(self) -> int:
         return self._session.output.get_size().columns
 
-    def _interrupt(self, *signal: object) -> None:
-        """End the open watch, the typed line, or the running command."""
-        if signal and self._is_redirecting:
-            return  # the other program gets it, too
+    def _interrupt(self, *signal_args: object) -> None:
+        """Close `watch`, cancel the line being typed, or interrupt the running command.
+
+        This is also the SIGINT handler, and `signal_args` is empty when `close` calls it.
+        """
+        if signal_args and self._is_redirecting:
+            return  # the SIGINT is meant for the other program
         if self._watch is not None:
             self._watch.close()
         elif self._loop is not None:
@@ -400,11 +430,13 @@ class Prompt:
             gevent.get_hub().loop.run_callback_threadsafe(self._throw_in_command)
 
     def _cancel_input(self) -> None:
+        """Cancel the task that reads a line, unless it is already being cancelled."""
         if (
             self._input_task is not None and not self._input_task.cancelling()
-        ):  # a second one would disturb the first
+        ):  # a second cancellation would interrupt the clean-up
             self._input_task.cancel()
 
     def _throw_in_command(self) -> None:
+        """Raise KeyboardInterrupt in the main greenlet if a command is still running."""
         if self._running is not None:  # it may have ended meanwhile
             self._main.throw(KeyboardInterrupt)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/shell/output.py."""
+"""Output redirection at the prompt: `members | grep web`, `members > file`, and the pager."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from prompt_toolkit.input.vt100 import cooked_mode
 from gossip.commands.registry import LOOK, command_in_line, strip_comment
 
 _REDIRECTION = re.compile(r"""((?:[^|>"']|"[^"]*"|'[^']*')+)(\||>>|>)\s*(\S.*)""")
-# Beside the commands that only show something; a question may have a text, which comes last.
+# Redirectable besides the read-only commands: `help`, `set` without a value, and `ask` without a text.
 _ALSO_REDIRECTABLE = re.compile(r"(help|set)(\s+\S+)?|ask\s+[^\s-]\S*(\s+--\S+(\s+[^\s-]\S*)?)*")
 
 
 class RedirectedLine(NamedTuple):
-    """A line: its command, and where the result goes by `|`, `>` or `>>`, or nothing."""
+    """A typed line, split into its command, an operator (`|`, `>`, `>>` or "" for none) and a target."""
 
     command: str
     operator: str = ""
@@ -29,27 +29,37 @@ class RedirectedLine(NamedTuple):
 
 
 def parse_redirection(line: str) -> RedirectedLine:
-    """Split a line at `|` or `>` outside of quotes; in a text for others or a setting, they are text."""
-    found = _REDIRECTION.fullmatch(strip_comment(line))
-    if found is None:
+    """Split a line at its first unquoted `|`, `>` or `>>`, if its command produces a listing.
+
+    In other commands, such as an event's text or a setting's value, these characters are literal.
+    """
+    match = _REDIRECTION.fullmatch(strip_comment(line))
+    if match is None:
         return RedirectedLine(line)
-    is_list = command_in_line(found[1]).group == LOOK or _ALSO_REDIRECTABLE.fullmatch(found[1].strip())
-    return RedirectedLine(*found.groups()) if is_list else RedirectedLine(line)
+    is_list = command_in_line(match[1]).group == LOOK or _ALSO_REDIRECTABLE.fullmatch(match[1].strip())
+    return RedirectedLine(*match.groups()) if is_list else RedirectedLine(line)
 
 
-def redirect_output(lines: Sequence[str], to: RedirectedLine) -> str:
-    """Send lines to a program or a file, and return what went wrong, or nothing."""
+def redirect_output(lines: Sequence[str], redirection: RedirectedLine) -> str:
+    """Pipe lines to a shell command or write them to a file. Return an error message, or "" on success.
+
+    A pipe blocks until the command exits. Status 1 is not an error, because `grep` uses it for no match.
+    """
     text = "".join(f"{line}\n" for line in lines)
-    if to.operator == "|":
+    if redirection.operator == "|":
         with cooked_mode(sys.stdin.fileno()):
-            ended = subprocess.run(["sh", "-c", to.target], input=text.encode(), check=False)
-        return f"{to.target} ended with status {ended.returncode}" if ended.returncode > 1 else ""
+            process = subprocess.run(["sh", "-c", redirection.target], input=text.encode(), check=False)
+        return (
+            f"{redirection.target} ended with status {process.returncode}" if process.returncode > 1 else ""
+        )
     try:
-        (path,) = shlex.split(to.target)
+        (path,) = shlex.split(redirection.target)
     except ValueError:
-        return f"expected one file after {to.operator}, got {to.target}"
+        return f"expected one file after {redirection.operator}, got {redirection.target}"
     try:
-        with open(os.path.expanduser(path), "a" if to.operator == ">>" else "w", encoding="utf-8") as file:
+        with open(
+            os.path.expanduser(path), "a" if redirection.operator == ">>" else "w", encoding="utf-8"
+        ) as file:
             file.write(text)
     except OSError as error:
         return f"{path}: can't be written ({error.strerror})"
@@ -57,10 +67,10 @@ def redirect_output(lines: Sequence[str], to: RedirectedLine) -> str:
 
 
 def pager_command() -> str:
-    """Return the user's pager, or nothing.
+    """Return the shell command for the user's pager, or "" if PAGER is empty or not installed.
 
-    `less` leaves its text on the screen, as git has it. It neither runs programs nor writes files, because it
-    may get a command that was typed before it opened.
+    As with git, `less` leaves its text on the screen. It runs in secure mode, unable to start programs or
+    write files, because it may receive keys that were typed before it opened.
     """
     chosen = os.environ.get("PAGER", "less")
     if not chosen or not shutil.which(shlex.split(chosen)[0]):

@@ -1,4 +1,8 @@
-"""The shell of a node in another process. If that goes away, the shell waits until it is back."""
+"""The shell backend for a node in another process, reached through its control socket.
+
+Three greenlets run in the background: one reads the node's messages, one polls its status for the toolbar,
+and one reconnects whenever the connection ends. Text from the node is escaped before it is displayed.
+"""
 
 from __future__ import annotations
 
@@ -23,51 +27,58 @@ from gossip.core.text import printable
 from gossip.shell.local import LineQueue, LocalShell
 
 _RECONNECT_EVERY_S = 0.25
-_COMPLETE_TIMEOUT_S = 1.0  # nobody waits longer for a Tab
+_COMPLETE_TIMEOUT_S = 1.0  # Tab must feel immediate
 _OVERVIEW_TIMEOUT_S = 2.0
 _TOOLBAR_EVERY_S = 1.0
-_TOOLBAR_WAIT_S = 60.0  # it comes after a slow command
-_UNRESPONSIVE_AFTER_S = 10.0  # no command takes as long unless the user wants it
-NoticeCallback = Callable[
-    ..., None
-]  # takes a line of news and, if it is known, the Unix time when it happened
+_TOOLBAR_WAIT_S = 60.0  # the request may queue behind a slow command
+_UNRESPONSIVE_AFTER_S = 10.0  # longer than any command takes by default
+NoticeCallback = Callable[..., None]  # takes a notice and, optionally, its Unix time as `at`
 
 
 class RemoteShell:
-    """The shell of a node in another process, which keeps running when the shell ends."""
+    """The backend of an attached shell, with the methods of `LocalShell`. The node outlives the shell."""
 
     is_local = False
 
-    def __init__(self, node: ControlClient) -> None:
+    def __init__(self, client: ControlClient) -> None:
         self.has_left = self.left_while_disconnected = False  # the user; the node then
         self._notify: NoticeCallback = lambda line, at=None: None
         self._trace_lines: LineQueue | None = None
         self._overview_request: PendingRequest | None = None
-        self._toolbar = node.address
-        self._status_requested_at: float | None = None  # the node, for its status
-        self._use_connection(node)
+        self._toolbar = client.address
+        self._status_requested_at: float | None = None  # while a status request is pending
+        self._use_connection(client)
         self._poller = gevent.spawn(self._poll_status)
         self._reconnector: Greenlet | None = None
 
-    def _use_connection(self, node: ControlClient) -> None:
-        self._node = node
-        self._name = as_text.escape_text(node.hello.get("name", ""))
-        self._reader = gevent.spawn(self._read_messages, node)
+    def _use_connection(self, client: ControlClient) -> None:
+        """Make this the current connection and start reading from it."""
+        self._client = client
+        self._name = as_text.escape_text(client.hello.get("name", ""))
+        self._reader = gevent.spawn(self._read_messages, client)
 
     def follow(self, notify: NoticeCallback) -> None:
-        """Call `tell` with every line of news and its time, and with what becomes of the connection."""
+        """Subscribe to the node's notices and start reconnecting automatically.
+
+        `notify` receives each notice, and a line whenever the connection is lost or restored. Raise
+        SocketError if the node has already disconnected.
+        """
         self._notify = notify
-        self._node.start_request(do="follow").wait()
+        self._client.start_request(do="follow").wait()
         self._reconnector = gevent.spawn(self._stay_connected)
 
     def run(self, line: str, show: Callable[[str], None] | None = None) -> CommandResult:
-        early = (
+        """Run a command on the node and wait for its result. A lost connection gives a failed result.
+
+        `show` receives the lines that a slow command outputs before it ends.
+        """
+        on_partial = (
             None
             if show is None or not command_in_line(line).is_slow
             else lambda message: show(_styled_line(message))
         )
         try:
-            outcome = self._node.start_request(early, do="run", line=line).wait()
+            outcome = self._client.start_request(on_partial, do="run", line=line).wait()
         except InvalidRequestError as error:
             return CommandResult((str(error),), ok=False, is_usage_error=True)
         except SocketError:
@@ -83,63 +94,71 @@ class RemoteShell:
         return CommandResult(tuple(lines), outcome["ok"], outcome["stop"], outcome["is_misuse"], opens, hint)
 
     def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
+        """Pass each event about `address` to `show`, until KeyboardInterrupt or the end of the connection."""
         self._trace_lines = lines = LineQueue()
         with suppress(SocketError):
             try:
-                self._node.start_request(do="trace", address=address, json=json).wait()
+                self._client.start_request(do="trace", address=address, json=json).wait()
                 lines.consume(show)
             finally:
                 self._trace_lines = None
                 with suppress(TimeoutError):
-                    self._node.start_request(do="untrace").wait(_COMPLETE_TIMEOUT_S)
+                    self._client.start_request(do="untrace").wait(_COMPLETE_TIMEOUT_S)
 
     def complete(self, text: str) -> Sequence[Suggestion]:
+        """Return the node's completions for `text`, or none if it does not respond within a second."""
         try:
-            offers = self._node.start_request(do="complete", text=text).wait(_COMPLETE_TIMEOUT_S)["offers"]
+            items = self._client.start_request(do="complete", text=text).wait(_COMPLETE_TIMEOUT_S)["offers"]
         except (TimeoutError, SocketError):
             return []
         return [
             Suggestion(printable(each["text"]), printable(each["meaning"]), min(each["replaces"], len(text)))
-            for each in offers
+            for each in items
         ]
 
     def name(self) -> str:
-        return self._name or self._node.address
+        """Return the node's escaped name, or its address if it has none."""
+        return self._name or self._client.address
 
     def toolbar(self) -> str:
-        asked_at = self._status_requested_at
-        if asked_at is None or time.time() - asked_at < _UNRESPONSIVE_AFTER_S:
+        """Return the last polled status line, or a warning if the node has stopped responding. Never blocks."""
+        requested_at = self._status_requested_at
+        if requested_at is None or time.time() - requested_at < _UNRESPONSIVE_AFTER_S:
             return self._toolbar
-        return f"{self._node.address} | no answer since {time.strftime('%H:%M', time.localtime(asked_at))}"
+        return (
+            f"{self._client.address} | no answer since {time.strftime('%H:%M', time.localtime(requested_at))}"
+        )
 
     def fetch_overview(self) -> NodeOverview | None:
-        """Return a picture of the node, or None if it is busy or has gone away.
+        """Return the node's overview, or None if it is disconnected or does not respond within two seconds.
 
-        An answer that is late is not asked for again: the next call returns it.
+        A request that timed out is not repeated: the next call waits for the same response.
         """
-        picture: NodeOverview | None = None
+        overview: NodeOverview | None = None
         try:
-            looking = self._overview_request = self._overview_request or self._node.start_request(do="look")
-            picture = msgspec.convert(looking.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
+            request = self._overview_request = self._overview_request or self._client.start_request(do="look")
+            overview = msgspec.convert(request.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
         except TimeoutError:
             return None
-        except (SocketError, msgspec.ValidationError):  # a much older node has other rows
+        except (SocketError, msgspec.ValidationError):  # a much older node uses another format
             pass
         self._overview_request = None
-        return picture
+        return overview
 
     def leave(self) -> None:
-        self.has_left, self.left_while_disconnected = True, self._node.disconnected.is_set()
+        """Record that the user has left, which stops reconnection. The node keeps running."""
+        self.has_left, self.left_while_disconnected = True, self._client.disconnected.is_set()
 
     def close(self) -> None:
+        """Stop the background greenlets and close the connection."""
         for greenlet in filter(None, (self._reconnector, self._poller)):
             greenlet.kill()
-        self._node.close()
+        self._client.close()
         self._reader.join(1)
 
-    def _read_messages(self, node: ControlClient) -> None:
-        """Take what the node says until the connection ends."""
-        while message := node.read():
+    def _read_messages(self, client: ControlClient) -> None:
+        """Route the node's messages to notices, the trace or pending requests until the connection ends."""
+        while message := client.read():
             if message["is"] == "news":
                 _show_message(message, partial(self._notify, at=message.get("at") or None))
             elif message["is"] == "trace" and self._trace_lines is not None:
@@ -147,44 +166,46 @@ class RemoteShell:
             elif message["is"] == "hello":
                 self._name = as_text.escape_text(message["name"])
             else:
-                node.dispatch(message)
-        node.mark_disconnected()
+                client.dispatch(message)
+        client.mark_disconnected()
         if self._trace_lines is not None:
             self._trace_lines.put(None)
 
     def _stay_connected(self) -> None:
-        """Connect again whenever the connection has ended, unless the user wants that."""
+        """Reconnect whenever the connection ends, until the user leaves."""
         while True:
-            self._node.disconnected.wait()
+            self._client.disconnected.wait()
             if self.has_left:
                 return
             self._reconnect()
 
     def _reconnect(self) -> None:
-        before, name = self._node, self.name()
-        before.close()
-        for tries in count():
+        """Retry until the node accepts a new connection, notifying the user of the loss and the recovery."""
+        previous, name = self._client, self.name()
+        previous.close()
+        for attempt in count():
             with suppress(SocketError):
-                self._use_connection(ControlClient(connect_to_node(before.target), target=before.target))
-                self._node.start_request(do="follow").wait()
+                self._use_connection(ControlClient(connect_to_node(previous.target), target=previous.target))
+                self._client.start_request(do="follow").wait()
                 break
-            if tries == 0:
+            if attempt == 0:
                 away = f"{name} has gone away; this shell waits for it, and Ctrl-D leaves"
                 self._notify(StyledLine(away, as_text.SUSPECT))
-                self._toolbar = f"{before.address} | away since {time.strftime('%H:%M')}"
+                self._toolbar = f"{previous.address} | away since {time.strftime('%H:%M')}"
             gevent.sleep(_RECONNECT_EVERY_S)
-        is_same = self._node.pid == before.pid
+        is_same = self._client.pid == previous.pid
         again = f"connected to {name} again; some news may be missing"
         self._notify(again if is_same else f"{name} is back")
 
     def _poll_status(self) -> None:
+        """Refresh the cached toolbar line from the node about once a second, forever."""
         while True:
             self._status_requested_at = time.time()
             with suppress(TimeoutError, SocketError):
-                for line in ("status --brief", "status"):  # 0.2.0 knows only the second
-                    found = self._node.start_request(do="run", line=line).wait(_TOOLBAR_WAIT_S)
-                    if found["ok"]:
-                        self._toolbar = printable(found["lines"][0], 200)
+                for line in ("status --brief", "status"):  # version 0.2.0 lacks --brief
+                    outcome = self._client.start_request(do="run", line=line).wait(_TOOLBAR_WAIT_S)
+                    if outcome["ok"]:
+                        self._toolbar = printable(outcome["lines"][0], 200)
                         break
             self._status_requested_at = None
             gevent.sleep(_TOOLBAR_EVERY_S)
@@ -194,10 +215,12 @@ Shell = LocalShell | RemoteShell
 
 
 def _styled_line(message: ControlMessage) -> StyledLine:
+    """Convert a message that carries a `line` into an escaped `StyledLine`."""
     return StyledLine(printable(message["line"]), message["kind"], message.get("about", ()))
 
 
 def _show_message(message: ControlMessage, show: Callable[[str], None]) -> None:
+    """Pass a notice or trace message to `show`, preceded by a count of any lines lost before it."""
     if message["lost"]:
         show(f"({message['lost']} lines left out)")
     if message["line"]:

@@ -1,4 +1,7 @@
-"""The user's terminal: reads its keys, keeps it from showing them twice, and leaves it for a while."""
+"""Low-level terminal handling for the prompt: raw input, type-ahead, echo, suspending, and the toolbar.
+
+Much of this adapts prompt_toolkit to a prompt that prints notices while the user types.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,12 @@ from prompt_toolkit.utils import is_dumb_terminal
 
 _LOCAL_MODES, _CONTROL_KEYS = 3, 6  # indices in the result of tcgetattr
 _LINE_MAX_BYTES = 65_536
-_LOW_ROWS = 2  # of the prompt and the line under it
+_LOW_ROWS = 2  # the prompt and the toolbar
 _LINE_ENDS = ("\r", "\n", "\x04")  # Ctrl-D leaves the shell
 
 
 def _bytes_available(source: int) -> int:
-    """Return how many bytes can be read at once; none if the terminal is gone."""
+    """Return how many bytes can be read from a descriptor without blocking, or 0 if the terminal is gone."""
     try:
         return int(struct.unpack("i", fcntl.ioctl(source, termios.FIONREAD, bytes(4)))[0])
     except OSError:
@@ -38,9 +41,10 @@ def _bytes_available(source: int) -> int:
 
 
 class _LineReader(PosixStdinReader):
-    """Reads to the end of a line at most: what was typed after the last one is for the login shell."""
+    """A reader that stops at the end of a line, so that input typed after `quit` reaches the login shell."""
 
     def read(self, count: int = 1024) -> str:
+        """Read at most `count` available bytes, one at a time, stopping after Enter or Ctrl-D."""
         text = ""
         for _ in range(min(max(_bytes_available(self.stdin_fd), 1), count)):
             text += super().read(1)
@@ -50,9 +54,9 @@ class _LineReader(PosixStdinReader):
 
 
 class _RawInput(Vt100Input):
-    """A terminal that stays raw while news is printed.
+    """Terminal input that stays in raw mode while notices are printed.
 
-    prompt_toolkit would switch the echo on meanwhile, and the terminal would show typed keys amid the news.
+    prompt_toolkit would turn echo on meanwhile, and keystrokes would appear among the notices.
     """
 
     def __init__(self, stdin: TextIO) -> None:
@@ -64,17 +68,18 @@ class _RawInput(Vt100Input):
 
 
 def open_keyboard() -> Input:
-    made = create_input()
-    return _RawInput(made.stdin) if type(made) is Vt100Input else made
+    """Return prompt_toolkit's input for standard input, as a `_RawInput` if it is a VT100 terminal."""
+    default = create_input()
+    return _RawInput(default.stdin) if type(default) is Vt100Input else default
 
 
 def consume_interrupt(keyboard: Input) -> bool:
-    """Tell whether the user pressed Ctrl-C while no prompt was open; if so, drop all keys before it.
+    """Return whether Ctrl-C was typed while no prompt was open, and discard all keys up to the last one.
 
-    The next prompt gets the other keys. It would run pasted lines before it came to the Ctrl-C.
+    Otherwise the next prompt would run pasted lines before it reached the Ctrl-C. Later keys are kept for it.
     """
     if is_dumb_terminal():
-        return False  # the terminal keeps the lines
+        return False  # the terminal driver buffers the lines
     keys = [*get_typeahead(keyboard), *keyboard.read_keys()]
     while isinstance(keyboard, _RawInput) and _bytes_available(keyboard.fileno()):
         keys += keyboard.read_keys()
@@ -84,28 +89,28 @@ def consume_interrupt(keyboard: Input) -> bool:
 
 
 def has_typeahead(keyboard: Input) -> bool:
-    """Tell whether more was typed or pasted than the last line, which another program mustn't get."""
+    """Return whether typed or pasted input is waiting, which a pager must not receive. Consumes nothing."""
     keys = get_typeahead(keyboard)
     store_typeahead(keyboard, keys)
     return bool(keys) or (isinstance(keyboard, _RawInput) and _bytes_available(keyboard.fileno()) > 0)
 
 
 def suspend() -> None:
-    """Stop this process and all of its job, until the login shell continues them."""
+    """Suspend this process group, as Ctrl-Z does, with the terminal in cooked mode until it is resumed."""
     with cooked_mode(sys.stdin.fileno()):
         os.kill(0, signal.SIGTSTP)
 
 
 async def read_plain_line() -> str:
-    """Wait for a line where nothing can be drawn again: the terminal edits and echoes it, or Emacs does.
+    """Read one line from a dumb terminal, leaving editing and echo to the terminal driver or to Emacs.
 
-    Raise EOFError if there will be none.
+    Raise EOFError at end of input.
     """
     source, loop = sys.stdin.fileno(), asyncio.get_running_loop()
-    has_come = asyncio.Event()
-    loop.add_reader(source, has_come.set)
+    readable = asyncio.Event()
+    loop.add_reader(source, readable.set)
     try:
-        await has_come.wait()
+        await readable.wait()
     finally:
         loop.remove_reader(source)
     line = os.read(source, _LINE_MAX_BYTES)
@@ -115,15 +120,19 @@ async def read_plain_line() -> str:
 
 
 def is_echoing() -> bool:
-    """Tell whether the terminal may show half a line, which news would tear; Emacs keeps it."""
+    """Return whether the terminal echoes input, so that a notice could split a half-typed line.
+
+    Emacs turns echo off and keeps the unfinished line itself.
+    """
     return bool(termios.tcgetattr(sys.stdin)[_LOCAL_MODES] & termios.ECHO)
 
 
 @contextmanager
 def no_echo(*, may_suspend: bool) -> Iterator[None]:
-    """Don't let the terminal echo keys while no prompt is open, because the next prompt shows them.
+    """Turn off echo for the block, because the next prompt displays keys that were typed ahead.
 
-    Unless the process `may_suspend`, Ctrl-Z does nothing meanwhile.
+    A dumb terminal keeps its echo. Unless `may_suspend` is set, Ctrl-Z is disabled too. Does nothing if
+    standard input is not a terminal.
     """
     try:
         before = termios.tcgetattr(sys.stdin)
@@ -136,41 +145,45 @@ def no_echo(*, may_suspend: bool) -> Iterator[None]:
     if not may_suspend:
         modes[_CONTROL_KEYS][termios.VSUSP] = os.fpathconf(sys.stdin.fileno(), "PC_VDISABLE")
 
-    def go_on(*_: object) -> None:
+    def on_continue(*_: object) -> None:
         """Set the modes again after `fg`, which leaves those of the login shell."""
         with suppress(OSError, termios.error):
-            is_front = os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
-            if is_front and termios.tcgetattr(sys.stdin)[_LOCAL_MODES] & termios.ICANON:
+            is_foreground = os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+            if is_foreground and termios.tcgetattr(sys.stdin)[_LOCAL_MODES] & termios.ICANON:
                 termios.tcsetattr(sys.stdin, termios.TCSANOW, modes)
 
-    continued = signal.signal(signal.SIGCONT, go_on)
+    previous_handler = signal.signal(signal.SIGCONT, on_continue)
     try:
         termios.tcsetattr(sys.stdin, termios.TCSANOW, modes)
         yield
     finally:
-        signal.signal(signal.SIGCONT, continued)
+        signal.signal(signal.SIGCONT, previous_handler)
         with suppress(termios.error):  # the terminal is gone
             termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
 
 
 def keep_toolbar_visible(session: PromptSession[str]) -> None:
-    """Show the line under the prompt at once if that was at the bottom of the screen, where it mostly is."""
-    renderer, was_low = session.app.renderer, False
+    """Draw the toolbar at once if the prompt was last at the bottom of the screen, as it usually is.
+
+    By default, prompt_toolkit hides the toolbar until the terminal has reported the cursor position, which
+    makes it flicker.
+    """
+    renderer, was_at_bottom = session.app.renderer, False
     report = renderer.report_absolute_cursor_row
 
-    def note() -> None:
-        nonlocal was_low
+    def remember_position() -> None:
+        nonlocal was_at_bottom
         if renderer.height_is_known:
-            was_low = renderer.output.get_size().rows - renderer.rows_above_layout <= _LOW_ROWS
+            was_at_bottom = renderer.output.get_size().rows - renderer.rows_above_layout <= _LOW_ROWS
 
-    def note_answer(row: int) -> None:
+    def on_cursor_report(row: int) -> None:
         report(row)
-        note()  # news that has waited for this answer is printed before the prompt is drawn again
+        remember_position()  # notices that waited for this report are printed before the next render
 
-    session.app.after_render += lambda _: note()
-    renderer.report_absolute_cursor_row = note_answer  # type: ignore[method-assign]
-    shown = ~is_done & Condition(lambda: was_low or renderer.height_is_known)
+    session.app.after_render += lambda _: remember_position()
+    renderer.report_absolute_cursor_row = on_cursor_report  # type: ignore[method-assign]
+    is_visible = ~is_done & Condition(lambda: was_at_bottom or renderer.height_is_known)
     for container in session.layout.walk():
         if isinstance(container, ConditionalContainer) and isinstance(container.content, Window):
             is_toolbar = container.content.style == "class:bottom-toolbar"
-            container.filter = shown if is_toolbar else container.filter
+            container.filter = is_visible if is_toolbar else container.filter

@@ -1,7 +1,7 @@
-"""`watch`: a live view of a node in full screen, in place of the prompt.
+"""`watch`: a full-screen live view of a node, in place of the prompt.
 
-It runs in the main greenlet. Another greenlet asks for a picture of the node every second, so that the keys
-work even if a node behind a control socket doesn't answer.
+The view runs in the main greenlet. A second greenlet fetches the node's overview about once a second, so the
+keys keep working even if a remote node does not respond. `watch_view` renders the screen.
 """
 
 from __future__ import annotations
@@ -33,12 +33,10 @@ from gossip.shell.watch_view import FILTER_MAX, HELP, TextPage, WatchState, rend
 from gossip.util.terminal import make_encodable
 
 _REFRESH_EVERY_S = 1.0
-_BUSY_FRACTION_MAX = (
-    0.2  # of the time, at most, the node makes pictures: of 10,000 members that takes a while
-)
+_BUSY_FRACTION_MAX = 0.2  # share of the node's time spent on overviews; large ones are slow
 _FEED_MAX = 200
-_NOTICES_AFTER_EXIT = 10  # lines of news that stay on the screen after it
-ESCAPE_TIMEOUT_S = 0.05  # after an Esc; other keys send more characters by then
+_NOTICES_AFTER_EXIT = 10  # notices printed at the prompt when the view closes
+ESCAPE_TIMEOUT_S = 0.05  # the rest of an escape sequence arrives within this time
 _FAR = 1 << 30
 
 WATCH_STYLE = {
@@ -58,7 +56,7 @@ WATCH_STYLE = {
 
 
 class WatchScreen:
-    """The view; `run` shows it until the user leaves or another greenlet closes it."""
+    """The full-screen application. `wanted` is the initial filter."""
 
     def __init__(self, shell: Shell, input: Input, output: Output, wanted: str = "") -> None:
         self._shell = shell
@@ -84,7 +82,7 @@ class WatchScreen:
         self._app.ttimeoutlen = ESCAPE_TIMEOUT_S
 
     def run(self) -> Sequence[str]:
-        """Show the view until it ends; return what the prompt then prints about the news meanwhile."""
+        """Show the view until the user leaves or `close` is called; return the latest notices for the prompt."""
         asyncio.run(self._run())
         latest = list(self._feed)[-_NOTICES_AFTER_EXIT:]
         left_out = self._notice_count - len(latest)
@@ -93,19 +91,19 @@ class WatchScreen:
         ) + latest
 
     def notify(self, line: str) -> None:
-        """Show a line of news, with its time, within a second; any greenlet may call this."""
+        """Add a timestamped notice to the feed, to appear at the next redraw. Any greenlet may call this."""
         self._notice_count += 1
         self._feed.append(line)
 
     def close(self) -> None:
-        """Make `run` return soon; any greenlet may call this."""
+        """Make `run` return soon. Any greenlet may call this."""
         self._is_closing = True
         self._call_soon(self.leave)
 
-    # What keys call.
+    # Actions for the key bindings.
 
     def leave(self, error: BaseException | None = None) -> None:
-        """End the view; `run` raises the error if there is one."""
+        """End the view, making `run` raise `error` if one is given. Call this only in the event loop."""
         if self._app.is_running and not self._app.is_done:
             if error is None:
                 self._app.exit()
@@ -113,20 +111,22 @@ class WatchScreen:
                 self._app.exit(exception=error)
 
     def suspend(self) -> None:
-        """Lead to the login shell, unless the node runs in this process."""
+        """Handle Ctrl-Z: suspend the process, unless the node runs in it."""
         if not self._shell.is_local:
             run_in_terminal(suspend)
 
     def move(self, by: int) -> None:
+        """Move the selection, or scroll the open page, down by this many rows; up if negative."""
         if self._overview is not None:
             self.view.move(self._overview, by)
 
     def explain(self) -> None:
-        """Ask the node to explain the selected row, and open the answer."""
+        """Run `explain` for the selected row in the background, and open its output as a page."""
         if self.view.selected:
             self._spawn(self._explain, self.view.selected)
 
     async def _run(self) -> None:
+        """Run the application and the polling greenlet until the view ends."""
         self._loop = asyncio.get_running_loop()
         # Let a bug end the view; prompt_toolkit's handler would wait for an Enter again and again.
         self._loop.set_exception_handler(
@@ -143,31 +143,35 @@ class WatchScreen:
             self._greenlets.kill(block=False)
 
     def _spawn(self, function: Callable[..., None], *args: object) -> None:
+        """Run a function in a greenlet that ends with the view. If it raises, `run` raises the same error."""
         self._greenlets.spawn(function, *args).link_exception(
             lambda died: self._call_soon(self.leave, died.exception)
         )
 
-    def _call_soon(self, call: Callable[..., object], *args: object) -> None:
-        """Call something in the event loop if it still runs; any greenlet may call this."""
+    def _call_soon(self, function: Callable[..., object], *args: object) -> None:
+        """Schedule a call in the event loop, if that is still running. Any greenlet may call this."""
         if self._loop is not None:
-            self._loop.call_soon_threadsafe(call, *args)
+            self._loop.call_soon_threadsafe(function, *args)
 
     def _poll_overview(self) -> None:
+        """Fetch the overview and redraw, forever: once a second, or less often if fetching is slow."""
         while True:
             began = time.monotonic()
-            picture = self._shell.fetch_overview()
-            if picture is not None:
-                self._overview, self._answered_at = picture, time.monotonic()
-            self.view.stale_s = 0.0 if picture is not None else time.monotonic() - self._answered_at
+            overview = self._shell.fetch_overview()
+            if overview is not None:
+                self._overview, self._answered_at = overview, time.monotonic()
+            self.view.stale_s = 0.0 if overview is not None else time.monotonic() - self._answered_at
             self._call_soon(self._app.invalidate)
             gevent.sleep(max(_REFRESH_EVERY_S, (time.monotonic() - began) / _BUSY_FRACTION_MAX))
 
     def _explain(self, address: str) -> None:
+        """Run `explain` for an address and show the output as a page."""
         lines = self._shell.run(f"explain {address}").lines
         self.view.page = TextPage(f"explain {address}", lines)
         self._call_soon(self._app.invalidate)
 
     def _render(self) -> StyleAndTextTuples:
+        """Render the screen for the terminal's current size and encoding."""
         size = self._app.output.get_size()
         lines = render_frame(self._overview, self.view, list(self._feed), size.columns, size.rows)
         if self._encoding != "utf-8":
@@ -180,6 +184,7 @@ class WatchScreen:
 
 
 def _key_bindings(watch: WatchScreen) -> KeyBindings:
+    """Return the view's key bindings for its three modes: the table, typing a filter, and a text page."""
     bindings, view = KeyBindings(), watch.view
     is_page = Condition(lambda: view.page is not None)
     is_typing = Condition(lambda: view.is_filtering and view.page is None)

@@ -1,8 +1,9 @@
-"""Long work in slices: somebody who lists 10,000 members holds up nothing else.
+"""Cooperative time slicing, so that long work such as listing 10,000 members does not stall the node.
 
-The event loop runs one greenlet at a time, until that one waits. So a greenlet that serves somebody calls
-`work_in_slices` once, and from then on lets others have their turn while it goes through `in_slices(...)`.
-To all others, such as one that tells what has happened, `in_slices` does nothing: nobody may interrupt them.
+gevent runs one greenlet until it blocks. A greenlet that serves a client calls `enable_time_slicing` once.
+From then on, iterating over `in_slices(...)` yields to the event loop about every 4 ms. In every other
+greenlet `in_slices` has no effect, so code that must not be interleaved, such as event delivery, can call
+the same functions.
 """
 
 from __future__ import annotations
@@ -14,34 +15,41 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 _SLICE_S: Final = 0.004
-_PAUSE_S: Final = 1e-6  # not 0, or this greenlet could go on before the sockets have their turn
-_ITEMS_PER_CLOCK_CHECK: Final = 32  # so often it looks at the clock: a few items never pause
+_PAUSE_S: Final = 1e-6  # with 0, this greenlet could resume before sockets are polled
+_ITEMS_PER_CLOCK_CHECK: Final = 32  # a shorter sequence never yields
 
 
-_slice_deadline: ContextVar[float | None] = ContextVar("ends_at", default=None)  # each greenlet has its own
+_slice_deadline: ContextVar[float | None] = ContextVar("ends_at", default=None)  # per greenlet
 
 
 def enable_time_slicing() -> None:
-    """Let others have their turn, from now on, while this greenlet goes through `in_slices(...)`."""
+    """Make `in_slices` and `yield_if_due` yield to the event loop in the current greenlet from now on."""
     _slice_deadline.set(0.0)
 
 
 def in_slices(items: Iterable[T]) -> Iterable[T]:
-    """Return the same items. What they come from may change while this greenlet pauses."""
+    """Return the same items, yielding to the event loop between them if this greenlet is time-sliced.
+
+    Other greenlets run during a yield, so the underlying collection may change while it is iterated.
+    """
     return items if _slice_deadline.get() is None else _iterate_in_slices(items)
 
 
 def yield_if_due() -> None:
-    """Let others have their turn now if this slice is over, as between two steps that can't be divided."""
+    """Yield to the event loop if this greenlet is time-sliced and its slice has run out.
+
+    Call this between two long steps that cannot be divided, such as sorts.
+    """
     ends_at = _slice_deadline.get()
     if ends_at is not None and monotonic() > ends_at:
-        from gevent import sleep  # 25 ms and 4 MiB, for programs that only make tables
+        from gevent import sleep  # saves 25 ms and 4 MiB in programs that only format tables
 
         sleep(_PAUSE_S)
         _slice_deadline.set(monotonic() + _SLICE_S)
 
 
 def _iterate_in_slices(items: Iterable[T]) -> Iterator[T]:
+    """Yield the items, checking after every `_ITEMS_PER_CLOCK_CHECK` whether the slice has run out."""
     for number, each in enumerate(items, 1):
         yield each
         if not number % _ITEMS_PER_CLOCK_CHECK:
