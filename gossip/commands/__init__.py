@@ -3,6 +3,7 @@
 Importing this package registers all commands. `registry` explains how to add one.
 """
 
-from gossip.commands import change, pull, show
+# Within a group, `help` lists commands in the order of registration, and so of these imports.
+from gossip.commands import change, change_settings, messaging, pull, shell_builtins, show
 
-__all__ = ["change", "pull", "show"]
+__all__ = ["change", "change_settings", "messaging", "pull", "shell_builtins", "show"]

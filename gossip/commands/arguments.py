@@ -34,7 +34,8 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     if ":" in text:
         with suppress(AddressError):  # a node's name may contain a colon
             return parse_user_address(text)
-    members, rows = node.members(), node.blacklist()
+    members = node.members()
+    rows = node.blacklist()
     tombstones = filter_former_members(rows)
     names = (
         addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
@@ -73,7 +74,7 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
 def parse_tag_argument(
     tag: str, expected: str = "expected --tag KEY=VALUE, such as role=web, or KEY= for those without it"
 ) -> tuple[str, str]:
-    """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError, starting with `expected`."""
+    """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError with `expected`."""
     pair = split_key_value(tag)
     if pair is None:
         raise UsageError(f"{expected}; got {as_text.escape_input(tag)}")

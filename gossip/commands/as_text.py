@@ -27,7 +27,12 @@ from gossip.core.wire.entry import Entry
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import iter_aligned_rows
 
-HEADER, OWN, BAD, SUSPECT, DATA = "header", "own", "bad", "suspect", "data"  # line kinds
+# Line kinds.
+HEADER = "header"
+OWN = "own"
+BAD = "bad"
+SUSPECT = "suspect"
+DATA = "data"
 _TEXT_MAX = 200  # characters of untrusted text to display
 _DAY_S = 86_400
 _INPUT_MAX = 40  # characters of user input to quote in an error
@@ -54,7 +59,8 @@ class StyledLine(str):
 
     def __new__(cls, text: str, kind: str, subjects: Sequence[str] = ()) -> StyledLine:
         line = super().__new__(cls, text)
-        line.kind, line.subjects = kind, subjects
+        line.kind = kind
+        line.subjects = subjects
         return line
 
 
@@ -161,7 +167,7 @@ def format_name_and_tags(name: str, tags: Mapping[str, str]) -> str:
 
 
 def format_status_reason(status: str, reason: str) -> str:
-    """Format a tombstone's status with its reason, unless the reason adds nothing: `dead: refused`, `left`."""
+    """Format a tombstone's status with its reason, if that adds anything: `dead: refused`, `left`."""
     return status if reason in ("", status) else f"{status}: {escape_text(reason)}"
 
 
@@ -234,7 +240,8 @@ def format_live_health(member: MemberView) -> str:
     if member.ill is not None:
         at = member.ill_since or 0
         clock = "%H:%M" if time() - at < _DAY_S else "%Y-%m-%d %H:%M"
-        return f"{escape_invisible(member_text.format_unhealthy_reason(member))}, since {strftime(clock, localtime(at))}"
+        reason = escape_invisible(member_text.format_unhealthy_reason(member))
+        return f"{reason}, since {strftime(clock, localtime(at))}"
     return "lies about this node" if member.contradicts else "ok"
 
 
@@ -314,7 +321,9 @@ def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
 
 def format_setting_details(view: SettingRow) -> list[str]:
     """Format one setting in three lines: its value, the allowed values, and whether it needs a restart."""
-    setting_type, value, default = view.type, format_setting(view.value), format_setting(view.default)
+    setting_type = view.type
+    value = format_setting(view.value)
+    default = format_setting(view.default)
     as_default = "the default" if view.value == view.default else f"by default {default}"
     choices = (
         f": {', '.join(setting_type.choices)}"
@@ -374,7 +383,7 @@ def event_fields(event: events.Event) -> dict[str, object]:
 
 
 def style_event_line(event: events.Event, text: str) -> StyledLine:
-    """Return `text` as a line that lists the event's subjects and is highlighted if the event is a warning."""
+    """Return `text` as a line with the event's subjects, highlighted if the event is a warning."""
     fields = event_fields(event)
     subjects = (fields.get(field) for field in ("setting", "member", "peer", "sender", "name"))
     kind = SUSPECT if events.get_log_level(event) == "warning" else ""

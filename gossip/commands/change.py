@@ -1,4 +1,4 @@
-"""The commands that change the node or act on its peers: `join`, `state`, `tags`, `set`, `ask` and others.
+"""The commands that change the node or its membership: `join`, `state`, `tags`, `block` and others.
 
 Changes that must survive a restart are saved before the command returns. If saving fails, the change still
 takes effect and the result carries a warning.
@@ -8,46 +8,36 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
-from gossip.api import ConfigChange, NodeApi, QueryResponse
+from gossip.api import NodeApi, QueryResponse
 from gossip.commands import as_json, as_text, completion
 from gossip.commands.arguments import parse_tag_argument, resolve_node
-from gossip.commands.as_text import DATA, StyledLine, escape_input, escape_text, format_state
+from gossip.commands.as_text import StyledLine, escape_input, escape_text, format_state
 from gossip.commands.overview import local_display_name
+from gossip.commands.query_text import format_query_failures
 from gossip.commands.registry import (
     ANY,
     CHANGE,
     MAYBE_ONE,
     ONE,
-    SOME,
     STATE_RULE,
     Command,
     CommandError,
-    CommandOption,
     CommandResult,
     UsageError,
     command,
     register_command,
 )
-from gossip.config.lint import find_setting_warnings
-from gossip.config.loader import SETTINGS, list_settings
-from gossip.config.setting_types import parse_seconds
-from gossip.core.redaction import format_setting, redact_setting
 from gossip.core.text import format_count, normalize_text, printable
 from gossip.core.user_messages import RETIRE_QUERY, RETIRE_UNKNOWN
-from gossip.core.views.models import round_seconds
 from gossip.core.wire.address import Address, normalize_host_port
-from gossip.core.wire.record import check_tags_size, matches_tags, merge_tags
+from gossip.core.wire.record import check_tags_size, merge_tags
 from gossip.util.typos import find_tag_typo
 
 _RETIRE_S = 5.0
-_TIMEOUT_S = 5.0
-_TIMEOUT_MAX_S = 600.0
-_SAME_FAILURE_MAX = 3  # up to this many members with the same query failure get a line each
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)
 _STRATEGIES_HINT = "help adversary lists the strategies"
 
@@ -78,9 +68,9 @@ def _require_other_node(node: NodeApi, address: Address, verb: str) -> Address:
 
 _join_command = partial(
     _change_command,
-    takes=ONE,
-    arguments=completion.complete_join_target,
-    doing="calling {}, which hasn't answered yet",
+    arity=ONE,
+    completer=completion.complete_join_target,
+    progress="calling {}, which hasn't answered yet",
 )
 
 
@@ -125,7 +115,8 @@ def _resolve_join_target(node: NodeApi, text: str) -> Address:
 
 def _set_digit(digit: int, node: NodeApi, args: list[str]) -> CommandResult:
     """Run one of the commands `0` to `9`: set the state, with a hint on how to undo a stray keystroke."""
-    before, own = node.status().own.state, node.set_state(digit)
+    before = node.status().own.state
+    own = node.set_state(digit)
     hint = "" if digit == before else f"all members see that state now; {before} takes it back"
     return _change_result(False, format_state(own), {}, hint=hint, unsaved=node.save())
 
@@ -139,8 +130,8 @@ for _digit in range(10):
 @_change_command(
     "state [DIGIT]",
     "show or set this node's state",
-    takes=MAYBE_ONE,
-    arguments=completion.complete_state,
+    arity=MAYBE_ONE,
+    completer=completion.complete_state,
     example="state 7",
 )
 def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
@@ -155,8 +146,8 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 @_change_command(
     "tags [KEY=VALUE ...]",
     "show or set this node's tags; KEY= removes one",
-    takes=ANY,
-    arguments=completion.complete_local_tag,
+    arity=ANY,
+    completer=completion.complete_local_tag,
     example="tags role=db zone=",
 )
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
@@ -181,7 +172,7 @@ _drain_command = partial(
 )
 
 
-@_drain_command(name="drain", takes=ANY, example="drain new disk", has_text=True)
+@_drain_command(name="drain", arity=ANY, example="drain new disk", takes_free_text=True)
 def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `drain`: mark the local host as out of use, with the arguments as the reason.
 
@@ -220,15 +211,16 @@ _adversary_command = partial(_change_command, risk="lie to all other members")
 @_adversary_command(
     "adversary [on|off|NAME]",
     "show or set how this node lies",
-    takes=MAYBE_ONE,
-    arguments=completion.complete_strategy,
-    explained=True,
+    arity=MAYBE_ONE,
+    completer=completion.complete_strategy,
+    help_lists_arguments=True,
     example="adversary on",
     rare=True,
 )
 def _adversary(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `adversary`: show or set the strategy for adversarial gossip. `on` selects the configured one."""
-    strategies, strategy = node.strategies(), node.status().strategy
+    strategies = node.strategies()
+    strategy = node.status().strategy
     if args:
         strategy = {"on": next(iter(strategies)), "off": None}.get(args[0], args[0])
         if strategy is not None and strategy not in strategies:
@@ -255,11 +247,11 @@ _change_command("Y, N", "same as adversary on and off", name="N")(
 # Commands that block or retire other nodes.
 
 _block_command = partial(
-    _change_command, "[un]block ADDRESS", "ignore a node until you unblock it", takes=ONE, rare=True
+    _change_command, "[un]block ADDRESS", "ignore a node until you unblock it", arity=ONE, rare=True
 )
 
 
-@_block_command(name="block", arguments=completion.complete_block_target, example="block 127.0.0.1:5002")
+@_block_command(name="block", completer=completion.complete_block_target, example="block 127.0.0.1:5002")
 def _block(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `block`: ignore another node until it is unblocked. Blocking it twice is not an error."""
     address = _require_other_node(node, resolve_node(node, args[0]), "block")
@@ -271,7 +263,7 @@ def _block(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 
 
 @_block_command(
-    name="unblock", arguments=completion.complete_blacklisted_node, example="unblock 127.0.0.1:5002"
+    name="unblock", completer=completion.complete_blacklisted_node, example="unblock 127.0.0.1:5002"
 )
 def _unblock(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `unblock`: remove an address from the blacklist, or raise CommandError if it is not on it."""
@@ -285,10 +277,10 @@ def _unblock(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRe
 @_change_command(
     "retire MEMBER",
     "let all nodes forget a dead machine",
-    takes=ONE,
-    arguments=completion.complete_blacklisted_node,
+    arity=ONE,
+    completer=completion.complete_blacklisted_node,
     example="retire 127.0.0.1:5009",
-    doing="asking all nodes to forget {}",
+    progress="asking all nodes to forget {}",
 )
 def _retire(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `retire`: query all members to forget a node that is down, and report how many did.
@@ -308,265 +300,5 @@ def _retire(node: NodeApi, args: list[str]) -> CommandResult:
     if not relevant:
         raise CommandError(f"no node knows {label}")
     done = f"{format_count(len(relevant) - len(failed), 'node', 'nodes')} of {len(relevant)} forgot {label}"
-    response = _change_result(False, done, {}, ok=not failed, unsaved=node.save())
-    return replace(response, lines=(*response.lines, *_format_query_failures(failed)))
-
-
-# Commands that show, change and reload settings.
-
-
-@_change_command(
-    "set [KEY [VALUE]]",
-    "show settings, or change one until a reload",
-    takes=ANY,  # a list may contain spaces
-    arguments=completion.complete_setting,
-    options=(CommandOption("changed", "only settings that differ from their defaults"),),
-    example="set gossip.interval_s 1.5",
-)
-def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = False) -> CommandResult:
-    """Run `set`: change one setting until the next reload or, without a value, show settings."""
-    text = _parse_assignment(args)
-    if text is None:
-        return _show_settings(node, args[0] if args else "", changed, json)
-    key, _, value = (part.strip() for part in text.partition("="))
-    if changed:
-        raise UsageError("--changed only filters the list of settings, so it takes no new value")
-    is_tag = key.startswith("tags.")  # tag keys are free-form
-    if not is_tag and key not in SETTINGS:
-        raise _unknown_setting_error(node, key)
-    return _settings_change_result(node.config.change(text), json) or CommandResult(
-        (f"{key} is already {escape_input(value)}",)
-    )
-
-
-@_change_command("reload", "read the settings file again")
-def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    """Run `reload`: read the settings again, and show the changes and any warnings about the new values."""
-    change = node.config.reload()
-    result = _settings_change_result(change, json, "not reloaded: ") or CommandResult(
-        ("nothing has changed",)
-    )
-    if json or not change.changed:
-        return result
-    warnings = [f"careful: {warning}" for warning in find_setting_warnings(node.config.current)]
-    return replace(result, lines=(*result.lines, *warnings))
-
-
-def _settings_change_result(change: ConfigChange, json: bool, error_prefix: str = "") -> CommandResult | None:
-    """Report which settings changed and which need a restart. For text output, return None if none did.
-
-    If the change was rejected, raise UsageError or CommandError with `error_prefix` before the reason.
-    """
-    if change.problem:
-        raise (UsageError if change.is_misuse else CommandError)(f"{error_prefix}{change.problem}")
-    if json:
-        needs_restart = [
-            {"setting": key, "value": redact_setting(value), "wanted": redact_setting(wanted)}
-            for key, value, wanted in change.needs_restart
-        ]
-        changed = [
-            {"setting": key, "previous": previous, "value": value} for key, previous, value in change.changed
-        ]
-        fields = {"changed": changed, "needs_restart": needs_restart}
-        return CommandResult((as_json.encode_line(fields),))
-    lines = [*map(as_text.format_setting_change, change.changed)]
-    lines += [
-        f"{key}: needs a restart, still {format_setting(value)}" for key, value, _ in change.needs_restart
-    ]
-    return CommandResult(tuple(lines)) if lines else None
-
-
-def _parse_assignment(args: Sequence[str]) -> str | None:
-    """Normalise `KEY VALUE` or `KEY=VALUE` to `KEY=VALUE`. Return None if the arguments have no value."""
-    first, rest = (args[0], args[1:]) if args else ("", ())
-    if "=" in first or (rest and rest[0].startswith("=")):
-        return " ".join(args)
-    value = " ".join(word or '""' for word in rest)  # `call` sends "" without its quotes
-    return f"{first}={value}" if rest else None
-
-
-def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> CommandResult:
-    """Show the setting or section called `name`, or all settings if it is empty.
-
-    `changed` keeps only those that differ from their defaults. Raise UsageError for an unknown name.
-    """
-    views = list_settings(node.config.current, name)
-    is_tag = name.partition(".")[0] == "tags"
-    if not views and not is_tag:
-        raise _unknown_setting_error(node, name)
-    if changed:
-        views = [view for view in views if view.value != view.default]
-    if json:
-        rows = [
-            {
-                "setting": setting.key,
-                "value": redact_setting(value),
-                "default": default,
-                "allowed": setting.allowed,
-                "choices": setting.choices or None,
-                "needs_restart": setting.restart is not None,
-            }
-            for setting, value, default in views
-        ]
-        return CommandResult((as_json.encode_line(rows),))
-    if not views:
-        none = "no such tag; set tags.role db adds one" if is_tag else "all settings have their defaults"
-        return CommandResult((none,))
-    is_one = views[0].type.key == name
-    return CommandResult(
-        tuple(as_text.format_setting_details(views[0]) if is_one else as_text.format_settings_table(views))
-    )
-
-
-def _unknown_setting_error(node: NodeApi, name: str) -> UsageError:
-    """Return the error for an unknown setting, suggesting a similar one if there is any."""
-    keys = [view.type.key for view in list_settings(node.config.current)]
-    by_name = {key.partition(".")[2]: key for key in reversed(keys)}
-    close = difflib.get_close_matches(name[:100], keys, 1)
-    close += [by_name[one] for one in difflib.get_close_matches(name[:100].rpartition(".")[2], by_name, 1)]
-    hint = f"did you mean {close[0]}?" if close else "set lists all"
-    return UsageError(f"no such setting: {escape_input(name)}; {hint}")
-
-
-# Commands that send user events and queries.
-
-_TAG = CommandOption(
-    "tag",
-    "only members with this tag; repeatable",
-    "KEY=VALUE",
-    repeatable=True,
-    completer=completion.complete_member_tag,
-)
-
-
-@_change_command(
-    "event NAME [TEXT]",
-    "send an event to all members; hooks run on it",
-    takes=SOME,
-    options=(_TAG,),
-    example="event deploy v42 --tag role=web",
-    has_text=True,
-)
-def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> CommandResult:
-    """Run `event`: broadcast a user event to the members with the given tags. Delivery is not confirmed."""
-    name, *words = args
-    tags = dict(map(parse_tag_argument, tag))
-    if not any(matches_tags(view.tags, tags) for view in node.members()):
-        raise _no_match_error(tag)
-    try:
-        node.send_event(name, " ".join(filter(None, words)), tags)
-    except ValueError as error:
-        raise CommandError(str(error)) from None
-    to = f"members with {_format_tag_filters(tag)}" if tag else "all members"
-    return CommandResult((f"sent {escape_input(name)} to {to}",))
-
-
-@_change_command(
-    "ask NAME [TEXT]",
-    "ask all members a question; hooks answer",
-    takes=SOME,
-    options=(
-        _TAG,
-        CommandOption("to", "only this member", "MEMBER", completer=completion.complete_known_node),
-        CommandOption("timeout", f"how long to wait for answers; {_TIMEOUT_S:g} without it", "SECONDS"),
-        CommandOption("json", "one line of JSON per member"),
-    ),
-    example="ask uptime --tag role=web",
-    is_live=True,
-    has_text=True,
-    doing="waiting for more answers",
-)
-def _ask(
-    node: NodeApi,
-    args: list[str],
-    *,
-    show: Callable[[str], None],
-    tag: Sequence[str] = (),
-    to: str = "",
-    timeout: str = "",
-    json: bool = False,
-) -> CommandResult:
-    """Run `ask`: send a query to the selected members and pass each response to `show` as it arrives.
-
-    The command succeeds only if all of them respond in time. In text mode, the result lists those that did
-    not.
-    """
-    responses: list[QueryResponse] = []
-
-    def on_response(response: QueryResponse) -> None:
-        responses.append(response)
-        if json:
-            fields = {
-                "address": str(response.member),
-                "name": response.name or None,
-                "text": None if response.problem else response.text,
-                "problem": response.problem or None,
-                "took_s": round_seconds(response.took_s),
-            }
-            show(as_json.encode_line(fields))
-        elif not response.problem:
-            for line in _format_query_response(response):
-                show(line)
-
-    name, *words = args
-    only = resolve_node(node, to) if to else None
-    tags = dict(map(parse_tag_argument, tag))
-    try:
-        timeout_s = parse_seconds(timeout) if timeout else _TIMEOUT_S
-    except ValueError:
-        timeout_s = 0.0
-    if not 0 < timeout_s <= _TIMEOUT_MAX_S:
-        expected = f"expected --timeout SECONDS, more than 0 and at most {_TIMEOUT_MAX_S:g}"
-        raise UsageError(f"{expected}; got {escape_input(timeout)}")
-    try:
-        node.ask(name, " ".join(filter(None, words)), tags, timeout_s, on_response, only)
-    except ValueError as error:
-        raise CommandError(str(error)) from None
-    if not responses and only is not None:
-        raise CommandError(f"{only} is no member" + (f" with {_format_tag_filters(tag)}" if tag else ""))
-    if not responses:
-        raise _no_match_error(tag)
-    failed = [response for response in responses if response.problem]
-    return CommandResult(() if json else tuple(_format_query_failures(failed)), ok=not failed)
-
-
-def _no_match_error(tag: Sequence[str]) -> CommandError:
-    """Return the error for `--tag` filters that match no member, pointing out a likely typo."""
-    typo = next(filter(None, map(find_tag_typo, tag)), "")
-    return CommandError(f"no member has {_format_tag_filters(tag)}{typo and f': {typo}'}")
-
-
-def _format_tag_filters(tag: Sequence[str]) -> str:
-    """Join `--tag` filters for a message: `role=web and zone=eu`."""
-    return " and ".join(map(escape_input, tag))
-
-
-def _format_query_response(response: QueryResponse) -> list[StyledLine]:
-    """Format a response to a query: the member's name or address, then the escaped text."""
-    name, text_lines = (
-        _responder_name(response),
-        [printable(line) for line in response.text.splitlines()] or ["(no text)"],
-    )
-    lines = (
-        [f"{name}: {text_lines[0]}"]
-        if len(text_lines) == 1
-        else [f"{name}:", *(f"  {line}" for line in text_lines)]
-    )
-    return [StyledLine(line, DATA) for line in lines]
-
-
-def _format_query_failures(failed: Iterable[QueryResponse]) -> Iterator[str]:
-    """Yield why each member did not respond. More than three with the same reason share two lines."""
-    by_problem: dict[str, list[str]] = {}
-    for response in failed:
-        by_problem.setdefault(escape_text(response.problem), []).append(_responder_name(response))
-    for problem, names in by_problem.items():
-        listed_names = names if len(names) <= _SAME_FAILURE_MAX else names[:1]
-        yield from (f"{name}: {problem}" for name in listed_names)
-        if len(names) > len(listed_names):
-            yield f"{len(names) - 1} others: the same"
-
-
-def _responder_name(response: QueryResponse) -> str:
-    """Return the responding member's escaped name, or its address if it has none."""
-    return escape_text(response.name) or str(response.member)
+    result = _change_result(False, done, {}, ok=not failed, unsaved=node.save())
+    return replace(result, lines=(*result.lines, *format_query_failures(failed)))

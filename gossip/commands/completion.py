@@ -57,7 +57,7 @@ def complete_known_node(node: NodeApi, before: Sequence[str]) -> list[Suggestion
 
 def complete_blacklisted_node(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest the nodes on the blacklist."""
-    return _suggest_nodes(node, node.blacklist(), is_gone=True)
+    return _suggest_nodes(node, node.blacklist(), prefer_tombstone=True)
 
 
 def addresses_by_name(*groups: Sequence[MemberView]) -> dict[str, list[Address]]:
@@ -93,13 +93,16 @@ def _suggest_nodes(
 
     `prefer_tombstone` must match what the command passes to `resolve_node`.
     """
-    members, tombstones = node.members(), filter_former_members(node.blacklist())
+    members = node.members()
+    tombstones = filter_former_members(node.blacklist())
     by_name = (
         addresses_by_name(members, tombstones) if prefer_tombstone else addresses_by_name(tombstones, members)
     )
     suggestions = []
     for view in views:
-        name, description, text = view.name or "", _describe_node(view), view.address
+        name = view.name or ""
+        description = _describe_node(view)
+        text = view.address
         # Any other name would be parsed as an option, a port or an address.
         is_typable = (
             name.isprintable() and ":" not in name and not name.isdigit() and name[:1] not in ("", "-", "+")

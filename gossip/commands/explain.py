@@ -43,12 +43,14 @@ class ClusterState(NamedTuple):
 
 def read_cluster_state(node: NodeApi, wall: float) -> ClusterState:
     """Read the node's members and former members, and derive the outages at the Unix time `wall`."""
-    members, tombstones = node.members(), filter_former_members(node.blacklist())
-    is_cut_off, history_of = node.status().is_partitioned, node.history.entries_for
+    members = node.members()
+    tombstones = filter_former_members(node.blacklist())
+    is_partitioned = node.status().is_partitioned
+    history_of = node.history.entries_for
     return ClusterState(
         members,
         tombstones,
-        outage.detect_outages(members, tombstones, wall, history_of, is_partitioned=is_cut_off),
+        outage.detect_outages(members, tombstones, wall, history_of, is_partitioned=is_partitioned),
         wall,
     )
 
@@ -92,7 +94,7 @@ def format_report(report: MemberReport, condition: Condition | None = None) -> l
 
 
 def report_fields(report: MemberReport, condition: Condition | None) -> as_json.JsonObject:
-    """Return the JSON object for `explain --json`. Its `story` holds sentences, and `happened` the history."""
+    """Return the JSON object for `explain --json`. `story` holds sentences, `happened` the history."""
     is_tombstone = report.row is not None and report.row.tombstone_status is not None
     return {
         "address": str(report.address),
@@ -181,7 +183,8 @@ def _format_member_summary(member: MemberView, wall: float) -> str:
 
 def _provenance_row(report: MemberReport, record: ProvenanceEntry) -> tuple[str, ...]:
     """Return the cells for one provenance entry: when and how often, what happened, detail and source."""
-    began, ended = _format_ago(report.wall - record.first), _format_ago(report.wall - record.last)
+    began = _format_ago(report.wall - record.first)
+    ended = _format_ago(report.wall - record.last)
     when = began if began == ended else f"{began} to {ended}"
     if record.count > 1:
         when = f"{when}, {record.count} times"

@@ -27,7 +27,7 @@ def suggest_command_names() -> list[Suggestion]:
     """Suggest all commands longer than one character, with a trailing space if an argument should follow."""
     return [
         Suggestion(
-            command.name + (" " if command.takes != NONE and not command.is_list else ""), command.summary
+            command.name + (" " if command.arity != NONE and not command.is_list else ""), command.summary
         )
         for command in sorted_commands()
         if len(command.name) > 1
@@ -92,9 +92,9 @@ def _suggest_next_word(
         )
     unused = [option for name, option in by_name.items() if option.repeatable or name not in given]
     options = [Suggestion(f"--{one.name}" + (" " if one.metavar else ""), one.description) for one in unused]
-    if command.arguments is None or len(args) >= command.takes[1] or last.startswith("-"):
+    if command.completer is None or len(args) >= command.arity[1] or last.startswith("-"):
         return options
-    return [*command.arguments(node, args), *(options if command.is_list else ())]
+    return [*command.completer(node, args), *(options if command.is_list else ())]
 
 
 def _filter_by_prefix(suggestions: Iterable[Suggestion], word: str) -> list[Suggestion]:

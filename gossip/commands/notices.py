@@ -32,7 +32,8 @@ def format_notice(event: events.Event, view_of: Callable[[Address], MemberView])
     """
     if isinstance(event, events.MemberBlacklisted) and view_of(event.member).state is None:
         # It was never a member, so do not call it dead.
-        why, retry = member_text.format_failure_cause(event.reason), format_duration(event.retry_in_s)
+        why = member_text.format_failure_cause(event.reason)
+        retry = format_duration(event.retry_in_s)
         return style_event_line(event, f"{event.member} can't be joined: {why}; next retry in {retry}")
     text = _member_notice(event, lambda node: _member_label(node, view_of(node).name))
     return None if text is None else style_event_line(event, text)
@@ -75,7 +76,8 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{_member_label(event.member, event.name)} has left"
         case events.MemberBlacklisted():
             what = "blacklisted" if event.reason == "misbehaving" else "dead"
-            why = f"{member_text.format_failure_cause(event.reason)}; next retry in {format_duration(event.retry_in_s)}"
+            cause = member_text.format_failure_cause(event.reason)
+            why = f"{cause}; next retry in {format_duration(event.retry_in_s)}"
             return f"{_member_label(event.member, event.name)} is {what}: {why}"
         case events.MemberUnreachable() if event.source == event.member:
             return f"{label_of(event.member)} is alive and calls this node, but this node can't reach it"
@@ -90,11 +92,14 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             why = member_text.format_health_change(event.failing, event.more_failing, event.drained)
             return f"{_member_label(event.member, event.name)} {escape_text(why)}"
         case events.MemberHealthy():
-            return f"{_member_label(event.member, event.name)} can be used again after {format_duration(event.after_s)}"
+            member = _member_label(event.member, event.name)
+            return f"{member} can be used again after {format_duration(event.after_s)}"
         case events.MemberStable():
-            return f"{_member_label(event.member, event.name)} is steady again after {format_duration(event.after_s)}"
+            member = _member_label(event.member, event.name)
+            return f"{member} is steady again after {format_duration(event.after_s)}"
         case events.MemberRejoined():
-            member, away = _member_label(event.member, event.name), format_duration(event.after_s)
+            member = _member_label(event.member, event.name)
+            away = format_duration(event.after_s)
             return f"{member} is back after {away}, its state is {event.state}"
         case events.NameConflict():
             return f"{event.member} and {event.other} have the same name, {escape_text(event.name)}"
@@ -120,9 +125,11 @@ def _local_notice(event: events.Event) -> str | None:
         case events.ClusterMismatch():
             return f"{event.peer} {escape_text(describe_cluster_mismatch(event.theirs, event.ours))}"
         case events.JoinFailed() if event.reason != "cluster_mismatch":  # reported by ClusterMismatch
-            return f"can't join {escape_text(event.name)}: {format_rejection(event.reason, event.detail)}; trying again"
+            why = format_rejection(event.reason, event.detail)
+            return f"can't join {escape_text(event.name)}: {why}; trying again"
         case events.HookFailed():
-            return f"the hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {escape_text(event.reason)}"
+            why = escape_text(event.reason)
+            return f"the hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {why}"
         case events.HookSkipped():
             why = "too many events wait for it"
             if event.reason == "not_accepted":

@@ -37,7 +37,9 @@ class NodeOverview(msgspec.Struct, frozen=True):
 
 def build_overview(node: NodeApi) -> NodeOverview:
     """Collect the node's status, members and tombstones. May yield to other greenlets."""
-    status, members, tombstones = node.status(), node.members(), node.blacklist()
+    status = node.status()
+    members = node.members()
+    tombstones = node.blacklist()
     rows = *in_slices(members), *in_slices(tombstones)
     return NodeOverview(
         address=str(status.own.address),

@@ -69,8 +69,8 @@ _REJECTION_DESCRIPTIONS = {
 @command(
     "pull ADDRESS",
     "show what a node tells, and what is wrong with it",
-    takes=ONE,
-    arguments=completion.complete_known_node,
+    arity=ONE,
+    completer=completion.complete_known_node,
     options=(
         CommandOption("raw", f"show the first {DEFAULT_LINES_MAX} lines, escaped, with their verdicts"),
         CommandOption("refused", "show only rejected lines"),
@@ -78,7 +78,7 @@ _REJECTION_DESCRIPTIONS = {
     ),
     example="pull 127.0.0.1:5002 --raw",
     rare=True,
-    doing="reading the table of {}",
+    progress="reading the table of {}",
 )
 def _pull(
     node: NodeApi,
@@ -91,7 +91,8 @@ def _pull(
 ) -> CommandResult:
     """Run `pull`: read a peer's table and summarise it. The options also list its lines with verdicts."""
     result = node.read_table(resolve_node(node, args[0]))
-    inspection, size = result.inspection, format_count(result.bytes, "byte", "bytes")
+    inspection = result.inspection
+    size = format_count(result.bytes, "byte", "bytes")
     verdicts = () if inspection is None or not (raw or refused or all) else inspection.verdicts
     chosen = [(number, each) for number, each in enumerate(verdicts, 1) if each.is_refused or not refused]
     if json:
@@ -100,7 +101,8 @@ def _pull(
         why = f"{as_text.escape_text(result.failure or '')}, after {size} without a full line"
         return CommandResult((f"{result.address} failed: {why}, in {result.duration_ms} ms",), ok=False)
     lines = format_count(len(inspection.verdicts), "line", "lines")
-    head = f"{result.address}: {lines}, {size} in {result.duration_ms} ms, ended by {_END_DESCRIPTIONS[result.end]}"
+    end = _END_DESCRIPTIONS[result.end]
+    head = f"{result.address}: {lines}, {size} in {result.duration_ms} ms, ended by {end}"
     return CommandResult(
         (
             head,
@@ -180,7 +182,7 @@ def _pull_fields(result: TableReadResult, chosen: Sequence[tuple[int, LineVerdic
     "disagree",
     "ask all whom they call alive, and show who differs",
     rare=True,
-    doing="waiting for the answers of the others",
+    progress="waiting for the answers of the others",
 )
 def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `disagree`: survey the members and show the nodes on whose liveness they differ."""

@@ -1,7 +1,7 @@
 """The command registry, and the parser that turns a typed line into a call of a handler.
 
-To add a command, write a function under `@command`: in `show.py` if it is read-only, in `change.py`
-otherwise. Then list its name in `gossip.util.command_names`. The handler receives the `NodeApi`, the list of
+To add a command, write a function under `@command` in one of the modules that the package
+imports. Then list its name in `gossip.util.command_names`. The handler receives the `NodeApi`, the list of
 arguments, and each option as a keyword argument of the same name. It returns a `CommandResult` or raises
 `CommandError`, and never prints. Help and completion are derived from the registration.
 """
@@ -23,7 +23,7 @@ from gossip.config.arguments import suggest_option
 from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
 from gossip.util.command_names import CLI_SUBCOMMANDS
-from gossip.util.program import program_command as program
+from gossip.util.program import program_command
 
 LINE_MAX = 4096  # characters; only list-valued settings need long lines
 CommandLine = str | Sequence[str]  # a line, or its words already split, which may contain spaces
@@ -75,41 +75,50 @@ class CommandOption(Struct, frozen=True):
 
 
 CommandHandler = Callable[..., CommandResult]
-GROUPS = LOOK, CHANGE, SHELL = "show", "change", "shell"  # in the order of `help` and Tab
-# The minimum and maximum number of arguments, for `Command.takes`.
-NONE, ONE, MAYBE_ONE, ANY, SOME = (0, 0), (1, 1), (0, 1), (0, LINE_MAX), (1, LINE_MAX)
+
+READ_ONLY = "show"
+CHANGE = "change"
+SHELL = "shell"
+GROUPS = (READ_ONLY, CHANGE, SHELL)  # in the order of `help` and Tab
+
+# The minimum and maximum number of arguments, for `Command.arity`.
+NONE = (0, 0)
+ONE = (1, 1)
+MAYBE_ONE = (0, 1)
+ANY = (0, LINE_MAX)
+SOME = (1, LINE_MAX)
 
 
 class Command(Struct, frozen=True):
     """A registered command, with everything that parsing, help and completion need.
 
     Attributes:
-        arguments: the completer for its arguments.
-        takes: the minimum and maximum number of arguments.
-        explained: whether its help lists the possible arguments with their descriptions.
-        group: its section in `help`; `LOOK` also marks it as read-only.
+        completer: suggests its arguments.
+        arity: the minimum and maximum number of arguments.
+        help_lists_arguments: whether its help lists the possible arguments with their descriptions.
+        group: its section in `help`; `READ_ONLY` also marks it as read-only.
         rare: whether only `help more` lists it.
         is_live: whether the handler takes a `show` callback for lines that it outputs before it returns.
         risk: the dangerous action that the shell asks the user to confirm, such as "stop"; see `risk_of`.
-        has_text: whether its last arguments are free text, in which `#42` does not start a comment.
-        doing: the progress message to show if it is slow; `{}` stands for its first argument.
+        takes_free_text: whether its last arguments are free text, in which `#42` does not start a comment.
+        progress: the progress message to show if it is slow; `{}` stands for its first argument.
     """
 
     name: str
     usage: str
     summary: str
     handler: CommandHandler
-    arguments: ArgumentCompleter | None = None
-    takes: tuple[int, int] = NONE
-    explained: bool = False
+    completer: ArgumentCompleter | None = None
+    arity: tuple[int, int] = NONE
+    help_lists_arguments: bool = False
     options: tuple[CommandOption, ...] = ()
     example: str = ""
-    group: str = LOOK
+    group: str = READ_ONLY
     rare: bool = False
     is_live: bool = False
     risk: str = ""
-    has_text: bool = False
-    doing: str = ""
+    takes_free_text: bool = False
+    progress: str = ""
 
     @property
     def options_by_name(self) -> dict[str, CommandOption]:
@@ -118,12 +127,12 @@ class Command(Struct, frozen=True):
     @property
     def is_slow(self) -> bool:
         """Whether the command may block on other nodes, so that other requests should not queue behind it."""
-        return bool(self.doing) and self.group != SHELL
+        return bool(self.progress) and self.group != SHELL
 
     @property
     def is_list(self) -> bool:
         """Whether the command is a read-only listing whose optional arguments only filter it."""
-        return self.group == LOOK and self.takes[0] == 0 < self.takes[1]
+        return self.group == READ_ONLY and self.arity[0] == 0 and self.arity[1] > 0
 
 
 class CommandError(Exception):
@@ -175,7 +184,7 @@ def command(
         new = Command(name or usage.split()[0], usage, summary, handler, **more)
         if "json" in (getattr(handler, "__kwdefaults__", None) or {}) and "json" not in new.options_by_name:
             new = replace(new, options=(*new.options, CommandOption("json", "one line of JSON, for scripts")))
-        if new.takes == NONE and len(new.name) > 1 and not new.example:
+        if new.arity == NONE and len(new.name) > 1 and not new.example:
             new = replace(new, example=new.name)
         register_command(new)
         return handler
@@ -199,7 +208,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     if (
         isinstance(line, str)
         and words[-1].endswith(";")
-        and command_in_line([words[0].rstrip(";")]).group == LOOK
+        and command_in_line([words[0].rstrip(";")]).group == READ_ONLY
     ):
         words = split_words(strip_comment(line).rstrip("; "))  # tolerate an SQL-style semicolon
     if words[1:] in (["--help"], ["-h"]):
@@ -225,9 +234,9 @@ def strip_comment(line: str) -> str:
     A `#` is literal inside quotes and inside a word. In free text, such as that of `event`, it starts a
     comment only if whitespace or the end of the line follows.
     """
-    has_text = command_in_line(line.split(maxsplit=1)).has_text
+    takes_free_text = command_in_line(line.split(maxsplit=1)).takes_free_text
     for match in _QUOTED_OR_COMMENT.finditer(line):
-        if match[1] is None and (match[2] is not None or not has_text):
+        if match[1] is None and (match[2] is not None or not takes_free_text):
             return line[: match.start()].strip()
     return line.strip()
 
@@ -241,13 +250,13 @@ def terminal_required_message(opens: str) -> str:
     """Return the message that the view `opens` needs a terminal, with the command to use instead."""
     name = as_text.escape_input(opens.partition(" ")[0])
     instead = f"call {opens}" if name == "trace" else "attach"
-    return f"{name} needs a terminal; use {program()} {instead}"
+    return f"{name} needs a terminal; use {program_command()} {instead}"
 
 
 def progress_message(line: CommandLine) -> str:
     """Return a message about what the command in a line is waiting for, to show if it is slow."""
-    doing = command_in_line(line).doing or "still waiting"
-    return doing.format(as_text.escape_input(next(iter(split_words(line)[1:]), "")))
+    template = command_in_line(line).progress or "still waiting"
+    return template.format(as_text.escape_input(next(iter(split_words(line)[1:]), "")))
 
 
 def risk_of(line: CommandLine) -> str:
@@ -256,7 +265,7 @@ def risk_of(line: CommandLine) -> str:
     A risky command that accepts arguments is harmless without one, or with `off`.
     """
     spec = command_in_line(line)
-    is_harmless = spec.takes != NONE and split_words(line)[1:2] in ([], ["off"], ["--json"])
+    is_harmless = spec.arity != NONE and split_words(line)[1:2] in ([], ["off"], ["--json"])
     return "" if is_harmless else spec.risk
 
 
@@ -274,7 +283,7 @@ def find_command(name: str, node: NodeApi | None = None) -> Command:
     elif try_parse_address(name[:64]) is not None:
         hint = f"type +{name} to join it, or explain {name}"
     elif name in CLI_SUBCOMMANDS and name not in _SYNONYMS:
-        hint = f"in a terminal, type {program()} {name}"
+        hint = f"in a terminal, type {program_command()} {name}"
     elif name.startswith("--"):
         hint = "an option comes after a command, as in members --json"
     else:
@@ -327,10 +336,10 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
     rest = list(reversed(words))
     while rest:
         word = rest.pop()
-        if spec.group == LOOK and word.startswith(("|", ">")):
-            instead = f"in a script, put it after {program()} {spec.name}"
+        if spec.group == READ_ONLY and word.startswith(("|", ">")):
+            instead = f"in a script, put it after {program_command()} {spec.name}"
             raise UsageError(f"{word[0]} works at a terminal; {instead}")
-        if not word.startswith("--") or (spec.takes == NONE and not spec.options):
+        if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
                 raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")
             args.append(word)
@@ -360,7 +369,8 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
 def _check_option_value(option: CommandOption, value: str) -> str:
     """Return an option's cleaned value. Raise UsageError if it is empty or not among the choices."""
     value = normalize_text(value)
-    if value not in option.choices if option.choices else not value:
+    is_valid = value in option.choices if option.choices else bool(value)
+    if not is_valid:
         got = as_text.escape_input(value) if value else "nothing"
         choices = f", one of {', '.join(option.choices)}" if option.choices else ""
         raise UsageError(f"expected {option.usage}{choices}; got {got}")
@@ -369,9 +379,9 @@ def _check_option_value(option: CommandOption, value: str) -> str:
 
 def _check_argument_count(spec: Command, args: Sequence[str]) -> None:
     """Raise UsageError unless the command accepts this number of arguments."""
-    if spec.takes[0] <= len(args) <= spec.takes[1]:
+    if spec.arity[0] <= len(args) <= spec.arity[1]:
         return
-    if spec.takes == NONE:
+    if spec.arity == NONE:
         raise UsageError(f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}")
     got = as_text.escape_input(" ".join(args)) if args else "nothing"
     is_name = len(args) > 1 and spec.usage.endswith("ADDRESS") and not any(":" in word for word in args)

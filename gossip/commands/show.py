@@ -1,33 +1,24 @@
-"""The read-only commands, such as `members` and `status`, and the shell's own, such as `help` and `quit`."""
+"""The read-only commands, such as `members` and `status`."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
 from fnmatch import fnmatchcase
-from functools import partial
 from time import time
 from typing import Any
 
 from gossip.api import NodeApi
 from gossip.commands import as_json, as_text, completion, explain
 from gossip.commands.arguments import parse_tag_argument, resolve_node
-from gossip.commands.completion import Suggestion
-from gossip.commands.line_completion import suggest_command_names
 from gossip.commands.registry import (
     ANY,
-    GROUPS,
     MAYBE_ONE,
     ONE,
-    SHELL,
-    Command,
-    CommandError,
     CommandOption,
     CommandResult,
     UsageError,
     command,
-    find_command,
-    sorted_commands,
 )
 from gossip.core.text import normalize_text, printable
 from gossip.core.views import member_text
@@ -88,8 +79,8 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
 @command(
     "members [NAME|KEY=VALUE ...]",
     "show who is there, and who died or left",
-    takes=ANY,
-    arguments=completion.complete_name_or_tag,
+    arity=ANY,
+    completer=completion.complete_name_or_tag,
     options=(
         _STATE,
         CommandOption(
@@ -174,8 +165,8 @@ def _members(
 @command(
     "explain ADDRESS",
     "tell how a node is, since when and why",
-    takes=ONE,
-    arguments=completion.complete_known_node,
+    arity=ONE,
+    completer=completion.complete_known_node,
     options=(CommandOption("records", "what this node heard of it, and from whom"),),
     example="explain 127.0.0.1:5002",
 )
@@ -193,14 +184,15 @@ def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: boo
 @command(
     "history [NAME ...]",
     "tell what happened within the last day",
-    takes=ANY,
-    arguments=completion.complete_name_or_tag,
+    arity=ANY,
+    completer=completion.complete_name_or_tag,
     options=(CommandOption("all", f"not only the last {_HISTORY_LINES}"),),
     example="history role=web",
 )
 def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
     """Run `history`: list the last day's membership changes, filtered by member or by text."""
-    everyone, entries = [*node.members(), *filter_former_members(node.blacklist())], list(node.history)
+    everyone = [*node.members(), *filter_former_members(node.blacklist())]
+    entries = list(node.history)
     for text in map(normalize_text, args):
         named = {view.entry.address for view in _select_members(everyone, text)}
         entries = [
@@ -224,8 +216,8 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
 @command(
     "trace ADDRESS",
     "show events about an address live, until Ctrl-C",
-    takes=ONE,
-    arguments=completion.complete_known_node,
+    arity=ONE,
+    completer=completion.complete_known_node,
     options=(CommandOption("json", "one line of JSON per event, as in the log"),),
     rare=True,
     example="trace 127.0.0.1:5002",
@@ -287,7 +279,7 @@ def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool =
 
 
 @command(
-    "checks", "make this machine's checks now, and show what fails", rare=True, doing="making the checks"
+    "checks", "make this machine's checks now, and show what fails", rare=True, progress="making the checks"
 )
 def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `checks`: run the local health checks now and show each result."""
@@ -305,8 +297,8 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
 @command(
     "watch [NAME|KEY=VALUE]",
     "show the node live, in full screen",
-    takes=MAYBE_ONE,
-    arguments=completion.complete_name_or_tag,
+    arity=MAYBE_ONE,
+    completer=completion.complete_name_or_tag,
     example="watch role=web",
 )
 def _watch(node: NodeApi, args: list[str]) -> CommandResult:
@@ -382,104 +374,3 @@ def _has_tag(view: MemberView, key: str, value: str) -> bool:
 def _matches_pattern(text: str, pattern: str) -> bool:
     """Match text against a case-sensitive glob in which only `*` and `?` are special."""
     return fnmatchcase(text, pattern.replace("[", "[[]"))
-
-
-# The commands of the shell itself.
-
-_SHORT = "one character"
-_MORE = "more"  # the second page of `help`
-
-_shell_command = partial(command, group=SHELL)
-
-
-@_shell_command(
-    "help [COMMAND|more]",
-    "list the commands, or explain one",
-    takes=MAYBE_ONE,
-    arguments=lambda node, before: [*suggest_command_names(), Suggestion(_MORE, "the other commands")],
-    example="help members",
-)
-def _help(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
-    """Run `help`: list the everyday commands, list the others (`help more`), or describe one command."""
-    is_more = args == [_MORE]
-    specs = [find_command(args[0])] if args and not is_more else sorted_commands()
-    if json:
-        return CommandResult((as_json.encode_line([_command_fields(spec) for spec in specs]),))
-    if is_more or not args:
-        hint = "help COMMAND explains one; Tab completes"
-        lines = _format_command_list(is_more=is_more)
-        return CommandResult((*lines, hint if is_more else f"help {_MORE} lists the rest; {hint}"))
-    return CommandResult((f"{specs[0].usage}  {specs[0].summary}", *_format_command_details(node, specs[0])))
-
-
-def _format_command_list(*, is_more: bool) -> list[str]:
-    """List the everyday commands by group or, with `is_more`, the rare and one-character commands.
-
-    Each list fits a terminal of 24 lines and 80 columns.
-    """
-    # Keyed by usage, so that the ten digits share one line.
-    grouped: dict[str, dict[str, str]] = {group: {} for group in (*GROUPS, _SHORT)}
-    for spec in sorted_commands():
-        is_short = len(spec.name) == 1
-        if (spec.rare or is_short) is is_more:
-            grouped[_SHORT if is_short else spec.group][spec.usage] = spec.summary
-    rows = []
-    for group, members in grouped.items():
-        rows += [(f"{group}:", "")] if members else []
-        rows += [(f"  {usage}", summary) for usage, summary in members.items()]
-    return [
-        as_text.StyledLine(line, "" if line.startswith(" ") else as_text.HEADER)
-        for line in align_columns(rows)
-    ]
-
-
-def _format_command_details(node: NodeApi, spec: Command) -> list[str]:
-    """Format the body of `help COMMAND`: its options, its arguments if it lists them, and an example."""
-    rows = [
-        (f"  {option.usage}", ": ".join(filter(None, [option.description, ", ".join(option.choices)])))
-        for option in spec.options
-    ]
-    if spec.explained and spec.arguments is not None:
-        rows += [(f"  {suggestion.text}", suggestion.description) for suggestion in spec.arguments(node, ())]
-    return [*align_columns(rows), *([f"example: {spec.example}"] if spec.example else [])]
-
-
-def _command_fields(spec: Command) -> dict[str, Any]:
-    """Return the JSON object that describes a command in `help --json`."""
-    options = [
-        {"name": f"--{option.name}", "meaning": option.description, "choices": option.choices}
-        for option in spec.options
-    ]
-    named = {"name": spec.name, "usage": spec.usage, "summary": spec.summary}
-    return {**named, "options": options, "example": spec.example or None}
-
-
-_quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops the node unless attached")
-
-
-@_shell_command(
-    "stop",
-    "stop the node, even from an attached shell",
-    rare=True,
-    risk="stop",
-    doing="waiting until it has stopped",
-)
-@_shell_command("q", "same as quit")
-@_quit_command(name="exit")
-@_quit_command(name="quit")
-def _quit(node: NodeApi, args: list[str]) -> CommandResult:
-    """Run `quit`, `exit`, `q` or `stop`: begin a graceful stop of the node and end the shell.
-
-    For attached shells, the control server intercepts all but `stop` and leaves the node running.
-    """
-    node.stop()
-    return CommandResult(stop=True)
-
-
-_shell_command("clear", "clear the screen", rare=True)(lambda node, args: CommandResult(opens="clear"))
-
-
-@_shell_command("detach", "leave an attached shell; the node runs on", rare=True)
-def _detach(node: NodeApi, args: list[str]) -> CommandResult:
-    """Refuse `detach` in the node's own shell. For attached shells, the control server handles it."""
-    raise CommandError("this shell belongs to the node; quit leaves it and stops the node")

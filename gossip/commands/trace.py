@@ -8,15 +8,15 @@ from time import localtime, strftime
 from typing import Any
 
 from gossip.commands import as_json, as_text
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.text import format_count
 from gossip.core.wire.address import Address
 
 _LOCAL_NODE_EVENTS = (
-    ev.OwnStateSet,
-    ev.OwnEntryRefuted,
-    ev.ClockJumped,
-    ev.AdversarySet,
+    events.OwnStateSet,
+    events.OwnEntryRefuted,
+    events.ClockJumped,
+    events.AdversarySet,
 )  # these carry no address
 _NAME_WIDTH = 18
 _TITLES = {"member_blacklisted": "member gone", "member_forgiven": "member back"}
@@ -46,7 +46,7 @@ _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
 
 
 def format_traced_event(
-    event: ev.Event, wall: float, address: Address, own: Address, *, json: bool = False
+    event: events.Event, wall: float, address: Address, own: Address, *, json: bool = False
 ) -> str | None:
     """Format an event as a line of a trace, or return None if it does not concern `address`.
 
@@ -61,31 +61,33 @@ def format_traced_event(
     )
 
 
-def is_published_event(event: ev.Event) -> bool:
+def is_published_event(event: events.Event) -> bool:
     """Return whether programs that follow the node receive this event.
 
     They receive refreshes, key changes, and every event above debug level except the outcomes of pulls.
     """
-    is_pull = isinstance(event, ev.PullFinished | ev.PullFailed)
-    return isinstance(event, ev.EntryRefreshed | ev.KeyChanged) or (event.level != "debug" and not is_pull)
+    is_pull = isinstance(event, events.PullFinished | events.PullFailed)
+    return isinstance(event, events.EntryRefreshed | events.KeyChanged) or (
+        event.level != "debug" and not is_pull
+    )
 
 
-def event_subject(event: ev.Event, own: Address) -> Address:
+def event_subject(event: events.Event, own: Address) -> Address:
     """Return the address that an event is about: its member, sender or peer, or else the local `own`."""
     values = as_text.event_fields(event)
     addresses = (values.get(name) for name in ("member", "sender", "peer"))
     return next((value for value in addresses if isinstance(value, Address)), own)
 
 
-def event_concerns(event: ev.Event, address: Address, own: Address) -> bool:
+def event_concerns(event: events.Event, address: Address, own: Address) -> bool:
     """Return whether an event is about `address` or came from it. `own` is the local node's address."""
     if address == own and isinstance(event, _LOCAL_NODE_EVENTS):
         return True
-    names = (address, str(address), ev.format_relayed_source(address))
+    names = (address, str(address), events.format_relayed_source(address))
     return any(value in names for value in as_text.event_fields(event).values())
 
 
-def format_event_text(event: ev.Event, address: Address, wall: float) -> str:
+def format_event_text(event: events.Event, address: Address, wall: float) -> str:
     """Format an event for a trace of `address`: the local time, the event's name and its fields."""
     details = (_format_field(field, value, address) for field, value in as_text.event_fields(event).items())
     text = ", ".join(filter(None, details))
@@ -94,14 +96,14 @@ def format_event_text(event: ev.Event, address: Address, wall: float) -> str:
     return f"{clock}  {title:{_NAME_WIDTH}}  {text}".rstrip()
 
 
-def format_event_json(event: ev.Event, wall: float, own: Address) -> str:
+def format_event_json(event: events.Event, wall: float, own: Address) -> str:
     """Format an event as one JSON object with the keys of the log. Fields that are None are omitted."""
     at = f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
-    head = {"ts": at, "level": ev.get_log_level(event), "event": _event_name(event), "node": str(own)}
-    return as_json.encode_line(head | ev.to_json_fields(event))
+    head = {"ts": at, "level": events.get_log_level(event), "event": _event_name(event), "node": str(own)}
+    return as_json.encode_line(head | events.to_json_fields(event))
 
 
-def _event_name(event: ev.Event) -> str:
+def _event_name(event: events.Event) -> str:
     return event.log_name
 
 

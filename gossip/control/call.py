@@ -26,7 +26,10 @@ from gossip.core.text import printable
 from gossip.util.command_names import OTHER_COMMANDS, READ_ONLY_COMMANDS
 from gossip.util.terminal import print_error, print_lines_to, redirect_to_null, write_lines
 
-EXIT_OK, EXIT_REFUSED, EXIT_USAGE, EXIT_NO_NODE = 0, 1, 2, 3
+EXIT_OK = 0
+EXIT_REFUSED = 1
+EXIT_USAGE = 2
+EXIT_NO_NODE = 3
 _STOP_S = 90.0  # longer than the maximum of node.shutdown_s
 _TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
 _STREAMING_COMMANDS = ("ask",)  # commands that output lines before they finish
@@ -128,7 +131,7 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     name, *more = line.split() if isinstance(line, str) else line
     try:
         with (
-            progress_note(lambda: _registry().progress_message(line)) as cancel_progress,
+            progress_note(lambda: _progress_message(line)) as cancel_progress,
             closing(ControlClient(connect_to_node(target))) as client,
         ):
             on_partial = (
@@ -146,12 +149,15 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     except SocketError as error:
         if name != "help" and more not in (["-h"], ["--help"]):
             return report_socket_error(error)
-        outcome, opens = _run_help_locally(line), ""
+        outcome = _run_help_locally(line)
+        opens = ""
     except BrokenPipeError:  # standard output was closed during streamed output
         redirect_to_null(sys.stdout)
         return EXIT_OK
     if opens:
-        outcome |= {"lines": [_registry().needs_terminal(opens)], "ok": False}
+        from gossip.commands.registry import terminal_required_message
+
+        outcome |= {"lines": [terminal_required_message(opens)], "ok": False}
     _print_result(outcome)
     if outcome["ok"]:
         return EXIT_OK
@@ -160,18 +166,21 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
 
 def _run_help_locally(line: str | Sequence[str]) -> dict[str, Any]:
     """Run a help command without a node, and return its result in the form of an `outcome` message."""
+    from gossip.commands.registry import run_command
     from gossip.core.adversary.controller import list_strategies
     from gossip.core.settings import AdversarySettings
 
-    result = _registry().run(SimpleNamespace(strategies=lambda: list_strategies(AdversarySettings())), line)
+    # Help needs nothing from a node but the names of the adversarial strategies.
+    stub_node: Any = SimpleNamespace(strategies=lambda: list_strategies(AdversarySettings()))
+    result = run_command(stub_node, line)
     return {"lines": result.lines, "ok": result.ok, "is_misuse": result.is_usage_error, "kinds": {}}
 
 
-def _registry() -> Any:
-    """Import and return the command registry, which is too slow to import at start-up."""
-    from gossip.commands import registry
+def _progress_message(line: str | Sequence[str]) -> str:
+    """Return what a slow command is waiting for. The registry is imported only if that is needed."""
+    from gossip.commands.registry import progress_message
 
-    return registry
+    return progress_message(line)
 
 
 def _stream_trace(client: ControlClient, first: Sequence[str], words: Sequence[str]) -> int:

@@ -27,12 +27,7 @@ _CHUNK_BYTES = 65_536
 _MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
 ControlMessage = dict[str, Any]
 _PLAIN_WORD = re.compile(r"[\w.:/+,=@%-]+", re.ASCII)  # a word that needs no quoting
-_FINAL_RESPONSES = (
-    "outcome",
-    "offers",
-    "picture",
-    "problem",
-)  # message types that end a request
+_FINAL_RESPONSES = ("outcome", "offers", "picture", "problem")  # message types that end a request
 LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
 
@@ -117,7 +112,8 @@ class ControlClient:
                 reason = f"the node refuses this connection: {printable(problem, 200)}"
             sock.close()
             raise SocketError(reason)
-        self.address, self.pid = printable(self.hello["node"], 100), int(self.hello.get("pid", 0))
+        self.address = printable(self.hello["node"], 100)
+        self.pid = int(self.hello.get("pid", 0))
         self.directory = str(self.hello.get("folder", ""))
         self.target = target or self.address
         self.disconnected_error = SocketError(f"{self.address} has gone away")
@@ -160,7 +156,8 @@ class ControlClient:
         pending = self.start_request(on_partial, **request)
         with suppress(TimeoutError):
             while not pending.done.is_set() and (message := self.read(self._response_timeout_s)):
-                self.skipped += not self.dispatch(message)
+                if not self.dispatch(message):
+                    self.skipped += 1
         if not pending.done.is_set():
             raise self.disconnected_error
         return pending.wait()
@@ -173,7 +170,8 @@ class ControlClient:
         With `on_partial`, the request is marked `live`, so the node streams its output and serves other
         requests meanwhile. Raise InvalidRequestError as `send` does.
         """
-        pending, request_id = PendingRequest(self, on_partial), next(self._ids)
+        pending = PendingRequest(self, on_partial)
+        request_id = next(self._ids)
         self._pending[request_id] = pending
         try:
             self.send(**request, id=request_id, **({"live": True} if on_partial is not None else {}))

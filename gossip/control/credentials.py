@@ -31,13 +31,16 @@ def trusted_uids(path: Path) -> set[int]:
     belongs to another user, and OSError if a component cannot be examined.
     """
     trusted = {0, os.geteuid()}
-    here, ahead, links, is_open_to_all = Path("/"), [*reversed((Path.cwd() / path).parts[1:])], 0, False
-    while ahead and links <= _LINKS_MAX:
-        name = ahead.pop()
+    here = Path("/")
+    remaining = [*reversed((Path.cwd() / path).parts[1:])]
+    links = 0
+    is_world_writable = False
+    while remaining and links <= _LINKS_MAX:
+        name = remaining.pop()
         step = here.parent if name == ".." else here / name
         info = step.lstat()
         if here.lstat().st_mode & stat.S_IWOTH:
-            is_open_to_all = True
+            is_world_writable = True
             if info.st_uid not in trusted:
                 raise UntrustedSocketError(
                     f"{step} belongs to {user_name(info.st_uid)}, and anybody can write to {here}"
@@ -46,10 +49,10 @@ def trusted_uids(path: Path) -> set[int]:
             links += 1
             target = Path(os.readlink(step))
             here = Path("/") if target.is_absolute() else here
-            ahead += reversed(target.parts[target.is_absolute() :])
+            remaining += reversed(target.parts[target.is_absolute() :])
         else:
             here = step
-    return trusted if is_open_to_all else {*trusted, here.lstat().st_uid}
+    return trusted if is_world_writable else {*trusted, here.lstat().st_uid}
 
 
 def can_identify_peers() -> bool:

@@ -94,7 +94,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
-    """The result of a request, with the fields of `CommandResult`. `kinds` maps line numbers to line kinds."""
+    """The result of a request, as in `CommandResult`. `kinds` maps line numbers to line kinds."""
 
     id: int
     ok: bool
@@ -139,7 +139,7 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):
-    """A line of a trace. `lost` counts the lines dropped before it; if only that is reported, `line` is ""."""
+    """A line of a trace. `lost` counts the lines dropped before it; `line` may then be empty."""
 
     line: str = ""
     lost: int = 0

@@ -13,9 +13,20 @@ from gossip.commands.registry import CommandError
 from gossip.control.credentials import user_name
 from gossip.core.wire.address import Address
 
+# The attributes of `NodeApi` that a read-only client may use.
 _READABLE = (
-    *("blacklist", "convergence", "explain", "failing_sinks", "history", "in_plain_text", "members"),
-    *("secrets", "status", "strategies", "unsaved", "why_refused"),
+    "blacklist",
+    "certificate_problem",
+    "convergence",
+    "explain",
+    "failing_sinks",
+    "history",
+    "members",
+    "plaintext_members",
+    "save_error",
+    "secrets",
+    "status",
+    "strategies",
 )
 
 
@@ -29,7 +40,8 @@ class _AllowlistProxy:
     """Expose only the attributes `names` of `target`, plus `overrides`. Any other raises CommandError."""
 
     def __init__(self, target: object, names: tuple[str, ...], **overrides: object) -> None:
-        self._target, self._names = target, names
+        self._target = target
+        self._names = names
         self.__dict__.update(overrides)
 
     def __getattr__(self, name: str) -> Any:
@@ -41,11 +53,11 @@ class _AllowlistProxy:
 def read_only_node(node: NodeApi) -> NodeApi:
     """Wrap a node so that every change raises CommandError, as does reading the table of a non-member."""
 
-    def read(address: Address) -> TableReadResult:
+    def read_table(address: Address) -> TableReadResult:
         row = node.explain(address).row
         if row is None or row.tombstone_status is not None:
             raise CommandError(f"{address} is no member; {read_only_message()}")
         return node.read_table(address)
 
-    tuning = _AllowlistProxy(node.config, ("now",))
-    return cast(NodeApi, _AllowlistProxy(node, _READABLE, tuning=tuning, read=read))
+    config = _AllowlistProxy(node.config, ("current",))
+    return cast(NodeApi, _AllowlistProxy(node, _READABLE, config=config, read_table=read_table))

@@ -19,10 +19,10 @@ from time import time
 from typing import Literal, cast
 
 import gevent
+import gevent.event
 import msgspec
 from gevent import Greenlet, Timeout, socket
 from gevent.event import AsyncResult
-from gevent.event import Event as Flag
 from gevent.lock import Semaphore
 from gevent.queue import Full, Queue
 from gevent.server import StreamServer
@@ -55,8 +55,12 @@ _CHUNK_BYTES = 16_384
 _IDLE_S = 300.0  # idle timeout for a client without a subscription
 _INVALID_LINES_MAX = 20  # a client is disconnected after this many
 _QUERY_NAMES_MAX = 256  # query names that one client may register
-_LONG, _PIECE = 65_536, 8192  # characters of a line
-_CLOSE_S = 0.5  # to send the rest before disconnecting
+_LONG_LINE = 65_536  # characters; longer lines are encoded in pieces
+_PIECE = 8192  # characters
+_CLOSE_S = 0.5  # time to flush the queue before disconnecting
+
+# The messages that are dropped and counted if a client falls behind.
+_Published = protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage
 
 
 class ControlServer:
@@ -84,7 +88,7 @@ class ControlServer:
         self._why_incomplete = why_incomplete
         self._clients: set[_Connection] = set()
         self._is_stopping = False
-        self._closed = Flag()
+        self._closed = gevent.event.Event()
         self._server = StreamServer(
             sock, self._serve, spawn=lambda *args: gevent.spawn(*args).link_exception(on_crash)
         )
@@ -99,9 +103,10 @@ class ControlServer:
         line = overview.notice_for_event(self._node, event) if followers else None
         for client in followers:
             if line is not None:
-                client.publish(
-                    protocol.NoticeMessage(str(line), 0, line.kind, round(time(), 3), tuple(line.subjects))
+                notice = protocol.NoticeMessage(
+                    line=str(line), kind=line.kind, at=round(time(), 3), about=tuple(line.subjects)
                 )
+                client.publish(notice)
             if isinstance(event, SettingChanged) and event.setting == "node.name":
                 client.try_send(self._hello())
         programs = [client for client in self._clients if client.follows == "json"]
@@ -211,7 +216,8 @@ class ControlServer:
 
     def _handle_request(self, client: _Connection, request: protocol.ClientMessage) -> ServerMessage | None:
         """Handle one request and return its response, or None for a `QueryReply`, which gets none."""
-        problem, is_usage_error = "", False
+        problem = ""
+        is_usage_error = False
         match request:
             case protocol.RunRequest(request_id, text):
                 return _result_message(request_id, self._run(client, text))
@@ -240,7 +246,8 @@ class ControlServer:
                         format_traced_event, address=parse_address_argument(text), own=own, json=json
                     )
                 except UsageError as error:
-                    problem, is_usage_error = str(error), True
+                    problem = str(error)
+                    is_usage_error = True
             case protocol.UntraceRequest():
                 client.tracer = None
             case protocol.RegisterQueryRequest(_, name) if not client.can_write:
@@ -252,7 +259,7 @@ class ControlServer:
             case protocol.RegisterQueryRequest(_, name):
                 client.query_names.add(name)
         return protocol.ResultMessage(
-            request.id, not problem, (problem,) if problem else (), is_misuse=is_usage_error
+            id=request.id, ok=not problem, lines=(problem,) if problem else (), is_misuse=is_usage_error
         )
 
     def _run_live(self, client: _Connection, request: protocol.RunRequest) -> None:
@@ -287,9 +294,16 @@ def _result_message(request_id: int, result: CommandResult) -> protocol.ResultMe
     lines = tuple(_pre_encode_if_long(line) for line in in_slices(result.lines))
     kinds = enumerate(map(as_text.line_kind, result.lines))
     marked = {number: kind for number, kind in in_slices(kinds) if kind}
-    more = (each or msgspec.UNSET for each in (result.hint, result.unsaved))
     return protocol.ResultMessage(
-        request_id, result.ok, lines, result.stop, result.is_usage_error, result.opens, marked, *more
+        id=request_id,
+        ok=result.ok,
+        lines=lines,
+        stop=result.stop,
+        is_misuse=result.is_usage_error,
+        opens=result.opens,
+        kinds=marked,
+        hint=result.hint or msgspec.UNSET,
+        unsaved=result.unsaved or msgspec.UNSET,
     )
 
 
@@ -299,7 +313,7 @@ def _pre_encode_if_long(line: str) -> str:
     A line of `--json` output can be 5 MB. Encoding it here, in time slices, keeps the node responsive. The
     result is then a `msgspec.Raw`, typed as `str` to fit the message.
     """
-    if len(line) < _LONG or not line.isascii():
+    if len(line) < _LONG_LINE or not line.isascii():
         return str(line)
     pieces = (line[at : at + _PIECE] for at in range(0, len(line), _PIECE))
     encoded = b"".join(msgspec.json.encode(piece)[1:-1] for piece in in_slices(pieces))
@@ -325,7 +339,7 @@ class _Connection:
         self.query_names: set[str] = set()  # of the queries that this client handles
         self._settings = settings
         self._sock = sock
-        self._lost = dict[type[protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage], int]()
+        self._lost: dict[type[_Published], int] = {}  # dropped messages not yet reported, by type
         self._queue: Queue[tuple[bytes, bool] | None] = Queue(_QUEUE_MAX)  # (data, is_response)
         self._response_slot = Semaphore(1)  # one response at a time: it can be as large as the table
         self._sender = gevent.spawn(self._send_queued)
@@ -341,7 +355,7 @@ class _Connection:
         return self._settings.current.control.timeout_s
 
     def read_lines(self) -> Iterator[bytes]:
-        """Yield each non-blank line until the client disconnects, idles too long or exceeds the line limit."""
+        """Yield each non-blank line until the client disconnects, is idle or exceeds the line limit."""
         pending = b""
         while chunk := self._receive():
             *ended, pending = (pending + chunk).split(b"\n")
@@ -380,9 +394,7 @@ class _Connection:
             return False
         return True
 
-    def publish(
-        self, message: protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage
-    ) -> None:
+    def publish(self, message: _Published) -> None:
         """Queue a notice, trace line or event without blocking. If the queue is full, count it as lost.
 
         The count is reported with the next message of the same type.
@@ -393,7 +405,8 @@ class _Connection:
 
     def forward_query(self, sender: str, name: str, text: str) -> AsyncResult[QueryReply]:
         """Queue a query and return the future for its reply, which has a `problem` if it cannot be sent."""
-        query, reply = protocol.QueryMessage(next(self._ids), name, text, sender), AsyncResult()
+        query = protocol.QueryMessage(next(self._ids), name, text, sender)
+        reply = AsyncResult()
         self._pending_queries[query.id] = reply
         reply.rawlink(lambda _: self._pending_queries.pop(query.id, None))
         if self._has_ended:
@@ -421,10 +434,10 @@ class _Connection:
         self._shut_down_socket()
 
     def _receive(self) -> bytes:
-        """Return the next bytes from the client, or b"" if it disconnected or idled without a subscription."""
+        """Return the next bytes from the client, or b"" if it disconnected or was idle for too long."""
         try:
-            listens = self.follows or self.tracer or self._live or self.query_names
-            with Timeout(None if listens else _IDLE_S, TimeoutError):
+            is_subscribed = self.follows or self.tracer or self._live or self.query_names
+            with Timeout(None if is_subscribed else _IDLE_S, TimeoutError):
                 data: bytes = self._sock.recv(_CHUNK_BYTES)
                 return data
         except OSError:  # disconnected, or idle for too long

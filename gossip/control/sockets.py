@@ -39,8 +39,10 @@ SERVICE_SOCKET = Path("/run/gossipd/control.sock")  # must match the systemd uni
 SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory for default control sockets
 _BACKLOG = 16
 _PATH_BYTES_MAX = 103  # the shortest sun_path holds 103 bytes and a NUL
-_LOCK_TRIES, _LOCK_EVERY_S = 50, 0.02  # another starting node holds the lock only briefly
-_CONNECT_S, _CONNECT_EVERY_S = 2.0, 0.02  # while the node's listen backlog is full
+_LOCK_TRIES = 50  # another starting node holds the lock only briefly
+_LOCK_EVERY_S = 0.02
+_CONNECT_S = 2.0  # how long to retry while the node's listen backlog is full
+_CONNECT_EVERY_S = 0.02
 _HELLO_TIMEOUT_S = 0.2  # per node, when many are asked for their names
 _SOCKETS_MAX = 256
 _HELLO_BYTES_MAX = 65_536
@@ -89,7 +91,7 @@ def may_use_service() -> bool:
 
 
 def _is_private(directory: Path) -> bool:
-    """Return whether this is a directory that only this user can open. Any other may hold a planted socket."""
+    """Return whether only this user can open the directory. Any other may hold a planted socket."""
     try:
         info = directory.lstat()
     except OSError:
@@ -229,13 +231,14 @@ def _describe_connect_error(error: OSError, path: Path) -> str:
         return "no node listens there"
     if isinstance(error, PermissionError) and path == SERVICE_SOCKET:
         with suppress(OSError, KeyError):
-            owner, group = path.parent.owner(), path.parent.group()
+            owner = path.parent.owner()
+            group = path.parent.group()
             return f"only {owner}, root and members of the group {group} can ask this machine's node"
     return f"can't be reached ({error.strerror or error})"
 
 
 def _connect_with_retry(sock: socket.socket, path: str, deadline: float) -> None:
-    """Connect, polling while the listener's backlog is full. Raise TimeoutError at the monotonic `deadline`."""
+    """Connect, polling while the backlog is full. Raise TimeoutError at the monotonic `deadline`."""
     sock.setblocking(False)
     while True:
         try:

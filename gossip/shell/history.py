@@ -26,7 +26,8 @@ def fuzzy_search(letters: str, lines: Iterable[str]) -> list[str]:
     newest.
     """
     # Atomic groups prevent backtracking, which would take far too long on a long line.
-    first, rest = re.escape(letters[:1]), (f"(?>.*?{re.escape(letter)})" for letter in letters[1:])
+    first = re.escape(letters[:1])
+    rest = (f"(?>.*?{re.escape(letter)})" for letter in letters[1:])
     pattern = re.compile(f"(?=({first}{''.join(rest)}))", re.IGNORECASE)
     newest = dict.fromkeys(reversed(list(lines)[-_SEARCHED_MAX:]))
     spans = {line: min((len(found[1]) for found in pattern.finditer(line)), default=None) for line in newest}
@@ -95,7 +96,8 @@ class HistorySearch:
 
     def begin(self, buffer: Buffer) -> None:
         """Start searching for the buffer's text, remembering it for `cancel`."""
-        self.is_on, self._before = True, buffer.document
+        self.is_on = True
+        self._before = buffer.document
         buffer.cursor_position = len(buffer.text)
         self.refresh(buffer)
 

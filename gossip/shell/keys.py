@@ -42,7 +42,8 @@ def uses_vi_keys(keys: str, environment: Mapping[str, str] = os.environ) -> bool
 
 def _editing_mode(lines: Iterable[str]) -> str:
     """Return the last `editing-mode` that an inputrc sets outside any `$if` block, or ""."""
-    mode, depth = "", 0
+    mode = ""
+    depth = 0
     for line in lines:
         words = line.lower().split()
         depth += (words[:1] == ["$if"]) - (words[:1] == ["$endif"])

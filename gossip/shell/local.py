@@ -41,11 +41,12 @@ class LineQueue:
             self._lost += 1
 
     def consume(self, show: Callable[[str], None]) -> None:
-        """Pass each line to `show` until None is queued. Lost lines are reported when the queue runs empty."""
+        """Pass each line to `show` until None is queued. Report lost lines when the queue runs empty."""
         for line in iter(self._queue.get, None):
             show(line)
             if self._lost and self._queue.empty():
-                lost, self._lost = self._lost, 0
+                lost = self._lost
+                self._lost = 0
                 show(f"({lost} lines left out)")
 
 
@@ -70,12 +71,10 @@ class LocalShell:
         return run_command(self._node, line, show)
 
     def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
-        """Pass each event about `address` to `show`, until interrupted. Raise UsageError for a bad address."""
-        own, traced_address, lines = (
-            self._node.status().own.address,
-            parse_address_argument(address),
-            LineQueue(),
-        )
+        """Pass each event about `address` to `show` until interrupted. A bad address raises UsageError."""
+        own = self._node.status().own.address
+        traced_address = parse_address_argument(address)
+        lines = LineQueue()
 
         def on_event(event: Event) -> None:
             line = format_traced_event(event, time(), traced_address, own, json=json)

@@ -55,7 +55,8 @@ def wrap_line(line: str, columns: int) -> str:
     starts = [display_width(line[: match.end()]) for match in _COLUMN_GAP.finditer(line)]
     indent = max((start for start in starts if start <= columns - _CONTINUATION_MIN), default=_INDENT)
     rows: list[str] = []
-    room, first = columns, indent
+    room = columns
+    first = indent
     while display_width(line) > room:
         end = _index_at_column(line, room)
         cut = line.rfind(" ", first, end + 1)
@@ -64,7 +65,9 @@ def wrap_line(line: str, columns: int) -> str:
         if cut < 0:
             break
         rows.append(line[:cut])
-        line, room, first = line[cut + 1 :], max(1, columns - indent), 1
+        line = line[cut + 1 :]
+        room = max(1, columns - indent)
+        first = 1
     return ("\n" + " " * indent).join([*rows, line])
 
 
@@ -85,7 +88,8 @@ def narrow_table(lines: Sequence[str], columns: int) -> Sequence[str]:
 
 def _remove_cell(line: str, start: int, end: int) -> str:
     """Remove the terminal columns `start` to `end` from a table row. Return any other line unchanged."""
-    first, last = _index_at_column(line, start), _index_at_column(line, end)
+    first = _index_at_column(line, start)
+    last = _index_at_column(line, end)
     is_row = line[first - 2 : first] == line[last - 2 : last] == "  "
     return StyledLine(line[:first] + line[last:], line_kind(line)) if is_row else line
 

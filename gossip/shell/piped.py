@@ -30,7 +30,9 @@ def run_piped_commands(node: NodeApi, input: IO[Any] | None, output: IO[Any] | N
     if input is None or output is None:
         return
     try:
-        source, sink, encoding = input.fileno(), output.fileno(), getattr(output, "encoding", None)
+        source = input.fileno()
+        sink = output.fileno()
+        encoding = getattr(output, "encoding", None)
         for number, line in enumerate(split_lines(_read_chunks(source), LINE_MAX), 1):
             result = _run_line(node, line, number)
             _write_lines(sink, result.lines, encoding)

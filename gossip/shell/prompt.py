@@ -39,7 +39,8 @@ from gossip.shell.remote import Shell
 from gossip.shell.watch import ESCAPE_TIMEOUT_S, WatchScreen
 from gossip.util.terminal import flush_output
 
-_SEARCHING, _NOTHING_FOUND = "search> ", "no such line> "
+_SEARCHING = "search> "
+_NOTHING_FOUND = "no such line> "
 _NOTICES_EVERY_S = 0.1  # because each batch redraws the prompt
 _TOOLBAR_EVERY_S = 1.0
 _PROGRESS_DELAY_S = 1.0  # longer than most commands take
@@ -235,7 +236,8 @@ class Prompt:
 
     async def _read_input_async(self) -> str:
         """Read one line while refreshing the toolbar, exposing the loop and task to `notify` and `close`."""
-        self._loop, self._input_task = asyncio.get_running_loop(), asyncio.current_task()
+        self._loop = asyncio.get_running_loop()
+        self._input_task = asyncio.current_task()
         try:
             if self._is_closing:  # `close` was called after the caller checked
                 raise asyncio.CancelledError
@@ -245,8 +247,10 @@ class Prompt:
             finally:
                 refresher.cancel()
         finally:
-            self._loop = self._input_task = None
-            self._is_flush_scheduled = self._search.is_on = False
+            self._loop = None
+            self._input_task = None
+            self._is_flush_scheduled = False
+            self._search.is_on = False
 
     async def _read_line(self) -> str:
         """Read one line with prompt_toolkit or, on a dumb terminal, directly."""
@@ -265,7 +269,7 @@ class Prompt:
         self._session.output.flush()
 
     async def _refresh_toolbar(self) -> None:
-        """Redraw the prompt whenever the toolbar's text changes, so that an idle terminal receives nothing."""
+        """Redraw the prompt only when the toolbar changes, so that an idle terminal receives nothing."""
         displayed = self._shell.toolbar()
         while True:
             await asyncio.sleep(_TOOLBAR_EVERY_S)
@@ -324,17 +328,16 @@ class Prompt:
 
         A failed result is always printed.
         """
-        size, lines = self._session.output.get_size(), result.lines
+        size = self._session.output.get_size()
+        lines = result.lines
         if not parsed.operator:
             lines = tuple(output.narrow_table(lines, size.columns))
             wrapped = [output.wrap_line(line, size.columns) for line in lines]
             is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
             may_page = not (is_dumb_terminal() or terminal.has_typeahead(self._session.input))
             if is_long and may_page and redirection.pager_command():
-                lines, parsed = (
-                    tuple(wrapped),
-                    redirection.RedirectedLine(parsed.command, "|", redirection.pager_command()),
-                )
+                lines = tuple(wrapped)
+                parsed = redirection.RedirectedLine(parsed.command, "|", redirection.pager_command())
         if not (parsed.operator and result.ok):
             self._print(lines, "" if result.ok else as_text.BAD)
             return
@@ -351,7 +354,7 @@ class Prompt:
         self._print(filter(None, [problem]), as_text.BAD)
 
     def _open_view(self, opens: str) -> Sequence[str]:
-        """Run the view that a result `opens` (`trace`, `watch` or `clear`); return lines to print afterwards."""
+        """Run the view `opens` (`trace`, `watch` or `clear`), and return lines to print afterwards."""
         name, _, wanted = opens.partition(" ")
         if name == "trace":
             return self._trace(opens)
@@ -397,8 +400,9 @@ class Prompt:
         self._print(self._notices.drain())
 
     def _print(self, lines: Iterable[str], kind: str = "") -> None:
-        """Print lines, wrapped to the terminal and styled by their own kind or, if they have none, by `kind`."""
-        out, columns = self._session.output, self._columns()
+        """Print lines, wrapped to the terminal and styled by their own kind, or else by `kind`."""
+        out = self._session.output
+        columns = self._columns()
         parts = [
             (
                 output.style_for_kind(as_text.line_kind(line) or kind),

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from prompt_toolkit.input.vt100 import cooked_mode
 
-from gossip.commands.registry import LOOK, command_in_line, strip_comment
+from gossip.commands.registry import READ_ONLY, command_in_line, strip_comment
 
 _REDIRECTION = re.compile(r"""((?:[^|>"']|"[^"]*"|'[^']*')+)(\||>>|>)\s*(\S.*)""")
 # Redirectable besides the read-only commands: `help`, `set` without a value, and `ask` without a text.
@@ -36,7 +36,7 @@ def parse_redirection(line: str) -> RedirectedLine:
     match = _REDIRECTION.fullmatch(strip_comment(line))
     if match is None:
         return RedirectedLine(line)
-    is_list = command_in_line(match[1]).group == LOOK or _ALSO_REDIRECTABLE.fullmatch(match[1].strip())
+    is_list = command_in_line(match[1]).group == READ_ONLY or _ALSO_REDIRECTABLE.fullmatch(match[1].strip())
     return RedirectedLine(*match.groups()) if is_list else RedirectedLine(line)
 
 

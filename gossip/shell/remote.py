@@ -31,7 +31,7 @@ _COMPLETE_TIMEOUT_S = 1.0  # Tab must feel immediate
 _OVERVIEW_TIMEOUT_S = 2.0
 _TOOLBAR_EVERY_S = 1.0
 _TOOLBAR_WAIT_S = 60.0  # the request may queue behind a slow command
-_UNRESPONSIVE_AFTER_S = 10.0  # longer than any command takes by default
+_UNRESPONSIVE_AFTER_S = 10.0  # longer than commands normally take
 NoticeCallback = Callable[..., None]  # takes a notice and, optionally, its Unix time as `at`
 
 
@@ -41,7 +41,8 @@ class RemoteShell:
     is_local = False
 
     def __init__(self, client: ControlClient) -> None:
-        self.has_left = self.left_while_disconnected = False  # the user; the node then
+        self.has_left = False  # whether the user has left the shell
+        self.left_while_disconnected = False
         self._notify: NoticeCallback = lambda line, at=None: None
         self._trace_lines: LineQueue | None = None
         self._overview_request: PendingRequest | None = None
@@ -90,8 +91,16 @@ class RemoteShell:
         lines = (
             StyledLine(printable(text), kinds.get(str(at), "")) for at, text in enumerate(outcome["lines"])
         )
-        opens, hint = printable(outcome["opens"]), printable(outcome.get("hint", ""))
-        return CommandResult(tuple(lines), outcome["ok"], outcome["stop"], outcome["is_misuse"], opens, hint)
+        opens = printable(outcome["opens"])
+        hint = printable(outcome.get("hint", ""))
+        return CommandResult(
+            lines=tuple(lines),
+            ok=outcome["ok"],
+            stop=outcome["stop"],
+            is_usage_error=outcome["is_misuse"],
+            opens=opens,
+            hint=hint,
+        )
 
     def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
         """Pass each event about `address` to `show`, until KeyboardInterrupt or the end of the connection."""
@@ -121,7 +130,7 @@ class RemoteShell:
         return self._name or self._client.address
 
     def toolbar(self) -> str:
-        """Return the last polled status line, or a warning if the node has stopped responding. Never blocks."""
+        """Return the last polled status line, or a warning if the node is unresponsive. Never blocks."""
         requested_at = self._status_requested_at
         if requested_at is None or time.time() - requested_at < _UNRESPONSIVE_AFTER_S:
             return self._toolbar
@@ -136,7 +145,8 @@ class RemoteShell:
         """
         overview: NodeOverview | None = None
         try:
-            request = self._overview_request = self._overview_request or self._client.start_request(do="look")
+            request = self._overview_request or self._client.start_request(do="look")
+            self._overview_request = request
             overview = msgspec.convert(request.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
         except TimeoutError:
             return None
@@ -147,7 +157,8 @@ class RemoteShell:
 
     def leave(self) -> None:
         """Record that the user has left, which stops reconnection. The node keeps running."""
-        self.has_left, self.left_while_disconnected = True, self._client.disconnected.is_set()
+        self.has_left = True
+        self.left_while_disconnected = self._client.disconnected.is_set()
 
     def close(self) -> None:
         """Stop the background greenlets and close the connection."""
@@ -181,7 +192,8 @@ class RemoteShell:
 
     def _reconnect(self) -> None:
         """Retry until the node accepts a new connection, notifying the user of the loss and the recovery."""
-        previous, name = self._client, self.name()
+        previous = self._client
+        name = self.name()
         previous.close()
         for attempt in count():
             with suppress(SocketError):

@@ -26,7 +26,9 @@ from prompt_toolkit.keys import Keys
 from prompt_toolkit.layout import ConditionalContainer, Window
 from prompt_toolkit.utils import is_dumb_terminal
 
-_LOCAL_MODES, _CONTROL_KEYS = 3, 6  # indices in the result of tcgetattr
+# Indices in the result of tcgetattr.
+_LOCAL_MODES = 3
+_CONTROL_KEYS = 6
 _LINE_MAX_BYTES = 65_536
 _LOW_ROWS = 2  # the prompt and the toolbar
 _LINE_ENDS = ("\r", "\n", "\x04")  # Ctrl-D leaves the shell
@@ -106,7 +108,8 @@ async def read_plain_line() -> str:
 
     Raise EOFError at end of input.
     """
-    source, loop = sys.stdin.fileno(), asyncio.get_running_loop()
+    source = sys.stdin.fileno()
+    loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     loop.add_reader(source, readable.set)
     try:
@@ -168,7 +171,8 @@ def keep_toolbar_visible(session: PromptSession[str]) -> None:
     By default, prompt_toolkit hides the toolbar until the terminal has reported the cursor position, which
     makes it flicker.
     """
-    renderer, was_at_bottom = session.app.renderer, False
+    renderer = session.app.renderer
+    was_at_bottom = False
     report = renderer.report_absolute_cursor_row
 
     def remember_position() -> None:

@@ -82,7 +82,7 @@ class WatchScreen:
         self._app.ttimeoutlen = ESCAPE_TIMEOUT_S
 
     def run(self) -> Sequence[str]:
-        """Show the view until the user leaves or `close` is called; return the latest notices for the prompt."""
+        """Show the view until the user leaves or `close` is called; return the latest notices."""
         asyncio.run(self._run())
         latest = list(self._feed)[-_NOTICES_AFTER_EXIT:]
         left_out = self._notice_count - len(latest)
@@ -159,7 +159,8 @@ class WatchScreen:
             began = time.monotonic()
             overview = self._shell.fetch_overview()
             if overview is not None:
-                self._overview, self._answered_at = overview, time.monotonic()
+                self._overview = overview
+                self._answered_at = time.monotonic()
             self.view.stale_s = 0.0 if overview is not None else time.monotonic() - self._answered_at
             self._call_soon(self._app.invalidate)
             gevent.sleep(max(_REFRESH_EVERY_S, (time.monotonic() - began) / _BUSY_FRACTION_MAX))
@@ -185,7 +186,8 @@ class WatchScreen:
 
 def _key_bindings(watch: WatchScreen) -> KeyBindings:
     """Return the view's key bindings for its three modes: the table, typing a filter, and a text page."""
-    bindings, view = KeyBindings(), watch.view
+    bindings = KeyBindings()
+    view = watch.view
     is_page = Condition(lambda: view.page is not None)
     is_typing = Condition(lambda: view.is_filtering and view.page is None)
     is_table = ~is_page & ~is_typing
@@ -219,7 +221,8 @@ def _key_bindings(watch: WatchScreen) -> KeyBindings:
     def _clear_or_leave() -> None:
         if not (view.filter or view.is_filtering):
             watch.leave()
-        view.filter, view.is_filtering = "", False
+        view.filter = ""
+        view.is_filtering = False
 
     @bindings.add(Keys.Any, filter=is_typing)
     @bindings.add(Keys.BracketedPaste, filter=is_typing)

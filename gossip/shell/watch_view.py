@@ -52,13 +52,14 @@ _OPTIONAL_COLUMNS = (
     "contact",
 )  # dropped first on a narrow screen
 _LAST_RESORT_COLUMNS = ("address", "state")  # dropped next, so that the health stays visible
-_ADDRESS_MIN, _HEALTH_MIN, _TAIL = 14, 12, 8  # any IPv4 address fits in 80 columns
+_ADDRESS_MIN = 14  # minimum column widths, with which any IPv4 address fits in 80 columns
+_HEALTH_MIN = 12
+_TAIL = 8  # columns kept at the end of a truncated cell
 _IPV4_MAX = 21  # with its port
-_NAME_MAX, _TAGS_PREFERRED_WIDTH, _TAGS_MIN_WIDTH = (
-    16,
-    25,
-    8,
-)  # tags should have 25 columns, and are left out below 8
+# Tags should have 25 columns, and are left out below 8.
+_NAME_MAX = 16
+_TAGS_PREFERRED_WIDTH = 25
+_TAGS_MIN_WIDTH = 8
 _WIDE_FILLER = "\0"  # stands for the second column of a wide character during wrapping
 
 
@@ -115,7 +116,7 @@ class WatchState(Struct):
         self.top = min(max(self.top, self.index - self.height + 1), self.index, last_top)
 
     def _selected_index(self, rows: Sequence[MemberView]) -> int:
-        """Return the index of the selected address or, if it is not in `rows`, the nearest to its last one."""
+        """Return the index of the selected address or, if it is not in `rows`, its last valid index."""
         indices = (index for index, row in enumerate(rows) if row.address == self.selected)
         return next(indices, min(self.index, max(0, len(rows) - 1)))
 
@@ -257,7 +258,8 @@ def _render_convergence(convergence: ConvergenceView | None, width: int) -> Scre
     if convergence.took_s is None:
         text += f"{convergence.known} of {convergence.members} members known to have it"
     else:
-        text += f"all {convergence.members} known to have it, after {as_text.format_round_trip(convergence.took_s)}"
+        took = as_text.format_round_trip(convergence.took_s)
+        text += f"all {convergence.members} known to have it, after {took}"
     text = _escape(text)
     room = min(20, width - len(text) - 4)
     if room < 5:
