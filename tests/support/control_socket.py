@@ -1,4 +1,4 @@
-"""A control socket in this process on a fake node, and clients of it, for the tests."""
+"""An in-process control server on a fake node, and clients for it."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from tests.support.processes import DEADLINE_S
 
 
 class ControlFixture:
-    """A control socket on a node, and the ends of it that a test opened."""
+    """A running control server, and the clients that a test has connected to it."""
 
-    def __init__(self, path: Path, console: Any, **settings: Any) -> None:
-        self.path, self.console = path, console
+    def __init__(self, path: Path, fake_node: Any, **settings: Any) -> None:
+        self.path, self.console = path, fake_node
         self.crashes: list[Greenlet] = []
         sock = to_gevent_socket(listen_at(path, is_default=False))
         self.settings = LiveSettings(Settings(control=ControlSettings(**settings)))
-        self.server = ControlServer(sock, path, console, self.settings, self.crashes.append)
+        self.server = ControlServer(sock, path, fake_node, self.settings, self.crashes.append)
         self.server.start()
         self._opened: list[Any] = []
 
@@ -52,7 +52,7 @@ class ControlFixture:
 
 
 class RawControlClient:
-    """One who writes bytes and reads lines."""
+    """A client that sends raw bytes and parses each line that it receives as JSON."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
@@ -61,10 +61,10 @@ class RawControlClient:
         self.hello = self.read()
 
     def read(self) -> Any:
-        """Return the next answer, or None at the end."""
+        """Return the next message, or None once the connection has ended."""
         try:
             line = self._file.readline()
-        except ConnectionResetError:  # it was sent away with something unread
+        except ConnectionResetError:  # the server closed with unread input
             return None
         return json.loads(line) if line else None
 
@@ -81,13 +81,13 @@ class RawControlClient:
 
 
 class GeventControlClient(ControlClient):
-    """A link on which greenlets wait, as they do after the patch of `gossipd.py`."""
+    """A control client that waits cooperatively, as it does after gevent's monkey patching."""
 
     make_event = staticmethod(Flag)
 
 
 def to_gevent_socket(sock: native.socket) -> socket.socket:
-    """Let greenlets wait for a socket, as the patch of `gossipd.py` would; the tests patch nothing."""
+    """Convert a socket to a gevent socket, because the tests do not monkey-patch."""
     return socket.socket(fileno=sock.detach())
 
 
@@ -96,11 +96,11 @@ ControlFactory = Callable[..., ControlFixture]
 
 @contextmanager
 def control_sockets(path: Path) -> Iterator[ControlFactory]:
-    """Give what opens control sockets at a path; fail when a greenlet died, or a descriptor is left."""
+    """Yield a factory for control servers at `path`. Fail if a greenlet crashed or a descriptor leaked."""
     opened: list[ControlFixture] = []
 
-    def start(console: Any = None, **settings: Any) -> ControlFixture:
-        opened.append(ControlFixture(path, console or FakeNodeApi(), **settings))
+    def start(fake_node: Any = None, **settings: Any) -> ControlFixture:
+        opened.append(ControlFixture(path, fake_node or FakeNodeApi(), **settings))
         return opened[-1]
 
     with no_descriptor_leak():

@@ -1,4 +1,4 @@
-"""A node that is made up, for the tests of the shell, the pages, health and metrics."""
+"""A fake `NodeApi` for the tests of the commands, the shell, the web UI and monitoring."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def tombstone_view(
     last: MemberView | None = None,
     status: str = "dead",
 ) -> MemberView:
-    """Return the row of a blacklisted node; `last` is what it was as a member, if it ever was one."""
+    """Return the view of a tombstone. `last` is its last view as a member, if it was one."""
     row = last or MemberView(str(address))
     return replace(row, blacklisted=why, gone_s=gone_s, retry_in_s=retry_in_s, retries=retries, status=status)
 
 
 class FakeNodeApi:
-    """A console with one peer and one blacklisted address; a join finds what `reports` says."""
+    """A node with one peer and one blacklisted address. `reports` holds the outcome of each join."""
 
     def __init__(self) -> None:
         self.own = Entry(OWN, 1_630_281_124, 3)
@@ -67,13 +67,13 @@ class FakeNodeApi:
         log = EventLog(None, "info").bind(str(OWN))
         self.config = ConfigReloader(Settings(), None, self.applied_settings.append, self.status, log)
         self.on_join: Callable[[Address], None] = lambda address: None
-        self.sent: list[tuple[Any, ...]] = []  # events and questions
+        self.sent: list[tuple[Any, ...]] = []  # user events and queries
         self.answers: list[QueryResponse] = []
         self.on_answer: Callable[[], None] = lambda: None
         self.tables: dict[Address, bytes] = {}
         self.watchers: list[Callable[[Event], None]] = []
         self.history = History(OWN, lambda member: None, 0.0)
-        # What others watch.
+        # The additional attributes of `RunningNode`.
         self.address = OWN
         self.is_up = True
         self.stopping = Flag()

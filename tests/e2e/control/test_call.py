@@ -1,4 +1,4 @@
-"""`gossipd.py call` and `attach` as real processes: exit statuses, what is printed, a real terminal."""
+"""Test `gossipd call` and `attach` as real processes: exit statuses, output, and terminal behaviour."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 
 from gossip.cli.main import _COMMANDS
-from gossip.commands.registry import LOOK, REGISTRY
+from gossip.commands.registry import READ_ONLY, REGISTRY
 from gossip.control import call as call_command
 from gossip.control.client import ControlClient
 from gossip.control.sockets import SocketError
@@ -84,7 +84,7 @@ def _ended(home: Path, *args: str, **extra: Any) -> Ended:
 # `call`.
 
 
-def test_a_script_commands_a_node(spawn: Spawn, tmp_path: Path) -> None:
+def test_call_runs_commands_on_a_running_node(spawn: Spawn, tmp_path: Path) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], state=3))
     at = ("--socket", node.address)
     assert stat.S_IMODE(_socket(node).stat().st_mode) == 0o600
@@ -132,7 +132,7 @@ def test_help_needs_no_node(tmp_path: Path, line: str) -> None:
     )
 
 
-def test_what_only_shows_something_needs_no_call(spawn: Spawn, tmp_path: Path) -> None:
+def test_read_only_commands_work_without_the_call_subcommand(spawn: Spawn, tmp_path: Path) -> None:
     name = "it-alone"  # others may run nodes here, too
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", name, "--tag", "role=db", state=3))
     places = cycle((name, node.address, str(_socket(node)), str(node.port)))
@@ -167,11 +167,11 @@ def test_what_only_shows_something_needs_no_call(spawn: Spawn, tmp_path: Path) -
     )
 
 
-def test_the_names_of_commands_that_load_fast_are_those_of_the_registry() -> None:
-    assert {name for name, found in REGISTRY.items() if found.group == LOOK} == set(READ_ONLY_COMMANDS)
+def test_command_name_lists_match_the_registry() -> None:
+    assert {name for name, found in REGISTRY.items() if found.group == READ_ONLY} == set(READ_ONLY_COMMANDS)
     assert set(REGISTRY) - set(READ_ONLY_COMMANDS) == set(OTHER_COMMANDS)
     for name in READ_ONLY_MAX_ARGS:
-        assert REGISTRY[name].takes[0] == 0 and REGISTRY[name].summary.startswith("show ")
+        assert REGISTRY[name].arity[0] == 0 and REGISTRY[name].summary.startswith("show ")
     assert set(_COMMANDS) - set(READ_ONLY_COMMANDS) == set(CLI_SUBCOMMANDS)
 
 
@@ -211,7 +211,7 @@ def test_only_data_and_results_go_to_standard_output(
     assert (shown.out, shown.err) == ((f"{line}\n", "") if goes_to_stdout else ("", f"{line}\n"))
 
 
-def test_attach_without_a_terminal_says_what_to_do(capsys: pytest.CaptureFixture[str]) -> None:
+def test_attach_without_a_terminal_suggests_call(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         attach.run_attach([], "")
     assert ended.value.code == 2
@@ -221,8 +221,8 @@ def test_attach_without_a_terminal_says_what_to_do(capsys: pytest.CaptureFixture
     )
 
 
-def test_it_needs_the_standard_library_and_little_of_ours(spawn: Spawn, tmp_path: Path) -> None:
-    """Scripts run it every few seconds; what it doesn't import costs them nothing."""
+def test_call_imports_few_modules(spawn: Spawn, tmp_path: Path) -> None:
+    """Scripts run `call` every few seconds, so its start-up time matters."""
     node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     python = [sys.executable, "-S", "-X", "importtime"]  # -S: without any package
     command = [*python, *GOSSIPD[1:], "call", "state", "--socket", node.address]
@@ -246,7 +246,7 @@ def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path
     assert asking.returncode == 130
 
 
-def test_at_a_terminal_a_wait_says_what_it_is_for(
+def test_slow_command_prints_a_progress_note_at_a_terminal(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer, tmp_path: Path
 ) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=3)))
@@ -267,7 +267,7 @@ def test_at_a_terminal_a_wait_says_what_it_is_for(
         waits.wait_line(re.escape(f"waiting for {tmp_path}/s to answer; Ctrl-C ends that"))
 
 
-def test_a_trace_whose_output_is_stuck_does_not_hold_up_the_node() -> None:
+def test_blocked_trace_output_does_not_stall_the_node() -> None:
     ours, theirs = socket.socketpair()
     theirs.settimeout(DEADLINE_S)
     theirs.sendall(b'{"is":"hello","node":"n","version":1}\n')
@@ -284,7 +284,7 @@ def test_a_trace_whose_output_is_stuck_does_not_hold_up_the_node() -> None:
         assert not reader.is_alive()
 
 
-def test_a_node_that_stops_within_a_message_has_gone_away() -> None:
+def test_truncated_message_counts_as_a_disconnect() -> None:
     ours, theirs = socket.socketpair()
     theirs.sendall(b'{"is":"hello","node":"n","version":1}\n[]\nodd\n{"is"')
     with closing(theirs), closing(ControlClient(ours, response_timeout_s=0.1)) as node:
@@ -296,7 +296,7 @@ def test_a_node_that_stops_within_a_message_has_gone_away() -> None:
         assert node.read() == {"is": "picture"}
 
 
-def test_who_reads_no_further_is_no_error(spawn: Spawn, tmp_path: Path) -> None:
+def test_closed_standard_output_is_not_an_error(spawn: Spawn, tmp_path: Path) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     read, write = os.pipe()
     os.close(read)
@@ -309,7 +309,7 @@ def test_who_reads_no_further_is_no_error(spawn: Spawn, tmp_path: Path) -> None:
 # The setting.
 
 
-def test_a_path_of_ones_own_is_respected_or_refused(spawn: Spawn, tmp_path: Path) -> None:
+def test_configured_socket_path_is_used_or_refused(spawn: Spawn, tmp_path: Path) -> None:
     first, second = free_ports(2)
     chosen = Path(RUNTIME.name) / "own.sock"
     node = spawn(HeadlessNode, first, *settings(control__socket=chosen))
@@ -326,7 +326,7 @@ def test_a_path_of_ones_own_is_respected_or_refused(spawn: Spawn, tmp_path: Path
     assert not _socket(without).exists()
 
 
-def test_a_default_place_that_cannot_be_used_is_only_warned_of(spawn: Spawn, tmp_path: Path) -> None:
+def test_unusable_default_socket_directory_is_only_a_warning(spawn: Spawn, tmp_path: Path) -> None:
     port = free_ports(1)[0]
     (tmp_path / "gossipd").mkdir(mode=0o700)
     (tmp_path / "gossipd" / f"127.0.0.1_{port}.sock").touch()  # no socket
@@ -337,7 +337,7 @@ def test_a_default_place_that_cannot_be_used_is_only_warned_of(spawn: Spawn, tmp
     assert node.stop() == 0
 
 
-def test_commands_from_a_file_have_comments_and_say_which_line_failed(spawn: Spawn, tmp_path: Path) -> None:
+def test_script_allows_comments_and_reports_the_failed_line(spawn: Spawn, tmp_path: Path) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "web 7"))
     lines = "# for the night\nstate 4  # digits\n\nnonsense\r\ntags note='a # b'\n"
     for where in (node.address, "web 7", str(node.port)):
@@ -351,7 +351,7 @@ def test_commands_from_a_file_have_comments_and_say_which_line_failed(spawn: Spa
 # `attach`.
 
 
-def test_a_shell_on_a_running_node_as_its_own(
+def test_attached_shell_behaves_like_the_local_shell(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer
 ) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=1), state=3))
@@ -364,7 +364,7 @@ def test_a_shell_on_a_running_node_as_its_own(
     shell.wait(lambda: shell.prompt() == "members --sort age")
     shell.type(CTRL_C)
     shell.wait(lambda: shell.prompt() == "")
-    # What one does, the other is told.
+    # A change in one shell appears as a notice in the other.
     peer = f"127.0.0.1:{free_ports(1)[0]}"
     shell.type(f"join {peer}\r")
     shell.wait_line(re.escape(f"{peer} failed: refused; it is blacklisted"))
@@ -406,7 +406,7 @@ def test_a_shell_on_a_running_node_as_its_own(
 
 
 @pytest.mark.parametrize("before", [[], ["call"]])
-def test_watch_opens_at_a_terminal_and_leads_back_to_the_login_shell(
+def test_watch_subcommand_opens_and_returns_to_the_login_shell(
     spawn: Spawn, terminal: Callable[..., Terminal], before: list[str]
 ) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "watched"))
@@ -418,9 +418,7 @@ def test_watch_opens_at_a_terminal_and_leads_back_to_the_login_shell(
     assert view.modes() == view.modes_before
 
 
-def test_a_shell_follows_a_node_that_gets_another_name(
-    spawn: Spawn, terminal: Callable[..., Terminal]
-) -> None:
+def test_attached_shell_follows_a_renamed_node(spawn: Spawn, terminal: Callable[..., Terminal]) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(node__name="old")))
     shell = terminal("attach", "old")
     shell.wait(lambda: shell.prompt() == "")
@@ -431,7 +429,7 @@ def test_a_shell_follows_a_node_that_gets_another_name(
     shell.wait_line("new> state")
 
 
-def test_ctrl_z_leads_to_the_login_shell_and_fg_back(spawn: Spawn, tmp_path: Path) -> None:
+def test_ctrl_z_suspends_an_attached_shell_and_fg_resumes_it(spawn: Spawn, tmp_path: Path) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
     login = Terminal(tmp_path, ["bash", "--norc", "--noprofile", "-i"])
     try:
@@ -467,7 +465,7 @@ def test_stop_in_an_attached_shell_stops_the_node(spawn: Spawn, terminal: Callab
     assert node.wait_exit() == 0
 
 
-def test_attach_where_nobody_is(terminal: Callable[..., Terminal]) -> None:
+def test_attach_fails_if_no_node_is_running(terminal: Callable[..., Terminal]) -> None:
     nowhere = terminal("attach", "/no/such.sock")
     assert nowhere.wait_exit() == 3
     nowhere.wait_line(r"gossipd: /no/such\.sock: no node listens there")

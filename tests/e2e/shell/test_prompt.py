@@ -63,7 +63,7 @@ def test_history_is_kept_over_a_restart(terminal: PromptTerminal, history: Path)
         again.close()
 
 
-def test_what_ends_or_endangers_a_node_is_asked_first_and_not_offered_later(
+def test_dangerous_commands_need_confirmation_and_are_not_saved_to_history(
     terminal: PromptTerminal, history: Path
 ) -> None:
     terminal.type(f"stop\r\rY\rn\rq\r{CTRL_D}")  # Enter alone is no
@@ -80,7 +80,7 @@ def test_what_ends_or_endangers_a_node_is_asked_first_and_not_offered_later(
     assert list(opened.load_history_strings()) == ["state 5"]
 
 
-def test_news_never_tears_what_is_being_typed(terminal: PromptTerminal) -> None:
+def test_notices_do_not_disturb_the_line_being_typed(terminal: PromptTerminal) -> None:
     terminal.emit(signal.SIGUSR2)
     typed = "the quick brown fox jumps over the lazy dog 0123456789"
     for end in range(1, len(typed) + 1):
@@ -89,7 +89,7 @@ def test_news_never_tears_what_is_being_typed(terminal: PromptTerminal) -> None:
     terminal.wait_line(f"{TIME}news 39")
     terminal.wait_prompt(typed)
     shown = [line for line in terminal.lines() if not line.startswith(" ")]
-    assert all(re.match(TIME, line) for line in shown[1:-1])  # whoever comes back later sees when it was
+    assert all(re.match(TIME, line) for line in shown[1:-1])  # notices carry their time
     assert [line[9:] for line in shown[1:-1]] == [f"news {number}" for number in range(40)]
     assert shown[-1] == f"127.0.0.1:5001> {typed}"
 
@@ -135,17 +135,17 @@ def test_a_command_that_lists_something_can_be_followed_by_a_pipe(command: str) 
     assert redirection.parse_redirection(f"{command} | sort > a") == (f"{command} ", "|", "sort > a")
 
 
-def test_a_comment_behind_a_file_is_no_part_of_its_name() -> None:
+def test_trailing_comment_is_not_part_of_the_file_name() -> None:
     assert redirection.parse_redirection("members > all # for the night") == ("members ", ">", "all")
 
 
 @pytest.mark.parametrize("text", ["event note a", "ask say a", "set node.name a", "ask say --json -- a"])
-def test_in_what_others_get_a_pipe_is_text(text: str) -> None:
+def test_pipe_character_is_literal_in_free_text(text: str) -> None:
     assert redirection.parse_redirection(f"{text} | b") == (f"{text} | b", "", "")
 
 
-def test_what_is_typed_after_the_end_is_for_the_login_shell(tmp_path: Path) -> None:
-    """Over a slow line, it comes at once with what ends the prompt."""
+def test_input_after_quit_reaches_the_login_shell(tmp_path: Path) -> None:
+    """On a slow connection, that input arrives together with the line that ends the prompt."""
     there = f'{sys.executable} {HOST_SCRIPT} {tmp_path / "history"}; read -r next; echo "next: $next"'
     opened = emulator.Terminal(tmp_path, ["sh", "-c", there])
     try:
@@ -156,8 +156,8 @@ def test_what_is_typed_after_the_end_is_for_the_login_shell(tmp_path: Path) -> N
         opened.close()
 
 
-def test_over_a_slow_line_the_status_stays_when_news_comes(terminal: PromptTerminal) -> None:
-    """The terminal's answer, where the cursor is, is still on its way."""
+def test_toolbar_survives_a_notice_on_a_slow_connection(terminal: PromptTerminal) -> None:
+    """The terminal's cursor position report has not arrived yet."""
 
     def is_low() -> bool:
         return terminal.row(-2) == "127.0.0.1:5001>" and terminal.row(-1).startswith(" 127.0.0.1:5001 --> ")
@@ -179,13 +179,13 @@ def test_clear_clears_the_screen(terminal: PromptTerminal) -> None:
     terminal.wait_prompt("")
 
 
-def test_other_greenlets_go_on_beside_the_prompt(terminal: PromptTerminal) -> None:
+def test_other_greenlets_run_while_the_prompt_is_open(terminal: PromptTerminal) -> None:
     terminal.type("tick\rhalf")
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))  # after 30 turns
     terminal.wait_prompt("half")
 
 
-def test_a_waiting_command_shows_news_and_ends_by_ctrl_c(terminal: PromptTerminal) -> None:
+def test_blocking_command_shows_notices_and_ends_on_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type("block-me\r")
     terminal.wait_line("waiting")
     terminal.emit(signal.SIGUSR1)
@@ -248,7 +248,7 @@ def test_a_history_that_is_no_regular_file_does_not_hang_the_prompt(
     assert list(history.load_history_strings()) == []
 
 
-def test_without_a_home_no_folder_is_made_for_the_history(
+def test_no_history_directory_is_created_without_a_home(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -257,7 +257,7 @@ def test_without_a_home_no_folder_is_made_for_the_history(
     assert not list(tmp_path.iterdir())
 
 
-def test_a_history_that_cannot_be_kept_is_said(tmp_path: Path) -> None:
+def test_unusable_history_file_gives_a_warning(tmp_path: Path) -> None:
     opened = PromptTerminal(tmp_path)  # a directory
     try:
         assert opened.lines()[1].startswith("can't save the history: [Errno 21] Is a directory")
@@ -267,7 +267,7 @@ def test_a_history_that_cannot_be_kept_is_said(tmp_path: Path) -> None:
         opened.close()
 
 
-def test_a_dumb_terminal_shows_what_runs_and_its_news_tears_nothing(tmp_path: Path) -> None:
+def test_dumb_terminal_shows_commands_and_notices_without_splitting_lines(tmp_path: Path) -> None:
     opened = PromptTerminal(tmp_path / "history", TERM="dumb")
     try:
         opened.type("state 77\x7f")
@@ -282,14 +282,14 @@ def test_a_dumb_terminal_shows_what_runs_and_its_news_tears_nothing(tmp_path: Pa
         opened.close()
 
 
-def test_what_is_no_utf_8_is_not_run(terminal: PromptTerminal) -> None:
+def test_invalid_utf_8_is_not_run(terminal: PromptTerminal) -> None:
     terminal.send("tags city=München\r".encode("latin-1"))
     terminal.wait_line("not run, because the terminal sends no UTF-8; set it to UTF-8")
     terminal.type("tags\r")
     terminal.wait_line("this node has no tags; .*")
 
 
-def test_ctrl_z_does_not_silence_a_node(terminal: PromptTerminal) -> None:
+def test_ctrl_z_does_not_suspend_a_local_node(terminal: PromptTerminal) -> None:
     terminal.type("\x1a")
     terminal.wait_line(f"{TIME}Ctrl-Z would silence this node; use it in an attached shell")
 
@@ -298,7 +298,7 @@ def test_keys_typed_while_a_command_runs_are_shown_once(terminal: PromptTerminal
     terminal.type("block-me\r")
     terminal.wait_line("waiting")
     terminal.type("half")
-    terminal.emit(signal.SIGUSR1)  # what is told after the keys came
+    terminal.emit(signal.SIGUSR1)  # a notice that follows the keys
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))
     assert not any("half" in line for line in terminal.lines())
     terminal.emit(signal.SIGINT)
@@ -306,7 +306,7 @@ def test_keys_typed_while_a_command_runs_are_shown_once(terminal: PromptTerminal
     assert sum("half" in line for line in terminal.lines()) == 1
 
 
-def test_news_of_whom_a_command_joins_is_left_to_its_result(terminal: PromptTerminal) -> None:
+def test_notices_about_the_join_target_are_suppressed(terminal: PromptTerminal) -> None:
     terminal.type("+128.84.213.43:9876\r")
     terminal.wait_line(re.escape("128.84.213.43:9876 failed: refused; it is blacklisted"))
     terminal.wait_prompt("")

@@ -45,7 +45,7 @@ def test_ctrl_r_finds_a_line_by_a_few_letters_in_order(terminal: PromptTerminal)
 
 
 def test_ctrl_s_searches_too_and_ctrl_q_changes_nothing(terminal: PromptTerminal) -> None:
-    """Elsewhere they stop and start the output."""
+    """In other programs, these keys are flow control."""
     terminal.type(CTRL_S)
     _search_line(terminal, "")
     terminal.type("se5")
@@ -55,7 +55,7 @@ def test_ctrl_s_searches_too_and_ctrl_q_changes_nothing(terminal: PromptTerminal
     terminal.wait_line(r"127.0.0.1:5001 --> \d")
 
 
-def test_a_search_is_left_with_what_was_typed_before(terminal: PromptTerminal) -> None:
+def test_cancelled_search_restores_the_typed_text(terminal: PromptTerminal) -> None:
     terminal.type("jo")
     for leave in (ESC, CTRL_G, CTRL_C):
         terminal.type(CTRL_R)
@@ -67,7 +67,7 @@ def test_a_search_is_left_with_what_was_typed_before(terminal: PromptTerminal) -
         assert not any("members --sort age" in line for line in terminal.lines())
 
 
-def test_tab_shows_a_menu_in_columns_and_what_each_means(terminal: PromptTerminal) -> None:
+def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal) -> None:
     terminal.type("mem" + UP)  # what began as what is typed
     terminal.wait_prompt("members --sort age")
     terminal.type(CTRL_C + TAB)
@@ -87,7 +87,7 @@ def test_tab_shows_a_menu_in_columns_and_what_each_means(terminal: PromptTermina
 
 
 @pytest.mark.parametrize("environment", [{"NO_COLOR": "1"}, {"TERM": "dumb"}])
-def test_no_colour_is_sent_to_who_wants_none(tmp_path: Path, environment: dict[str, str]) -> None:
+def test_no_colour_is_sent_if_colours_are_disabled(tmp_path: Path, environment: dict[str, str]) -> None:
     opened = PromptTerminal(tmp_path / "history", **environment)
     try:
         opened.type("xyzzy\rmembers\r")
@@ -117,6 +117,6 @@ def test_a_trace_goes_on_until_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type(CTRL_C)
     terminal.wait_line("no longer tracing 128.84.213.43:9876")
     terminal.wait_prompt("")
-    assert "128.84.213.43:9876 --> 7" not in terminal.lines()  # the trace has told it
+    assert "128.84.213.43:9876 --> 7" not in terminal.lines()  # the trace already showed it
     terminal.type("4\r")
     terminal.wait_line("127.0.0.1:5001 --> 4")

@@ -35,20 +35,20 @@ LAST = 9  # the state that the session ends with, and nobody has before
 TIMES = settings(pull__pull_timeout_s=1)
 
 
-def _the_whole_session(user: TerminalUser, peer: Node, liar: Node, silent: Peer) -> None:
-    """Go through it as a new user would; the node is alone at first, the others know each other."""
-    _finds_out_what_there_is(user)
+def _run_session(user: TerminalUser, peer: Node, liar: Node, silent: Peer) -> None:
+    """Run the session as a new user would. The node starts alone; its peers already form a cluster."""
+    _explores_help(user)
     _joins(user, peer, liar)
-    _speaks_as_the_seed_does(user, peer)
+    _uses_pygossip_commands(user, peer)
     _edits_and_searches(user, peer)
-    _gives_up(user, silent)
+    _interrupts_a_join(user, silent)
     _resizes_and_watches(user, peer)
-    _tunes(user)
+    _changes_settings(user)
     _finds_a_liar_and_blocks_it(user, peer, liar)
     _pastes(user, peer)
 
 
-def _finds_out_what_there_is(user: TerminalUser) -> None:
+def _explores_help(user: TerminalUser) -> None:
     screen = user.screen
     screen.type(TAB)
     screen.wait_line(r" +members +(watch|status|history) .*")
@@ -66,7 +66,7 @@ def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
     user.screen.wait_line(rf"{peer.address} --> 4: a member")
     user.screen.wait_line(
         rf"..:..:.. {liar.address} has joined, its state is 5"
-    )  # whom nobody named: this is news
+    )  # found by gossip, so it gives a notice
     for node in (peer, liar):
         node.wait_event("member_added", member=user.own)
         user.wait_for_event("member_added", member=node.address)
@@ -78,7 +78,7 @@ def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
     user.wait_for_event("pull_finished", peer=liar.address, purpose="user")
 
 
-def _speaks_as_the_seed_does(user: TerminalUser, peer: Node) -> None:
+def _uses_pygossip_commands(user: TerminalUser, peer: Node) -> None:
     own, screen = user.own, user.screen
     user.run("state 3", f"{own} --> 3")
     user.run("7", f"{own} --> 7")
@@ -119,7 +119,7 @@ def _edits_and_searches(user: TerminalUser, peer: Node) -> None:
     user.wait_for_event("own_state_set", previous=6, state=3)
 
 
-def _gives_up(user: TerminalUser, silent: Peer) -> None:
+def _interrupts_a_join(user: TerminalUser, silent: Peer) -> None:
     user.type("half a line", "half a line")
     user.type(CTRL_C, "")
     user.clear()
@@ -165,7 +165,7 @@ def _resizes_and_watches(user: TerminalUser, peer: Node) -> None:
     screen.resize(ROWS, COLUMNS)
 
 
-def _tunes(user: TerminalUser) -> None:
+def _changes_settings(user: TerminalUser) -> None:
     user.run("set gossip.interval_s 0.1", rf"gossip\.interval_s: {INTERVAL_S} -> 0\.1")
     user.wait_for_event("setting_changed", setting="gossip.interval_s", value=0.1)
     user.run("set gossip.interval_s 0", r"set gossip\.interval_s=0: expected a number from .*")
@@ -184,7 +184,7 @@ def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> N
         r"  .* said something false",
     )
     user.wait_for_event("own_entry_refuted", peer=bad)
-    # What it says, to the byte, beside what is so.
+    # Compare its raw table with the truth.
     of_peer, of_this = user.run(
         f"pull {bad} --raw",
         rf" +\d  \S+ +another node +{peer.address},\d+,(\d)",
@@ -226,7 +226,7 @@ def _others(spawn: Spawn, ports: list[int]) -> tuple[Node, Node]:
     return peer, spawn(Node, ports[2], "--join", peer.address, state=5)
 
 
-def _know_each_other(peer: Node, liar: Node) -> None:
+def _wait_for_peers_to_converge(peer: Node, liar: Node) -> None:
     peer.wait_event("member_added", member=liar.address)
     liar.wait_event("member_added", member=peer.address)
 
@@ -240,9 +240,9 @@ def test_in_the_nodes_own_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> N
     screen = Terminal(tmp_path, command, rows=ROWS, columns=COLUMNS)
     try:
         screen.wait(lambda: screen.prompt() == "")
-        _know_each_other(peer, liar)
+        _wait_for_peers_to_converge(peer, liar)
         user = TerminalUser(screen, own, log)
-        _the_whole_session(user, peer, liar, silent)
+        _run_session(user, peer, liar, silent)
         screen.type(CTRL_D)
         assert screen.wait_exit() == 0
         assert screen.modes() == screen.modes_before
@@ -260,8 +260,8 @@ def test_in_an_attached_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> Non
     screen = Terminal(tmp_path, attach, rows=ROWS, columns=COLUMNS)
     try:
         screen.wait(lambda: screen.prompt() == "")
-        _know_each_other(peer, liar)
-        _the_whole_session(TerminalUser(screen, node.address, log), peer, liar, silent)
+        _wait_for_peers_to_converge(peer, liar)
+        _run_session(TerminalUser(screen, node.address, log), peer, liar, silent)
         screen.type(CTRL_D)
         assert screen.wait_exit() == 0
         assert screen.modes() == screen.modes_before

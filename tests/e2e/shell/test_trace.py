@@ -47,7 +47,7 @@ def _call(home: Path, node: Any, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, text=True, env=environment(home), **pipes)  # type: ignore[call-overload]
 
 
-def test_a_trace_is_followed_until_somebody_ends_it(node: Any, tmp_path: Path) -> None:
+def test_trace_streams_until_it_is_ended(node: Any, tmp_path: Path) -> None:
     shell = Terminal(tmp_path, [*GOSSIPD, "attach", node.address])
     with (
         _call(tmp_path, node, "trace", node.gone) as text,

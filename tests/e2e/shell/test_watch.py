@@ -73,7 +73,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, terminal: Callable[..., Terminal])
     _shows(screen, 11, "^s sort ")
     screen.resize(24, 80)
     _shows(screen, 23, "^s sort ")
-    # Keys: the filter, the selection, the story of a member.
+    # Keys: the filter, the selection, a member's report.
     screen.type("/=7")
     _shows(screen, -1, "^/=7_$")
     _shows(screen, 3, f"^>{peer} ")
@@ -147,7 +147,7 @@ def test_a_bug_ends_the_view_and_restores_the_terminal(
     assert "ZeroDivisionError" in screen.raw.rpartition(LEFT)[2].decode()
 
 
-def test_a_terminal_that_cannot_and_a_screen_that_is_unknown_are_told(
+def test_dumb_terminal_and_unknown_view_are_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     prompt = Prompt(LocalShell(FakeNodeApi()))
@@ -156,8 +156,8 @@ def test_a_terminal_that_cannot_and_a_screen_that_is_unknown_are_told(
     assert prompt._open_view("watch") == ["watch needs a terminal that can move its cursor, but TERM is dumb"]
 
 
-class _Slow(FakeNodeApi):
-    """A console that thinks about its status until it may answer."""
+class _SlowNode(FakeNodeApi):
+    """A fake node whose `status` blocks until the test releases it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -171,39 +171,37 @@ class _Slow(FakeNodeApi):
         return super().status()
 
 
-def test_a_node_that_does_not_answer_holds_up_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresponsive_node_does_not_block_the_shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sockets, "_CONNECT_S", 0.01)  # is no limit to how long it may think
-    console = _Slow()
+    monkeypatch.setattr(sockets, "_CONNECT_S", 0.01)  # does not limit how long a response may take
+    fake_node = _SlowNode()
     with control_sockets(Path("c.sock")) as serve:
-        served = serve(console)
+        served = serve(fake_node)
         shell = served.connect_shell()
-        assert shell.fetch_overview() == overview.build_overview(console)
-        console.is_served = True
+        assert shell.fetch_overview() == overview.build_overview(fake_node)
+        fake_node.is_served = True
         monkeypatch.setattr(remote, "_OVERVIEW_TIMEOUT_S", 0.05)
         assert shell.fetch_overview() is None
-        console.may_answer.set()
+        fake_node.may_answer.set()
         monkeypatch.setattr(remote, "_OVERVIEW_TIMEOUT_S", 10.0)
         late = shell.fetch_overview()
-        assert console.asked == 1  # not again, or a node that always takes long would never be seen
-        assert late == overview.build_overview(console)
+        assert fake_node.asked == 1  # not again, or a node that always takes long would never be seen
+        assert late == overview.build_overview(fake_node)
         served.server.close()
         assert shell.fetch_overview() is None
         shell.close()
 
 
-def test_the_line_under_the_prompt_says_that_a_node_does_not_answer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_toolbar_reports_an_unresponsive_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(remote, "_TOOLBAR_EVERY_S", 0.01)
     monkeypatch.setattr(remote, "_UNRESPONSIVE_AFTER_S", 0.05)
-    console = _Slow()
+    fake_node = _SlowNode()
     with control_sockets(Path("c.sock")) as serve:
-        shell = serve(console).connect_shell()
+        shell = serve(fake_node).connect_shell()
         until(lambda: " | 2 members" in shell.toolbar())
-        console.is_served = True
+        fake_node.is_served = True
         until(lambda: " | no answer since " in shell.toolbar())
-        console.may_answer.set()
+        fake_node.may_answer.set()
         until(lambda: " | 2 members" in shell.toolbar())
         shell.close()

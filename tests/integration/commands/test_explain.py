@@ -1,4 +1,4 @@
-"""`explain`: a node's story in plain words, and what this node heard of it."""
+"""Test `explain` and `history`: member reports and provenance logs."""
 
 from __future__ import annotations
 
@@ -58,11 +58,11 @@ def _records(
     return story.format_provenance(MemberReport(address, row, records, NOW))
 
 
-def test_of_an_unknown_address_nothing_is_known() -> None:
+def test_provenance_of_an_unknown_address() -> None:
     assert _records() == ["127.0.0.1:5001: nothing is known about it"]
 
 
-def test_of_this_node_itself() -> None:
+def test_provenance_of_the_local_node() -> None:
     own = MemberView(str(A), 7, 1_630_281_124, 76.0, None, None, "self", is_own=True)
     assert _records(A, own) == ["127.0.0.1:5001 --> 7: this node itself, said 1m16s ago"]
 
@@ -75,7 +75,7 @@ def test_of_this_node_itself() -> None:
         (2, None, "last contact never, 2 failed pulls in a row"),
     ],
 )
-def test_of_a_member(failures: int, contact_s: float | None, end: str) -> None:
+def test_provenance_of_a_member(failures: int, contact_s: float | None, end: str) -> None:
     member = _member(B, failures=failures, contact_s=contact_s)
     assert _records(B, member) == [f"[::1]:5002 --> 7: learned from 127.0.0.1:5003, said 1m16s ago, {end}"]
 
@@ -88,9 +88,7 @@ def test_of_a_member(failures: int, contact_s: float | None, end: str) -> None:
         (2, 3.0, "distrusted for 3s; 2 strikes; "),
     ],
 )
-def test_what_is_held_against_a_member_comes_first(
-    strikes: int, distrusted_s: float | None, held: str
-) -> None:
+def test_strikes_and_distrust_come_first(strikes: int, distrusted_s: float | None, held: str) -> None:
     member = replace(_member(A), strikes=strikes, distrusted_s=distrusted_s)
     assert _records(A, member) == [
         f"127.0.0.1:5001 --> 7: {held}learned from 127.0.0.1:5003, said 1m16s ago, "
@@ -106,11 +104,11 @@ def test_what_is_held_against_a_member_comes_first(
         (tombstone_view(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
     ],
 )
-def test_of_a_blacklisted_one(row: MemberView, line: str) -> None:
+def test_provenance_of_a_tombstone(row: MemberView, line: str) -> None:
     assert _records(A, row) == [f"127.0.0.1:5001: {line}"]
 
 
-def test_the_records_are_aligned_and_oldest_first() -> None:
+def test_provenance_entries_are_aligned_and_oldest_first() -> None:
     lines = _records(
         A,
         _member(A),
@@ -130,7 +128,7 @@ def test_the_records_are_aligned_and_oldest_first() -> None:
     ]
 
 
-def test_how_the_last_word_came_and_what_it_says_besides() -> None:
+def test_summary_shows_the_source_and_content_of_the_latest_record() -> None:
     through = replace(_member(A), told_by=ev.format_relayed_source(B), name="web-1", tags={"role": "db"})
     (line,) = _records(A, through)
     assert line.startswith(
@@ -144,7 +142,7 @@ def test_how_the_last_word_came_and_what_it_says_besides() -> None:
     ]
 
 
-def test_an_address_with_a_story_that_is_no_member() -> None:
+def test_provenance_of_a_non_member() -> None:
     assert _records(A, None, _record(9, "not admitted", "", "refused")) == [
         "127.0.0.1:5001: not a member",
         "  9s ago  not admitted  refused",
@@ -164,7 +162,7 @@ _RECORDS = st.builds(
 
 
 @given(st.lists(_RECORDS, max_size=5))
-def test_whatever_peers_said_the_lines_are_printable(records: list[ProvenanceEntry]) -> None:
+def test_lines_are_printable_for_any_peer_input(records: list[ProvenanceEntry]) -> None:
     assert all(line.isprintable() and len(line) < 500 for line in _records(A, None, *records))
 
 
@@ -178,7 +176,7 @@ HAPPENED = (
 
 @pytest.fixture
 def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Let the machine's clock be in a time zone."""
+    """Set the local time zone for one test."""
     with monkeypatch.context() as patch:
         patch.setenv("TZ", request.param)
         time.tzset()
@@ -187,7 +185,7 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
 
 
 @pytest.mark.parametrize("zone", ["XXX-3"], indirect=True)
-def test_a_story_has_the_times_of_the_machines_clock(zone: None) -> None:
+def test_report_uses_local_time(zone: None) -> None:
     found = MemberReport(A, tombstone_view(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
     lines = story.format_report(found)
     assert "Within the last day it joined at 00:23 and was restarted twice." in lines
@@ -196,7 +194,7 @@ def test_a_story_has_the_times_of_the_machines_clock(zone: None) -> None:
 
 
 @pytest.mark.parametrize("zone", ["UTC"], indirect=True)
-def test_the_story_of_a_dead_machine(zone: None) -> None:
+def test_report_of_a_dead_host(zone: None) -> None:
     row = tombstone_view(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
     assert story.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
         "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
@@ -210,7 +208,7 @@ def test_the_story_of_a_dead_machine(zone: None) -> None:
     ]
 
 
-def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
+def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
     sent = tuple(
         HistoryEntry(NOW - 100 + number, "event", A, detail=f"note {number}") for number in range(30)
     )
@@ -241,32 +239,32 @@ def test_many_events_of_a_machine_do_not_hide_how_it_is() -> None:
         ({"name": "db\x1b-1", "is_own": True}, "is well."),
     ],
 )
-def test_how_a_member_is(more: dict[str, Any], said: str) -> None:
+def test_report_states_the_members_condition(more: dict[str, Any], said: str) -> None:
     found = " ".join(member_text.format_member_report(MemberReport(A, replace(_member(A), **more), (), NOW)))
     assert said in found and found.isprintable()
 
 
-def test_what_happened_to_all_of_them() -> None:
-    console = FakeNodeApi()
-    assert run_command(console, "history").lines == ("nothing that this node knows of",)
+def test_history_of_all_members() -> None:
+    fake_node = FakeNodeApi()
+    assert run_command(fake_node, "history").lines == ("nothing that this node knows of",)
     for number in range(24):
-        console.history.append("event", PEER, time.time(), f"deploy {number}")
-    console.history.append("dead", BAD, time.time(), "refused")
-    more, *latest = run_command(console, "history").lines
+        fake_node.history.append("event", PEER, time.time(), f"deploy {number}")
+    fake_node.history.append("dead", BAD, time.time(), "refused")
+    more, *latest = run_command(fake_node, "history").lines
     assert (more, len(latest)) == ("(5 more before; --all shows them)", 20)
     assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: it refuses connections", latest[-1])
-    assert len(run_command(console, "history --all").lines) == 25
-    assert len(run_command(console, f"history {PEER.port} --all").lines) == 24
-    (death,) = run_command(console, "history dead").lines
+    assert len(run_command(fake_node, "history --all").lines) == 25
+    assert len(run_command(fake_node, f"history {PEER.port} --all").lines) == 24
+    (death,) = run_command(fake_node, "history dead").lines
     assert death.split() == latest[-1].split()
-    last = json.loads(run_command(console, "history --json").lines[0])[-1]
+    last = json.loads(run_command(fake_node, "history --json").lines[0])[-1]
     assert (last["address"], last["kind"], last["name"]) == (str(BAD), "dead", None)
 
 
 # A real process.
 
 
-def test_a_node_tells_the_story_of_its_peers(spawn: Spawn) -> None:
+def test_real_node_explains_its_peers(spawn: Spawn) -> None:
     peer = Peer()
     try:
         node = spawn(Node, free_ports(1)[0], "--join", peer.address)
@@ -292,7 +290,7 @@ def test_a_node_tells_the_story_of_its_peers(spawn: Spawn) -> None:
     assert any(re.search("ago +blacklisted +refused", line) for line in story), story
 
 
-def test_a_node_tells_of_itself_of_blocked_and_of_unknown_addresses(spawn: Spawn) -> None:
+def test_real_node_explains_itself_and_blocked_and_unknown_addresses(spawn: Spawn) -> None:
     node = spawn(Node, free_ports(1)[0], state=3)
     wait_until(lambda: bool(node.ask("state")), "the shell")
     assert re.fullmatch(
@@ -320,5 +318,5 @@ def test_a_node_tells_of_itself_of_blocked_and_of_unknown_addresses(spawn: Spawn
     ("hours", "said"),
     [(1.5, "90 minutes"), (2, "2 hours"), (47, "47 hours"), (48, "2 days"), (180, "8 days")],
 )
-def test_a_time_span_is_told_in_the_unit_that_people_use(hours: float, said: str) -> None:
+def test_time_span_uses_a_natural_unit(hours: float, said: str) -> None:
     assert member_text.format_rough_duration(3600 * hours) == said

@@ -1,4 +1,4 @@
-"""Names of members: they work where addresses do, and two members with one name are told apart."""
+"""Test member names: their use in place of addresses, and name conflicts."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def member(address: Address, name: str) -> MemberView:
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     """A node that knows a live web-1 and a dead one, a dead db-2, and two live members called twin."""
     made = FakeNodeApi()
     made.others = [member(WEB, "web-1"), member(DB, "twin"), member(TWIN, "twin")]
@@ -60,14 +60,14 @@ def console() -> FakeNodeApi:
         ("explain WIN", "no known node is called WIN; did you mean twin?"),
     ],
 )
-def test_a_name_is_as_good_as_an_address(console: FakeNodeApi, line: str, begins: str) -> None:
-    assert run_command(console, line).lines[0].startswith(begins)
+def test_a_name_is_as_good_as_an_address(fake_node: FakeNodeApi, line: str, begins: str) -> None:
+    assert run_command(fake_node, line).lines[0].startswith(begins)
 
 
 @pytest.mark.parametrize("name", [str(WEB), str(WEB.port), f":{WEB.port}"])
-def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeNodeApi, name: str) -> None:
-    console.others[1] = member(DB, name)
-    assert run_command(console, f"block {name}").lines == (f"{WEB} is blocked",)
+def test_name_cannot_shadow_an_address_or_port(fake_node: FakeNodeApi, name: str) -> None:
+    fake_node.others[1] = member(DB, name)
+    assert run_command(fake_node, f"block {name}").lines == (f"{WEB} is blocked",)
 
 
 @pytest.mark.parametrize(
@@ -80,16 +80,16 @@ def test_nobody_can_take_an_address_or_a_port_as_a_name(console: FakeNodeApi, na
         ("explain 7005", [str(LOST)]),
     ],
 )
-def test_names_are_completed_where_they_mean_one_node(
-    console: FakeNodeApi, text: str, texts: Sequence[str]
+def test_only_unambiguous_names_are_completed(
+    fake_node: FakeNodeApi, text: str, texts: Sequence[str]
 ) -> None:
-    assert sorted(offer.text for offer in complete_line(console, text)) == sorted(texts)
+    assert sorted(offer.text for offer in complete_line(fake_node, text)) == sorted(texts)
 
 
 @pytest.mark.parametrize("name", ["""'"' '""", "-x", "+x", "12", "a:1", "a\x1b"])
-def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeNodeApi, name: str) -> None:
-    console.others = [member(WEB, name)]
-    assert str(WEB) in [offer.text for offer in complete_line(console, "block ")]
+def test_a_name_that_cannot_be_typed_is_not_offered(fake_node: FakeNodeApi, name: str) -> None:
+    fake_node.others = [member(WEB, name)]
+    assert str(WEB) in [offer.text for offer in complete_line(fake_node, "block ")]
 
 
 @pytest.mark.parametrize(
@@ -104,11 +104,11 @@ def test_a_name_that_cannot_be_typed_is_not_offered(console: FakeNodeApi, name: 
         ("+my", f"+{WEB}"),
     ],
 )
-def test_tab_adds_the_quotes_that_a_text_needs(console: FakeNodeApi, text: str, whole: str) -> None:
-    console.others = [replace(member(WEB, "my 1 (old)"), tags={"disk": "very slow"}), member(DB, "it's me")]
-    (offer,) = complete_line(console, text)
+def test_tab_adds_the_quotes_that_a_text_needs(fake_node: FakeNodeApi, text: str, whole: str) -> None:
+    fake_node.others = [replace(member(WEB, "my 1 (old)"), tags={"disk": "very slow"}), member(DB, "it's me")]
+    (offer,) = complete_line(fake_node, text)
     assert text[: len(text) - offer.replaces] + offer.text == whole
-    assert str(DB if "it's" in whole else WEB) in "".join(run_command(console, whole).lines)
+    assert str(DB if "it's" in whole else WEB) in "".join(run_command(fake_node, whole).lines)
 
 
 @pytest.mark.parametrize(
@@ -124,19 +124,17 @@ def test_tab_adds_the_quotes_that_a_text_needs(console: FakeNodeApi, text: str, 
         ("members dead", [OLD, LOST]),
     ],
 )
-def test_members_are_narrowed_by_what_one_knows(
-    console: FakeNodeApi, line: str, found: list[Address]
-) -> None:
-    console.others[1] = replace(console.others[1], tags={"role": "db"})
-    told = json.loads(run_command(console, f"{line} --json").lines[0])
+def test_members_arguments_filter_the_list(fake_node: FakeNodeApi, line: str, found: list[Address]) -> None:
+    fake_node.others[1] = replace(fake_node.others[1], tags={"role": "db"})
+    told = json.loads(run_command(fake_node, f"{line} --json").lines[0])
     assert {one["address"] for one in told} == set(map(str, found))
 
 
-# What the node notices.
+# Name conflicts in the core.
 
 
 @given(st.lists(st.tuples(st.sampled_from([A, B, C]), st.sampled_from(["", "x", "y", None]))))
-def test_the_table_knows_who_has_a_name(steps: list[tuple[Address, str | None]]) -> None:
+def test_table_finds_members_by_name(steps: list[tuple[Address, str | None]]) -> None:
     world = NodeHarness()
     table, names = MemberTable(world.node.local_record), dict[Address, str]()
     for address, name in steps:
@@ -152,7 +150,7 @@ def test_the_table_knows_who_has_a_name(steps: list[tuple[Address, str | None]])
     assert not names or {*table._by_name} == {*names.values()} - {""}
 
 
-def test_a_second_member_with_a_name_is_reported_once() -> None:
+def test_name_conflict_is_reported_once() -> None:
     world = NodeHarness(node={"name": "me"})
     world.connect_and_reply(A, world.record(A, name="web-1"))
     twin = world.connect_and_reply(B, world.record(B, name="web-1"))
@@ -166,14 +164,14 @@ def test_a_second_member_with_a_name_is_reported_once() -> None:
     assert events_of_type(mine, ev.NameConflict) == [ev.NameConflict(C, "me", SELF)]
 
 
-def test_a_name_that_this_node_takes_from_another_is_reported() -> None:
+def test_name_conflict_with_the_local_node_is_reported() -> None:
     world = NodeHarness()
     world.connect_and_reply(A, world.record(A, name="web-1"))
     out = world.node.apply_settings(make_settings(node={"name": "web-1"}), world.now)
     assert events_of_type(out, ev.NameConflict) == [ev.NameConflict(SELF, "web-1", A)]
 
 
-def test_who_died_and_who_is_back_is_told_by_name() -> None:
+def test_death_and_rejoin_events_carry_the_name() -> None:
     world = NodeHarness()
     world.connect_and_reply(A, world.record(A, name="web-1"))
     (left,) = events_of_type(

@@ -1,4 +1,4 @@
-"""The command `pull` judges each line as the node itself does, whatever the peer sends."""
+"""Test that the command `pull` gives each line the same verdict as the node does, for any input."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _said(by: Address, cluster: str = "") -> Record:
 SIGNED = _said(PEER).line
 
 
-def _inspected(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED, cluster: str = "") -> TableInspection:
+def _inspect(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED, cluster: str = "") -> TableInspection:
     return inspect_table(
         RawReply(data, end),
         PEER,
@@ -54,7 +54,7 @@ def _inspected(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED, cluster: str = "") 
 
 
 def _words(data: bytes, end: ReplyEnd = ReplyEnd.CLOSED) -> list[tuple[str, str]]:
-    return [(verdict.finding, verdict.subject) for verdict in _inspected(data, end).verdicts]
+    return [(verdict.finding, verdict.subject) for verdict in _inspect(data, end).verdicts]
 
 
 @pytest.mark.parametrize(
@@ -96,25 +96,25 @@ def test_half_a_line_of_a_table_that_was_cut_is_not_judged(end: ReplyEnd) -> Non
     assert _words(WORD + b"\n1.2.3", end) == [("ok", "own: first-hand"), ("unfinished", "-")]
 
 
-def test_what_stands_against_listening() -> None:
-    assert _inspected(WORD).rejection == ""
-    assert _inspected(b"").rejection == "no_own_entry"
-    assert _inspected(HELD).rejection == "no_own_entry"
-    assert _inspected(WORD + b"\nx\ny\n").rejection == "rejected_lines"
-    assert _inspected(WORD + b"\nx\n").rejection == ""
+def test_reasons_to_reject_a_table() -> None:
+    assert _inspect(WORD).rejection == ""
+    assert _inspect(b"").rejection == "no_own_entry"
+    assert _inspect(HELD).rejection == "no_own_entry"
+    assert _inspect(WORD + b"\nx\ny\n").rejection == "rejected_lines"
+    assert _inspect(WORD + b"\nx\n").rejection == ""
     cluster = b"#cluster prod\n" + WORD + b"\n"
-    assert _inspected(cluster, cluster="prod").rejection == ""
-    assert _inspected(cluster, cluster="test").rejection == "cluster_mismatch"
-    assert _inspected(WORD, cluster="prod").rejection == "cluster_mismatch"
-    assert _inspected(WORD + b"\n" + WORD[:-1] + b"9\n").entry == Entry(PEER, 1_630_281_124, 9)
+    assert _inspect(cluster, cluster="prod").rejection == ""
+    assert _inspect(cluster, cluster="test").rejection == "cluster_mismatch"
+    assert _inspect(WORD, cluster="prod").rejection == "cluster_mismatch"
+    assert _inspect(WORD + b"\n" + WORD[:-1] + b"9\n").entry == Entry(PEER, 1_630_281_124, 9)
 
 
-def test_a_signed_word_is_what_a_peer_says_of_itself_and_a_forged_one_is_not() -> None:
-    assert _inspected(SIGNED).entry == Entry(PEER, 1_630_281_125, 2)
-    assert _inspected(WORD + b"\n" + SIGNED.replace(b" 2 here", b" 3 here")).entry == Entry(
+def test_signed_record_counts_as_the_peers_own_entry_but_a_forged_one_does_not() -> None:
+    assert _inspect(SIGNED).entry == Entry(PEER, 1_630_281_125, 2)
+    assert _inspect(WORD + b"\n" + SIGNED.replace(b" 2 here", b" 3 here")).entry == Entry(
         PEER, 1_630_281_124, 1
     )
-    assert _inspected(_said(OWN).line).rejection == "no_own_entry"
+    assert _inspect(_said(OWN).line).rejection == "no_own_entry"
 
 
 _LINES = st.sampled_from(
@@ -125,9 +125,9 @@ _TABLES = st.one_of(st.binary(max_size=200), st.lists(_LINES, max_size=9).map(b"
 
 @given(_TABLES, st.sampled_from(ReplyEnd))
 @example(b"#cluster x", ReplyEnd.CLOSED)
-def test_the_verdicts_are_the_codecs_own(data: bytes, end: ReplyEnd) -> None:
+def test_verdicts_agree_with_the_parser(data: bytes, end: ReplyEnd) -> None:
     pulled = RawReply(data, end)
-    decoded, found = decode_reply(pulled, KNOWN, RULES, 20_000), _inspected(data, end)
+    decoded, found = decode_reply(pulled, KNOWN, RULES, 20_000), _inspect(data, end)
     judged = [verdict for verdict in found.verdicts if verdict.finding != "unfinished"]
     refused = [verdict.finding for verdict in judged if verdict.is_refused]
     assert len(judged) == decoded.lines
@@ -144,14 +144,14 @@ def test_the_verdicts_are_the_codecs_own(data: bytes, end: ReplyEnd) -> None:
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     made = FakeNodeApi()
     made.tables[PEER] = WORD + b"\n\x1b[2J\xd9\xa3\n10.0.0.2:7000,5,1\n"
     return made
 
 
-def test_without_an_option_it_counts_and_judges(console: FakeNodeApi) -> None:
-    result = run_command(console, f"pull {PEER}")
+def test_pull_without_options_prints_a_summary(fake_node: FakeNodeApi) -> None:
+    result = run_command(fake_node, f"pull {PEER}")
     assert result.ok
     assert result.lines == (
         f"{PEER}: 3 lines, 57 bytes in 1.25 ms, ended by the peer, which closed the connection",
@@ -162,33 +162,33 @@ def test_without_an_option_it_counts_and_judges(console: FakeNodeApi) -> None:
     )
 
 
-def test_raw_shows_every_line_escaped_and_refused_only_those(console: FakeNodeApi) -> None:
-    rows = run_command(console, f"pull {PEER} --raw").lines[1:5]
+def test_raw_shows_every_line_escaped_and_refused_only_those(fake_node: FakeNodeApi) -> None:
+    rows = run_command(fake_node, f"pull {PEER} --raw").lines[1:5]
     assert rows == (
         " line  verdict    about            bytes",
         "    1  known      own: first-hand  128.84.213.13:5678,1630281124,1",
         r"    2  not_ascii  -                \x1b[2J\xd9\xa3",
         "    3  ok         another node     10.0.0.2:7000,5,1",
     )
-    only = run_command(console, f"pull {PEER} --refused").lines
+    only = run_command(fake_node, f"pull {PEER} --refused").lines
     assert [line.split()[:2] for line in only[1:3]] == [["line", "verdict"], ["2", "not_ascii"]]
     assert only[3].startswith("  known")
 
 
-def test_many_lines_are_cut_and_it_is_said_how_to_see_them(console: FakeNodeApi) -> None:
-    console.tables[PEER] = b"".join(b"10.0.%d.%d:7000,5,1\n" % (i // 250, i % 250) for i in range(1000))
-    lines = run_command(console, f"pull {PEER} --raw").lines
+def test_long_listing_is_cut_with_a_hint(fake_node: FakeNodeApi) -> None:
+    fake_node.tables[PEER] = b"".join(b"10.0.%d.%d:7000,5,1\n" % (i // 250, i % 250) for i in range(1000))
+    lines = run_command(fake_node, f"pull {PEER} --raw").lines
     assert lines[202] == "(800 more lines; --all shows them)"
     assert lines[-1] == "it doesn't list itself: as a stranger it wouldn't be admitted"
-    assert len(run_command(console, f"pull {PEER} --raw --all").lines) == len(lines) + 800 - 1
-    console.tables[PEER] = b"x" * 100_000 + b"\n"
-    row = run_command(console, f"pull {PEER} --raw").lines[2]
+    assert len(run_command(fake_node, f"pull {PEER} --raw --all").lines) == len(lines) + 800 - 1
+    fake_node.tables[PEER] = b"x" * 100_000 + b"\n"
+    row = run_command(fake_node, f"pull {PEER} --raw").lines[2]
     assert row.endswith("x... (100000 bytes)")
     assert len(row) < 200
 
 
-def test_as_json(console: FakeNodeApi) -> None:
-    found: dict[str, Any] = json.loads(run_command(console, f"pull {PEER} --json").lines[0])
+def test_as_json(fake_node: FakeNodeApi) -> None:
+    found: dict[str, Any] = json.loads(run_command(fake_node, f"pull {PEER} --json").lines[0])
     assert found == {
         "address": str(PEER),
         "failure": None,
@@ -200,18 +200,18 @@ def test_as_json(console: FakeNodeApi) -> None:
         "state": 1,
         "against": None,
     }
-    table = json.loads(run_command(console, f"pull {PEER} --json --refused").lines[0])["table"]
+    table = json.loads(run_command(fake_node, f"pull {PEER} --json --refused").lines[0])["table"]
     bad = {"number": 2, "verdict": "not_ascii", "about": "-", "bytes": 6, "line": r"\x1b[2J\xd9\xa3"}
     assert table == [bad]
-    failed = run_command(console, "pull 10.0.0.2:7000 --json")
+    failed = run_command(fake_node, "pull 10.0.0.2:7000 --json")
     assert (failed.ok, json.loads(failed.lines[0])["failure"]) == (False, "refused")
 
 
 @given(st.binary(max_size=300), st.sampled_from(["", " --raw", " --refused", " --json", " --raw --json"]))
 def test_whatever_is_sent_the_lines_are_printable_ascii(data: bytes, options: str) -> None:
-    console = FakeNodeApi()
-    console.tables[PEER] = data
-    for line in run_command(console, f"pull {PEER}{options}").lines:
+    fake_node = FakeNodeApi()
+    fake_node.tables[PEER] = data
+    for line in run_command(fake_node, f"pull {PEER}{options}").lines:
         assert line.isascii()
         assert line.isprintable()
 
@@ -221,11 +221,13 @@ _WORDS = ["ok", "known", "signed", "forged", "malformed", "our dialect", "unfini
 
 @pytest.mark.parametrize("end", ReplyEnd)
 @pytest.mark.parametrize("against", ["", "cluster_mismatch", "no_own_entry", "rejected_lines"])
-def test_every_verdict_and_end_has_words(console: FakeNodeApi, end: ReplyEnd, against: str) -> None:
+def test_every_verdict_and_end_reason_has_a_description(
+    fake_node: FakeNodeApi, end: ReplyEnd, against: str
+) -> None:
     verdicts = tuple(LineVerdict(b"", word, LineSubject.NOBODY) for word in _WORDS)
-    found = replace(console.read_table(PEER), end=end, inspection=TableInspection(verdicts, None, against))
-    console.read_table = lambda address: found  # type: ignore[method-assign]
-    assert len(run_command(console, f"pull {PEER}").lines) == 1 + len(_WORDS) + bool(against)
+    found = replace(fake_node.read_table(PEER), end=end, inspection=TableInspection(verdicts, None, against))
+    fake_node.read_table = lambda address: found  # type: ignore[method-assign]
+    assert len(run_command(fake_node, f"pull {PEER}").lines) == 1 + len(_WORDS) + bool(against)
 
 
 # A real node.
@@ -234,7 +236,7 @@ def test_every_verdict_and_end_has_words(console: FakeNodeApi, end: ReplyEnd, ag
 class TestOnLoopback:
     pytestmark = ON_LOOPBACK
 
-    def test_a_table_is_read_and_nothing_of_it_believed(self) -> None:
+    def test_table_is_read_but_not_merged(self) -> None:
         own, nobody = free_addresses(2)
         with running_daemons() as start:
             node = start(own, interval_s=30).daemon
@@ -243,7 +245,7 @@ class TestOnLoopback:
             assert [v.finding for v in mine.inspection.verdicts] == [
                 "known",
                 "known",
-            ]  # entry and word
+            ]  # the legacy entry and the record
             assert mine.end == "closed"
             assert node.read_table(nobody).failure == "refused"
             with FakePeer(sends(b"1.2.3.4:5,1,1\nrubbish\n")) as peer:
@@ -256,7 +258,7 @@ class TestOnLoopback:
             assert not node.blacklist()
             assert not node.explain(peer.address).provenance
 
-    def test_it_waits_for_the_nodes_own_pull(self) -> None:
+    def test_pull_command_waits_for_a_pull_in_progress(self) -> None:
         (own,) = free_addresses(1)
         with running_daemons() as start, FakePeer(sends(0.2, b"\n")) as peer:
             one = start(own, peer.address, interval_s=30)

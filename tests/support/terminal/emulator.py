@@ -21,7 +21,7 @@ PROMPT = re.compile(r"(?!search)[\w.:\[\]-]+> ")  # `web-1> `, or the address of
 
 
 class _Screen(pyte.Screen):
-    """A screen that answers where its cursor is, as terminals do."""
+    """A screen that replies to cursor position requests, as real terminals do."""
 
     def __init__(self, answer: Callable[[str], None], rows: int, columns: int) -> None:
         self._rows: dict[int, str] = {}
@@ -30,7 +30,7 @@ class _Screen(pyte.Screen):
 
     @property
     def display(self) -> list[str]:
-        """Return the rows. Only those that changed are put together again, or a busy machine falls behind."""
+        """Return the rows. Only changed rows are rebuilt, so that a busy host keeps up."""
         for row in self.dirty:
             self._rows[row] = "".join(self.buffer[row][column].data for column in range(self.columns))
         self.dirty.clear()
@@ -41,7 +41,7 @@ class _Screen(pyte.Screen):
 
 
 class Terminal:
-    """A command in a terminal that is tall enough, unless told otherwise, for nothing to scroll away."""
+    """A command running in an emulated terminal, by default tall enough that nothing scrolls away."""
 
     def __init__(
         self,
@@ -66,8 +66,8 @@ class Terminal:
             owns_terminal=True,
         )
         os.close(theirs)
-        self.seen: list[str] = []  # every line that ever stood on the screen, once
-        self.raw = b""  # all that it was sent
+        self.seen: list[str] = []  # every distinct line that has been on the screen
+        self.raw = b""  # all bytes that the command has written
         self._screen = _Screen(self.type, rows, columns)
         self._stream = pyte.ByteStream(self._screen)
 
@@ -87,13 +87,13 @@ class Terminal:
         termios.tcsetwinsize(self._fd, (rows, columns))
 
     def prompt(self) -> str | None:
-        """Return what stands in the prompt that is open."""
+        """Return the text typed at the open prompt, or None if the cursor is not at a prompt."""
         line = self._screen.display[self._screen.cursor.y]
         found = PROMPT.match(line)
         return line[found.end() :].rstrip() if found else None
 
     def read(self) -> bool:
-        """Read what has come; return False once there will be no more."""
+        """Feed pending output to the screen. Return False once the terminal is closed."""
         if not select.select([self._fd], [], [], 0.05)[0]:
             return True
         try:
@@ -112,12 +112,12 @@ class Terminal:
             self.read()
 
     def wait_line(self, pattern: str) -> re.Match[str]:
-        """Wait for a line that matches as a whole; one that has gone since counts too."""
+        """Wait for a line that matches as a whole; one that has since disappeared counts too."""
         self.wait(lambda: any(re.fullmatch(pattern, line) for line in self.seen))
         return next(m for line in self.seen if (m := re.fullmatch(pattern, line)))
 
     def is_child_in_foreground(self) -> bool:
-        """Tell whether what is typed goes to the first program, and not to one that it started."""
+        """Return whether the command itself, not a job that it started, is in the foreground."""
         return os.tcgetpgrp(self._fd) == self.child.pid
 
     def type(self, text: str) -> None:
@@ -129,11 +129,11 @@ class Terminal:
     def wait_exit(self) -> int:
         """Return the exit status once the process has ended, less than 0 if a signal ended it."""
         self.wait(lambda: self.child.poll() is not None)
-        self.wait(lambda: not self.read())  # its last words
+        self.wait(lambda: not self.read())  # drain the remaining output
         return self.child.wait()
 
     def hold_cursor_reports(self) -> list[str]:
-        """Answer nothing from now on, and return the list that gets the answers."""
+        """Withhold cursor position reports from now on, and return the list that collects them."""
         held: list[str] = []
         self._screen.answer = held.append
         return held

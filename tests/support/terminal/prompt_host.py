@@ -1,6 +1,6 @@
 """A process with the prompt on a fake node, for `test_prompt.py`: `prompt_host.py HISTORY_FILE`.
 
-SIGUSR1 emits a line of news, SIGUSR2 a burst of it, SIGTERM closes the prompt.
+SIGUSR1 emits one notice, SIGUSR2 a burst of notices, SIGTERM closes the prompt.
 """
 
 import signal
@@ -29,46 +29,46 @@ TICKS = 30
 
 
 @command("tick", "let another greenlet run many times beside the prompt, and tell of it")
-def _tick(console: NodeApi, args: list[str]) -> CommandResult:
+def _tick(fake_node: NodeApi, args: list[str]) -> CommandResult:
     def tick() -> None:
         for _ in range(TICKS):
             gevent.sleep(0.01)
-        console.on_join(CHANGED)
+        fake_node.on_join(CHANGED)
 
     gevent.spawn(tick)
     return CommandResult(("ticking",))
 
 
 @command("block-me", "wait for long, as a join of a silent node does")
-def _wait(console: NodeApi, args: list[str]) -> CommandResult:
+def _wait(fake_node: NodeApi, args: list[str]) -> CommandResult:
     print("waiting", flush=True)
     gevent.sleep(600)
     return CommandResult(("waited",))
 
 
 @command("break-watch", "have a bug in what watch shows")
-def _break(console: NodeApi, args: list[str]) -> CommandResult:
-    console.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
+def _break(fake_node: NodeApi, args: list[str]) -> CommandResult:
+    fake_node.convergence = lambda: 1 / 0  # type: ignore[method-assign, assignment, return-value]
     return CommandResult(("broken",))
 
 
 def _main() -> int:
-    console = FakeNodeApi()
-    prompt = Prompt(LocalShell(console), history_file=sys.argv[1])
-    console.on_join = lambda address: prompt.notify(f"{address} --> 7")
+    fake_node = FakeNodeApi()
+    prompt = Prompt(LocalShell(fake_node), history_file=sys.argv[1])
+    fake_node.on_join = lambda address: prompt.notify(f"{address} --> 7")
     gevent.spawn(gevent.sleep, 3600)  # a node always waits for its next round
-    gevent.signal_handler(signal.SIGUSR1, _emit_state_change, prompt, console)
+    gevent.signal_handler(signal.SIGUSR1, _emit_state_change, prompt, fake_node)
     gevent.signal_handler(signal.SIGUSR2, _burst, prompt)
     gevent.signal_handler(signal.SIGTERM, prompt.close)
     prompt.run([f"the fake node; {len(REGISTRY)} commands"])
-    print(f"ended, stopped: {console.is_stopped}")
+    print(f"ended, stopped: {fake_node.is_stopped}")
     return 0
 
 
-def _emit_state_change(prompt: Prompt, console: FakeNodeApi) -> None:
-    """Let a state change, which is news, and an event for those who trace."""
+def _emit_state_change(prompt: Prompt, fake_node: FakeNodeApi) -> None:
+    """Simulate a state change: a notice for the prompt, and an event for traces."""
     prompt.notify(f"{CHANGED} --> 7")
-    console.emit(StateChanged(CHANGED, 1, 7, 1_630_281_124, "first-hand"))
+    fake_node.emit(StateChanged(CHANGED, 1, 7, 1_630_281_124, "first-hand"))
 
 
 def _burst(prompt: Prompt) -> None:

@@ -21,7 +21,7 @@ class PromptTerminal(emulator.Terminal):
         self.wait_prompt("")
 
     def wait_line(self, pattern: str) -> re.Match[str]:
-        """Wait for a line that matches as a whole; return the last of those that stand there now."""
+        """Wait for a line that matches as a whole; return the last such line now on the screen."""
         self.wait(lambda: any(re.fullmatch(pattern, line) for line in self.lines()))
         return [m for line in self.lines() if (m := re.fullmatch(pattern, line))][-1]
 

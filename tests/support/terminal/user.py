@@ -1,4 +1,4 @@
-"""One who sits at a terminal, for the tests of whole sessions."""
+"""A simulated user at a terminal, for tests of whole sessions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ENTER, CTRL_L = "\r", "\x0c"
 
 
 class TerminalUser:
-    """One who sits at a terminal, and checks in the node's log that it did what its screen says."""
+    """Type at a terminal, and check the node's log to confirm what the screen reports."""
 
     def __init__(self, screen: Terminal, own: str, log: Path) -> None:
         self.screen, self.own, self._log = screen, own, log
@@ -30,12 +30,12 @@ class TerminalUser:
         )
 
     def type(self, keys: str, prompt: str) -> None:
-        """Type at the prompt, and wait until that is what stands there."""
+        """Type `keys`, and wait until the prompt contains exactly `prompt`."""
         self.screen.type(keys)
         self.screen.wait(lambda: self.screen.prompt() == prompt)
 
     def clear(self) -> None:
-        """Clear the screen, so that what comes to stand there is new."""
+        """Clear the screen and the record of seen lines, so that later waits match only new output."""
         self.screen.type(CTRL_L)
         self.screen.wait(lambda: not any(PROMPT.match(line) for line in self.screen.lines()))
         self.screen.seen.clear()

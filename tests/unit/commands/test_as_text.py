@@ -271,11 +271,11 @@ def test_toolbar() -> None:
         (events.EntryRefreshed(A, 1, 2, "x"), None),
     ],
 )
-def test_news(event: events.Event, text: str | None) -> None:
+def test_notice_for_each_event(event: events.Event, text: str | None) -> None:
     assert notices.format_notice(event, lambda node: MemberView(str(node), 0)) == text
 
 
-def test_news_calls_nodes_by_their_names() -> None:
+def test_notices_use_member_names() -> None:
     names = {A: "web-1", B: "db\x1b"}
     line = notices.format_notice(
         events.MemberUnreachable(A, B), lambda node: MemberView(str(node), 0, name=names[node])

@@ -1,4 +1,4 @@
-"""The commands `set` and `reload`: what they show, what they complete, what they refuse."""
+"""Test the commands `set` and `reload`: output, completion and errors."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.support.fake_node import PEER, FakeNodeApi
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     return FakeNodeApi()
 
 
-def rereading(console: FakeNodeApi, *found: Settings | str) -> FakeNodeApi:
-    """Let a console read these settings at its reloads, one by one; a text is what is wrong with them."""
+def stub_reloads(fake_node: FakeNodeApi, *found: Settings | str) -> FakeNodeApi:
+    """Make each reload return the next of these settings. A string stands for an error message."""
     left = list(found)
 
     def reread() -> Settings:
@@ -34,17 +34,17 @@ def rereading(console: FakeNodeApi, *found: Settings | str) -> FakeNodeApi:
             raise ConfigError(each)
         return each
 
-    console.config = ConfigReloader(
-        Settings(), reread, console.applied_settings.append, console.status, console.config._log
+    fake_node.config = ConfigReloader(
+        Settings(), reread, fake_node.applied_settings.append, fake_node.status, fake_node.config._log
     )
-    return console
+    return fake_node
 
 
 def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_restart(
-    console: FakeNodeApi,
+    fake_node: FakeNodeApi,
 ) -> None:
-    run_command(console, "set gossip.interval_s 1.5")
-    header, *rows = run_command(console, "set").lines
+    run_command(fake_node, "set gossip.interval_s 1.5")
+    header, *rows = run_command(fake_node, "set").lines
     assert header.split() == ["setting", "value", "default", "needs"]
     assert [row.split()[0] for row in rows] == KEYS
     assert max(map(len, rows)) < 80  # a terminal has that many columns, and may leave the last one empty
@@ -53,18 +53,18 @@ def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_rest
     assert by_key["streams.dialled"] == ["4"]
     assert by_key["node.listen"] == ["127.0.0.1:5001", "restart"]
     assert by_key["node.join"] == ["[]"]
-    assert [row.split()[0] for row in run_command(console, "set gossip").lines[1:]] == [
+    assert [row.split()[0] for row in run_command(fake_node, "set gossip").lines[1:]] == [
         key for key in KEYS if key.startswith("gossip.")
     ]
 
 
-def test_set_changed_lists_what_is_not_as_by_default(console: FakeNodeApi) -> None:
-    assert run_command(console, "set --changed").lines == ("all settings have their defaults",)
-    run_command(console, "set pull.max_new_lines=99")
-    assert [line.split() for line in run_command(console, "set --changed").lines[1:]] == [
+def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, "set --changed").lines == ("all settings have their defaults",)
+    run_command(fake_node, "set pull.max_new_lines=99")
+    assert [line.split() for line in run_command(fake_node, "set --changed").lines[1:]] == [
         ["pull.max_new_lines", "99", "256"]
     ]
-    assert json.loads(run_command(console, "set --changed --json").lines[0]) == [
+    assert json.loads(run_command(fake_node, "set --changed --json").lines[0]) == [
         {
             "setting": "pull.max_new_lines",
             "value": 99,
@@ -118,8 +118,8 @@ def test_set_changed_lists_what_is_not_as_by_default(console: FakeNodeApi) -> No
         ("reload", ("nothing has changed",)),
     ],
 )
-def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
-    assert run_command(console, line).lines == lines
+def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
+    assert run_command(fake_node, line).lines == lines
 
 
 @pytest.mark.parametrize(
@@ -150,87 +150,89 @@ def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[st
         ),
     ],
 )
-def test_what_cannot_be_gets_one_line(console: FakeNodeApi, line: str, error: str, is_misuse: bool) -> None:
-    result = run_command(console, line)
+def test_invalid_change_gives_a_one_line_error(
+    fake_node: FakeNodeApi, line: str, error: str, is_misuse: bool
+) -> None:
+    result = run_command(fake_node, line)
     assert (result.ok, result.is_usage_error) == (error == "", is_misuse)
     assert result.lines[0].startswith(error)
     assert (len(result.lines) == 1) == (error != "")
-    assert console.applied_settings == []
+    assert fake_node.applied_settings == []
 
 
-def test_tags_are_listed_changed_and_taken_away(console: FakeNodeApi) -> None:
+def test_tags_are_listed_changed_and_removed(fake_node: FakeNodeApi) -> None:
     for line in ("set tags.role db", "set tags.zone=eu", "set tags.role web"):
-        assert run_command(console, line).ok
-    assert console.config.current.tags == {"role": "web", "zone": "eu"}
-    assert [line.split() for line in run_command(console, "set tags").lines[1:]] == [
+        assert run_command(fake_node, line).ok
+    assert fake_node.config.current.tags == {"role": "web", "zone": "eu"}
+    assert [line.split() for line in run_command(fake_node, "set tags").lines[1:]] == [
         ["tags.role", "web", '""'],
         ["tags.zone", "eu", '""'],
     ]
-    assert run_command(console, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
-    assert run_command(console, 'set tags.role ""').lines == ('tags.role: web -> ""',)
-    assert run_command(console, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
-    refused = run_command(console, f"set tags.note {'x' * 600}")
+    assert run_command(fake_node, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
+    assert run_command(fake_node, 'set tags.role ""').lines == ('tags.role: web -> ""',)
+    assert run_command(fake_node, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
+    refused = run_command(fake_node, f"set tags.note {'x' * 600}")
     assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
-    assert run_command(console, "reload").lines == ('tags.zone: eu -> ""',)
-    assert console.applied_settings[-1].tags == {}
+    assert run_command(fake_node, "reload").lines == ('tags.zone: eu -> ""',)
+    assert fake_node.applied_settings[-1].tags == {}
 
 
-def test_what_is_set_already_is_shown_escaped(console: FakeNodeApi) -> None:
-    (line,) = run_command(console, ["set", "node.join=[] #\u009b31m\u202e"]).lines
+def test_unchanged_value_is_shown_escaped(fake_node: FakeNodeApi) -> None:
+    (line,) = run_command(fake_node, ["set", "node.join=[] #\u009b31m\u202e"]).lines
     assert line == r"node.join is already [] #\x9b31m\u202e"
 
 
-def test_a_reload_tells_each_difference_and_what_waits(console: FakeNodeApi) -> None:
+def test_reload_lists_each_change_and_those_that_need_a_restart(fake_node: FakeNodeApi) -> None:
     wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("gossip.interval_s", 1.5)])
-    rereading(console, wanted, wanted, wanted)
-    assert run_command(console, "reload").lines == (
+    stub_reloads(fake_node, wanted, wanted, wanted)
+    assert run_command(fake_node, "reload").lines == (
         "gossip.interval_s: 3.0 -> 1.5",
         "node.listen: needs a restart, still 127.0.0.1:5001",
     )
-    assert json.loads(run_command(console, "reload --json").lines[0]) == {
+    assert json.loads(run_command(fake_node, "reload --json").lines[0]) == {
         "changed": [],
         "needs_restart": [{"setting": "node.listen", "value": "127.0.0.1:5001", "wanted": "127.0.0.1:7"}],
     }
-    run_command(console, "set gossip.interval_s 9")
-    assert json.loads(run_command(console, "reload --json").lines[0])["changed"] == [
+    run_command(fake_node, "set gossip.interval_s 9")
+    assert json.loads(run_command(fake_node, "reload --json").lines[0])["changed"] == [
         {"setting": "gossip.interval_s", "previous": 9.0, "value": 1.5}
     ]
 
 
-def test_a_reload_names_what_is_hardly_meant(console: FakeNodeApi) -> None:
-    rereading(console, with_values(Settings(), [("tags.allow", "10.0.0.0/8")]))
-    assert run_command(console, "reload").lines == (
+def test_reload_warns_of_likely_mistakes(fake_node: FakeNodeApi) -> None:
+    stub_reloads(fake_node, with_values(Settings(), [("tags.allow", "10.0.0.0/8")]))
+    assert run_command(fake_node, "reload").lines == (
         'tags.allow: "" -> 10.0.0.0/8',
         'careful: allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?',
     )
 
 
-def test_a_reload_that_cannot_be_is_one_line(console: FakeNodeApi) -> None:
-    rereading(console, "my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600")
-    result = run_command(console, "reload")
+def test_failed_reload_gives_a_one_line_error(fake_node: FakeNodeApi) -> None:
+    stub_reloads(fake_node, "my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600")
+    result = run_command(fake_node, "reload")
     assert not result.ok and not result.is_usage_error
     assert result.lines == (
         "not reloaded: my.toml: gossip.interval_s = 0: expected a number from 0.02 to 3600",
     )
-    assert console.applied_settings == []
+    assert fake_node.applied_settings == []
 
 
-def test_completion_offers_settings_with_their_meaning_and_then_values(console: FakeNodeApi) -> None:
-    offers = {offer.text: offer.description for offer in complete_line(console, "set ")}
+def test_completion_offers_settings_with_their_meaning_and_then_values(fake_node: FakeNodeApi) -> None:
+    offers = {offer.text: offer.description for offer in complete_line(fake_node, "set ")}
     assert list(offers) == [f"{key} " for key in KEYS]
     assert offers["gossip.interval_s "] == "now 3.0, a number from 0.02 to 3600"
     assert offers["node.listen "] == "now 127.0.0.1:5001, ip:port; needs a restart"
     assert all(offers.values())
-    assert [offer.text for offer in complete_line(console, "set gossip.t")] == [
+    assert [offer.text for offer in complete_line(fake_node, "set gossip.t")] == [
         "gossip.trust ",
         "gossip.trust_advertised ",
     ]
-    assert [offer.text for offer in complete_line(console, "set gossip.trust ")] == ["verify", "hearsay"]
-    assert [offer.text for offer in complete_line(console, "set gossip.trust_advertised t")] == ["true"]
-    assert "forge" in [offer.text for offer in complete_line(console, "set adversary.strategy ")]
-    assert complete_line(console, "set streams.dialled ") == []
-    assert complete_line(console, "set gossip.trust verify ") == []
-    assert {offer.text for offer in complete_line(console, "set --")} == {"--changed", "--json"}
+    assert [offer.text for offer in complete_line(fake_node, "set gossip.trust ")] == ["verify", "hearsay"]
+    assert [offer.text for offer in complete_line(fake_node, "set gossip.trust_advertised t")] == ["true"]
+    assert "forge" in [offer.text for offer in complete_line(fake_node, "set adversary.strategy ")]
+    assert complete_line(fake_node, "set streams.dialled ") == []
+    assert complete_line(fake_node, "set gossip.trust verify ") == []
+    assert {offer.text for offer in complete_line(fake_node, "set --")} == {"--changed", "--json"}
 
 
 @pytest.mark.parametrize(
@@ -244,7 +246,7 @@ def test_completion_offers_settings_with_their_meaning_and_then_values(console: 
         ("undrain", 5001, "web-1"),
     ],
 )
-def test_the_news_of_what_a_command_does_is_not_shown_again(command: str, port: int, name: str) -> None:
+def test_command_suppresses_notices_of_its_own_changes(command: str, port: int, name: str) -> None:
     def of(port: int, name: str | None) -> str:
         news = overview.notice_for_event(FakeNodeApi(), MemberHealthy(Address("127.0.0.1", port), 9.0, name))
         assert news is not None
@@ -255,7 +257,7 @@ def test_the_news_of_what_a_command_does_is_not_shown_again(command: str, port: 
     assert not is_reported_by_command(of(port, name), "members", "web-1")
 
 
-def test_a_change_is_news_but_not_to_who_made_it() -> None:
+def test_setting_change_is_a_notice_except_in_the_shell_that_made_it() -> None:
     line = overview.notice_for_event(FakeNodeApi(), SettingChanged("gossip.trust", "verify", "hearsay"))
     assert line == "gossip.trust: verify -> hearsay"
     for command in ("set gossip.trust hearsay", "reload", "reload --json"):
@@ -266,13 +268,13 @@ def test_a_change_is_news_but_not_to_who_made_it() -> None:
     assert {"set", "reload"} <= REGISTRY.keys()
 
 
-def test_no_secret_in_a_setting_is_shown(console: FakeNodeApi) -> None:
+def test_no_secret_in_a_setting_is_shown(fake_node: FakeNodeApi) -> None:
     secret = "user=curl https://h/?key=SECRET"
     settings = Settings(hooks=HookSettings(run=(secret,)))
-    rereading(console, settings)
-    assert "https://h/?key=" in run_command(console, "reload --json").lines[0]
-    console.config.live.current = settings
+    stub_reloads(fake_node, settings)
+    assert "https://h/?key=" in run_command(fake_node, "reload --json").lines[0]
+    fake_node.config.live.current = settings
     for line in ("set", "set hooks.run", "set hooks.run --json", "set hooks.run []"):
-        outcome = run_command(console, line)
+        outcome = run_command(fake_node, line)
         shown = "".join(map(str, outcome.lines))
         assert "SECRET" not in shown and "https://h/?key=" in shown

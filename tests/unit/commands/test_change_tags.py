@@ -15,12 +15,14 @@ from tests.support.fake_node import FakeNodeApi
 
 
 def test_tags_are_set_removed_and_shown() -> None:
-    console = FakeNodeApi()
-    assert run_command(console, "tags").lines == ("this node has no tags; tags role=db sets one",)
-    assert run_command(console, "tags zone=eu role=db").lines == ("role=db zone=eu",)
-    assert run_command(console, "tags zone= note=a=b").lines == ("note=a=b role=db",)
-    assert json.loads(run_command(console, "tags --json").lines[0]) == {"tags": {"role": "db", "note": "a=b"}}
-    news = overview.notice_for_event(console, SettingChanged("tags.role", "a", "b"))
+    fake_node = FakeNodeApi()
+    assert run_command(fake_node, "tags").lines == ("this node has no tags; tags role=db sets one",)
+    assert run_command(fake_node, "tags zone=eu role=db").lines == ("role=db zone=eu",)
+    assert run_command(fake_node, "tags zone= note=a=b").lines == ("note=a=b role=db",)
+    assert json.loads(run_command(fake_node, "tags --json").lines[0]) == {
+        "tags": {"role": "db", "note": "a=b"}
+    }
+    news = overview.notice_for_event(fake_node, SettingChanged("tags.role", "a", "b"))
     assert news == "tags.role: a -> b" and is_reported_by_command(news, "tags role=b", "web-1")
 
 
@@ -32,20 +34,22 @@ def test_tags_are_set_removed_and_shown() -> None:
         (f"tags big={'x' * 501}", "expected at most 512 bytes for all tags, not 513", False),
     ],
 )
-def test_what_no_word_can_carry_changes_nothing(line: str, error: str, is_misuse: bool) -> None:
-    console = FakeNodeApi()
-    console.own_tags = {"role": "db"}
-    result = run_command(console, line)
+def test_tags_that_no_record_can_carry_change_nothing(line: str, error: str, is_misuse: bool) -> None:
+    fake_node = FakeNodeApi()
+    fake_node.own_tags = {"role": "db"}
+    result = run_command(fake_node, line)
     assert (result.lines, result.ok, result.is_usage_error) == ((error,), False, is_misuse)
-    assert console.own_tags == {"role": "db"}
+    assert fake_node.own_tags == {"role": "db"}
 
 
 def test_words_in_quotes_may_have_spaces() -> None:
-    console = FakeNodeApi()
-    assert run_command(console, """tags 'rack=a b' note="it's" x='""").lines == ("note=it's rack='a b' x='",)
-    assert run_command(console, """event say don't 'two  words' --tag rack='a b'""").ok
-    assert console.sent == [("say", "don't two  words", {"rack": "a b"})]
-    assert "a b" in run_command(console, "members --tag 'rack=a b'").lines[1]
+    fake_node = FakeNodeApi()
+    assert run_command(fake_node, """tags 'rack=a b' note="it's" x='""").lines == (
+        "note=it's rack='a b' x='",
+    )
+    assert run_command(fake_node, """event say don't 'two  words' --tag rack='a b'""").ok
+    assert fake_node.sent == [("say", "don't two  words", {"rack": "a b"})]
+    assert "a b" in run_command(fake_node, "members --tag 'rack=a b'").lines[1]
 
 
 @pytest.mark.parametrize(
@@ -59,22 +63,22 @@ def test_words_in_quotes_may_have_spaces() -> None:
     ],
 )
 def test_a_tag_means_the_same_everywhere(tag: str, says: str | None) -> None:
-    console = FakeNodeApi()
-    console.own_tags = {"role": "db"}
-    console.members = lambda: [FakeNodeApi.members(console)[0]]  # type: ignore[method-assign]
-    result = run_command(console, f"event deploy --tag {tag}")
+    fake_node = FakeNodeApi()
+    fake_node.own_tags = {"role": "db"}
+    fake_node.members = lambda: [FakeNodeApi.members(fake_node)[0]]  # type: ignore[method-assign]
+    result = run_command(fake_node, f"event deploy --tag {tag}")
     assert result.ok is (says is None)
     assert says is None or result.lines == (says,)
     if not tag.endswith("*"):  # which stands for any text there
-        listed = run_command(console, f"members --alive --tag {tag}")
+        listed = run_command(fake_node, f"members --alive --tag {tag}")
         assert listed.is_usage_error is result.is_usage_error
         assert ("no member matches" in listed.lines) is (not result.ok and not result.is_usage_error)
 
 
-def test_the_tags_there_are_can_be_completed() -> None:
-    console = FakeNodeApi()
-    console.own_tags = {"role": "db", "zone": "eu"}
-    assert [offer.text for offer in complete_line(console, "tags ")] == ["role=db", "zone=eu"]
-    assert [offer.text for offer in complete_line(console, "tags role=web z")] == ["zone=eu"]
-    assert [offer.text for offer in complete_line(console, "event deploy --tag r")] == ["role=db"]
-    assert "role=db" in [offer.text for offer in complete_line(console, "members --tag ")]
+def test_existing_tags_are_completed() -> None:
+    fake_node = FakeNodeApi()
+    fake_node.own_tags = {"role": "db", "zone": "eu"}
+    assert [offer.text for offer in complete_line(fake_node, "tags ")] == ["role=db", "zone=eu"]
+    assert [offer.text for offer in complete_line(fake_node, "tags role=web z")] == ["zone=eu"]
+    assert [offer.text for offer in complete_line(fake_node, "event deploy --tag r")] == ["role=db"]
+    assert "role=db" in [offer.text for offer in complete_line(fake_node, "members --tag ")]

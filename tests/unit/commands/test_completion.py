@@ -1,4 +1,4 @@
-"""Completion: what fits where, in which order, and what each candidate means."""
+"""Test completion: which suggestions appear, in which order, and with which descriptions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ MEANINGS = {
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     made = FakeNodeApi()
     made.others += [
         MemberView(str(ILL), 7, 1_630_281_200, 49.0, 30.0, None, "caller", failures=2, status="suspect")
@@ -33,8 +33,8 @@ def console() -> FakeNodeApi:
     return made
 
 
-def _texts(console: FakeNodeApi, text: str) -> list[str]:
-    return [text[: len(text) - c.replaces] + c.text for c in complete_line(console, text)]
+def _texts(fake_node: FakeNodeApi, text: str) -> list[str]:
+    return [text[: len(text) - c.replaces] + c.text for c in complete_line(fake_node, text)]
 
 
 @pytest.mark.parametrize(
@@ -49,22 +49,22 @@ def _texts(console: FakeNodeApi, text: str) -> list[str]:
         ("pull ", [ILL, BAD, BLOCKED, PEER, OWN]),
     ],
 )
-def test_the_addresses_that_fit_first_and_what_each_is(
-    console: FakeNodeApi, text: str, offered: list[Address]
+def test_nodes_are_suggested_by_relevance_with_descriptions(
+    fake_node: FakeNodeApi, text: str, offered: list[Address]
 ) -> None:
-    found = complete_line(console, text)
+    found = complete_line(fake_node, text)
     assert [(one.text, one.description) for one in found] == [(str(at), MEANINGS[str(at)]) for at in offered]
-    assert _texts(console, f"{text}x") == []
+    assert _texts(fake_node, f"{text}x") == []
 
 
-def test_a_liar_comes_first_where_one_looks_for_whom_to_block(console: FakeNodeApi) -> None:
+def test_block_suggests_misbehaving_members_first(fake_node: FakeNodeApi) -> None:
     liar, rude = Address("10.0.0.11", 5001), Address("10.0.0.12", 5001)
-    console.others = [
-        *console.others[:1],
+    fake_node.others = [
+        *fake_node.others[:1],
         MemberView(str(rude), 2, 1, 1.0, 1.0, None, "caller", strikes=2),
         MemberView(str(liar), 2, 1, 1.0, 1.0, None, "caller", distrusted_s=9.0),
     ]
-    found = [(one.text, one.description) for one in complete_line(console, "block ")][:3]
+    found = [(one.text, one.description) for one in complete_line(fake_node, "block ")][:3]
     assert found == [
         (str(liar), "member, state 2, distrusted"),
         (str(rude), "member, state 2, 2 strikes"),
@@ -92,11 +92,11 @@ def test_a_liar_comes_first_where_one_looks_for_whom_to_block(console: FakeNodeA
         ("!", []),
     ],
 )
-def test_completion(console: FakeNodeApi, text: str, completed: list[str]) -> None:
-    assert _texts(console, text) == completed
+def test_completion(fake_node: FakeNodeApi, text: str, completed: list[str]) -> None:
+    assert _texts(fake_node, text) == completed
 
 
-def test_an_empty_line_offers_every_command_with_its_meaning_those_that_look_first() -> None:
+def test_empty_line_suggests_every_command_read_only_ones_first() -> None:
     found = complete_line(FakeNodeApi(), "")
     assert sorted(one.text.strip() for one in found) == sorted(name for name in REGISTRY if len(name) > 1)
     assert all(one.description for one in found)
@@ -104,7 +104,7 @@ def test_an_empty_line_offers_every_command_with_its_meaning_those_that_look_fir
     assert order.index("members") < order.index("join") < order.index("quit")
 
 
-def test_a_menu_shows_meanings_where_they_fit_and_else_names_only() -> None:
+def test_menu_shows_descriptions_only_if_they_fit() -> None:
     offers = [Suggestion("join ", "connect"), Suggestion("block ", "blacklist for good")]
     assert menu_labels(offers, 80) == ["join   connect", "block  blacklist for good"]
     assert menu_labels(offers, 20) == ["join", "block"]
@@ -116,7 +116,7 @@ def test_a_menu_shows_meanings_where_they_fit_and_else_names_only() -> None:
     assert menu_labels([], 80) == []
 
 
-def test_history_is_searched_by_letters_in_order_the_closest_first() -> None:
+def test_history_search_is_fuzzy_with_the_tightest_match_first() -> None:
     typed = ["members --sort age", "join 127.0.0.1:5002", "blacklist", "members", "mem", "members"]
     assert fuzzy_search("mbr", typed) == ["members", "members --sort age"]
     assert fuzzy_search("J5", typed) == ["join 127.0.0.1:5002"]

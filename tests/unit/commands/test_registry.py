@@ -20,7 +20,7 @@ STRANGER = (
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     return FakeNodeApi()
 
 
@@ -98,8 +98,8 @@ def console() -> FakeNodeApi:
         ),
     ],
 )
-def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
-    assert run_command(console, line) == CommandResult(lines)
+def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
+    assert run_command(fake_node, line) == CommandResult(lines)
 
 
 @pytest.mark.parametrize(
@@ -167,13 +167,11 @@ def test_what_a_command_answers(console: FakeNodeApi, line: str, lines: tuple[st
         ("x" * 100, f"no such command: {'x' * 37}...; help lists all"),
     ],
 )
-def test_bad_input_is_one_line_saying_what_would_be_right(
-    console: FakeNodeApi, line: str, error: str
-) -> None:
-    result = run_command(console, line)
+def test_bad_input_gives_a_one_line_error_with_a_hint(fake_node: FakeNodeApi, line: str, error: str) -> None:
+    result = run_command(fake_node, line)
     assert (result.lines, result.ok) == ((error,), False)
-    assert console.own.state == 3
-    assert console.strategy is None
+    assert fake_node.own.state == 3
+    assert fake_node.strategy is None
 
 
 @pytest.mark.parametrize(
@@ -191,23 +189,23 @@ def test_bad_input_is_one_line_saying_what_would_be_right(
         ("detach", False),
     ],
 )
-def test_what_could_never_be_done_is_told_from_what_is_refused(
-    console: FakeNodeApi, line: str, is_misuse: bool
+def test_usage_errors_are_distinguished_from_refusals(
+    fake_node: FakeNodeApi, line: str, is_misuse: bool
 ) -> None:
-    result = run_command(console, line)
+    result = run_command(fake_node, line)
     assert (result.ok, result.is_usage_error) == (False, is_misuse)
 
 
 @pytest.mark.parametrize(
     "line", ["+10.0.0.2:7000", "+ 10.0.0.2:7000", " +10.0.0.2:7000 ", "join 10.0.0.2:7000"]
 )
-def test_join_says_what_it_found(console: FakeNodeApi, line: str) -> None:
+def test_join_reports_its_outcome(fake_node: FakeNodeApi, line: str) -> None:
     found = Address("10.0.0.2", 7000)
-    assert run_command(console, line) == CommandResult(
+    assert run_command(fake_node, line) == CommandResult(
         ("10.0.0.2:7000 failed: refused; it is blacklisted",), ok=False
     )
-    console.reports[found] = JoinReport(str(found), None, 4, 2)
-    assert run_command(console, line) == CommandResult(("10.0.0.2:7000 --> 4: a member",))
+    fake_node.reports[found] = JoinReport(str(found), None, 4, 2)
+    assert run_command(fake_node, line) == CommandResult(("10.0.0.2:7000 --> 4: a member",))
 
 
 @pytest.mark.parametrize(
@@ -222,50 +220,50 @@ def test_join_says_what_it_found(console: FakeNodeApi, line: str) -> None:
         ("", False),
     ],
 )
-def test_a_join_reports_the_news_of_whom_it_joins(line: str, reports: bool) -> None:
+def test_join_suppresses_notices_about_its_target(line: str, reports: bool) -> None:
     for name in ("", "web-2"):
         event = MemberAdded(Address("10.0.0.2", 7000), 1, 1, "first-hand", name)
         news = overview.notice_for_event(FakeNodeApi(), event)
         assert news is not None and is_reported_by_command(news, line, "web-1") is reports
 
 
-def test_switches_reach_the_node(console: FakeNodeApi) -> None:
-    run_command(console, "Y")
-    assert console.strategy == "rubbish"
-    run_command(console, "adversary replay")
-    assert console.strategy == "replay"
-    run_command(console, "N")
-    assert console.strategy is None
-    console.refuses = "a loopback address"
-    assert run_command(console, "Y") == CommandResult(("refused: expected a loopback address",), ok=False)
-    assert console.strategy is None
-    assert run_command(console, "N").ok
-    run_command(console, "4")
-    assert console.own.state == 4
+def test_change_commands_reach_the_node(fake_node: FakeNodeApi) -> None:
+    run_command(fake_node, "Y")
+    assert fake_node.strategy == "rubbish"
+    run_command(fake_node, "adversary replay")
+    assert fake_node.strategy == "replay"
+    run_command(fake_node, "N")
+    assert fake_node.strategy is None
+    fake_node.adversary_refusal = "a loopback address"
+    assert run_command(fake_node, "Y") == CommandResult(("refused: expected a loopback address",), ok=False)
+    assert fake_node.strategy is None
+    assert run_command(fake_node, "N").ok
+    run_command(fake_node, "4")
+    assert fake_node.own.state == 4
 
 
-def test_a_machine_is_not_said_to_be_drained_if_others_can_not_hear_it(
-    console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
+def test_drain_fails_if_it_cannot_be_announced(
+    fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: list[str | None] = []
-    monkeypatch.setattr(console, "drain", told.append)
-    result = run_command(console, "drain new disk")
+    monkeypatch.setattr(fake_node, "drain", told.append)
+    result = run_command(fake_node, "drain new disk")
     assert not result.ok and "the tags leave no room" in str(result.lines[0])
     assert told == ["new disk", None]
 
 
-def test_a_port_that_several_have_is_not_enough(console: FakeNodeApi) -> None:
+def test_ambiguous_port_is_rejected(fake_node: FakeNodeApi) -> None:
     other = Address("10.0.0.2", OWN.port)
-    run_command(console, f"block {other}")
-    result = run_command(console, f"explain {OWN.port}")
+    run_command(fake_node, f"block {other}")
+    result = run_command(fake_node, f"explain {OWN.port}")
     assert result.lines == (f"2 nodes have port {OWN.port}: expected one of {OWN}, {other}",)
     assert result.is_usage_error
 
 
 @pytest.mark.parametrize("line", ["quit", "exit"])
-def test_quit_stops_the_node(console: FakeNodeApi, line: str) -> None:
-    assert run_command(console, line) == CommandResult(stop=True)
-    assert console.is_stopped
+def test_quit_stops_the_node(fake_node: FakeNodeApi, line: str) -> None:
+    assert run_command(fake_node, line) == CommandResult(stop=True)
+    assert fake_node.is_stopped
 
 
 @pytest.mark.parametrize(
@@ -281,35 +279,35 @@ def test_quit_stops_the_node(console: FakeNodeApi, line: str) -> None:
         ("   # members", ""),
     ],
 )
-def test_a_comment_is_left_out_and_a_text_with_its_sign_is_not(line: str, kept: str) -> None:
+def test_comments_are_stripped_but_a_hash_in_free_text_is_kept(line: str, kept: str) -> None:
     assert registry.strip_comment(line) == kept
 
 
 @pytest.mark.parametrize(("line", "digit"), [("0", 0), (" 9\r\n", 9), ("7 # by mistake", 7)])
-def test_a_digit_sets_the_state_and_says_how_to_take_that_back(
-    console: FakeNodeApi, line: str, digit: int
-) -> None:
+def test_digit_sets_the_state_and_hints_how_to_undo_it(fake_node: FakeNodeApi, line: str, digit: int) -> None:
     hint = "all members see that state now; 3 takes it back"
-    assert run_command(console, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",), hint=hint)
-    assert run_command(console, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",))
+    assert run_command(fake_node, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",), hint=hint)
+    assert run_command(fake_node, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",))
 
 
-def test_words_that_a_program_gives_have_no_comments(console: FakeNodeApi) -> None:
-    run_command(console, ["tags", "note=#", "x=a # b"])
-    assert run_command(console, "tags").lines == ("note=# x='a # b'",)
+def test_comments_are_not_stripped_from_a_word_list(fake_node: FakeNodeApi) -> None:
+    run_command(fake_node, ["tags", "note=#", "x=a # b"])
+    assert run_command(fake_node, "tags").lines == ("note=# x='a # b'",)
 
 
-def test_members_and_blacklist_are_aligned(console: FakeNodeApi) -> None:
-    assert run_command(console, "members").lines == (
+def test_members_and_blacklist_are_aligned(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, "members").lines == (
         "address             state  health",
         "127.0.0.1:5001      3      ok",
         "128.84.213.13:5678  1      ok",
     )
-    assert run_command(console, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"
+    assert (
+        run_command(fake_node, "blacklist").lines[1] == "127.0.0.1:5009  dead: refused  1m05s  7s          2"
+    )
 
 
-def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(console: FakeNodeApi) -> None:
-    first, second = run_command(console, "help").lines, run_command(console, "help more").lines
+def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(fake_node: FakeNodeApi) -> None:
+    first, second = run_command(fake_node, "help").lines, run_command(fake_node, "help more").lines
     assert first[-1] == "help more lists the rest; help COMMAND explains one; Tab completes"
     for page in (first, second):
         assert len(page) <= 24 - 3  # what was typed, the prompt, and the toolbar
@@ -326,15 +324,15 @@ def test_help_lists_every_command_once_on_two_pages_that_fit_a_small_terminal(co
     assert usages[-6:] == ["!", "?", "+IP:PORT", "0 .. 9", "Y, N", "q"]
 
 
-def test_a_new_command_is_one_function(console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_command_is_one_function(fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "REGISTRY", dict(REGISTRY))
 
     @registry.command("hello", "greet")
-    def _hello(console: object, args: list[str]) -> CommandResult:
+    def _hello(fake_node: object, args: list[str]) -> CommandResult:
         return CommandResult(("hello",))
 
-    assert run_command(console, "hello") == CommandResult(("hello",))
-    assert "hello" in [line.split()[0] for line in run_command(console, "help").lines]
+    assert run_command(fake_node, "hello") == CommandResult(("hello",))
+    assert "hello" in [line.split()[0] for line in run_command(fake_node, "help").lines]
     with pytest.raises(ValueError, match="registered twice"):
         registry.register_command(Command("hello", "hello", "again", _hello))
 
@@ -355,10 +353,10 @@ def test_any_text_gives_printable_lines(line: str) -> None:
 
 
 @pytest.mark.parametrize("line", ["members --help", "members -h"])
-def test_a_command_explains_itself(console: FakeNodeApi, line: str) -> None:
-    assert run_command(console, line) == run_command(console, "help members")
-    run_command(console, "ask df -h")
-    assert console.sent[0][:2] == ("df", "-h")
+def test_help_option_describes_the_command(fake_node: FakeNodeApi, line: str) -> None:
+    assert run_command(fake_node, line) == run_command(fake_node, "help members")
+    run_command(fake_node, "ask df -h")
+    assert fake_node.sent[0][:2] == ("df", "-h")
 
 
 @given(_LINES)
@@ -367,19 +365,19 @@ def test_any_text_can_be_completed(text: str) -> None:
         assert 0 <= candidate.replaces <= len(text)
 
 
-def test_a_command_whose_files_were_replaced_fails_alone(
-    console: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
+def test_import_error_fails_only_that_command(
+    fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def strategies() -> None:
         raise ImportError("cannot import name 'Scene'")
 
-    monkeypatch.setattr(console, "strategies", strategies)
-    monkeypatch.setattr(console, "set_adversary", lambda _: strategies())
-    outcome = run_command(console, "adversary forge")
+    monkeypatch.setattr(fake_node, "strategies", strategies)
+    monkeypatch.setattr(fake_node, "set_adversary", lambda _: strategies())
+    outcome = run_command(fake_node, "adversary forge")
     assert not outcome.ok and "restart this node" in outcome.lines[0]
 
 
 def test_a_command_reads_no_members_unless_it_needs_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    console = FakeNodeApi()
-    monkeypatch.setattr(console, "members", lambda: pytest.fail("there may be 10,000"))
-    assert run_command(console, "state 7").ok
+    fake_node = FakeNodeApi()
+    monkeypatch.setattr(fake_node, "members", lambda: pytest.fail("there may be 10,000"))
+    assert run_command(fake_node, "state 7").ok

@@ -39,7 +39,7 @@ HAVE_JSON += [
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     made = FakeNodeApi()
     made.others += [
         MemberView(str(FAR), 7, 1_630_281_200, 49.0, None, None, "caller", failures=2, status="suspect")
@@ -49,12 +49,12 @@ def console() -> FakeNodeApi:
     return made
 
 
-def test_who_was_a_member_is_dead(console: FakeNodeApi) -> None:
-    assert run_command(console, f"explain {LOST}").lines[0] == f"{LOST} has been dead for a few seconds."
+def test_former_member_is_listed_as_dead(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, f"explain {LOST}").lines[0] == f"{LOST} has been dead for a few seconds."
 
 
-def _addresses(console: FakeNodeApi, line: str) -> list[str]:
-    result = run_command(console, f"{line} --json")
+def _addresses(fake_node: FakeNodeApi, line: str) -> list[str]:
+    result = run_command(fake_node, f"{line} --json")
     assert result.ok, result.lines
     return [row["address"] for row in json.loads(result.lines[0])]
 
@@ -89,34 +89,36 @@ def _addresses(console: FakeNodeApi, line: str) -> list[str]:
         ("blacklist --blocked", [LOST]),
     ],
 )
-def test_listings_are_filtered_and_sorted(console: FakeNodeApi, line: str, addresses: list[Address]) -> None:
-    assert _addresses(console, line) == [str(address) for address in addresses]
+def test_listings_are_filtered_and_sorted(
+    fake_node: FakeNodeApi, line: str, addresses: list[Address]
+) -> None:
+    assert _addresses(fake_node, line) == [str(address) for address in addresses]
 
 
-def test_the_text_is_filtered_and_sorted_as_the_json(console: FakeNodeApi) -> None:
-    assert run_command(console, "members --sort age --reverse").lines == (
+def test_the_text_is_filtered_and_sorted_as_the_json(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, "members --sort age --reverse").lines == (
         "address             state  health              age    contact  round-trip",
         "127.0.0.1:5001      3      ok                  1h02m  -        -",
         "10.0.0.10:5001      7      unreachable for 4s  4m09s  -        -",
         "128.84.213.13:5678  1      ok                  2m05s  3s       12ms",
         "10.0.0.9:5001       7      suspect (2)         49s    never    -",
     )
-    assert run_command(console, "members --gone").lines == (
+    assert run_command(fake_node, "members --gone").lines == (
         "address         state  health",
         "10.0.0.10:5001  7      unreachable for 4s",
     )
-    assert run_command(console, "members --state 9").lines == ("no member matches",)
-    assert run_command(console, "members --gone --state 9").lines == ("no member matches",)
-    assert run_command(console, "? --state 7").lines == ("10.0.0.9:5001 --> 7",)
-    assert len(run_command(console, "blacklist --blocked").lines) == 2
+    assert run_command(fake_node, "members --state 9").lines == ("no member matches",)
+    assert run_command(fake_node, "members --gone --state 9").lines == ("no member matches",)
+    assert run_command(fake_node, "? --state 7").lines == ("10.0.0.9:5001 --> 7",)
+    assert len(run_command(fake_node, "blacklist --blocked").lines) == 2
     assert run_command(FakeNodeApi(), "blacklist --blocked").lines == ("no node is blocked by hand",)
-    assert run_command(console, "members --gone --alive").is_usage_error
+    assert run_command(fake_node, "members --gone --alive").is_usage_error
 
 
-def test_the_fields_of_a_member_and_of_a_blacklisted_one(console: FakeNodeApi) -> None:
+def test_json_fields_of_a_member_and_of_a_tombstone(fake_node: FakeNodeApi) -> None:
     said = {"name": "web-1", "tags": {"role": "db", "zone": "eu"}, "told_by": ev.format_relayed_source(VIA)}
-    console.others[0] = replace(console.others[0], **said)
-    own, peer, _, lost = json.loads(run_command(console, "members --json").lines[0])
+    fake_node.others[0] = replace(fake_node.others[0], **said)
+    own, peer, _, lost = json.loads(run_command(fake_node, "members --json").lines[0])
     assert peer == {
         "address": str(PEER),
         "state": 1,
@@ -149,7 +151,7 @@ def test_the_fields_of_a_member_and_of_a_blacklisted_one(console: FakeNodeApi) -
     }
     assert (lost["status"], lost["blacklisted"], lost["gone_s"]) == ("unreachable", "timeout", 4.0)
     assert (own["is_own"], own["contact_s"]) == (True, None)
-    first, second = json.loads(run_command(console, "blacklist --json").lines[0])
+    first, second = json.loads(run_command(fake_node, "blacklist --json").lines[0])
     assert first == {
         "address": str(BAD),
         "status": "dead",
@@ -163,9 +165,9 @@ def test_the_fields_of_a_member_and_of_a_blacklisted_one(console: FakeNodeApi) -
     assert (second["retry_in_s"], second["state"]) == (None, 7)
 
 
-def test_names_and_tags_have_a_column_once_a_member_has_any(console: FakeNodeApi) -> None:
-    console.others[0] = replace(console.others[0], name="web\x1b", tags={"zone": "eu", "role": "db"})
-    assert run_command(console, "members --alive").lines == (
+def test_names_and_tags_have_a_column_once_a_member_has_any(fake_node: FakeNodeApi) -> None:
+    fake_node.others[0] = replace(fake_node.others[0], name="web\x1b", tags={"zone": "eu", "role": "db"})
+    assert run_command(fake_node, "members --alive").lines == (
         "name     address             state  health       tags",
         "-        10.0.0.9:5001       7      suspect (2)",
         "-        127.0.0.1:5001      3      ok",
@@ -173,15 +175,15 @@ def test_names_and_tags_have_a_column_once_a_member_has_any(console: FakeNodeApi
     )
 
 
-def test_live_members_with_one_name_are_told(console: FakeNodeApi) -> None:
-    console.others[0] = replace(console.others[0], name="web-1")
-    console.blocked[-1] = replace(console.blocked[-1], name="web-1")
-    assert "called" not in run_command(console, "members").lines[-1]
-    console.others[1] = replace(console.others[1], name="web-1")
+def test_name_conflicts_among_live_members_are_listed(fake_node: FakeNodeApi) -> None:
+    fake_node.others[0] = replace(fake_node.others[0], name="web-1")
+    fake_node.blocked[-1] = replace(fake_node.blocked[-1], name="web-1")
+    assert "called" not in run_command(fake_node, "members").lines[-1]
+    fake_node.others[1] = replace(fake_node.others[1], name="web-1")
     told = "2 members are called web-1: 128.84.213.13:5678, 10.0.0.9:5001"
     assert (
-        run_command(console, "members").lines[-1]
-        == run_command(console, "members --state 7").lines[-1]
+        run_command(fake_node, "members").lines[-1]
+        == run_command(fake_node, "members --state 7").lines[-1]
         == told
     )
 
@@ -201,25 +203,25 @@ def test_live_members_with_one_name_are_told(console: FakeNodeApi) -> None:
     ],
 )
 def test_members_are_found_by_name_and_tags(
-    console: FakeNodeApi, line: str, addresses: list[Address]
+    fake_node: FakeNodeApi, line: str, addresses: list[Address]
 ) -> None:
-    peer, far = console.others
-    console.others[0] = replace(peer, name="web-1", tags={"role": "db", "zone": "eu"})
-    console.others[1] = replace(far, name="db-1", tags={"role": "db", "[note]": "x"})
-    assert _addresses(console, line) == [str(address) for address in addresses]
+    peer, far = fake_node.others
+    fake_node.others[0] = replace(peer, name="web-1", tags={"role": "db", "zone": "eu"})
+    fake_node.others[1] = replace(far, name="db-1", tags={"role": "db", "[note]": "x"})
+    assert _addresses(fake_node, line) == [str(address) for address in addresses]
 
 
 @pytest.mark.parametrize("line", HAVE_JSON)
-def test_every_answer_can_be_one_line_of_json(console: FakeNodeApi, line: str) -> None:
-    result = run_command(console, f"{line} --json")
+def test_every_json_result_is_one_line(fake_node: FakeNodeApi, line: str) -> None:
+    result = run_command(fake_node, f"{line} --json")
     (shown,) = result.lines
     assert isinstance(json.loads(shown), dict | list)
     assert result.ok == run_command(FakeNodeApi(), line).ok
 
 
-def test_json_is_printable_ascii_whatever_a_peer_says(console: FakeNodeApi) -> None:
-    console.blocked = [tombstone_view(BAD, "\x1b[2J\x7f\u202e\ud800 é", float("inf"), float("nan"), 0)]
-    (shown,) = run_command(console, "blacklist --json").lines
+def test_json_is_printable_ascii_for_any_peer_input(fake_node: FakeNodeApi) -> None:
+    fake_node.blocked = [tombstone_view(BAD, "\x1b[2J\x7f\u202e\ud800 é", float("inf"), float("nan"), 0)]
+    (shown,) = run_command(fake_node, "blacklist --json").lines
     assert shown.isascii()
     assert shown.isprintable()
     row: dict[str, Any] = json.loads(shown)[0]
@@ -228,9 +230,9 @@ def test_json_is_printable_ascii_whatever_a_peer_says(console: FakeNodeApi) -> N
 
 
 @pytest.mark.parametrize("name", ["web-1", "é\x7f", "\ud800", '\\","retry_in_s":null,'])
-def test_the_members_are_written_fast_and_as_all_other_json(console: FakeNodeApi, name: str) -> None:
-    console.others[0] = replace(console.others[0], name=name, tags={"x": name}, round_trip_s=1_234_567.0)
-    views = console.members()
+def test_fast_member_encoding_matches_the_general_encoder(fake_node: FakeNodeApi, name: str) -> None:
+    fake_node.others[0] = replace(fake_node.others[0], name=name, tags={"x": name}, round_trip_s=1_234_567.0)
+    views = fake_node.members()
     assert as_json.encode_members(views) == as_json.encode_line(
         [as_json.member_fields(view) for view in views]
     )
@@ -257,8 +259,8 @@ def test_the_members_are_written_fast_and_as_all_other_json(console: FakeNodeApi
         ("quit --now", "quit takes no arguments, got --now"),
     ],
 )
-def test_a_bad_option_gets_one_line(console: FakeNodeApi, line: str, error: str) -> None:
-    result = run_command(console, line)
+def test_a_bad_option_gets_one_line(fake_node: FakeNodeApi, line: str, error: str) -> None:
+    result = run_command(fake_node, line)
     assert (result.lines, result.ok, result.is_usage_error) == ((error,), False, True)
 
 
@@ -287,23 +289,23 @@ def test_a_bad_option_gets_one_line(console: FakeNodeApi, line: str, error: str)
     ],
 )
 def test_options_and_their_values_are_completed(
-    console: FakeNodeApi, text: str, completed: list[str]
+    fake_node: FakeNodeApi, text: str, completed: list[str]
 ) -> None:
-    offers = complete_line(console, text)
+    offers = complete_line(fake_node, text)
     assert [text[: len(text) - offer.replaces] + offer.text for offer in offers] == completed
     assert all(offer.description for offer in offers if offer.text.startswith("--"))
 
 
 @pytest.mark.parametrize("found", [c for c in REGISTRY.values() if len(c.name) > 1], ids=lambda c: c.name)
-def test_every_named_command_has_an_example_that_is_typed_right(found: Any) -> None:
+def test_every_named_command_has_a_valid_example(found: Any) -> None:
     assert not run_command(FakeNodeApi(), found.example).is_usage_error
     assert found.example.split()[0] == found.name
     assert run_command(FakeNodeApi(), f"help {found.name}").lines[-1] == f"example: {found.example}"
 
 
 def test_the_status_says_why_others_refuse_the_nodes_certificate() -> None:
-    console = FakeNodeApi()
-    assert len(run_command(console, "status").lines) == 1
-    console.refused = "the certificate of CN=n1 expired"
-    assert run_command(console, "status").lines[1:] == (console.refused,)
-    assert json.loads(run_command(console, "status --json").lines[0])["refused"] == console.refused
+    fake_node = FakeNodeApi()
+    assert len(run_command(fake_node, "status").lines) == 1
+    fake_node.refused = "the certificate of CN=n1 expired"
+    assert run_command(fake_node, "status").lines[1:] == (fake_node.refused,)
+    assert json.loads(run_command(fake_node, "status --json").lines[0])["refused"] == fake_node.refused

@@ -1,4 +1,4 @@
-"""`disagree`: whom the members call alive, and who differs."""
+"""Test `disagree`, which compares the members' views of which nodes are alive."""
 
 from __future__ import annotations
 
@@ -25,31 +25,31 @@ def sentences(
     return describe_survey(LivenessSurvey(A, alive, gone, said, silent, others))
 
 
-def others_say(*but: Address, **other: set[Address]) -> dict[Address, set[Address]]:
-    """Return that all others list everybody, but some say something else."""
+def survey_with(*but: Address, **other: set[Address]) -> dict[Address, set[Address]]:
+    """Return a survey in which every peer lists all nodes, except for the given overrides."""
     return {each: other.get(NAMES[each], ALL) for each in NAMES if each != A and each not in but}
 
 
 @pytest.mark.parametrize(
     ("found", "lines"),
     [
-        (sentences(others_say()), ["All 7 others agree with a."]),
+        (sentences(survey_with()), ["All 7 others agree with a."]),
         (sentences({B: ALL}, others=1), ["b agrees with a."]),
         (sentences({}, silent=(B, C), others=2), ["Nobody else answers.", "b and c don't answer."]),
         (
-            sentences(others_say(H), silent=(H,)),
+            sentences(survey_with(H), silent=(H,)),
             ["The 6 others that answer agree with a.", "h doesn't answer."],
         ),
         (
-            sentences(others_say(H, **dict.fromkeys("defg", ALL - {H}), c=ALL - {H}), dead="h", others=6),
+            sentences(survey_with(H, **dict.fromkeys("defg", ALL - {H}), c=ALL - {H}), dead="h", others=6),
             ["b calls h alive. The 6 others that answer call it dead, a among them."],
         ),
         (
-            sentences(others_say(H), dead="h", others=6),
+            sentences(survey_with(H), dead="h", others=6),
             ["a calls h dead. The 6 others that answer call it alive."],
         ),
         (
-            sentences(others_say(b=ALL - {C}, c=ALL - {B})),
+            sentences(survey_with(b=ALL - {C}, c=ALL - {B})),
             ["b and c call each other dead, all others call both alive: the link between them is broken."],
         ),
         (
@@ -58,18 +58,18 @@ def others_say(*but: Address, **other: set[Address]) -> dict[Address, set[Addres
         ),
     ],
 )
-def test_who_differs_is_said_in_a_sentence(found: list[str], lines: list[str]) -> None:
+def test_each_difference_is_described_in_a_sentence(found: list[str], lines: list[str]) -> None:
     assert found == lines
 
 
 def test_the_command_asks_each_member_for_its_table() -> None:
-    console = FakeNodeApi()
-    console.blocked = [tombstone_view(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
-    console.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
-    assert run_command(console, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
-    (line,) = run_command(console, "disagree --json").lines
+    fake_node = FakeNodeApi()
+    fake_node.blocked = [tombstone_view(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
+    fake_node.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
+    assert run_command(fake_node, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
+    (line,) = run_command(fake_node, "disagree --json").lines
     assert json.loads(line)["differences"] == [
         {"address": str(BAD), "alive": [str(PEER)], "dead": [str(OWN)]}
     ]
-    console.tables.clear()
-    assert run_command(console, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")
+    fake_node.tables.clear()
+    assert run_command(fake_node, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")

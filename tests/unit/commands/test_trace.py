@@ -1,4 +1,4 @@
-"""`trace`: which events are about an address, and how each is told, as text and as JSON."""
+"""Test `trace`: which events concern an address, and their format as text and as JSON."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ WALL = 1_795_421_000.25
 OTHER = Address("10.0.0.9", 5001)
 
 
-def _told(event: ev.Event, about: Address = PEER) -> str:
+def _trace_line(event: ev.Event, about: Address = PEER) -> str:
     line = trace.format_traced_event(event, WALL, about, OWN)
     assert line is not None
     clock, rest = line[:8], line[10:]
@@ -81,23 +81,23 @@ def _told(event: ev.Event, about: Address = PEER) -> str:
     ],
 )
 def test_an_event_is_one_line(event: ev.Event, told: str) -> None:
-    assert _told(event) == told
-    assert _told(event).isascii()
+    assert _trace_line(event) == told
+    assert _trace_line(event).isascii()
 
 
-def test_events_of_others_are_left_out_and_the_own_ones_name_no_address() -> None:
+def test_unrelated_events_are_omitted_and_local_events_need_no_address() -> None:
     own_set = ev.OwnStateSet(1, 2, 5)
     for event in (ev.HintReceived(OTHER, str(BAD), 5, 7), own_set, ev.ClientRefused("10.0.0.9", "bad_hello")):
         assert not trace.event_concerns(event, PEER, OWN)
-    assert _told(own_set, OWN) == "own state set | before 1, state 2, of 5"
-    assert _told(ev.OwnEntryRefuted(PEER, 9, 4, 10)).startswith("own entry refuted | seen timestamp 9")
+    assert _trace_line(own_set, OWN) == "own state set | before 1, state 2, of 5"
+    assert _trace_line(ev.OwnEntryRefuted(PEER, 9, 4, 10)).startswith("own entry refuted | seen timestamp 9")
     assert trace.event_concerns(ev.OwnEntryRefuted(PEER, 9, 4, 10), OWN, OWN)
 
 
 def _examples() -> Iterator[ev.Event]:
     values: dict[Any, Any] = {Address: PEER, str: "a\x1b", int: 3, float: 1.5, bool: True, object: (2, "b")}
     for kind in CATALOGUE.values():
-        if kind.event.__module__ == ev.__name__:  # a node tells no others to those who watch it
+        if kind.event.__module__ == ev.__name__:  # watchers receive no other events
             fields = fields_of(kind.event)
             yield kind.event(
                 *(None if is_optional else _value(hint, values) for _, hint, is_optional in fields)
@@ -111,7 +111,7 @@ def _value(hint: Any, values: dict[Any, Any]) -> Any:
 
 
 @pytest.mark.parametrize("event", list(_examples()), ids=lambda event: type(event).__name__)
-def test_as_json_an_event_is_what_the_log_says(event: ev.Event) -> None:
+def test_json_trace_line_matches_the_log(event: ev.Event) -> None:
     logged: list[bytes] = []
 
     class Sink:
@@ -149,16 +149,16 @@ def _tracing(shell: Shell, shown: list[str], *, json: bool = False) -> Greenlet:
 
 
 def test_a_local_shell_traces_until_it_is_interrupted() -> None:
-    console, shown = FakeNodeApi(), list[str]()
-    greenlet = _tracing(LocalShell(console), shown)
-    until(lambda: bool(console.watchers))
-    console.emit(ev.MemberForgotten(OTHER))
-    console.emit(ev.MemberForgotten(PEER))
+    fake_node, shown = FakeNodeApi(), list[str]()
+    greenlet = _tracing(LocalShell(fake_node), shown)
+    until(lambda: bool(fake_node.watchers))
+    fake_node.emit(ev.MemberForgotten(OTHER))
+    fake_node.emit(ev.MemberForgotten(PEER))
     until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [line[10:] for line in shown[:-1]] == ["member forgotten"]
     assert shown[-1] == "interrupted"
-    assert not console.watchers
+    assert not fake_node.watchers
 
 
 def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory) -> None:
@@ -177,7 +177,7 @@ def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory)
     assert shell.run("state").ok
 
 
-def test_a_silence_longer_than_connecting_may_take_ends_nothing(
+def test_quiet_trace_outlasts_the_connect_timeout(
     serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sockets, "_CONNECT_S", 0.02)
@@ -186,7 +186,7 @@ def test_a_silence_longer_than_connecting_may_take_ends_nothing(
     assert shell.run("state").ok
 
 
-def test_what_a_client_traces_is_checked_and_another_takes_its_place(serve: ControlFactory) -> None:
+def test_trace_address_is_validated_and_a_new_trace_replaces_the_old(serve: ControlFactory) -> None:
     served = serve()
     client = served.connect_raw()
     refused = client.request(b'{"do":"trace","id":1,"address":"x"}\n')
@@ -203,7 +203,7 @@ def test_what_a_client_traces_is_checked_and_another_takes_its_place(serve: Cont
     assert client.run("state")["ok"]
 
 
-def test_lines_that_nobody_shows_are_counted() -> None:
+def test_dropped_lines_are_counted() -> None:
     lines, shown = LineQueue(), list[str]()
     for number in range(600):
         lines.put(str(number))

@@ -1,4 +1,4 @@
-"""The socket of the machine's service: its group reads, and nobody else changes the node."""
+"""Test the system service's socket, to which members of its group have read-only access."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ CHANGES = {
 
 @pytest.fixture
 def service(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Let the test's socket be the service's, on a machine without other nodes."""
+    """Make the test's socket the system service's, and hide all other nodes."""
     monkeypatch.setattr(sockets, "SERVICE_SOCKET", socket_path)
     monkeypatch.setattr(sockets, "can_identify_peers", lambda: True)  # CI runs as nobody
     monkeypatch.setattr(sockets, "_TEMP_DIRECTORIES", (".",))  # a path may have 103 bytes
@@ -77,7 +77,7 @@ def reader(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> RawControl
     return serve().connect_raw()
 
 
-def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_credentials_decide_write_access(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = native.socketpair()
     with closing(pair[0]), closing(pair[1]):
         assert has_write_access(pair[0])
@@ -89,7 +89,7 @@ def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) 
     finally:
         if is_root:
             os.seteuid(0)
-        else:  # it can't become a stranger, so the node is one
+        else:  # the test cannot change its user, so change the node's
             monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
     with closing(pair[0]), closing(pair[1]):
         assert not has_write_access(pair[0])
@@ -98,7 +98,7 @@ def test_the_system_says_who_may_change_a_node(monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.parametrize(
     ("system", "said"), [("linux", (77, 3_000_000_000, 5)), ("openbsd7", (3_000_000_000, 5, 77))]
 )
-def test_each_system_has_its_own_order(
+def test_peer_credentials_use_the_platforms_field_order(
     system: str, said: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     peer = SimpleNamespace(getsockopt=lambda *_: struct.pack("=3I", *said))
@@ -109,7 +109,7 @@ def test_each_system_has_its_own_order(
         assert has_write_access(cast(native.socket, peer)) is may
 
 
-def test_everybody_finds_the_service_and_their_own_node_first(service: Path, serve: ControlFactory) -> None:
+def test_service_is_the_fallback_after_the_users_own_node(service: Path, serve: ControlFactory) -> None:
     with pytest.raises(SocketError, match=r"^c\.sock: no node listens there$"):
         reach(None)
     serve(FakeNodeApi())
@@ -119,13 +119,13 @@ def test_everybody_finds_the_service_and_their_own_node_first(service: Path, ser
         with closing(elsewhere.apply(lambda where: ControlClient(reach(where)), (where,))) as link:
             assert link.address == str(OWN)
     with closing(elsewhere.apply(dial, (None,))) as link:
-        assert link.where == str(service), "its address may be another one after a restart"
+        assert link.target == str(service), "its address may be another one after a restart"
     with closing(sockets.listen_for(PEER)[0]) as own, closing(reach(None)):
         own.settimeout(DEADLINE_S)
         own.accept()[0].close()
 
 
-def test_a_reader_sees_everything(reader: RawControlClient) -> None:
+def test_read_only_client_can_run_every_read_only_command(reader: RawControlClient) -> None:
     for line in READS:
         outcome = reader.run(line.format(peer=PEER))
         assert outcome["ok"] or "refused" in outcome["lines"][0], outcome  # nobody is at that address
@@ -134,7 +134,7 @@ def test_a_reader_sees_everything(reader: RawControlClient) -> None:
     assert reader.request(b'{"do":"follow","id":1,"json":true}\n')["ok"]
 
 
-def test_a_reader_changes_nothing(serve: ControlFactory, reader: RawControlClient) -> None:
+def test_read_only_client_cannot_change_the_node(serve: ControlFactory, reader: RawControlClient) -> None:
     assert CHANGES.keys() == {name for name, found in REGISTRY.items() if found.group == CHANGE}
     who = f"only {user_name(os.geteuid())}"
     for line in (*CHANGES.values(), "stop", "pull 10.9.8.7:80"):
@@ -145,7 +145,7 @@ def test_a_reader_changes_nothing(serve: ControlFactory, reader: RawControlClien
     assert reader.run("quit")["stop"]
 
 
-def test_readers_leave_room_for_the_nodes_user(
+def test_read_only_clients_cannot_lock_out_the_nodes_user(
     serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     served: ControlFixture = serve(max_clients=1)
@@ -156,7 +156,7 @@ def test_readers_leave_room_for_the_nodes_user(
     assert served.connect_raw().hello["is"] == "hello"
 
 
-def test_who_may_not_ask_hears_who_may(service: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permission_error_names_who_has_access(service: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     listen_at(service, is_default=False).close()
 
     def refuse(path: Path) -> set[int]:

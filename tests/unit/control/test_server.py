@@ -1,4 +1,4 @@
-"""The control socket: what it answers, and who cannot hold it up."""
+"""Test the control server: its responses, and its isolation from slow or malformed clients."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ from tests.support.processes import ROOT
 
 FORGOTTEN = Address("10.9.9.9", 5001)
 
-# What it answers.
+# Responses.
 
 
-def test_a_session_as_the_documentation_has_it(serve: ControlFactory) -> None:
+def test_documented_session(serve: ControlFactory) -> None:
     client = serve().connect_raw()
     own = {"pid": os.getpid(), "folder": os.getcwd(), "name": "", "keeps_history": True}
     assert client.hello == {"is": "hello", "node": str(OWN), "version": 1, **own}
@@ -67,10 +67,10 @@ def test_a_session_as_the_documentation_has_it(serve: ControlFactory) -> None:
 
 
 def test_a_very_long_line_arrives_whole(serve: ControlFactory) -> None:
-    console = FakeNodeApi()
-    console.others *= 1000
-    (line,) = serve(console).connect_raw().run("members --json")["lines"]
-    assert len(line) > 100_000 and line == as_json.encode_members(console.members())
+    fake_node = FakeNodeApi()
+    fake_node.others *= 1000
+    (line,) = serve(fake_node).connect_raw().run("members --json")["lines"]
+    assert len(line) > 100_000 and line == as_json.encode_members(fake_node.members())
 
 
 def test_a_plain_command_is_a_line_that_older_nodes_read() -> None:
@@ -79,18 +79,18 @@ def test_a_plain_command_is_a_line_that_older_nodes_read() -> None:
         assert join_if_plain(words) == words
 
 
-def test_a_program_gives_words_that_may_have_spaces_and_look_like_options(serve: ControlFactory) -> None:
+def test_word_list_may_contain_spaces_and_option_like_words(serve: ControlFactory) -> None:
     served = serve()
     client = served.connect_raw()
     words = ["event", "--tag=role=the  db", "--", "deploy", "--tag  x\n y"]
     assert client.request(b'{"do":"run","id":1,"line":["tags","role=the  db"]}\n')["ok"]
     assert client.request(json.dumps({"do": "run", "id": 2, "line": words}).encode() + b"\n")["ok"]
-    console = served.console
-    assert console.sent == [("deploy", "--tag  x\n y", {"role": "the  db"})]
-    assert console.own_tags == {"role": "the  db"}
+    fake_node = served.console
+    assert fake_node.sent == [("deploy", "--tag  x\n y", {"role": "the  db"})]
+    assert fake_node.own_tags == {"role": "the  db"}
 
 
-def test_a_program_gets_events_as_the_log_has_them_with_the_member(serve: ControlFactory) -> None:
+def test_json_follower_receives_log_events_with_the_member_view(serve: ControlFactory) -> None:
     served = serve()
     client = served.connect_raw()
     assert client.request(b'{"do":"follow","id":1,"json":true}\n')["ok"]
@@ -104,7 +104,7 @@ def test_a_program_gets_events_as_the_log_has_them_with_the_member(serve: Contro
     assert (forgotten["member"]["address"], forgotten["member"]["status"]) == (str(FORGOTTEN), "unknown")
 
 
-def test_a_program_answers_questions_of_the_names_that_it_gave(serve: ControlFactory) -> None:
+def test_client_receives_the_queries_it_registered_for(serve: ControlFactory) -> None:
     served = serve()
     client, other = served.connect_raw(), served.connect_raw()
     assert client.request(b'{"do":"answer","id":1,"name":"load"}\n')["ok"]
@@ -122,11 +122,11 @@ def test_a_program_answers_questions_of_the_names_that_it_gave(serve: ControlFac
 
 
 @pytest.mark.parametrize("json", ["true", "false"])
-def test_what_was_lost_is_told_even_if_nothing_follows(serve: ControlFactory, json: str) -> None:
+def test_lost_count_is_reported_even_if_no_event_follows(serve: ControlFactory, json: str) -> None:
     served = serve()
     client = served.connect_raw()
     assert client.request(f'{{"do":"follow","id":1,"json":{json}}}\n'.encode())["ok"]
-    told = 300  # more than wait for one that does not read
+    told = 300  # more than the send queue holds
     for _ in range(told):
         served.server.publish(StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"))
     came = 0
@@ -137,13 +137,13 @@ def test_what_was_lost_is_told_even_if_nothing_follows(serve: ControlFactory, js
 
 
 @pytest.mark.parametrize("line", ["quit", "exit", "detach"])
-def test_who_leaves_an_attached_shell_leaves_the_node_running(serve: ControlFactory, line: str) -> None:
+def test_leaving_an_attached_shell_keeps_the_node_running(serve: ControlFactory, line: str) -> None:
     served = serve()
     assert served.connect_raw().run(line)["lines"] == [f"{OWN} keeps running; stop stops it"]
     assert served.connect_raw().run("state")["ok"]
 
 
-def test_requests_in_one_piece_and_in_many_are_answered_in_order(serve: ControlFactory) -> None:
+def test_pipelined_and_fragmented_requests_are_answered_in_order(serve: ControlFactory) -> None:
     client = serve().connect_raw()
     many = b"".join(b'{"do":"run","id":%d,"line":"?"}\n' % number for number in range(50))
     for piece in (many[:7], many[7:1000], many[1000:]):
@@ -166,7 +166,9 @@ def test_requests_in_one_piece_and_in_many_are_answered_in_order(serve: ControlF
         b'{"do":"run","id":1,"line":"\\ud800"}\n',
     ],
 )
-def test_strange_bytes_get_one_line_and_the_connection_goes_on(serve: ControlFactory, raw: bytes) -> None:
+def test_malformed_line_gets_an_error_and_the_connection_stays_open(
+    serve: ControlFactory, raw: bytes
+) -> None:
     client = serve().connect_raw()
     answer = client.request(raw)
     if "problem" in answer:
@@ -177,7 +179,7 @@ def test_strange_bytes_get_one_line_and_the_connection_goes_on(serve: ControlFac
     assert client.run("?")["ok"]
 
 
-def test_who_goes_on_with_strange_bytes_is_sent_away(serve: ControlFactory) -> None:
+def test_repeated_malformed_lines_disconnect_the_client(serve: ControlFactory) -> None:
     served = serve()
     client = served.connect_raw()
     client.sock.sendall(b"x\n" * 1000)
@@ -191,7 +193,7 @@ def test_who_goes_on_with_strange_bytes_is_sent_away(serve: ControlFactory) -> N
     assert served.connect_raw().run("?")["ok"]
 
 
-def test_one_client_more_than_may_be_is_told_so(serve: ControlFactory) -> None:
+def test_client_over_the_limit_is_refused_with_a_reason(serve: ControlFactory) -> None:
     served = serve(max_clients=2)
     first, _ = served.connect_raw(), served.connect_raw()
     problem = "too many clients: control.max_clients is 2"
@@ -202,10 +204,10 @@ def test_one_client_more_than_may_be_is_told_so(serve: ControlFactory) -> None:
     until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
-# Clients that can't hold it up.
+# Slow and stalled clients.
 
 
-def test_who_does_not_read_loses_news_and_delays_nobody(serve: ControlFactory) -> None:
+def test_stalled_follower_loses_notices_and_delays_no_other_client(serve: ControlFactory) -> None:
     served = serve(timeout_s=600.0)
     stuck, other = served.connect_raw(), served.connect_shell()
     assert stuck.request(b'{"do":"follow","id":1}\n')["ok"]
@@ -214,20 +216,20 @@ def test_who_does_not_read_loses_news_and_delays_nobody(serve: ControlFactory) -
     for number in range(3000):
         served.server.publish(_news(number))
         if number % 50 == 0:
-            with Timeout(DEADLINE_S):  # sooner than the stuck one is given up
+            with Timeout(DEADLINE_S):  # before the stalled client times out
                 assert other.run("state").ok  # and so the other one has read
     until(lambda: len(news) == 3000)
     got: list[Any] = []
     reader = gevent.spawn(_collect, stuck, got)
     sent = 3000
 
-    def is_told_of_losses() -> bool:
+    def has_loss_report() -> bool:
         nonlocal sent
         served.server.publish(_news(sent))
         sent += 1
         return any(answer["lost"] for answer in got)
 
-    until(is_told_of_losses)
+    until(has_loss_report)
     served.server.close()
     reader.get()
     assert sum(bool(answer["line"]) + answer["lost"] for answer in got) == sent
@@ -242,7 +244,7 @@ def _collect(client: RawControlClient, got: list[Any]) -> None:
         got.append(answer)
 
 
-def test_who_asks_and_does_not_read_is_disconnected(serve: ControlFactory) -> None:
+def test_client_that_does_not_read_responses_is_disconnected(serve: ControlFactory) -> None:
     served = serve(timeout_s=0.1, max_clients=1)
     greedy = served.connect_raw()
 
@@ -257,27 +259,27 @@ def test_who_asks_and_does_not_read_is_disconnected(serve: ControlFactory) -> No
     until(lambda: served.connect_raw().hello["is"] == "hello")
 
 
-def test_answers_that_are_not_read_do_not_pile_up(serve: ControlFactory) -> None:
-    console = FakeNodeApi()
-    console.others *= 5000  # a picture of them is larger than what a socket holds
+def test_unread_responses_do_not_accumulate(serve: ControlFactory) -> None:
+    fake_node = FakeNodeApi()
+    fake_node.others *= 5000  # their overview exceeds the socket buffer
     pictures = 0
 
     def convergence() -> None:
         nonlocal pictures
         pictures += 1
 
-    console.convergence = convergence  # type: ignore[method-assign]
-    served = serve(console, timeout_s=0.5)
+    fake_node.convergence = convergence  # type: ignore[method-assign]
+    served = serve(fake_node, timeout_s=0.5)
     greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 100)
     until(lambda: served.server._clients == set())  # dropped, because it doesn't read
     assert pictures < 5
 
 
-def test_who_asked_for_much_and_left_gives_up_its_place(serve: ControlFactory) -> None:
-    console = FakeNodeApi()
-    console.others *= 5000
-    served = serve(console, timeout_s=600.0)
+def test_client_that_disconnects_with_pending_requests_frees_its_slot(serve: ControlFactory) -> None:
+    fake_node = FakeNodeApi()
+    fake_node.others *= 5000
+    served = serve(fake_node, timeout_s=600.0)
     greedy = served.connect_raw()
     greedy.sock.sendall(b'{"do":"look","id":1}\n' * 400)
     until(lambda: bool(greedy.sock.recv(1)))
@@ -285,9 +287,7 @@ def test_who_asked_for_much_and_left_gives_up_its_place(serve: ControlFactory) -
     until(lambda: served.server._clients == set())
 
 
-def test_one_that_says_nothing_is_disconnected(
-    serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_idle_client_is_disconnected(serve: ControlFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     served = serve()
     follower = served.connect_raw()
     assert follower.request(b'{"do":"follow","id":1}\n')["ok"]
@@ -296,11 +296,11 @@ def test_one_that_says_nothing_is_disconnected(
     assert follower.run("?")["ok"]
 
 
-def test_a_command_that_waits_holds_up_its_own_client_only(serve: ControlFactory) -> None:
-    console = FakeNodeApi()
+def test_blocking_command_delays_only_its_own_client(serve: ControlFactory) -> None:
+    fake_node = FakeNodeApi()
     may_end = gevent.event.Event()
-    console.on_join = lambda address: may_end.wait()  # type: ignore[assignment, return-value]
-    served = serve(console)
+    fake_node.on_join = lambda address: may_end.wait()  # type: ignore[assignment, return-value]
+    served = serve(fake_node)
     waiting, other = served.connect_shell(), served.connect_shell()
     joining = gevent.spawn(waiting.run, "join 10.0.0.2:7000")
     gevent.sleep(0)
@@ -311,34 +311,34 @@ def test_a_command_that_waits_holds_up_its_own_client_only(serve: ControlFactory
     assert not joining.get().ok
 
 
-def test_who_no_longer_waits_for_a_join_can_go_on_at_once(serve: ControlFactory) -> None:
-    console, called = FakeNodeApi(), list[Address]()
-    console.on_join = lambda address: called.append(address) or gevent.sleep(600)  # type: ignore[func-returns-value]
-    shell = serve(console).connect_shell()
+def test_abandoned_join_does_not_delay_the_next_command(serve: ControlFactory) -> None:
+    fake_node, called = FakeNodeApi(), list[Address]()
+    fake_node.on_join = lambda address: called.append(address) or gevent.sleep(600)  # type: ignore[func-returns-value]
+    shell = serve(fake_node).connect_shell()
     joining = gevent.spawn(shell.run, "join 10.0.0.2:7000", print)
     until(lambda: bool(called))
     joining.kill()
     assert shell.run("state 5").lines == (f"{OWN} --> 5",)
 
 
-def test_a_crash_in_a_command_is_told_and_ends_that_client_only(
+def test_crash_in_a_command_is_reported_and_ends_only_that_connection(
     serve: ControlFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    console = FakeNodeApi()
-    served = serve(console)
-    console.on_join = _crash
+    fake_node = FakeNodeApi()
+    served = serve(fake_node)
+    fake_node.on_join = _crash
     assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no answer: {OWN} has gone away",)
     until(lambda: bool(served.crashes))
     assert isinstance(served.crashes.pop().exception, ValueError)
     assert served.connect_shell().run("state").ok
-    assert "ValueError" in capsys.readouterr().err  # in production the log takes that
+    assert "ValueError" in capsys.readouterr().err  # in production this goes to the log
 
 
 def _crash(address: Address) -> None:
     raise ValueError("a bug of ours, and no fault of the client's")
 
 
-def test_an_answer_of_a_kind_that_only_a_newer_node_has_is_skipped() -> None:
+def test_unknown_message_type_is_skipped() -> None:
     ours, theirs = socket.socketpair()
     with closing(theirs):
         theirs.sendall(protocol.encode_message(protocol.Hello(str(OWN), 1)) + b'{"is":"song","id":1}\n')
@@ -347,29 +347,29 @@ def test_an_answer_of_a_kind_that_only_a_newer_node_has_is_skipped() -> None:
             assert shell.run("?").lines == ("done",)
 
 
-# Its end.
+# Shutdown.
 
 
-def test_stop_stops_the_node_and_the_end_of_the_connection_says_that_it_is_down(
+def test_stop_closes_the_connection_only_once_the_node_is_down(
     serve: ControlFactory,
 ) -> None:
-    console = FakeNodeApi()
-    served = serve(console)
+    fake_node = FakeNodeApi()
+    served = serve(fake_node)
     first, second = served.connect_shell(), served.connect_shell()
     outcome = first.run("stop")
     assert (outcome.ok, outcome.stop, outcome.lines) == (True, True, (f"{OWN} stops",))
-    assert console.is_stopped
+    assert fake_node.is_stopped
     assert second.run("state 7").lines == (f"{OWN} is stopping",)
-    assert console.own.state == 3
+    assert fake_node.own.state == 3
     gone = f"no answer: {OWN} has gone away"
-    assert not first._node.disconnected.is_set()
+    assert not first._client.disconnected.is_set()
     served.server.close()
     for shell in (first, second):
         assert shell.run("state").lines == (gone,)
     assert not served.path.exists()
 
 
-def test_the_socket_of_another_is_left_in_its_place(serve: ControlFactory) -> None:
+def test_close_does_not_remove_another_nodes_socket(serve: ControlFactory) -> None:
     served = serve()
     served.path.unlink()
     other = serve()
@@ -378,10 +378,10 @@ def test_the_socket_of_another_is_left_in_its_place(serve: ControlFactory) -> No
     assert other.connect_raw().run("?")["ok"]
 
 
-# The protocol's text.
+# Message encoding.
 
 
-def test_every_example_of_the_documentation_is_what_is_spoken() -> None:
+def test_documented_examples_round_trip() -> None:
     shown = (ROOT / "docs" / "CONTROL.md").read_text("utf-8")
     lines = [line.strip()[2:] for line in shown.splitlines() if line.strip()[:2] in ("> ", "< ")]
     assert len(lines) >= 8
@@ -395,7 +395,7 @@ def _answer(line: str | bytes) -> protocol.ServerMessage:
     return msgspec.json.decode(line, type=protocol.ServerMessage)
 
 
-def test_what_no_utf8_can_write_is_sent_all_the_same() -> None:
+def test_unencodable_characters_are_replaced() -> None:
     sent = protocol.encode_message(protocol.ResultMessage(1, True, ("a\ud800b",)))
     assert _answer(sent) == protocol.ResultMessage(1, True, ("a?b",))
 

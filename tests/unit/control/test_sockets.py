@@ -1,4 +1,4 @@
-"""Where control sockets are: for their owner alone, stale and live ones, finding them."""
+"""Test the creation and discovery of control sockets: permissions, stale sockets, and ambiguity."""
 
 from __future__ import annotations
 
@@ -26,9 +26,7 @@ from tests.support.control_socket import ControlFactory
 STRANGER = 54_321
 
 
-def test_only_the_owner_may_open_it_and_nothing_else_is_left(
-    socket_path: Path, serve: ControlFactory
-) -> None:
+def test_socket_is_owner_only_and_leaves_no_other_files(socket_path: Path, serve: ControlFactory) -> None:
     serve()
     assert stat.S_IMODE(socket_path.stat().st_mode) == 0o600
     assert [found.name for found in Path(".").iterdir()] == ["c.sock"]
@@ -45,7 +43,7 @@ def test_a_stale_socket_is_replaced_and_a_live_one_respected(
     assert served.connect_raw().run("?")["ok"]
 
 
-def test_a_lock_on_the_folder_which_any_reader_can_take_holds_up_no_start(socket_path: Path) -> None:
+def test_lock_on_the_directory_itself_does_not_block_a_start(socket_path: Path) -> None:
     folder = os.open(".", os.O_RDONLY)
     try:
         fcntl.flock(folder, fcntl.LOCK_SH)
@@ -54,9 +52,7 @@ def test_a_lock_on_the_folder_which_any_reader_can_take_holds_up_no_start(socket
         os.close(folder)
 
 
-def test_a_start_waits_for_another_one_of_this_user(
-    socket_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_start_waits_for_the_same_users_lock(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "_LOCK_TRIES", 3)
     with sockets._directory_lock(Path(".")):
         (lock,) = Path(".").iterdir()
@@ -66,7 +62,7 @@ def test_a_start_waits_for_another_one_of_this_user(
     listen_at(socket_path, is_default=False).close()
 
 
-def test_one_that_hangs_holds_up_no_start_and_no_processor(socket_path: Path) -> None:
+def test_hung_listener_neither_blocks_a_start_nor_causes_busy_waiting(socket_path: Path) -> None:
     with closing(native.socket(native.AF_UNIX)) as hung, ExitStack() as waiting:
         hung.bind(str(socket_path))
         hung.listen(0)
@@ -83,7 +79,7 @@ def test_one_that_hangs_holds_up_no_start_and_no_processor(socket_path: Path) ->
         assert time.process_time() - began < sockets._CONNECT_S / 4
 
 
-def test_what_is_no_socket_is_left_as_it_is(socket_path: Path) -> None:
+def test_file_that_is_not_a_socket_is_left_alone(socket_path: Path) -> None:
     socket_path.write_text("precious")
     with pytest.raises(SocketError, match=r"^c\.sock: is not a socket; choose another path"):
         listen_at(socket_path, is_default=False)
@@ -96,7 +92,7 @@ def test_what_is_no_socket_is_left_as_it_is(socket_path: Path) -> None:
     ("name", "error"),
     [("no/such/c.sock", "No such file or directory"), ("x" * 200, "expected a path of at most 103 bytes")],
 )
-def test_a_path_that_cannot_be_is_one_line(socket_path: Path, name: str, error: str) -> None:
+def test_unusable_path_gives_a_one_line_error(socket_path: Path, name: str, error: str) -> None:
     with pytest.raises(SocketError, match=error):
         listen_at(Path(name), is_default=False)
     assert list(Path(".").iterdir()) == []
@@ -104,7 +100,7 @@ def test_a_path_that_cannot_be_is_one_line(socket_path: Path, name: str, error: 
 
 @pytest.fixture
 def runtime(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A runtime folder for this test, and a temporary one, with short names."""
+    """Provide a runtime directory and a temporary directory, with paths short enough for sockets."""
     with tempfile.TemporaryDirectory(prefix="gd-") as folder:
         (Path(folder) / "run").mkdir()
         (Path(folder) / "tmp").mkdir()
@@ -172,7 +168,7 @@ def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monke
         (["5002", "a:1"], "127.0.0.1:5001, 127.0.0.1:5002"),
     ],
 )
-def test_several_are_listed_as_one_can_type_them(
+def test_ambiguous_nodes_are_listed_as_typable_targets(
     runtime: Path, monkeypatch: pytest.MonkeyPatch, names: list[str], listed: str
 ) -> None:
     def hello(path: Path, within_s: float = 0.0) -> dict[str, object]:
@@ -187,7 +183,7 @@ def test_several_are_listed_as_one_can_type_them(
         assert inventory([]) == 2  # as for any other command
 
 
-def test_a_node_that_hangs_is_not_called_missing(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hung_node_is_reported_as_unresponsive(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "_CONNECT_S", 0.05)
     monkeypatch.setattr(client, "_HELLO_S", 0.05)
     with closing(_listen("127.0.0.1:5001")):
@@ -197,7 +193,7 @@ def test_a_node_that_hangs_is_not_called_missing(runtime: Path, monkeypatch: pyt
             client.ControlClient(connect_to_node("127.0.0.1:5001"))
 
 
-def test_a_folder_that_takes_no_socket_is_left_out(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_directory_is_skipped(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     deep = runtime / "run" / ("x" * 80)
     deep.mkdir()
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(deep))  # too long for the path of a socket
@@ -208,7 +204,7 @@ def test_a_folder_that_takes_no_socket_is_left_out(runtime: Path, monkeypatch: p
         connect_to_node("127.0.0.1:5001").close()
 
 
-def test_a_folder_that_others_may_write_is_not_used(runtime: Path) -> None:
+def test_directory_writable_by_others_is_not_used(runtime: Path) -> None:
     folder = runtime / "run" / "gossipd"
     with closing(_listen("127.0.0.1:5001")):
         assert stat.S_IMODE(folder.stat().st_mode) == 0o700
@@ -219,16 +215,14 @@ def test_a_folder_that_others_may_write_is_not_used(runtime: Path) -> None:
             listen_at(folder / "s", is_default=True)
         with pytest.raises(SocketError, match="not used, because anybody may answer there"):
             connect_to_node("127.0.0.1:5001")
-        with closing(_listen("127.0.0.1:5002")):  # in the next folder
+        with closing(_listen("127.0.0.1:5002")):  # in the next directory
             connect_to_node(None).close()
             connect_to_node("127.0.0.1:5002").close()
         folder.chmod(0o700)
         connect_to_node(None).close()
 
 
-def test_a_socket_that_a_stranger_may_have_planted_is_told_nothing(
-    runtime: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_possibly_planted_socket_is_not_used(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     open_to_all, private, is_root = runtime / "tmp", runtime / "run", os.geteuid() == 0
     open_to_all.chmod(0o1777)
     (private / "link").symlink_to("../run/../tmp")
@@ -240,10 +234,10 @@ def test_a_socket_that_a_stranger_may_have_planted_is_told_nothing(
             connect_to_node(str(folder / "s")).close()
             if is_root:
                 os.chown(folder / "s", STRANGER, -1)
-        if not is_root:  # it can't give its sockets away, so it looks at them with another's eyes
+        if not is_root:  # the test cannot chown, so it pretends to be another user
             monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
         for path in (open_to_all / "s", private / "link" / "s"):
             with pytest.raises(SocketError, match=r" belongs to .*, and anybody can write to .*/tmp;"):
                 connect_to_node(str(path))
-        if is_root:  # for others, the whole folder is a stranger's
+        if is_root:  # to other users, the whole directory is untrusted
             connect_to_node(str(private / "s")).close()  # only its owner can write there

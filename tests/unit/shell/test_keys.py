@@ -1,4 +1,4 @@
-"""The shell has vi's keys if a setting or ~/.inputrc says so."""
+"""Test vi mode, which `shell.keys` or ~/.inputrc selects."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ from tests.support.library import run_async_in_thread
         ("set completion-ignore-case on\n", False),
     ],
 )
-def test_the_file_decides_unless_the_setting_does(tmp_path: Path, text: str, wanted: bool) -> None:
+def test_inputrc_selects_the_key_mode_unless_the_setting_does(
+    tmp_path: Path, text: str, wanted: bool
+) -> None:
     (tmp_path / "inputrc").write_text(text)
     environment = {"INPUTRC": str(tmp_path / "inputrc")}
     assert uses_vi_keys("inputrc", environment) is wanted

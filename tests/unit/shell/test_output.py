@@ -1,4 +1,4 @@
-"""Long lines on narrow terminals: no word is torn, no text lost, and columns stay columns."""
+"""Test wrapping and narrowing of output for narrow terminals."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from gossip.shell.output import narrow_table, shorten_toolbar, wrap_line
             40,
             ["  quit     leave this shell: the node's", "           own stops it"],
         ),
-        # A column too far to the right to go on below it: below the one before.
+        # The last column starts too far right, so the line continues under the previous one.
         (
             "  2s ago  it happened again  state 8 of 5",
             36,
@@ -39,7 +39,7 @@ def test_a_line_is_broken_between_words(line: str, columns: int, expected: list[
 
 
 @given(st.lists(st.text("ab:", max_size=30), max_size=12), st.integers(1, 60))
-def test_no_word_is_lost_or_torn_and_lines_fit_where_words_do(words: list[str], columns: int) -> None:
+def test_wrapping_keeps_every_word_whole_and_fits_if_possible(words: list[str], columns: int) -> None:
     line = "  ".join(words[:3]) + " " + " ".join(words[3:])
     shown = wrap_line(line, columns).split("\n")
     assert "\n".join(shown).split() == line.split()
@@ -50,11 +50,11 @@ def test_no_word_is_lost_or_torn_and_lines_fit_where_words_do(words: list[str], 
 @pytest.mark.parametrize(
     ("columns", "expected"), [(9, "a | b | c"), (8, "a | b"), (5, "a | b"), (4, "a"), (0, "a")]
 )
-def test_the_last_parts_go_first(columns: int, expected: str) -> None:
+def test_toolbar_drops_its_last_parts_first(columns: int, expected: str) -> None:
     assert shorten_toolbar("a | b | c", columns) == expected
 
 
-def test_a_narrow_table_shows_who_is_dead_and_leaves_out_where_it_is() -> None:
+def test_narrow_table_keeps_the_health_and_drops_the_address() -> None:
     rows = [
         ("name", "address", "state", "health", "tags"),
         ("東京-1", "10.0.0.1:5001", "0", "ok", "role=web"),

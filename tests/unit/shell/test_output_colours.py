@@ -1,4 +1,4 @@
-"""Colours: the kinds of lines, which style each has, and who gets none."""
+"""Test line kinds, their styles, and when colours are disabled."""
 
 from __future__ import annotations
 
@@ -33,26 +33,28 @@ from tests.support.fake_node import PEER, FakeNodeApi
     ],
 )
 def test_the_kind_of_each_line(line: str, kinds: list[str]) -> None:
-    console = FakeNodeApi()
+    fake_node = FakeNodeApi()
     for more in ({"failures": 2}, {"strikes": 1}, {"distrusted_s": 9.0}):
         fields = {"learned_from": "caller", "failures": 0, **more}
-        console.others.append(
-            MemberView(str(console.own.address), console.own.state, console.own.timestamp, 1.0, 1.0, **fields)
+        fake_node.others.append(
+            MemberView(
+                str(fake_node.own.address), fake_node.own.state, fake_node.own.timestamp, 1.0, 1.0, **fields
+            )
         )  # type: ignore[arg-type]
-    console.tables[PEER] = f"{PEER},1630281124,1\nrubbish\n".encode()
-    assert [line_kind(shown) for shown in run_command(console, line).lines] == kinds
+    fake_node.tables[PEER] = f"{PEER},1630281124,1\nrubbish\n".encode()
+    assert [line_kind(shown) for shown in run_command(fake_node, line).lines] == kinds
 
 
-def test_the_heads_of_listings_stand_out() -> None:
+def test_table_headers_are_highlighted() -> None:
     for line in ("set", "help", "help more"):
         head, row, *_ = run_command(FakeNodeApi(), line).lines
         assert (line_kind(head), line_kind(row)) == (HEADER, "")
 
 
-def test_a_liar_sees_that_it_lies() -> None:
-    console = FakeNodeApi()
-    run_command(console, "adversary on")
-    assert [line_kind(line) for line in run_command(console, "status").lines] == [BAD]
+def test_adversarial_mode_is_highlighted() -> None:
+    fake_node = FakeNodeApi()
+    run_command(fake_node, "adversary on")
+    assert [line_kind(line) for line in run_command(fake_node, "status").lines] == [BAD]
 
 
 @pytest.mark.parametrize(
@@ -64,7 +66,7 @@ def test_a_liar_sees_that_it_lies() -> None:
         (ev.StateChanged(PEER, 1, 2, 5, "first-hand"), ""),
     ],
 )
-def test_news_and_traces_stand_out_as_the_log_would_warn(event: ev.Event, kind: str) -> None:
+def test_warning_events_are_highlighted_in_notices_and_traces(event: ev.Event, kind: str) -> None:
     news, told = (
         overview.notice_for_event(FakeNodeApi(), event),
         format_traced_event(event, 0.0, PEER, ITSELF),
@@ -90,5 +92,5 @@ def test_every_kind_but_data_has_a_style() -> None:
         ({}, False),
     ],
 )
-def test_who_gets_colours(environment: dict[str, str], wanted: bool) -> None:
+def test_environment_decides_on_colours(environment: dict[str, str], wanted: bool) -> None:
     assert has_colours(environment) is wanted

@@ -18,15 +18,15 @@ from tests.support.processes import DEADLINE_S
 
 def _feed(tmp_path: Path, data: bytes) -> tuple[list[str], FakeNodeApi]:
     """Run the commands in `data`, from a file to a file."""
-    source, sink, console = tmp_path / "in", tmp_path / "out", FakeNodeApi()
+    source, sink, fake_node = tmp_path / "in", tmp_path / "out", FakeNodeApi()
     source.write_bytes(data)
     with source.open("rb") as input, sink.open("wb") as output:
-        run_piped_commands(console, input, output)
-    return sink.read_text(encoding="utf-8").splitlines(), console
+        run_piped_commands(fake_node, input, output)
+    return sink.read_text(encoding="utf-8").splitlines(), fake_node
 
 
 def test_lines_are_run_in_order(tmp_path: Path) -> None:
-    lines, console = _feed(tmp_path, b"4\r\n\n ? \nxyzzy\n5")
+    lines, fake_node = _feed(tmp_path, b"4\r\n\n ? \nxyzzy\n5")
     assert lines == [
         "127.0.0.1:5001 --> 4",
         "127.0.0.1:5001 --> 4",
@@ -34,22 +34,22 @@ def test_lines_are_run_in_order(tmp_path: Path) -> None:
         "no such command: xyzzy; help lists all",
         "127.0.0.1:5001 --> 5",
     ]
-    assert not console.is_stopped
+    assert not fake_node.is_stopped
 
 
-def test_answers_are_in_the_encoding_of_the_output(tmp_path: Path) -> None:
+def test_results_use_the_output_encoding(tmp_path: Path) -> None:
     (tmp_path / "in").write_text("tags ort=Köln東\n", "utf-8")
     with (tmp_path / "in").open("rb") as input, (tmp_path / "out").open("w", encoding="latin-1") as output:
         run_piped_commands(FakeNodeApi(), input, output)
     assert (tmp_path / "out").read_bytes() == b"ort=K\xf6ln\\u6771\n"
 
 
-def test_what_needs_a_terminal_is_refused(tmp_path: Path) -> None:
+def test_commands_that_need_a_terminal_are_refused(tmp_path: Path) -> None:
     lines, _ = _feed(tmp_path, b"watch\n4\n")
     assert lines == ["watch needs a terminal; use python gossipd.py attach", "127.0.0.1:5001 --> 4"]
 
 
-def test_lines_that_are_no_text_or_too_long(tmp_path: Path) -> None:
+def test_undecodable_and_overlong_lines_are_reported(tmp_path: Path) -> None:
     too_long = f"the line is too long: at most {LINE_MAX} bytes"
     data = b"\xff\x00\n" + b"x" * LINE_MAX * 40 + b"\n1\n" + b"y" * (LINE_MAX + 1) + b"\n2\n" + b"z" * 70_000
     lines, _ = _feed(tmp_path, data)
@@ -63,17 +63,17 @@ def test_lines_that_are_no_text_or_too_long(tmp_path: Path) -> None:
     ]
 
 
-def test_what_would_never_end_is_refused(tmp_path: Path) -> None:
-    lines, console = _feed(tmp_path, b"trace 10.0.0.2:7000 --json\n1\n")
+def test_endless_input_is_refused(tmp_path: Path) -> None:
+    lines, fake_node = _feed(tmp_path, b"trace 10.0.0.2:7000 --json\n1\n")
     refusal = "trace needs a terminal; use python gossipd.py call trace 10.0.0.2:7000 --json"
     assert lines == [refusal, "127.0.0.1:5001 --> 1"]
-    assert not console.watchers
+    assert not fake_node.watchers
 
 
 def test_quit_ends_the_lines(tmp_path: Path) -> None:
-    lines, console = _feed(tmp_path, b"quit\n1\n")
+    lines, fake_node = _feed(tmp_path, b"quit\n1\n")
     assert lines == []
-    assert console.is_stopped
+    assert fake_node.is_stopped
 
 
 def test_closed_streams_end_the_lines_quietly(tmp_path: Path) -> None:
@@ -114,8 +114,8 @@ def test_a_broken_output_ends_the_lines_quietly(
     read_end, write_end = pipe
     read_end.close()
     (tmp_path / "in").write_bytes(b"1\n2\n")
-    console = FakeNodeApi()
+    fake_node = FakeNodeApi()
     with (tmp_path / "in").open("rb") as input:
-        run_piped_commands(console, input, write_end)
-    assert console.own.state == 1
+        run_piped_commands(fake_node, input, write_end)
+    assert fake_node.own.state == 1
     assert capfd.readouterr() == ("", "")

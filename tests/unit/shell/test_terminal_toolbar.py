@@ -1,4 +1,4 @@
-"""The line under the prompt, at a terminal that answers late."""
+"""Test the toolbar on a terminal whose cursor position reports arrive late."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ IN_THE_LAST_ROW = f"\x1b[{ROWS};1R"
 
 
 class Screen(io.StringIO):
-    """A terminal; prompt_toolkit asks nothing else where its cursor is."""
+    """A fake TTY, because prompt_toolkit requests cursor position reports only from a TTY."""
 
     def isatty(self) -> bool:
         return True
 
 
-def test_it_stays_when_news_has_waited_for_the_answer() -> None:
+def test_toolbar_stays_when_a_notice_waited_for_the_cursor_report() -> None:
     screen = Screen()
 
     async def story() -> None:

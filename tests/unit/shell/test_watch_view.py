@@ -1,4 +1,4 @@
-"""The view of `watch` without a terminal: what stands on a screen of any size."""
+"""Test the rendering of `watch` for screens of any size, without a terminal."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _row(address: str, state: int | None = 1, **more: Any) -> Row:
     return Row(address, state, **fields)
 
 
-def _picture(*rows: Row, **more: Any) -> NodeOverview:
+def _overview(*rows: Row, **more: Any) -> NodeOverview:
     own = Row("127.0.0.1:5001", 7, age_s=9.0, is_own=True)
     fields = {"strategy": None, "round": 12, "trust": "verify", "convergence": None, **more}
     return NodeOverview("127.0.0.1:5001", 7, 1 + len(rows), 0, rows=(own, *rows), **fields)
@@ -62,7 +62,7 @@ def _last_parts(view: WatchState, shown: NodeOverview) -> str:
 
 def test_a_screen_of_80_by_24() -> None:
     spread = ConvergenceView("10.0.0.2:7000", 7, 1_630_281_124, 4.2, 2, 4, None)
-    lines = _text(WatchState(), _picture(*ROWS, convergence=spread), 80, 24, "08:00:00 old", "08:00:01 new")
+    lines = _text(WatchState(), _overview(*ROWS, convergence=spread), 80, 24, "08:00:00 old", "08:00:01 new")
     assert [line.rstrip() for line in lines] == [
         "127.0.0.1:5001 --> 7  6 members  round 12",
         "10.0.0.2:7000 --> 7, 4s ago: 2 of 4 members known to have it [========--------]",
@@ -108,7 +108,7 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
             retry_in_s=1.0,
         ),
     ]
-    assert [line.rstrip() for line in _text(WatchState(), _picture(*named))[2:8]] == [
+    assert [line.rstrip() for line in _text(WatchState(), _overview(*named))[2:8]] == [
         " name     address         state  health           tags",
         ">web-03   10.0.0.3:7000   3      dead for 1m05s   role=web zone=eu",
         r" web\x1b  10.0.0.2:7000   3      suspect          rack=b-12 role=web zone=eu",
@@ -116,13 +116,13 @@ def test_names_and_tags_take_the_place_of_the_least_important_columns() -> None:
         " web-01   10.0.0.1:7000   3      ok               role=web zone=eu",
         " web-04   10.0.0.4:7000   3      left 1m05s ago   role=web zone=eu",
     ]
-    assert "  state  age      health " in _text(WatchState(sort="age"), _picture(*named))[2]
-    assert " round-trip  fails  health " in _text(WatchState(), _picture(*named), 120)[2]
+    assert "  state  age      health " in _text(WatchState(sort="age"), _overview(*named))[2]
+    assert " round-trip  fails  health " in _text(WatchState(), _overview(*named), 120)[2]
 
 
-def test_why_a_machine_is_not_used_takes_the_room_that_there_is() -> None:
+def test_health_column_grows_into_the_available_space() -> None:
     ill = _row("10.0.0.1:7000", tags={"role": "web"}, ill="drained: new kernel", ill_since=1_630_281_124)
-    shown = _picture(ill)
+    shown = _overview(ill)
     assert "  drained: new kernel, since " in _text(WatchState(), shown, 120)[3]
     assert "  drained: ~  role=web" in _text(WatchState(), shown, 60)[3]
 
@@ -131,36 +131,38 @@ def test_names_of_any_script_keep_the_columns_in_their_places() -> None:
     named = [
         _row(f"10.0.0.{number}:7000", name=name) for number, name in enumerate(("東京-1", "München", "web"))
     ]
-    lines = _text(WatchState(), _picture(*named))[2:7]
+    lines = _text(WatchState(), _overview(*named))[2:7]
     assert {get_cwidth(line[: line.index("10.0.0")]) for line in lines if "10.0.0" in line} == {10}
     assert "東京-1" in lines[2]
 
 
 @pytest.mark.parametrize("width", [30, 40, 60, 80])
-def test_who_is_dead_is_seen_on_any_screen(width: int) -> None:
+def test_dead_members_are_visible_at_any_width(width: int) -> None:
     tags = {"role": "web"}
     gone = {"blacklisted": "refused", "status": "dead", "gone_s": 3.0, "retry_in_s": 1.0}
     dead = _row("10.0.0.3:7000", name="prod-web-eu1-02", tags=tags, **gone)
-    row = _text(WatchState(), _picture(dead, *ROWS), width)[3]
+    row = _text(WatchState(), _overview(dead, *ROWS), width)[3]
     assert row.startswith(">prod-web-eu1-02  ")
     assert "dead for 3s" in row
     assert ("10.0.0.3:7000 " in row) is (width >= 60)
 
 
-def test_what_is_not_there_yet_is_said() -> None:
+def test_placeholders_are_shown_for_missing_data() -> None:
     assert _text(WatchState(), None)[0].rstrip() == "waiting for the node to answer"
-    lines = [line.rstrip() for line in _text(WatchState(stale_s=65.0), _picture(strategy="forge"))]
+    lines = [line.rstrip() for line in _text(WatchState(stale_s=65.0), _overview(strategy="forge"))]
     assert lines[0] == "127.0.0.1:5001 --> 7  NO ANSWER for 1m05s  1 member  ADVERSARIAL: forge"
     assert lines[1] == "no state change seen yet"
     assert "no news yet" in lines
     done = ConvergenceView("10.0.0.2:7000", 7, 1, 60.0, 4, 4, 12.3)
-    assert _text(WatchState(), _picture(convergence=done))[1].startswith(
+    assert _text(WatchState(), _overview(convergence=done))[1].startswith(
         "10.0.0.2:7000 --> 7, 1m00s ago: all 4 known to have it, after 12.3s [==="
     )
 
 
-def test_a_liar_and_the_selected_have_styles_of_their_own() -> None:
-    lines = render_frame(_picture(*ROWS, strategy="forge"), WatchState(selected="10.0.0.2:7000"), (), 100, 24)
+def test_adversarial_title_and_selected_row_have_their_own_styles() -> None:
+    lines = render_frame(
+        _overview(*ROWS, strategy="forge"), WatchState(selected="10.0.0.2:7000"), (), 100, 24
+    )
     assert lines[0][0][0] == "class:watch.title.adversarial"
     assert "ADVERSARIAL: forge" in lines[0][0][1]
     assert [line[0][0].removeprefix("class:watch.") for line in lines[3:8]] == [
@@ -172,9 +174,9 @@ def test_a_liar_and_the_selected_have_styles_of_their_own() -> None:
     ]
 
 
-def test_one_that_lied_is_named_and_has_the_style_of_a_suspect() -> None:
+def test_misbehaving_member_is_labelled_and_styled_as_a_suspect() -> None:
     liar, rude = _row("10.0.0.1:7000", strikes=1, distrusted_s=9.0), _row("10.0.0.2:7000", strikes=2)
-    lines = render_frame(_picture(liar, rude), WatchState(selected="127.0.0.1:5001"), (), 80, 24)[3:5]
+    lines = render_frame(_overview(liar, rude), WatchState(selected="127.0.0.1:5001"), (), 80, 24)[3:5]
     assert [line[0][0] for line in lines] == ["class:watch.suspect"] * 2
     assert [line[0][1].rstrip().rpartition("  ")[2] for line in lines] == ["distrusted", "2 strikes"]
 
@@ -204,10 +206,10 @@ def test_one_that_lied_is_named_and_has_the_style_of_a_suspect() -> None:
     ],
 )
 def test_rows_are_filtered_and_sorted_and_the_unknown_comes_last(view: WatchState, shown: str) -> None:
-    assert _last_parts(view, _picture(*ROWS)) == shown
+    assert _last_parts(view, _overview(*ROWS)) == shown
 
 
-def test_every_key_to_sort_by_comes_round() -> None:
+def test_sort_key_cycles_through_all_columns() -> None:
     view, seen = WatchState(), []
     for _ in SORTS:
         seen.append(view.sort)
@@ -216,10 +218,10 @@ def test_every_key_to_sort_by_comes_round() -> None:
 
 
 def _many(count: int = 100) -> NodeOverview:
-    return _picture(*(_row(f"10.0.0.{number}:7000", number % 10) for number in range(1, count)))
+    return _overview(*(_row(f"10.0.0.{number}:7000", number % 10) for number in range(1, count)))
 
 
-def test_the_selected_row_is_always_in_sight() -> None:
+def test_selected_row_is_always_visible() -> None:
     view, shown = WatchState(), _many()
     for by, first, last, selected in [
         (0, 1, 10, "127.0.0.1:5001"),
@@ -236,7 +238,7 @@ def test_the_selected_row_is_always_in_sight() -> None:
         assert [line.split()[0] for line in lines if line.startswith(">")] == [f">{selected}"]
 
 
-def test_the_selection_follows_its_address_and_its_place_once_that_has_gone() -> None:
+def test_selection_follows_its_address_or_else_keeps_its_position() -> None:
     view, shown = WatchState(), _many()
     view.move(shown, 5)
     view.is_reversed = True
@@ -252,7 +254,7 @@ def test_the_selection_follows_its_address_and_its_place_once_that_has_gone() ->
     assert view.selected == ""
 
 
-def test_only_the_rows_in_sight_are_formatted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_visible_rows_are_formatted(monkeypatch: pytest.MonkeyPatch) -> None:
     formatted: list[float | None] = []
     monkeypatch.setattr(
         "gossip.commands.as_text.format_round_trip", lambda took_s: str(formatted.append(took_s))
@@ -262,21 +264,21 @@ def test_only_the_rows_in_sight_are_formatted(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_long_address_is_cut_and_columns_stand_still() -> None:
-    shown = _picture(*ROWS, _row(LONG, 4))
+    shown = _overview(*ROWS, _row(LONG, 4))
     header, *rows = _text(WatchState(), shown)[2:10]
     (long,) = [row for row in rows if "~" in row.split()[0]]
     assert long.split()[0] == "[2001:db8:12~8]:65535"
     assert {row[header.index("state")] for row in rows} == {"7", "3", "1", "-", "2", "4"}
     full = _row("192.168.100.200:50001", blacklisted="timeout", retry_in_s=65.0, status="dead")
-    assert _text(WatchState(), _picture(full, _row(LONG, 4)))[3].split()[0] == ">192.168.100.200:50001"
-    assert "dead: timeo~" in _text(WatchState(), _picture(full, _row(LONG, 4)))[3]
+    assert _text(WatchState(), _overview(full, _row(LONG, 4)))[3].split()[0] == ">192.168.100.200:50001"
+    assert "dead: timeo~" in _text(WatchState(), _overview(full, _row(LONG, 4)))[3]
     assert _text(WatchState(), shown, 120)[8].split()[0] == LONG
 
 
 def test_the_filter_is_typed_on_the_last_line_and_bounded() -> None:
     view = WatchState(is_filtering=True)
     view.append_to_filter("10.0\x1b\n")
-    assert _text(view, _picture(*ROWS))[-1].rstrip() == "/10.0_"
+    assert _text(view, _overview(*ROWS))[-1].rstrip() == "/10.0_"
     view.append_to_filter("x" * 1000)
     assert len(view.filter) == FILTER_MAX
 
@@ -324,13 +326,13 @@ NASTY = "\x1b[2J\u202e\ud800\u4e2d\U0001f600\n\t\x7f"
     ),
     is_waiting=st.booleans(),
 )
-def test_nothing_leaves_the_screen_or_drives_the_terminal(
+def test_no_line_overflows_or_contains_control_characters(
     width: int, height: int, view: WatchState, convergence: ConvergenceView | None, is_waiting: bool
 ) -> None:
     evil = _row(
         NASTY * 50, 7, age_s=1e12, contact_s=-5.0, round_trip_s=99.0, blacklisted=NASTY, retry_in_s=1e9
     )
-    shown = _picture(*ROWS, _row(LONG, 4), evil, convergence=convergence, strategy=NASTY, trust=NASTY)
+    shown = _overview(*ROWS, _row(LONG, 4), evil, convergence=convergence, strategy=NASTY, trust=NASTY)
     page = view.page and replace(view.page)
     lines = _text(
         replace(view, page=page), None if is_waiting else shown, width, height, NASTY * 9, "x" * 999
@@ -343,13 +345,13 @@ def test_nothing_leaves_the_screen_or_drives_the_terminal(
         assert len(lines) == height
 
 
-# The picture.
+# The overview.
 
 
-def test_a_picture_has_all_of_a_node_and_goes_through_json() -> None:
-    console = FakeNodeApi()
-    console.last_change = ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2)
-    taken = overview.build_overview(console)
+def test_overview_is_complete_and_round_trips_through_json() -> None:
+    fake_node = FakeNodeApi()
+    fake_node.last_change = ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2)
+    taken = overview.build_overview(fake_node)
     assert taken == NodeOverview(
         str(OWN),
         3,

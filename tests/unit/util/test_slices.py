@@ -1,4 +1,4 @@
-"""Listing many members holds up nobody, and what must not be interrupted runs in one piece."""
+"""Test time slicing: long listings yield to other greenlets, but only where that is enabled."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def _short(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slices, "_SLICE_S", 0.0)
 
 
-def _turns_of_others(work: Callable[[], None]) -> int:
-    """Return how often another greenlet has its turn while one does some work."""
+def _count_switches(work: Callable[[], None]) -> int:
+    """Return how often another greenlet runs while one does the given work."""
     turns = 0
 
     def other() -> None:
@@ -37,18 +37,18 @@ def _list_many() -> None:
     assert list(in_slices(range(10_000))) == list(range(10_000))
 
 
-def test_others_have_their_turn_while_somebody_lists_many_members() -> None:
+def test_other_greenlets_run_during_a_sliced_listing() -> None:
     def serve() -> None:
         enable_time_slicing()
         _list_many()
 
-    assert _turns_of_others(serve) > 100
+    assert _count_switches(serve) > 100
 
 
-def test_a_greenlet_that_serves_nobody_is_not_interrupted_nor_those_that_a_server_starts() -> None:
+def test_slicing_is_off_by_default_and_is_not_inherited() -> None:
     def serve() -> None:
         enable_time_slicing()
         gevent.spawn(_list_many).join()
 
-    assert _turns_of_others(_list_many) < 10
-    assert _turns_of_others(serve) < 10
+    assert _count_switches(_list_many) < 10
+    assert _count_switches(serve) < 10

@@ -1,4 +1,4 @@
-"""`event` and `ask`: what they send, and how answers are shown while others still wait."""
+"""Test `event` and `ask`: the messages they send, and the streaming of query responses."""
 
 from __future__ import annotations
 
@@ -33,20 +33,20 @@ MISSING = f"{MUTE}: no answer within 5 s"
 
 
 @pytest.fixture
-def console() -> FakeNodeApi:
+def fake_node() -> FakeNodeApi:
     made = FakeNodeApi()
     made.answers = ANSWERS
     return made
 
 
-def test_an_event_takes_a_text_of_several_words_and_tags(console: FakeNodeApi) -> None:
-    assert run_command(console, "event deploy").lines == ("sent deploy to all members",)
-    console.own_tags = {"role": "web", "zone": "eu=1"}
-    found = run_command(console, "event deploy v42  now --tag role=web --tag zone=eu=1")
+def test_an_event_takes_a_text_of_several_words_and_tags(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, "event deploy").lines == ("sent deploy to all members",)
+    fake_node.own_tags = {"role": "web", "zone": "eu=1"}
+    found = run_command(fake_node, "event deploy v42  now --tag role=web --tag zone=eu=1")
     assert found.lines == ("sent deploy to members with role=web and zone=eu=1",)
-    assert console.sent == [("deploy", "", {}), ("deploy", "v42 now", {"role": "web", "zone": "eu=1"})]
-    run_command(console, 'event deploy ""')
-    assert console.sent[-1] == ("deploy", "", {})
+    assert fake_node.sent == [("deploy", "", {}), ("deploy", "v42 now", {"role": "web", "zone": "eu=1"})]
+    run_command(fake_node, 'event deploy ""')
+    assert fake_node.sent[-1] == ("deploy", "", {})
 
 
 @pytest.mark.parametrize(
@@ -61,38 +61,38 @@ def test_an_event_takes_a_text_of_several_words_and_tags(console: FakeNodeApi) -
         (f"ask x --to {PEER}", f"{PEER} is no member", False),
     ],
 )
-def test_what_cannot_be_sent_is_one_line(line: str, error: str, is_misuse: bool) -> None:
+def test_invalid_message_gives_a_one_line_error(line: str, error: str, is_misuse: bool) -> None:
     found = run_command(FakeNodeApi(), line)
     assert (found.ok, found.lines, found.is_usage_error) == (False, (error,), is_misuse)
 
 
-def test_answers_come_first_and_then_why_there_are_no_others(console: FakeNodeApi) -> None:
-    found = run_command(console, "ask uptime a b --tag role=web --timeout 2.5")
-    assert console.sent == [("uptime", "a b", {"role": "web"}, 2.5)]
+def test_responses_are_listed_before_failures(fake_node: FakeNodeApi) -> None:
+    found = run_command(fake_node, "ask uptime a b --tag role=web --timeout 2.5")
+    assert fake_node.sent == [("uptime", "a b", {"role": "web"}, 2.5)]
     assert (found.ok, found.lines) == (False, (*SHOWN, MISSING))
-    console.answers = ANSWERS[:2]
-    assert run_command(console, "ask uptime").ok
+    fake_node.answers = ANSWERS[:2]
+    assert run_command(fake_node, "ask uptime").ok
 
 
-def test_many_that_cannot_answer_take_two_lines(console: FakeNodeApi) -> None:
-    console.answers = [
+def test_many_identical_failures_take_two_lines(fake_node: FakeNodeApi) -> None:
+    fake_node.answers = [
         QueryResponse(PEER, f"web-{number}", "", "it has no hook for up") for number in range(12)
     ]
-    console.answers += [QueryResponse(MUTE, "", "", "no answer within 5 s")]
-    assert run_command(console, "ask up").lines == (
+    fake_node.answers += [QueryResponse(MUTE, "", "", "no answer within 5 s")]
+    assert run_command(fake_node, "ask up").lines == (
         "web-0: it has no hook for up",
         "11 others: the same",
         MISSING,
     )
 
 
-def test_one_member_can_be_asked(console: FakeNodeApi) -> None:
-    assert run_command(console, f"ask uptime --to {PEER.port}").lines[0] == SHOWN[0]
-    assert console.sent == [("uptime", "", {}, 5.0, PEER)]
+def test_one_member_can_be_asked(fake_node: FakeNodeApi) -> None:
+    assert run_command(fake_node, f"ask uptime --to {PEER.port}").lines[0] == SHOWN[0]
+    assert fake_node.sent == [("uptime", "", {}, 5.0, PEER)]
 
 
-def test_scripts_get_a_line_of_json_for_each_member(console: FakeNodeApi) -> None:
-    found = run_command(console, "ask uptime --json")
+def test_scripts_get_a_line_of_json_for_each_member(fake_node: FakeNodeApi) -> None:
+    found = run_command(fake_node, "ask uptime --json")
     rows = [json.loads(line) for line in found.lines]
     assert {line_kind(line) for line in found.lines} == {DATA}
     assert rows[0] == {
@@ -105,19 +105,19 @@ def test_scripts_get_a_line_of_json_for_each_member(console: FakeNodeApi) -> Non
     assert (rows[2]["text"], rows[2]["problem"]) == (None, "no answer within 5 s")
 
 
-# While others still wait.
+# Streaming of responses.
 
 
 @pytest.fixture(params=["in the same process", "through the control socket"])
-def shell(request: pytest.FixtureRequest, console: FakeNodeApi, serve: ControlFactory) -> Any:
+def shell(request: pytest.FixtureRequest, fake_node: FakeNodeApi, serve: ControlFactory) -> Any:
     if request.param == "in the same process":
-        return LocalShell(console)
-    return serve(console).connect_shell()
+        return LocalShell(fake_node)
+    return serve(fake_node).connect_shell()
 
 
-def test_each_answer_is_shown_as_it_comes(console: FakeNodeApi, shell: Shell) -> None:
+def test_each_response_is_shown_as_it_arrives(fake_node: FakeNodeApi, shell: Shell) -> None:
     may_go_on, shown = Flag(), list[str]()
-    console.on_answer = lambda: may_go_on.wait() and None  # type: ignore[func-returns-value]
+    fake_node.on_answer = lambda: may_go_on.wait() and None  # type: ignore[func-returns-value]
     asking = gevent.spawn(shell.run, "ask uptime", shown.append)
     until(lambda: len(shown) == 1)
     assert not asking.ready()
@@ -126,9 +126,9 @@ def test_each_answer_is_shown_as_it_comes(console: FakeNodeApi, shell: Shell) ->
     assert tuple(shown) == SHOWN
 
 
-def test_who_stops_waiting_can_go_on_at_once(console: FakeNodeApi, shell: Shell) -> None:
+def test_abandoned_query_does_not_delay_the_next_command(fake_node: FakeNodeApi, shell: Shell) -> None:
     shown = list[str]()
-    console.on_answer = lambda: gevent.sleep(600)
+    fake_node.on_answer = lambda: gevent.sleep(600)
     for count in (1, 2):
         asking = gevent.spawn(shell.run, "ask uptime", shown.append)
         until(lambda count=count: len(shown) == count)  # type: ignore[misc]
@@ -136,7 +136,7 @@ def test_who_stops_waiting_can_go_on_at_once(console: FakeNodeApi, shell: Shell)
         assert shell.run("state").lines == (f"{OWN} --> 3",)
 
 
-def test_the_news_of_a_sent_event_is_not_shown_again() -> None:
+def test_event_command_suppresses_its_own_notice() -> None:
     line = overview.notice_for_event(FakeNodeApi(), UserEventReceived(OWN, "deploy", "v42"))
     assert line is not None
     assert is_reported_by_command(line, "event deploy v42", "web-1")
