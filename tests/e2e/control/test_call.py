@@ -229,10 +229,15 @@ def test_call_imports_few_modules(spawn: Spawn, tmp_path: Path) -> None:
     ended = subprocess.run(command, capture_output=True, text=True, env=environment(tmp_path))
     assert (ended.returncode, ended.stdout) == (0, f"{node.address} --> 0\n"), ended.stderr
     ours = set(re.findall(r"\| +gossip\.(\S+)$", ended.stderr, re.MULTILINE))
-    light = {"core", "core.lines", "core.lines.address", "core.lines.text", "shell"}
-    light |= {"config", "config.messages", "config.program", "config.screen"}
-    control = {f"shell.control{module}" for module in ("", ".attach", ".link", ".sockets")}
-    assert ours == {"cli", *control, *light}
+    expected_by_package = {
+        "cli": ("main",),
+        "config": ("arguments",),
+        "control": ("call", "client", "credentials", "progress", "sockets"),
+        "core": ("redaction", "text", "wire", "wire.address"),
+        "util": ("command_names", "program", "terminal"),
+    }
+    modules = {f"{package}.{name}" for package, names in expected_by_package.items() for name in names}
+    assert ours == {*expected_by_package, *modules}
 
 
 def test_ctrl_c_ends_the_wait_for_an_answer(spawn: Spawn, silent: Peer, tmp_path: Path) -> None:
@@ -273,7 +278,7 @@ def test_blocked_trace_output_does_not_stall_the_node() -> None:
     theirs.sendall(b'{"is":"hello","node":"n","version":1}\n')
     shown: Queue[Sequence[str]] = Queue(2)
     with closing(theirs), closing(ControlClient(ours)) as node:
-        reader = Thread(target=attach._queue_trace_lines, args=(node, shown))
+        reader = Thread(target=call_command._queue_trace_lines, args=(node, shown))
         reader.start()
         theirs.sendall(b'{"is":"trace","line":"x","lost":0}\n' * 50_000)  # more than the socket holds
         theirs.shutdown(socket.SHUT_WR)

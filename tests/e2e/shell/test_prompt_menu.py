@@ -112,8 +112,8 @@ def test_a_trace_goes_on_until_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type("trace 128.84.213.43:9876\r")
     terminal.wait_line("tracing 128.84.213.43:9876; Ctrl-C ends it")
     terminal.emit(signal.SIGUSR1)
-    told = r"\d\d:\d\d:\d\d  state changed       before 1, state 7, of 1630281124, first-hand"
-    terminal.wait_line(told)
+    received = r"\d\d:\d\d:\d\d  state changed       before 1, state 7, of 1630281124, first-hand"
+    terminal.wait_line(received)
     terminal.type(CTRL_C)
     terminal.wait_line("no longer tracing 128.84.213.43:9876")
     terminal.wait_prompt("")

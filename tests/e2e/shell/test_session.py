@@ -1,6 +1,6 @@
-"""One whole session at a terminal, with a user's own keys, in a node's own shell and in an attached one.
+"""Run a whole interactive session with real keystrokes, in a local shell and in an attached one.
 
-Each step is held against what the screen shows and against what the three nodes did.
+Each step is checked against both the screen and the logs of the three nodes.
 """
 
 from __future__ import annotations

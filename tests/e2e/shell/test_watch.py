@@ -19,8 +19,9 @@ from gossip.shell.local import LocalShell
 from gossip.shell.prompt import Prompt
 from tests.support.control_socket import control_sockets, until
 from tests.support.fake_node import FakeNodeApi
-from tests.support.processes import GOSSIPD, QUICK, ROOT, Node, Spawn, free_ports
+from tests.support.processes import GOSSIPD, QUICK, Node, Spawn, free_ports
 from tests.support.terminal.emulator import Terminal
+from tests.support.terminal.prompt_terminal import HOST_SCRIPT
 
 ENTER, ESCAPE, DOWN, END, CTRL_C, CTRL_D = "\r", "\x1b", "\x1b[B", "\x1b[F", "\x03", "\x04"
 OPENED, LEFT = b"\x1b[?1049h", b"\x1b[?1049l"  # the alternate screen
@@ -138,7 +139,7 @@ def test_in_an_attached_shell(spawn: Spawn, terminal: Callable[..., Terminal]) -
 def test_a_bug_ends_the_view_and_restores_the_terminal(
     tmp_path: Path, terminal: Callable[..., Terminal]
 ) -> None:
-    host = str(ROOT / "tests" / "prompt_host.py")
+    host = str(HOST_SCRIPT)
     screen = terminal(sys.executable, host, str(tmp_path / "history"))
     screen.type("break-watch\rwatch\r")
     assert screen.wait_exit() == 1

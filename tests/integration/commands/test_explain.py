@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from gossip.commands import explain as story
+from gossip.commands import explain
 from gossip.commands.registry import run_command
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.views import member_text
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberReport, MemberView
@@ -55,7 +55,7 @@ def _records(
     row: MemberView | None = None,
     *records: ProvenanceEntry,
 ) -> list[str]:
-    return story.format_provenance(MemberReport(address, row, records, NOW))
+    return explain.format_provenance(MemberReport(address, row, records, NOW))
 
 
 def test_provenance_of_an_unknown_address() -> None:
@@ -129,13 +129,13 @@ def test_provenance_entries_are_aligned_and_oldest_first() -> None:
 
 
 def test_summary_shows_the_source_and_content_of_the_latest_record() -> None:
-    through = replace(_member(A), told_by=ev.format_relayed_source(B), name="web-1", tags={"role": "db"})
+    through = replace(_member(A), told_by=events.format_relayed_source(B), name="web-1", tags={"role": "db"})
     (line,) = _records(A, through)
     assert line.startswith(
         "127.0.0.1:5001 --> 7: web-1, role=db; learned from 127.0.0.1:5003, "
         "said 1m16s ago (signed, through [::1]:5002), last contact"
     )
-    lines = _records(A, None, _record(9, "entry taken", ev.FIRST_HAND), _record(8, "x", through.told_by))
+    lines = _records(A, None, _record(9, "entry taken", events.FIRST_HAND), _record(8, "x", through.told_by))
     assert [line.split()[3:] for line in lines[1:]] == [
         ["taken", "first-hand"],
         ["signed,", "through", str(B)],
@@ -187,7 +187,7 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
 @pytest.mark.parametrize("zone", ["XXX-3"], indirect=True)
 def test_report_uses_local_time(zone: None) -> None:
     found = MemberReport(A, tombstone_view(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
-    lines = story.format_report(found)
+    lines = explain.format_report(found)
     assert "Within the last day it joined at 00:23 and was restarted twice." in lines
     assert lines[-1] == "  02:49  is dead: it refuses connections"
     assert "it joined at 21:23 UTC" in " ".join(member_text.format_member_report(found))
@@ -196,7 +196,7 @@ def test_report_uses_local_time(zone: None) -> None:
 @pytest.mark.parametrize("zone", ["UTC"], indirect=True)
 def test_report_of_a_dead_host(zone: None) -> None:
     row = tombstone_view(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
-    assert story.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
+    assert explain.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
         "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
         "It refuses connections: the machine runs, but gossipd on it doesn't.",
         "Within the last day it joined at 21:23 and was restarted twice.",
@@ -212,7 +212,7 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
     sent = tuple(
         HistoryEntry(NOW - 100 + number, "event", A, detail=f"note {number}") for number in range(30)
     )
-    lines = story.format_report(MemberReport(A, _member(A), (), NOW, sent))
+    lines = explain.format_report(MemberReport(A, _member(A), (), NOW, sent))
     assert len(lines) < 17
     assert f"  (18 more before; history {A} --all shows them)" in lines
 
@@ -269,13 +269,13 @@ def test_real_node_explains_its_peers(spawn: Spawn) -> None:
     try:
         node = spawn(Node, free_ports(1)[0], "--join", peer.address)
         [added] = node.wait_event("member_added", member=peer.address)
-        summary, *story = node.ask(f"explain {peer.address} --records")
+        summary, *entries = node.ask(f"explain {peer.address} --records")
         assert re.fullmatch(
             rf"{re.escape(peer.address)} --> 4: learned from join, said \d+s ago \(first-hand\), "
             r"last contact \d+s ago, answering",
             summary,
         )
-        what = [re.sub(r"^  \d+s ago(?: to \d+s ago, \d+ times)? +", "", line) for line in story]
+        what = [re.sub(r"^  \d+s ago(?: to \d+s ago, \d+ times)? +", "", line) for line in entries]
         assert [re.sub(" +", " ", line) for line in what] == [
             "answered join",
             f"admitted state 4 of {added['timestamp']}, from join",
@@ -283,11 +283,11 @@ def test_real_node_explains_its_peers(spawn: Spawn) -> None:
     finally:
         peer.close()
     node.wait_event("member_blacklisted", member=peer.address)
-    summary, *story = node.ask(f"explain {peer.address} --records")
+    summary, *entries = node.ask(f"explain {peer.address} --records")
     assert re.fullmatch(rf"{peer.address}: dead for \d+s: refused; next retry in \d+s", summary)
-    assert "answered" in story[0], "how the story began is kept"
-    assert any(re.search("[0-9] times +pull failed +refused", line) for line in story), story
-    assert any(re.search("ago +blacklisted +refused", line) for line in story), story
+    assert "answered" in entries[0], "the oldest entry is kept"
+    assert any(re.search("[0-9] times +pull failed +refused", line) for line in entries), entries
+    assert any(re.search("ago +blacklisted +refused", line) for line in entries), entries
 
 
 def test_real_node_explains_itself_and_blocked_and_unknown_addresses(spawn: Spawn) -> None:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gossip.commands.line_completion import complete_line
 from gossip.commands.registry import run_command
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.membership.table import MemberTable
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
@@ -83,13 +83,13 @@ def test_name_cannot_shadow_an_address_or_port(fake_node: FakeNodeApi, name: str
 def test_only_unambiguous_names_are_completed(
     fake_node: FakeNodeApi, text: str, texts: Sequence[str]
 ) -> None:
-    assert sorted(offer.text for offer in complete_line(fake_node, text)) == sorted(texts)
+    assert sorted(suggestion.text for suggestion in complete_line(fake_node, text)) == sorted(texts)
 
 
 @pytest.mark.parametrize("name", ["""'"' '""", "-x", "+x", "12", "a:1", "a\x1b"])
 def test_a_name_that_cannot_be_typed_is_not_offered(fake_node: FakeNodeApi, name: str) -> None:
     fake_node.others = [member(WEB, name)]
-    assert str(WEB) in [offer.text for offer in complete_line(fake_node, "block ")]
+    assert str(WEB) in [suggestion.text for suggestion in complete_line(fake_node, "block ")]
 
 
 @pytest.mark.parametrize(
@@ -106,8 +106,8 @@ def test_a_name_that_cannot_be_typed_is_not_offered(fake_node: FakeNodeApi, name
 )
 def test_tab_adds_the_quotes_that_a_text_needs(fake_node: FakeNodeApi, text: str, whole: str) -> None:
     fake_node.others = [replace(member(WEB, "my 1 (old)"), tags={"disk": "very slow"}), member(DB, "it's me")]
-    (offer,) = complete_line(fake_node, text)
-    assert text[: len(text) - offer.replaces] + offer.text == whole
+    (suggestion,) = complete_line(fake_node, text)
+    assert text[: len(text) - suggestion.replaces] + suggestion.text == whole
     assert str(DB if "it's" in whole else WEB) in "".join(run_command(fake_node, whole).lines)
 
 
@@ -126,8 +126,8 @@ def test_tab_adds_the_quotes_that_a_text_needs(fake_node: FakeNodeApi, text: str
 )
 def test_members_arguments_filter_the_list(fake_node: FakeNodeApi, line: str, found: list[Address]) -> None:
     fake_node.others[1] = replace(fake_node.others[1], tags={"role": "db"})
-    told = json.loads(run_command(fake_node, f"{line} --json").lines[0])
-    assert {one["address"] for one in told} == set(map(str, found))
+    received = json.loads(run_command(fake_node, f"{line} --json").lines[0])
+    assert {one["address"] for one in received} == set(map(str, found))
 
 
 # Name conflicts in the core.
@@ -154,30 +154,31 @@ def test_name_conflict_is_reported_once() -> None:
     world = NodeHarness(node={"name": "me"})
     world.connect_and_reply(A, world.record(A, name="web-1"))
     twin = world.connect_and_reply(B, world.record(B, name="web-1"))
-    assert events_of_type(twin, ev.NameConflict) == [ev.NameConflict(B, "web-1", A)]
+    assert events_of_type(twin, events.NameConflict) == [events.NameConflict(B, "web-1", A)]
     renamed = world.connect_and_reply(B, world.record(B, age_s=9, name="web-2"))
     again = world.connect_and_reply(B, world.record(B, age_s=8, name="web-1"))
     restarted = world.connect_and_reply(A, world.record(A, age_s=7, name="web-1", life=1))
-    assert events_of_type(renamed, ev.NameConflict) == events_of_type(again, ev.NameConflict) == []
-    assert events_of_type(restarted, ev.NameConflict) == []
+    assert events_of_type(renamed, events.NameConflict) == events_of_type(again, events.NameConflict) == []
+    assert events_of_type(restarted, events.NameConflict) == []
     mine = world.connect_and_reply(C, world.record(C, name="me"))
-    assert events_of_type(mine, ev.NameConflict) == [ev.NameConflict(C, "me", SELF)]
+    assert events_of_type(mine, events.NameConflict) == [events.NameConflict(C, "me", SELF)]
 
 
 def test_name_conflict_with_the_local_node_is_reported() -> None:
     world = NodeHarness()
     world.connect_and_reply(A, world.record(A, name="web-1"))
     out = world.node.apply_settings(make_settings(node={"name": "web-1"}), world.now)
-    assert events_of_type(out, ev.NameConflict) == [ev.NameConflict(SELF, "web-1", A)]
+    assert events_of_type(out, events.NameConflict) == [events.NameConflict(SELF, "web-1", A)]
 
 
 def test_death_and_rejoin_events_carry_the_name() -> None:
     world = NodeHarness()
     world.connect_and_reply(A, world.record(A, name="web-1"))
     (left,) = events_of_type(
-        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, leaving=True)), ev.MemberBlacklisted
+        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, leaving=True)),
+        events.MemberBlacklisted,
     )
     (back,) = events_of_type(
-        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, life=1)), ev.MemberRejoined
+        world.connect_and_reply(A, world.record(A, name="web-1", age_s=0, life=1)), events.MemberRejoined
     )
     assert left.name == back.name == "web-1"  # type: ignore[attr-defined]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.commands.registry import run_command
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.views.inspection import LineSubject, LineVerdict, TableInspection, inspect_table
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -265,5 +265,5 @@ class TestOnLoopback:
             until(lambda: bool(peer.client_ips), "the join's call")
             assert one.daemon.read_table(peer.address).inspection is not None
             # The join's pull was over before the reading began.
-            pulls = [e for e in one.log.events if isinstance(e, ev.PullFinished | ev.PullFailed)]
+            pulls = [e for e in one.log.events if isinstance(e, events.PullFinished | events.PullFailed)]
             assert [e.purpose for e in pulls] == ["join"]

@@ -218,21 +218,26 @@ def test_failed_reload_gives_a_one_line_error(fake_node: FakeNodeApi) -> None:
 
 
 def test_completion_offers_settings_with_their_meaning_and_then_values(fake_node: FakeNodeApi) -> None:
-    offers = {offer.text: offer.description for offer in complete_line(fake_node, "set ")}
-    assert list(offers) == [f"{key} " for key in KEYS]
-    assert offers["gossip.interval_s "] == "now 3.0, a number from 0.02 to 3600"
-    assert offers["node.listen "] == "now 127.0.0.1:5001, ip:port; needs a restart"
-    assert all(offers.values())
-    assert [offer.text for offer in complete_line(fake_node, "set gossip.t")] == [
+    suggestions = {suggestion.text: suggestion.description for suggestion in complete_line(fake_node, "set ")}
+    assert list(suggestions) == [f"{key} " for key in KEYS]
+    assert suggestions["gossip.interval_s "] == "now 3.0, a number from 0.02 to 3600"
+    assert suggestions["node.listen "] == "now 127.0.0.1:5001, ip:port; needs a restart"
+    assert all(suggestions.values())
+    assert [suggestion.text for suggestion in complete_line(fake_node, "set gossip.t")] == [
         "gossip.trust ",
         "gossip.trust_advertised ",
     ]
-    assert [offer.text for offer in complete_line(fake_node, "set gossip.trust ")] == ["verify", "hearsay"]
-    assert [offer.text for offer in complete_line(fake_node, "set gossip.trust_advertised t")] == ["true"]
-    assert "forge" in [offer.text for offer in complete_line(fake_node, "set adversary.strategy ")]
+    assert [suggestion.text for suggestion in complete_line(fake_node, "set gossip.trust ")] == [
+        "verify",
+        "hearsay",
+    ]
+    assert [suggestion.text for suggestion in complete_line(fake_node, "set gossip.trust_advertised t")] == [
+        "true"
+    ]
+    assert "forge" in [suggestion.text for suggestion in complete_line(fake_node, "set adversary.strategy ")]
     assert complete_line(fake_node, "set streams.dialled ") == []
     assert complete_line(fake_node, "set gossip.trust verify ") == []
-    assert {offer.text for offer in complete_line(fake_node, "set --")} == {"--changed", "--json"}
+    assert {suggestion.text for suggestion in complete_line(fake_node, "set --")} == {"--changed", "--json"}
 
 
 @pytest.mark.parametrize(
@@ -248,9 +253,11 @@ def test_completion_offers_settings_with_their_meaning_and_then_values(fake_node
 )
 def test_command_suppresses_notices_of_its_own_changes(command: str, port: int, name: str) -> None:
     def of(port: int, name: str | None) -> str:
-        news = overview.notice_for_event(FakeNodeApi(), MemberHealthy(Address("127.0.0.1", port), 9.0, name))
-        assert news is not None
-        return news
+        notices = overview.notice_for_event(
+            FakeNodeApi(), MemberHealthy(Address("127.0.0.1", port), 9.0, name)
+        )
+        assert notices is not None
+        return notices
 
     assert is_reported_by_command(of(port, name), command, "web-1")
     assert not is_reported_by_command(of(5003, "web-2"), command, "web-1")

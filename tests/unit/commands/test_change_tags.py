@@ -22,8 +22,8 @@ def test_tags_are_set_removed_and_shown() -> None:
     assert json.loads(run_command(fake_node, "tags --json").lines[0]) == {
         "tags": {"role": "db", "note": "a=b"}
     }
-    news = overview.notice_for_event(fake_node, SettingChanged("tags.role", "a", "b"))
-    assert news == "tags.role: a -> b" and is_reported_by_command(news, "tags role=b", "web-1")
+    notices = overview.notice_for_event(fake_node, SettingChanged("tags.role", "a", "b"))
+    assert notices == "tags.role: a -> b" and is_reported_by_command(notices, "tags role=b", "web-1")
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_tag_means_the_same_everywhere(tag: str, says: str | None) -> None:
 def test_existing_tags_are_completed() -> None:
     fake_node = FakeNodeApi()
     fake_node.own_tags = {"role": "db", "zone": "eu"}
-    assert [offer.text for offer in complete_line(fake_node, "tags ")] == ["role=db", "zone=eu"]
-    assert [offer.text for offer in complete_line(fake_node, "tags role=web z")] == ["zone=eu"]
-    assert [offer.text for offer in complete_line(fake_node, "event deploy --tag r")] == ["role=db"]
-    assert "role=db" in [offer.text for offer in complete_line(fake_node, "members --tag ")]
+    assert [suggestion.text for suggestion in complete_line(fake_node, "tags ")] == ["role=db", "zone=eu"]
+    assert [suggestion.text for suggestion in complete_line(fake_node, "tags role=web z")] == ["zone=eu"]
+    assert [suggestion.text for suggestion in complete_line(fake_node, "event deploy --tag r")] == ["role=db"]
+    assert "role=db" in [suggestion.text for suggestion in complete_line(fake_node, "members --tag ")]

@@ -105,9 +105,9 @@ def test_empty_line_suggests_every_command_read_only_ones_first() -> None:
 
 
 def test_menu_shows_descriptions_only_if_they_fit() -> None:
-    offers = [Suggestion("join ", "connect"), Suggestion("block ", "blacklist for good")]
-    assert menu_labels(offers, 80) == ["join   connect", "block  blacklist for good"]
-    assert menu_labels(offers, 20) == ["join", "block"]
+    suggestions = [Suggestion("join ", "connect"), Suggestion("block ", "blacklist for good")]
+    assert menu_labels(suggestions, 80) == ["join   connect", "block  blacklist for good"]
+    assert menu_labels(suggestions, 20) == ["join", "block"]
     assert menu_labels([Suggestion("東京", "a"), Suggestion("web-1", "b")], 80) == ["東京   a", "web-1  b"]
     many = [Suggestion(f"command{number}", "m" * 30) for number in range(MENU_ROWS + 1)]
     assert menu_labels(many, 80) == [one.text for one in many]

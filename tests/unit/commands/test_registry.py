@@ -1,3 +1,5 @@
+"""Test parsing and running command lines: output, errors, comments and help."""
+
 from __future__ import annotations
 
 import pytest
@@ -223,8 +225,8 @@ def test_join_reports_its_outcome(fake_node: FakeNodeApi, line: str) -> None:
 def test_join_suppresses_notices_about_its_target(line: str, reports: bool) -> None:
     for name in ("", "web-2"):
         event = MemberAdded(Address("10.0.0.2", 7000), 1, 1, "first-hand", name)
-        news = overview.notice_for_event(FakeNodeApi(), event)
-        assert news is not None and is_reported_by_command(news, line, "web-1") is reports
+        notices = overview.notice_for_event(FakeNodeApi(), event)
+        assert notices is not None and is_reported_by_command(notices, line, "web-1") is reports
 
 
 def test_change_commands_reach_the_node(fake_node: FakeNodeApi) -> None:
@@ -245,11 +247,11 @@ def test_change_commands_reach_the_node(fake_node: FakeNodeApi) -> None:
 def test_drain_fails_if_it_cannot_be_announced(
     fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told: list[str | None] = []
-    monkeypatch.setattr(fake_node, "drain", told.append)
+    received: list[str | None] = []
+    monkeypatch.setattr(fake_node, "drain", received.append)
     result = run_command(fake_node, "drain new disk")
     assert not result.ok and "the tags leave no room" in str(result.lines[0])
-    assert told == ["new disk", None]
+    assert received == ["new disk", None]
 
 
 def test_ambiguous_port_is_rejected(fake_node: FakeNodeApi) -> None:

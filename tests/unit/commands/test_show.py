@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gossip.commands import as_json
 from gossip.commands.line_completion import complete_line
 from gossip.commands.registry import REGISTRY, run_command
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
@@ -116,8 +116,12 @@ def test_the_text_is_filtered_and_sorted_as_the_json(fake_node: FakeNodeApi) -> 
 
 
 def test_json_fields_of_a_member_and_of_a_tombstone(fake_node: FakeNodeApi) -> None:
-    said = {"name": "web-1", "tags": {"role": "db", "zone": "eu"}, "told_by": ev.format_relayed_source(VIA)}
-    fake_node.others[0] = replace(fake_node.others[0], **said)
+    output = {
+        "name": "web-1",
+        "tags": {"role": "db", "zone": "eu"},
+        "told_by": events.format_relayed_source(VIA),
+    }
+    fake_node.others[0] = replace(fake_node.others[0], **output)
     own, peer, _, lost = json.loads(run_command(fake_node, "members --json").lines[0])
     assert peer == {
         "address": str(PEER),
@@ -180,11 +184,11 @@ def test_name_conflicts_among_live_members_are_listed(fake_node: FakeNodeApi) ->
     fake_node.blocked[-1] = replace(fake_node.blocked[-1], name="web-1")
     assert "called" not in run_command(fake_node, "members").lines[-1]
     fake_node.others[1] = replace(fake_node.others[1], name="web-1")
-    told = "2 members are called web-1: 128.84.213.13:5678, 10.0.0.9:5001"
+    received = "2 members are called web-1: 128.84.213.13:5678, 10.0.0.9:5001"
     assert (
         run_command(fake_node, "members").lines[-1]
         == run_command(fake_node, "members --state 7").lines[-1]
-        == told
+        == received
     )
 
 
@@ -291,9 +295,11 @@ def test_a_bad_option_gets_one_line(fake_node: FakeNodeApi, line: str, error: st
 def test_options_and_their_values_are_completed(
     fake_node: FakeNodeApi, text: str, completed: list[str]
 ) -> None:
-    offers = complete_line(fake_node, text)
-    assert [text[: len(text) - offer.replaces] + offer.text for offer in offers] == completed
-    assert all(offer.description for offer in offers if offer.text.startswith("--"))
+    suggestions = complete_line(fake_node, text)
+    assert [
+        text[: len(text) - suggestion.replaces] + suggestion.text for suggestion in suggestions
+    ] == completed
+    assert all(suggestion.description for suggestion in suggestions if suggestion.text.startswith("--"))
 
 
 @pytest.mark.parametrize("found", [c for c in REGISTRY.values() if len(c.name) > 1], ids=lambda c: c.name)

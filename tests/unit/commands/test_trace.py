@@ -15,7 +15,7 @@ from gevent import Greenlet
 from gossip.commands import trace
 from gossip.commands.registry import run_command
 from gossip.control import sockets
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.wire.address import Address
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.event_docs import choices_of, fields_of
@@ -29,7 +29,7 @@ WALL = 1_795_421_000.25
 OTHER = Address("10.0.0.9", 5001)
 
 
-def _trace_line(event: ev.Event, about: Address = PEER) -> str:
+def _trace_line(event: events.Event, about: Address = PEER) -> str:
     line = trace.format_traced_event(event, WALL, about, OWN)
     assert line is not None
     clock, rest = line[:8], line[10:]
@@ -41,63 +41,72 @@ def _trace_line(event: ev.Event, about: Address = PEER) -> str:
     ("event", "told"),
     [
         (
-            ev.PullFinished(PEER, "check", 1.25, 84, 3, 1, {"future": 2}, "closed", r"\x1b[2J", 1),
+            events.PullFinished(PEER, "check", 1.25, 84, 3, 1, {"future": 2}, "closed", r"\x1b[2J", 1),
             "pull finished | for check, 1.25 ms, 84 bytes, 3 lines, 1 taken, rejected future 2, "
             r'such as "\x1b[2J", entries 1',
         ),
         (
-            ev.PullFailed(PEER, "round", 0.2, 0, "refused", 2),
+            events.PullFailed(PEER, "round", 0.2, 0, "refused", 2),
             "pull failed | for round, 0.2 ms, 0 bytes, refused, failures in a row: 2",
         ),
         (
-            ev.HintReceived(PEER, str(OTHER), 1_630_281_124, 7),
+            events.HintReceived(PEER, str(OTHER), 1_630_281_124, 7),
             f"hint heard | from {OTHER}, of 1630281124, state 7",
         ),
         (
-            ev.HintReceived(OTHER, str(PEER), 1_630_281_124, 7),
+            events.HintReceived(OTHER, str(PEER), 1_630_281_124, 7),
             f"hint heard | about {OTHER}, it said so, of 1630281124, state 7",
         ),
-        (ev.SuspicionReceived(PEER, OTHER), f"suspicion heard | from {OTHER}"),
+        (events.SuspicionReceived(PEER, OTHER), f"suspicion heard | from {OTHER}"),
         (
-            ev.StateChanged(PEER, 1, 2, 5, "first-hand"),
+            events.StateChanged(PEER, 1, 2, 5, "first-hand"),
             "state changed | before 1, state 2, of 5, first-hand",
         ),
-        (ev.MemberBlacklisted(PEER, "timeout", 75.0), "member gone | timeout, retry in 1m15s"),
-        (ev.StrikeGiven(PEER, "rejected_lines", 2), "strike given | rejected_lines, strikes 2"),
-        (ev.MemberForgotten(PEER), "member forgotten"),
-        (ev.StreamOpened(PEER, dialled=True), "stream opened | dialled"),
-        (ev.StreamEnded(PEER, dialled=False), "stream ended"),
+        (events.MemberBlacklisted(PEER, "timeout", 75.0), "member gone | timeout, retry in 1m15s"),
+        (events.StrikeGiven(PEER, "rejected_lines", 2), "strike given | rejected_lines, strikes 2"),
+        (events.MemberForgotten(PEER), "member forgotten"),
+        (events.StreamOpened(PEER, dialled=True), "stream opened | dialled"),
+        (events.StreamEnded(PEER, dialled=False), "stream ended"),
         (
-            ev.MemberDescribed(
-                PEER, "web-1", {"zone": "eu", "role": "\x1b"}, ev.format_relayed_source(OTHER)
+            events.MemberDescribed(
+                PEER, "web-1", {"zone": "eu", "role": "\x1b"}, events.format_relayed_source(OTHER)
             ),
             rf"member described | name web-1, role=\x1b zone=eu, signed, through {OTHER}",
         ),
         (
-            ev.StateChanged(OTHER, 1, 2, 5, ev.format_relayed_source(PEER)),
+            events.StateChanged(OTHER, 1, 2, 5, events.format_relayed_source(PEER)),
             f"state changed | about {OTHER}, before 1, state 2, of 5, signed, through {PEER}",
         ),
-        (ev.ClusterMismatch(PEER, "\u202e\x1b", "prod"), r"cluster mismatch | theirs \u202e\x1b, ours prod"),
+        (
+            events.ClusterMismatch(PEER, "\u202e\x1b", "prod"),
+            r"cluster mismatch | theirs \u202e\x1b, ours prod",
+        ),
     ],
 )
-def test_an_event_is_one_line(event: ev.Event, told: str) -> None:
+def test_an_event_is_one_line(event: events.Event, told: str) -> None:
     assert _trace_line(event) == told
     assert _trace_line(event).isascii()
 
 
 def test_unrelated_events_are_omitted_and_local_events_need_no_address() -> None:
-    own_set = ev.OwnStateSet(1, 2, 5)
-    for event in (ev.HintReceived(OTHER, str(BAD), 5, 7), own_set, ev.ClientRefused("10.0.0.9", "bad_hello")):
+    own_set = events.OwnStateSet(1, 2, 5)
+    for event in (
+        events.HintReceived(OTHER, str(BAD), 5, 7),
+        own_set,
+        events.ClientRefused("10.0.0.9", "bad_hello"),
+    ):
         assert not trace.event_concerns(event, PEER, OWN)
     assert _trace_line(own_set, OWN) == "own state set | before 1, state 2, of 5"
-    assert _trace_line(ev.OwnEntryRefuted(PEER, 9, 4, 10)).startswith("own entry refuted | seen timestamp 9")
-    assert trace.event_concerns(ev.OwnEntryRefuted(PEER, 9, 4, 10), OWN, OWN)
+    assert _trace_line(events.OwnEntryRefuted(PEER, 9, 4, 10)).startswith(
+        "own entry refuted | seen timestamp 9"
+    )
+    assert trace.event_concerns(events.OwnEntryRefuted(PEER, 9, 4, 10), OWN, OWN)
 
 
-def _examples() -> Iterator[ev.Event]:
+def _examples() -> Iterator[events.Event]:
     values: dict[Any, Any] = {Address: PEER, str: "a\x1b", int: 3, float: 1.5, bool: True, object: (2, "b")}
     for kind in CATALOGUE.values():
-        if kind.event.__module__ == ev.__name__:  # watchers receive no other events
+        if kind.event.__module__ == events.__name__:  # watchers receive no other events
             fields = fields_of(kind.event)
             yield kind.event(
                 *(None if is_optional else _value(hint, values) for _, hint, is_optional in fields)
@@ -111,7 +120,7 @@ def _value(hint: Any, values: dict[Any, Any]) -> Any:
 
 
 @pytest.mark.parametrize("event", list(_examples()), ids=lambda event: type(event).__name__)
-def test_json_trace_line_matches_the_log(event: ev.Event) -> None:
+def test_json_trace_line_matches_the_log(event: events.Event) -> None:
     logged: list[bytes] = []
 
     class Sink:
@@ -152,8 +161,8 @@ def test_a_local_shell_traces_until_it_is_interrupted() -> None:
     fake_node, shown = FakeNodeApi(), list[str]()
     greenlet = _tracing(LocalShell(fake_node), shown)
     until(lambda: bool(fake_node.watchers))
-    fake_node.emit(ev.MemberForgotten(OTHER))
-    fake_node.emit(ev.MemberForgotten(PEER))
+    fake_node.emit(events.MemberForgotten(OTHER))
+    fake_node.emit(events.MemberForgotten(PEER))
     until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [line[10:] for line in shown[:-1]] == ["member forgotten"]
@@ -167,8 +176,8 @@ def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory)
     greenlet = _tracing(shell, shown, json=True)
     client = next(iter(served.server._clients))
     until(lambda: client.tracer is not None)
-    served.server.publish(ev.MemberForgotten(OTHER))
-    served.server.publish(ev.MemberForgotten(PEER))
+    served.server.publish(events.MemberForgotten(OTHER))
+    served.server.publish(events.MemberForgotten(PEER))
     until(lambda: bool(shown))
     greenlet.kill(KeyboardInterrupt)
     assert [json.loads(line)["event"] for line in shown[:-1]] == ["member_forgotten"]
@@ -194,12 +203,12 @@ def test_trace_address_is_validated_and_a_new_trace_replaces_the_old(serve: Cont
     assert refused["lines"][0].startswith("x is not an address")
     for address in (PEER, BAD):
         assert client.request(b'{"do":"trace","id":2,"address":"%s"}\n' % str(address).encode())["ok"]
-    served.server.publish(ev.MemberForgotten(PEER))
-    served.server.publish(ev.MemberForgotten(BAD))
+    served.server.publish(events.MemberForgotten(PEER))
+    served.server.publish(events.MemberForgotten(BAD))
     told = client.read()
     assert (told["is"], told["lost"], told["line"][10:]) == ("trace", 0, "member forgotten")
     assert client.request(b'{"do":"untrace","id":3}\n')["id"] == 3
-    served.server.publish(ev.MemberForgotten(BAD))
+    served.server.publish(events.MemberForgotten(BAD))
     assert client.run("state")["ok"]
 
 

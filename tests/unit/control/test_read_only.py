@@ -15,18 +15,17 @@ from typing import cast
 import gevent
 import pytest
 
-from gossip.client.connection import connect_to_node as dial
+from gossip.client import connection
 from gossip.commands.registry import CHANGE, REGISTRY
 from gossip.control import server, sockets
 from gossip.control.client import ControlClient
 from gossip.control.credentials import has_write_access, user_name
-from gossip.control.sockets import SocketError, listen_at
-from gossip.control.sockets import connect_to_node as reach
+from gossip.control.sockets import SocketError, connect_to_node, listen_at
 from tests.support.control_socket import ControlFactory, ControlFixture, RawControlClient
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.processes import DEADLINE_S
 
-STRANGER = 54_321
+OTHER_UID = 54_321
 READS = (
     "?",
     "members",
@@ -83,14 +82,14 @@ def test_peer_credentials_decide_write_access(monkeypatch: pytest.MonkeyPatch) -
         assert has_write_access(pair[0])
     is_root = os.geteuid() == 0
     if is_root:
-        os.seteuid(STRANGER)
+        os.seteuid(OTHER_UID)
     try:
         pair = native.socketpair()
     finally:
         if is_root:
             os.seteuid(0)
         else:  # the test cannot change its user, so change the node's
-            monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
+            monkeypatch.setattr(os, "geteuid", lambda: OTHER_UID)
     with closing(pair[0]), closing(pair[1]):
         assert not has_write_access(pair[0])
 
@@ -111,16 +110,18 @@ def test_peer_credentials_use_the_platforms_field_order(
 
 def test_service_is_the_fallback_after_the_users_own_node(service: Path, serve: ControlFactory) -> None:
     with pytest.raises(SocketError, match=r"^c\.sock: no node listens there$"):
-        reach(None)
+        connect_to_node(None)
     serve(FakeNodeApi())
     assert stat.S_IMODE(service.stat().st_mode) == 0o660
     elsewhere = gevent.get_hub().threadpool  # it waits for the server, which runs here
-    for where in (None, str(OWN), str(OWN.port), str(service)):
-        with closing(elsewhere.apply(lambda where: ControlClient(reach(where)), (where,))) as link:
-            assert link.address == str(OWN)
-    with closing(elsewhere.apply(dial, (None,))) as link:
-        assert link.target == str(service), "its address may be another one after a restart"
-    with closing(sockets.listen_for(PEER)[0]) as own, closing(reach(None)):
+    for target in (None, str(OWN), str(OWN.port), str(service)):
+        with closing(
+            elsewhere.apply(lambda target: ControlClient(connect_to_node(target)), (target,))
+        ) as client:
+            assert client.address == str(OWN)
+    with closing(elsewhere.apply(connection.connect_to_node, (None,))) as client:
+        assert client.target == str(service), "its address may be another one after a restart"
+    with closing(sockets.listen_for(PEER)[0]) as own, closing(connect_to_node(None)):
         own.settimeout(DEADLINE_S)
         own.accept()[0].close()
 
@@ -164,4 +165,4 @@ def test_permission_error_names_who_has_access(service: Path, monkeypatch: pytes
 
     monkeypatch.setattr(sockets, "trusted_uids", refuse)
     with pytest.raises(SocketError, match=r"only .*, root and members of the group .* can ask this machine"):
-        reach(None)
+        connect_to_node(None)

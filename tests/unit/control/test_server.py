@@ -98,8 +98,8 @@ def test_json_follower_receives_log_events_with_the_member_view(serve: ControlFa
     for event in (pull, StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"), MemberForgotten(FORGOTTEN)):
         served.server.publish(event)
     changed, forgotten = client.read(), client.read()
-    said = {"event": "state_changed", "member": str(PEER), "previous": 0, "state": 1}
-    assert said.items() <= changed["event"].items()
+    output = {"event": "state_changed", "member": str(PEER), "previous": 0, "state": 1}
+    assert output.items() <= changed["event"].items()
     assert (changed["member"]["address"], changed["member"]["status"]) == (str(PEER), "ok")
     assert (forgotten["member"]["address"], forgotten["member"]["status"]) == (str(FORGOTTEN), "unknown")
 
@@ -126,13 +126,13 @@ def test_lost_count_is_reported_even_if_no_event_follows(serve: ControlFactory, 
     served = serve()
     client = served.connect_raw()
     assert client.request(f'{{"do":"follow","id":1,"json":{json}}}\n'.encode())["ok"]
-    told = 300  # more than the send queue holds
-    for _ in range(told):
+    received = 300  # more than the send queue holds
+    for _ in range(received):
         served.server.publish(StateChanged(PEER, 0, 1, 1_630_281_124, "first-hand"))
     came = 0
     while not (answer := client.read())["lost"]:
         came += 1
-    assert answer["lost"] == told - came
+    assert answer["lost"] == received - came
     assert not answer.get("line") and not answer.get("event")
 
 
@@ -211,14 +211,14 @@ def test_stalled_follower_loses_notices_and_delays_no_other_client(serve: Contro
     served = serve(timeout_s=600.0)
     stuck, other = served.connect_raw(), served.connect_shell()
     assert stuck.request(b'{"do":"follow","id":1}\n')["ok"]
-    news: list[str] = []
-    other.follow(lambda line, at: news.append(line))
+    notices: list[str] = []
+    other.follow(lambda line, at: notices.append(line))
     for number in range(3000):
         served.server.publish(_news(number))
         if number % 50 == 0:
             with Timeout(DEADLINE_S):  # before the stalled client times out
                 assert other.run("state").ok  # and so the other one has read
-    until(lambda: len(news) == 3000)
+    until(lambda: len(notices) == 3000)
     got: list[Any] = []
     reader = gevent.spawn(_collect, stuck, got)
     sent = 3000

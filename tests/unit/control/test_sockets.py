@@ -23,7 +23,7 @@ from gossip.deploy import bootstrap
 from gossip.deploy.inventory import inventory
 from tests.support.control_socket import ControlFactory
 
-STRANGER = 54_321
+OTHER_UID = 54_321
 
 
 def test_socket_is_owner_only_and_leaves_no_other_files(socket_path: Path, serve: ControlFactory) -> None:
@@ -44,12 +44,12 @@ def test_a_stale_socket_is_replaced_and_a_live_one_respected(
 
 
 def test_lock_on_the_directory_itself_does_not_block_a_start(socket_path: Path) -> None:
-    folder = os.open(".", os.O_RDONLY)
+    directory = os.open(".", os.O_RDONLY)
     try:
-        fcntl.flock(folder, fcntl.LOCK_SH)
+        fcntl.flock(directory, fcntl.LOCK_SH)
         listen_at(socket_path, is_default=False).close()
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
 def test_start_waits_for_the_same_users_lock(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,15 +101,15 @@ def test_unusable_path_gives_a_one_line_error(socket_path: Path, name: str, erro
 @pytest.fixture
 def runtime(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Provide a runtime directory and a temporary directory, with paths short enough for sockets."""
-    with tempfile.TemporaryDirectory(prefix="gd-") as folder:
-        (Path(folder) / "run").mkdir()
-        (Path(folder) / "tmp").mkdir()
-        monkeypatch.setenv("XDG_RUNTIME_DIR", str(Path(folder) / "run"))
-        monkeypatch.setattr(sockets, "_TEMP_DIRECTORIES", (str(Path(folder) / "tmp"),))
-        monkeypatch.setattr(sockets, "SERVICE_SOCKET", Path(folder) / "service" / "control.sock")
+    with tempfile.TemporaryDirectory(prefix="gd-") as directory:
+        (Path(directory) / "run").mkdir()
+        (Path(directory) / "tmp").mkdir()
+        monkeypatch.setenv("XDG_RUNTIME_DIR", str(Path(directory) / "run"))
+        monkeypatch.setattr(sockets, "_TEMP_DIRECTORIES", (str(Path(directory) / "tmp"),))
+        monkeypatch.setattr(sockets, "SERVICE_SOCKET", Path(directory) / "service" / "control.sock")
         monkeypatch.delenv("TMPDIR", raising=False)
         monkeypatch.delenv("GOSSIPD_SOCKET_DIR")
-        yield Path(folder)
+        yield Path(directory)
 
 
 def _listen(address: str) -> socket.socket:
@@ -205,20 +205,20 @@ def test_unusable_directory_is_skipped(runtime: Path, monkeypatch: pytest.Monkey
 
 
 def test_directory_writable_by_others_is_not_used(runtime: Path) -> None:
-    folder = runtime / "run" / "gossipd"
+    directory = runtime / "run" / "gossipd"
     with closing(_listen("127.0.0.1:5001")):
-        assert stat.S_IMODE(folder.stat().st_mode) == 0o700
-        folder.chmod(0o770)
+        assert stat.S_IMODE(directory.stat().st_mode) == 0o700
+        directory.chmod(0o770)
         with pytest.raises(SocketError, match="no running node of yours"):
             connect_to_node(None)
         with pytest.raises(SocketError, match="gossipd: expected a folder with mode 0700 that belongs"):
-            listen_at(folder / "s", is_default=True)
+            listen_at(directory / "s", is_default=True)
         with pytest.raises(SocketError, match="not used, because anybody may answer there"):
             connect_to_node("127.0.0.1:5001")
         with closing(_listen("127.0.0.1:5002")):  # in the next directory
             connect_to_node(None).close()
             connect_to_node("127.0.0.1:5002").close()
-        folder.chmod(0o700)
+        directory.chmod(0o700)
         connect_to_node(None).close()
 
 
@@ -227,15 +227,15 @@ def test_possibly_planted_socket_is_not_used(runtime: Path, monkeypatch: pytest.
     open_to_all.chmod(0o1777)
     (private / "link").symlink_to("../run/../tmp")
     with ExitStack() as listening:
-        for folder in (open_to_all, private):
+        for directory in (open_to_all, private):
             sock = listening.enter_context(closing(native.socket(native.AF_UNIX)))
-            sock.bind(str(folder / "s"))
+            sock.bind(str(directory / "s"))
             sock.listen()
-            connect_to_node(str(folder / "s")).close()
+            connect_to_node(str(directory / "s")).close()
             if is_root:
-                os.chown(folder / "s", STRANGER, -1)
+                os.chown(directory / "s", OTHER_UID, -1)
         if not is_root:  # the test cannot chown, so it pretends to be another user
-            monkeypatch.setattr(os, "geteuid", lambda: STRANGER)
+            monkeypatch.setattr(os, "geteuid", lambda: OTHER_UID)
         for path in (open_to_all / "s", private / "link" / "s"):
             with pytest.raises(SocketError, match=r" belongs to .*, and anybody can write to .*/tmp;"):
                 connect_to_node(str(path))

@@ -8,7 +8,7 @@ from gossip.commands import overview
 from gossip.commands.as_text import BAD, DATA, HEADER, OWN, SUSPECT, line_kind
 from gossip.commands.registry import run_command
 from gossip.commands.trace import format_traced_event
-from gossip.core import events as ev
+from gossip.core import events
 from gossip.core.views.models import MemberView
 from gossip.shell.output import has_colours, style_for_kind
 from tests.support.fake_node import BAD as BLACKLISTED
@@ -60,19 +60,19 @@ def test_adversarial_mode_is_highlighted() -> None:
 @pytest.mark.parametrize(
     ("event", "kind"),
     [
-        (ev.MemberBlacklisted(PEER, "refused", 9.0), SUSPECT),
-        (ev.MemberBlacklisted(PEER, "left", 9.0), ""),  # a planned stop
-        (ev.HintDisproved(PEER, BLACKLISTED, 1, 4), SUSPECT),
-        (ev.StateChanged(PEER, 1, 2, 5, "first-hand"), ""),
+        (events.MemberBlacklisted(PEER, "refused", 9.0), SUSPECT),
+        (events.MemberBlacklisted(PEER, "left", 9.0), ""),  # a planned stop
+        (events.HintDisproved(PEER, BLACKLISTED, 1, 4), SUSPECT),
+        (events.StateChanged(PEER, 1, 2, 5, "first-hand"), ""),
     ],
 )
-def test_warning_events_are_highlighted_in_notices_and_traces(event: ev.Event, kind: str) -> None:
-    news, told = (
+def test_warning_events_are_highlighted_in_notices_and_traces(event: events.Event, kind: str) -> None:
+    notices, received = (
         overview.notice_for_event(FakeNodeApi(), event),
         format_traced_event(event, 0.0, PEER, ITSELF),
     )
-    assert news is not None and told is not None
-    assert line_kind(news) == line_kind(told) == kind
+    assert notices is not None and received is not None
+    assert line_kind(notices) == line_kind(received) == kind
 
 
 def test_every_kind_but_data_has_a_style() -> None:

@@ -34,11 +34,11 @@ def test_toolbar_stays_when_a_notice_waited_for_the_cursor_report() -> None:
         asking = asyncio.create_task(session.prompt_async(pre_run=asked.set))
         await asked.wait()
         assert ASKS in screen.getvalue()
-        news = run_in_terminal(lambda: screen.write("the news\n"))
+        notices = run_in_terminal(lambda: screen.write("the news\n"))
         await asyncio.sleep(0)  # it waits for the answer now
         assert "the news" not in screen.getvalue()
         keyboard.send_text(IN_THE_LAST_ROW)
-        await news
+        await notices
         after = screen.getvalue().partition("the news")[2]
         assert ASKS in after and "the status" in after
         keyboard.send_text("\r")

@@ -13,8 +13,7 @@ from prompt_toolkit.utils import get_cwidth
 
 from gossip.commands import overview
 from gossip.commands.overview import NodeOverview
-from gossip.core.views.models import ConvergenceView
-from gossip.core.views.models import MemberView as Row
+from gossip.core.views.models import ConvergenceView, MemberView
 from gossip.shell.watch_view import (
     FILTER_MAX,
     HELP,
@@ -29,13 +28,13 @@ from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi
 LONG = "[2001:db8:1234:5678:9abc:def0:1234:5678]:65535"
 
 
-def _row(address: str, state: int | None = 1, **more: Any) -> Row:
+def _row(address: str, state: int | None = 1, **more: Any) -> MemberView:
     fields = {"age_s": 10.0, "contact_s": 2.0, "round_trip_s": 0.005, "failures": 0, **more}
-    return Row(address, state, **fields)
+    return MemberView(address, state, **fields)
 
 
-def _overview(*rows: Row, **more: Any) -> NodeOverview:
-    own = Row("127.0.0.1:5001", 7, age_s=9.0, is_own=True)
+def _overview(*rows: MemberView, **more: Any) -> NodeOverview:
+    own = MemberView("127.0.0.1:5001", 7, age_s=9.0, is_own=True)
     fields = {"strategy": None, "round": 12, "trust": "verify", "convergence": None, **more}
     return NodeOverview("127.0.0.1:5001", 7, 1 + len(rows), 0, rows=(own, *rows), **fields)
 
@@ -44,8 +43,8 @@ ROWS = (
     _row("10.0.0.1:7000", 3, age_s=50.0, contact_s=None, round_trip_s=None),
     _row("10.0.0.2:7000", 7, age_s=5.0, contact_s=1.0, failures=2),
     _row("10.0.0.3:7000", 1, age_s=500.0, contact_s=3.0, round_trip_s=0.25),
-    Row("10.0.0.4:7000", blacklisted="refused", retry_in_s=65.0, status="dead", gone_s=9.0),
-    Row("10.0.0.5:7000", 2, age_s=7.0, blacklisted="blocked", retry_in_s=None, status="blocked"),
+    MemberView("10.0.0.4:7000", blacklisted="refused", retry_in_s=65.0, status="dead", gone_s=9.0),
+    MemberView("10.0.0.5:7000", 2, age_s=7.0, blacklisted="blocked", retry_in_s=None, status="blocked"),
 )
 
 
@@ -361,9 +360,11 @@ def test_overview_is_complete_and_round_trips_through_json() -> None:
         12,
         "verify",
         (
-            Row(str(OWN), 3, 1_630_281_124, 3723.0, is_own=True),
-            Row(str(PEER), 1, 1_630_281_124, 125.0, 3.2, 0.012, "10.0.0.2:7000"),
-            Row(str(BAD), blacklisted="refused", retry_in_s=7.5, retries=2, status="dead", gone_s=65.0),
+            MemberView(str(OWN), 3, 1_630_281_124, 3723.0, is_own=True),
+            MemberView(str(PEER), 1, 1_630_281_124, 125.0, 3.2, 0.012, "10.0.0.2:7000"),
+            MemberView(
+                str(BAD), blacklisted="refused", retry_in_s=7.5, retries=2, status="dead", gone_s=65.0
+            ),
         ),
         ConvergenceView("10.0.0.9:1", 4, 17, 2.0, 1, 2, None),
         {"dead": 1},
