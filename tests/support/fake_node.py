@@ -85,10 +85,17 @@ class FakeNodeApi:
         self.fake_stats = NodeStats(1, 3, 8, 4, 500, 6, 700)
 
     def status(self) -> NodeStatus:
-        count = 1 + len(self.others)
-        gone = Counter(row.status for row in self.blocked)
-        own = (self.own, self.round, count, gone, self.strategy, "verify")
-        return NodeStatus(*own, is_reachable=self.is_called, is_bootstrap=self.is_first)
+        tombstones: Counter[Any] = Counter(row.status for row in self.blocked)
+        return NodeStatus(
+            own=self.own,
+            round=self.round,
+            members=1 + len(self.others),
+            tombstones=tombstones,
+            strategy=self.strategy,
+            trust="verify",
+            is_reachable=self.is_called,
+            is_bootstrap=self.is_first,
+        )
 
     def certificate_problem(self) -> str | None:
         return self.refused
