@@ -1,7 +1,7 @@
-"""Measures what the protocol has targets for, in virtual time: `python -m tools.figures`.
+"""Measure the protocol's performance targets in the simulator: `python -m tools.figures`, or `make figures`.
 
-Each figure is a function that returns what was measured and a line that says it. `--scale 0.1` measures with
-a tenth of the nodes and hours.
+Each `measure_*` function returns a value and a line that reports it. `--scale 0.1` uses a tenth of the nodes
+and hours.
 """
 
 from __future__ import annotations
@@ -29,8 +29,11 @@ _JOINED_WITHIN_S = 60.0
 def measure_dissemination(
     nodes: int, changes: int, seed: int, *, mute: float = 0.0, every_s: float = 0.2
 ) -> tuple[Distribution, str]:
-    """Measure how fast news reaches all honest nodes while a share of all is `mute`; in seconds."""
-    found = _run_checked(
+    """Measure the seconds until all honest nodes have a state change, with one change every `every_s`.
+
+    `mute` is the share of nodes that forward nothing. If it is not 0, the time until 98 % is returned.
+    """
+    result = _run_checked(
         nodes=nodes,
         news=changes,
         news_every_rounds=every_s / _INTERVAL_S,
@@ -39,21 +42,21 @@ def measure_dissemination(
         attack="mute",
         seed=seed,
     )
-    everybody, most = _summarize_in_seconds(found.news), _summarize_in_seconds(found.news_98)
-    told = f", {mute:.0%} of them pass nothing on" if mute else ""
+    everybody, most = _summarize_in_seconds(result.news), _summarize_in_seconds(result.news_98)
+    mute_note = f", {mute:.0%} of them pass nothing on" if mute else ""
     return (most if mute else everybody), (
-        f"{nodes} nodes{told}, {changes} changes, one every {every_s:g} s: until 98 % of the honest know p99 "
+        f"{nodes} nodes{mute_note}, {changes} changes, one every {every_s:g} s: until 98 % of the honest know p99 "
         f"{most.p99:.3f} s, until all know p50 {everybody.p50:.3f} s, p99 {everybody.p99:.3f} s, "
-        f"mean {everybody.mean:.3f} s; {found.unknown} lost"
+        f"mean {everybody.mean:.3f} s; {result.unknown} lost"
     )
 
 
 def measure_failure_detection(
     nodes: int, number: int, seed: int, *, silent: bool = False
 ) -> tuple[Distribution, str]:
-    """Measure how long it takes until all live nodes have found a dead one; in seconds.
+    """Stop `number` nodes one by one, and measure the seconds until all live nodes have detected each.
 
-    A dead process refuses connections; a machine that is gone is `silent`.
+    A stopped node refuses connections as after a process crash or, if `silent`, does not respond at all.
     """
     stop = Stop(count=number, every_rounds=10.0, how="silent" if silent else "crash")
     found = _run_checked(
@@ -67,7 +70,7 @@ def measure_failure_detection(
 
 
 def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float, str]:
-    """Count live members that are called dead on bad links, while some nodes freeze each minute."""
+    """Measure false deaths per member and hour, with lossy links and nodes that pause."""
     every, rounds = _FREEZE_EVERY_S / _INTERVAL_S, hours * 3600 / _INTERVAL_S
     frozen = tuple(
         Freeze(at_round=at * every, count=max(1, nodes // 10), for_s=_FROZEN_S)
@@ -84,36 +87,37 @@ def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float,
 
 @reduced_gc()
 def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
-    """Measure how long nodes that start together take to know each other; in seconds."""
+    """Measure the seconds until nodes that start together all know each other; inf on timeout."""
     world = World(seed)
     starting = Roster(world, Scenario(nodes=nodes, start="joining", seed=seed), Random(seed)).start()
-    known = dict.fromkeys([actor.address for actor in starting], 0)
-    knowing, last_s = 0, float("inf")
+    known = dict.fromkeys([sim_node.address for sim_node in starting], 0)
+    converged, last_s = 0, float("inf")
 
-    def added(actor: SimNode, _: Event, at: float) -> None:
-        nonlocal knowing, last_s
-        known[actor.address] += 1
-        knowing += known[actor.address] == nodes - 1
-        last_s = at if knowing == nodes else last_s
+    def added(sim_node: SimNode, _: Event, at: float) -> None:
+        nonlocal converged, last_s
+        known[sim_node.address] += 1
+        converged += known[sim_node.address] == nodes - 1
+        last_s = at if converged == nodes else last_s
 
     world.observe(added, MemberAdded)
-    while knowing < nodes and world.now < _JOINED_WITHIN_S:
+    while converged < nodes and world.now < _JOINED_WITHIN_S:
         world.run_until(world.now + 0.5)
-    calls, read = world.connections / nodes, world.bytes_read / nodes / 1000
+    requests, read = world.connections / nodes, world.bytes_read / nodes / 1000
     return last_s, (
-        f"{nodes} nodes start together: all know all after {last_s:.1f} s, with {calls:.0f} calls and "
+        f"{nodes} nodes start together: all know all after {last_s:.1f} s, with {requests:.0f} calls and "
         f"{read:.0f} kB read by each"
     )
 
 
 def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
-    """Measure what a node reads in a round while nothing changes."""
+    """Measure the bytes that a node receives per round while nothing changes."""
     found = _run_checked(nodes=nodes, news=0, rounds=10.0, seed=seed)
     read = found.bytes / nodes / found.rounds
     return read, f"{nodes} nodes, nothing changes: {read:.0f} bytes read a node and round"
 
 
 def _run_checked(**plan: object) -> RunResult:
+    """Run the `Scenario` with these fields. Exit the program if it violates an invariant."""
     found = run_scenario(Scenario(**plan))  # type: ignore[arg-type]
     if found.violation is not None:
         raise SystemExit(f"gossipd: seed {found.seed}: {found.violation}")
@@ -121,10 +125,12 @@ def _run_checked(**plan: object) -> RunResult:
 
 
 def _summarize_in_seconds(rounds: Sequence[float]) -> Distribution:
+    """Convert times from rounds to seconds and summarise them; infinite if there are none."""
     return summarize_values(each * _INTERVAL_S for each in rounds) or Distribution(0, *[float("inf")] * 4)
 
 
 def main(argv: Sequence[str]) -> int:
+    """Print the measurements that `--only` selects, and return the exit status."""
     parser = CommandLineParser(prog="python -m tools.figures", description="Measure the protocol, simulated.")
     add, share = parser.add_argument, "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)

@@ -1,10 +1,10 @@
-"""Searches for broken promises: `python -m tools.search`.
+"""Search for invariant violations by randomised simulation: `python -m tools.search`.
 
-A seed gives a cluster and a plan: nodes stop, start and change, links break, and liars and strangers say what
-they like. If that breaks one of the `promises`, the search leaves out steps for as long as the promise still
-breaks, and prints the shortest run with the command that repeats it.
+Each seed generates a cluster and a sequence of steps: crashes, restarts, changes, broken links and fuzzed
+messages (see `search_cluster.py`). If a run violates an invariant, the search shrinks it by delta debugging,
+and prints the remaining steps with a command that reproduces them.
 
-With `--clusters` each seed gives a random scenario, too, with faults, settings and liars of the known kinds.
+With `--clusters`, each seed also generates a random `Scenario` with faults, settings and known attacks.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from tools.search_cluster import ATTACK_STEPS, STEP_HANDLERS, SearchCluster, Sea
 _STEPS = 60
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
 _BATCH = 64
-_MAX_SHRINK_RUNS = 60  # to make a run shorter
+_MAX_SHRINK_RUNS = 60
 
 
 class Counterexample(NamedTuple):
-    """A broken promise, and the steps that are enough to break it."""
+    """A violated invariant, and steps that suffice to violate it in the cluster of `seed`."""
 
     seed: int
     violation: str
@@ -44,17 +44,19 @@ class Counterexample(NamedTuple):
 
     @property
     def text(self) -> str:
-        """What happened, step by step, and how to repeat it."""
+        """The violation, its steps, and the command that reproduces it."""
         numbers = ",".join(str(step.number) for step in self.steps)
-        told = [f"  {step.at:6.2f} s  {step.kind}: {STEP_HANDLERS[step.kind].__doc__}" for step in self.steps]
+        lines = [
+            f"  {step.at:6.2f} s  {step.kind}: {STEP_HANDLERS[step.kind].__doc__}" for step in self.steps
+        ]
         command = f"python -m tools.search --seed {self.seed} --seeds 1 --steps {numbers or 0}"
         return "\n".join(
-            (f"BROKEN with seed {self.seed}: {self.violation}", *told, f"to repeat it: {command}")
+            (f"BROKEN with seed {self.seed}: {self.violation}", *lines, f"to repeat it: {command}")
         )
 
 
 def generate_steps(seed: int) -> tuple[SearchStep, ...]:
-    """Return the steps of a seed. Each has a seed of its own, and stays the same without the others."""
+    """Return a seed's steps. Each has its own seed, so removing one leaves the others' draws intact."""
     rng, at, steps = Random(f"{seed} plan"), 5.0, list[SearchStep]()
     others = [kind for kind in STEP_HANDLERS if kind not in ATTACK_STEPS]
     for number in range(1, _STEPS + 1):
@@ -66,7 +68,7 @@ def generate_steps(seed: int) -> tuple[SearchStep, ...]:
 
 
 def find_violation(seed: int, steps: Sequence[SearchStep]) -> Counterexample | None:
-    """Play these steps; return which promise was broken, and those that had been played by then."""
+    """Run the steps in a seed's cluster. Return the violation with the steps up to it, or None."""
     with reduced_gc():
         play = SearchCluster(seed, steps)
         try:
@@ -79,7 +81,7 @@ def find_violation(seed: int, steps: Sequence[SearchStep]) -> Counterexample | N
 
 
 def shrink(found: Counterexample) -> Counterexample:
-    """Leave out what isn't needed to break a promise: first large parts, then single steps."""
+    """Remove ever smaller runs of steps while some invariant still breaks, for at most `_MAX_SHRINK_RUNS`."""
     left, size = _MAX_SHRINK_RUNS, (len(found.steps) + 1) // 2
     while size and left > 0:
         start = 0
@@ -95,6 +97,7 @@ def shrink(found: Counterexample) -> Counterexample:
 
 
 def main(argv: Sequence[str]) -> int:
+    """Search until the seeds run out or Ctrl-C, or replay `--steps`. Return 1 if an invariant broke."""
     parser = CommandLineParser(
         prog="python -m tools.search", description="Search for lies that are believed."
     )
@@ -132,7 +135,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _map_seeds(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]) -> Iterator[list[str]]:
-    """Yield the results of all seeds. There may be no end of them."""
+    """Yield `play(seed)` in order, submitting in batches because `seeds` may be infinite."""
     while some := [*islice(seeds, _BATCH)]:
         # Not `map`: after Ctrl-C it cancels runs that have ended already, and the pool complains.
         for played in [pool.submit(play, seed) for seed in some]:
@@ -140,15 +143,17 @@ def _map_seeds(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator
 
 
 def _search_seed(seed: int) -> list[str]:
+    """Fuzz one seed, and return the text of its shrunk counterexample, if any."""
     found = find_violation(seed, generate_steps(seed))
     return [] if found is None else [shrink(found).text]
 
 
 def _check_cluster_and_search(seed: int) -> list[str]:
-    broken = run_scenario(generate_scenario(seed)).violation
+    """Run a seed's random scenario, fuzz it too if it is even, and return the violations."""
+    violation = run_scenario(generate_scenario(seed)).violation
     command = f"python -m tools.search --clusters --seed {seed} --seeds 1"
-    told = [] if broken is None else [f"BROKEN with seed {seed}: {broken}\nto repeat it: {command}"]
-    return told + (_search_seed(seed) if seed % 2 == 0 else [])
+    reports = [] if violation is None else [f"BROKEN with seed {seed}: {violation}\nto repeat it: {command}"]
+    return reports + (_search_seed(seed) if seed % 2 == 0 else [])
 
 
 # Random clusters.
@@ -163,7 +168,7 @@ _LINKS = {
     "late_hello": (0.0, 0.3),
     "one_way": (0.0, 0.0, 0.1),
 }
-# The extremes that people choose, with waits short enough for a run.
+# Extreme but realistic values, with waits short enough for a run.
 _SETTINGS: Mapping[str, Mapping[str, Sequence[float]]] = {
     "gossip": {"interval_s": (0.5, 1.0, 3.0, 10.0), "max_clock_skew_s": (30.0, 60.0, 600.0)},
     "attention": {
@@ -223,10 +228,12 @@ def generate_scenario(seed: int) -> Scenario:
 
 
 def _draw_fields(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+    """Choose a random value for each field from its alternatives."""
     return {name: rng.choice(values) for name, values in choices.items()}
 
 
 def _draw_settings(rng: Random) -> Settings:
+    """Return default settings with random values for those in `_SETTINGS`."""
     usual = Settings()
     drawn = {
         name: replace(getattr(usual, name), **_draw_fields(rng, some)) for name, some in _SETTINGS.items()
@@ -235,13 +242,15 @@ def _draw_settings(rng: Random) -> Settings:
 
 
 def _draw_fault(rng: Random, nodes: int) -> Fault:
+    """Return a random fault for a cluster of `nodes` nodes."""
     name = rng.choice([*FAULTS])
     fields: dict[str, Any] = {"at_round": rng.uniform(0, _ROUNDS), **_draw_fields(rng, _FAULT_FIELDS[name])}
     if "for_rounds" in FAULTS[name].__struct_fields__:
         fields["for_rounds"] = rng.uniform(0.1, _ROUNDS)
     if name != "storm":
         fields["count"] = rng.randint(1, max(1, nodes // 2))
-    if name == "stop" and rng.random() < 0.3:  # some stay down, but only one each, so that a cluster is left
+    # a permanent stop takes only one node, so that a cluster remains
+    if name == "stop" and rng.random() < 0.3:
         fields |= {"count": 1, "for_rounds": 0.0}
     return FAULTS[name](**fields)
 

@@ -1,6 +1,8 @@
-"""A cluster in which liars and strangers say what they like, while nodes stop, start and change.
+"""A simulated cluster under a mutation fuzzer, for `tools/search.py`.
 
-Nobody told them how to lie. They say lines that they heard: again, cut, mixed, or signed anew.
+Honest nodes stop, restart and change, while malicious members and outsiders send lines derived from a corpus
+of all traffic so far: replayed, truncated, spliced or signed again. No attack is scripted, so the fuzzer can
+find attacks that nobody thought of.
 """
 
 from __future__ import annotations
@@ -26,14 +28,14 @@ from gossip.sim.scenario import Clocks, Scenario, Stop
 from gossip.sim.world import World
 from tools.search_invariants import DETECTION_DEADLINE_S, SearchInvariants
 
-_MAX_LINES_PER_SUBJECT = 1000  # lines of each kind about each subject
+_MAX_LINES_PER_SUBJECT = 1000  # per message type
 _KEY_CHARACTERS = 43
 
 
 class LineCorpus:
-    """Every line that anybody ever said, by its kind and then by whom it is about.
+    """The distinct lines seen on the network, indexed by message type and subject.
 
-    So rare ones are said again as often as words.
+    Sampling picks the type first, so that rare messages are replayed as often as records.
     """
 
     def __init__(self) -> None:
@@ -41,6 +43,7 @@ class LineCorpus:
         self._lines: dict[bytes, dict[bytes, list[bytes]]] = {}
 
     def add(self, data: bytes) -> None:
+        """Add the new lines in `data`, up to a limit per message type and subject."""
         for line in data.split(b"\n"):
             if line and line not in self._known:
                 self._known.add(line)
@@ -50,21 +53,21 @@ class LineCorpus:
                     lines.append(line)
 
     def pick_line(self, rng: Random) -> bytes:
-        """Return one of them, most often a late one; b"" if there are none."""
+        """Return a random line, preferring recent ones, or b"" if the corpus is empty."""
         if not self._lines:
             return b""
         lines = rng.choice([*rng.choice([*self._lines.values()]).values()])
         return lines[-1 - int(len(lines) * rng.random() ** 2)]
 
     def pick_lines_about(self, subject: Address, rng: Random) -> Sequence[bytes]:
-        """Return all lines of one kind about a node, in their order."""
+        """Return all lines of one random type about `subject`, oldest first."""
         name = str(subject).encode("ascii")
         found = [kind[name] for kind in self._lines.values() if name in kind]
         return [*rng.choice(found)] if found else []
 
 
 class Liar(Struct, eq=False):
-    """Makes lies. It has a key of its own, as everybody may have, and nobody else's."""
+    """Generates lies by mutating the corpus. It can sign with a key of its own, but with no honest node's."""
 
     _corpus: LineCorpus
     _own: Address
@@ -73,28 +76,30 @@ class Liar(Struct, eq=False):
 
     @property
     def _mutations(self) -> Sequence[Callable[[Random], Sequence[bytes]]]:
+        """The methods that generate lies."""
         return self._replay, self._splice, self._splice_and_sign, self._truncate, self._suspect
 
     def generate_lies(self, about: Address, rng: Random) -> Iterator[bytes]:
-        """Yield lines without end, each with its newline. Many are about one node."""
+        """Yield chunks of lines without end. Half the time, begin by replaying lines about `about`."""
         if rng.random() < 0.5:
             lines, size = self._corpus.pick_lines_about(about, rng), rng.choice([1, 1, 3, 10])
             for at in range(rng.randrange(len(lines) + 1), len(lines), size):
                 yield _join_lines(lines[at : at + size])
-        way = rng.choice(self._mutations)
-        same = way(rng) if rng.random() < 0.3 else None
+        mutate = rng.choice(self._mutations)
+        repeated = mutate(rng) if rng.random() < 0.3 else None
         while True:
-            yield _join_lines(same or way(rng))
+            yield _join_lines(repeated or mutate(rng))
 
     def make_lie(self, rng: Random) -> bytes:
-        """Return some lines in one of the ways to lie."""
+        """Return the lines from one random mutation, each with its newline."""
         return _join_lines(rng.choice(self._mutations)(rng))
 
     def _replay(self, rng: Random) -> Sequence[bytes]:
+        """Return one to six lines of the corpus, unchanged."""
         return [self._corpus.pick_line(rng) for _ in range(rng.randint(1, 6))]
 
     def _splice(self, rng: Random) -> Sequence[bytes]:
-        """A line with fields of others."""
+        """Return a line in which some fields are replaced by those of other lines."""
         fields = self._corpus.pick_line(rng).split(b" ")
         for _ in range(rng.randint(1, 3)):
             other = self._corpus.pick_line(rng).split(b" ")
@@ -103,7 +108,7 @@ class Liar(Struct, eq=False):
         return [b" ".join(fields)]
 
     def _splice_and_sign(self, rng: Random) -> Sequence[bytes]:
-        """The same, signed with the liar's own key, and sometimes in its own name."""
+        """Return a spliced line signed with the liar's key, half the time under its own address."""
         fields = self._splice(rng)[0].split(b" ")[:-1]
         if len(fields) < 2:
             return []
@@ -114,11 +119,12 @@ class Liar(Struct, eq=False):
         return [sign_line(b" ".join(fields), "", self._secret, self._signatures)]
 
     def _truncate(self, rng: Random) -> Sequence[bytes]:
+        """Return a line cut off at a random point, followed by a complete line."""
         line = self._corpus.pick_line(rng)
         return [line[: rng.randrange(len(line) + 1)], self._corpus.pick_line(rng)]
 
     def _suspect(self, rng: Random) -> Sequence[bytes]:
-        """Doubts about somebody, with a number that may be worth having answered."""
+        """Return a `#suspect` line about a random node, with a number from the corpus as its nonce."""
         known = [field for field in self._corpus.pick_line(rng).split(b" ")[2:4] if field.isdigit()]
         return [
             SUSPECT + _parse_kind_and_subject(self._corpus.pick_line(rng))[1] + b" " + (known or [b"7"])[0]
@@ -130,7 +136,7 @@ def _join_lines(lines: Sequence[bytes]) -> bytes:
 
 
 def _parse_kind_and_subject(line: bytes) -> tuple[bytes, bytes]:
-    """Return the kind of a line, and whom it is about."""
+    """Return a line's message type (b"" for a legacy entry) and the address that it is about."""
     if not line.startswith(b"#"):
         return b"", line.split(b",", 1)[0]
     kind, _, rest = line.partition(b" ")
@@ -138,12 +144,12 @@ def _parse_kind_and_subject(line: bytes) -> tuple[bytes, bytes]:
 
 
 _CHECK_EVERY_S = 1.0
-_NODES_MAX, _MIN_HONEST = 14, 3  # honest nodes that are always up
+_NODES_MAX, _MIN_HONEST = 14, 3  # at least this many honest nodes stay up
 _LEAVING_S = 1.0
 
 
 class SearchStep(NamedTuple):
-    """What happens at a time; its seed decides to whom."""
+    """One step of a run: a key of `STEP_HANDLERS`, its virtual time, and the seed for its random choices."""
 
     number: int
     at: float
@@ -152,7 +158,7 @@ class SearchStep(NamedTuple):
 
 
 class _InertNode:
-    """A program that only dials streams and talks: nothing that it hears leads to anything."""
+    """Stands in for the core of an outsider, which only sends. Every handler returns an empty `Output`."""
 
     own = None
 
@@ -161,7 +167,10 @@ class _InertNode:
 
 
 class SearchCluster:
-    """Plays steps. Each step is a method, and its docstring says what happens."""
+    """A cluster generated from a seed, and the steps to apply to it.
+
+    Each kind of step is a method. Its docstring is printed in counterexamples, after the name of the step.
+    """
 
     def __init__(self, seed: int, steps: Sequence[SearchStep]) -> None:
         rng = Random(f"{seed} cast")
@@ -169,29 +178,31 @@ class SearchCluster:
         self._steps = steps
         self._corpus = LineCorpus()
         clocks, usual = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0])), Settings()
-        settings = replace(usual, notify=replace(usual.notify, urls=("http://10.66.0.9/",)))  # never called
+        # never contacted
+        settings = replace(usual, notify=replace(usual.notify, urls=("http://10.66.0.9/",)))
         scenario = Scenario(
             nodes=rng.randint(5, 10), seed=seed, clocks=clocks, faults=(Stop(keep=True),), settings=settings
         )
-        self._roster = cast = Roster(world, scenario, Random(seed))
-        cast.liars = set(cast.addresses[: rng.randint(1, 2)])
-        self._invariants = SearchInvariants(world, cast.liars)
-        self._lies_until: dict[Address, float] = {}  # in answers
+        self._roster = roster = Roster(world, scenario, Random(seed))
+        roster.liars = set(roster.addresses[: rng.randint(1, 2)])
+        self._invariants = SearchInvariants(world, roster.liars)
+        self._lies_until: dict[Address, float] = {}  # until when each liar corrupts its replies
         self._reply_rng = Random(f"{seed} answers")
-        self._last_affected = cast.addresses[-1]  # to whom something has happened
+        self._last_affected = roster.addresses[-1]  # liars prefer this node as their subject
         world.on_send.append(self._corpus.add)
         world.on_start.append(self._intercept_replies)
-        cast.start()
-        deaf: Any = _InertNode()
-        strangers = [Address(f"10.66.0.{number}", 5001) for number in (1, 2)]
-        talkers = [world.nodes[each] for each in sorted(cast.liars)]
-        talkers += [SimNode(stranger, scenario.settings, NodeClock(), node=deaf) for stranger in strangers]
+        roster.start()
+        inert: Any = _InertNode()
+        outsiders = [Address(f"10.66.0.{number}", 5001) for number in (1, 2)]
+        attackers = [world.nodes[each] for each in sorted(roster.liars)]
+        attackers += [SimNode(outsider, scenario.settings, NodeClock(), node=inert) for outsider in outsiders]
         self._liars = [
-            (each, Liar(self._corpus, each.address, rng.randbytes(32), world.signatures)) for each in talkers
+            (each, Liar(self._corpus, each.address, rng.randbytes(32), world.signatures))
+            for each in attackers
         ]
 
     def run(self) -> None:
-        """Play all steps, and wait until all should know what came of them; raise Violation."""
+        """Apply all steps and let the cluster settle. Raise InvariantViolation if an invariant breaks."""
         for step in self._steps:
             self._advance_to(step.at)
             STEP_HANDLERS[step.kind](self, Random(step.seed))
@@ -199,30 +210,32 @@ class SearchCluster:
         self._invariants.check_final_state()
 
     def _advance_to(self, until: float) -> None:
+        """Run until a virtual time, checking the invariants and collecting replies each second."""
         while self.world.now < until:
             self.world.run_until(min(until, self.world.now + _CHECK_EVERY_S))
             self._invariants.check_periodically()
             peer = self._reply_rng.choice(
                 self._invariants.honest
-            )  # strangers collect what it says, for later
+            )  # an outsider collects a reply for the corpus
             peer.build_reply("10.66.0.1", ASK, self.world.read_clock(peer))
 
-    def _intercept_replies(self, actor: SimNode) -> None:
-        is_liar = actor.address in self._roster.liars
+    def _intercept_replies(self, sim_node: SimNode) -> None:
+        """Add a node's replies to the corpus, and corrupt them while that node is lying."""
+        is_liar = sim_node.address in self._roster.liars
 
-        def retold(answer: bytes) -> bytes:
+        def filter_reply(answer: bytes) -> bytes:
             self._corpus.add(answer)
-            if not is_liar or self._lies_until.get(actor.address, 0.0) < self.world.now:
+            if not is_liar or self._lies_until.get(sim_node.address, 0.0) < self.world.now:
                 return answer
-            liar = next(each for other, each in self._liars if other is actor)
+            liar = next(each for other, each in self._liars if other is sim_node)
             cut = self._reply_rng.choice(
                 [len(answer), len(answer), self._reply_rng.randrange(len(answer) + 1)]
             )
             return answer[:cut] + liar.make_lie(self._reply_rng)
 
-        actor.reply_filter = retold
+        sim_node.reply_filter = filter_reply
 
-    # What happens to honest nodes.
+    # Steps that affect honest nodes.
 
     def crash(self, rng: Random, *, silent: bool = False) -> None:
         """a node is killed"""
@@ -246,16 +259,17 @@ class SearchCluster:
         """a node leaves"""
         honest = self._invariants.honest
         if len(honest) > _MIN_HONEST:
-            actor = rng.choice(honest)
-            self._invariants.left.add(actor.address)
-            self.world.apply_output(actor, actor.node.handle_stop(self.world.read_clock(actor)))
+            sim_node = rng.choice(honest)
+            self._invariants.left.add(sim_node.address)
+            self.world.apply_output(sim_node, sim_node.node.handle_stop(self.world.read_clock(sim_node)))
             self.world.run_until(self.world.now + _LEAVING_S)
-            self._kill(actor)
+            self._kill(sim_node)
 
-    def _kill(self, actor: SimNode, *, silent: bool = False) -> None:
-        self.world.kill(actor.address, silent=silent)
-        self._last_affected = actor.address
-        self._invariants.down[actor.address] = self.world.now
+    def _kill(self, sim_node: SimNode, *, silent: bool = False) -> None:
+        """Kill a node and record it as down."""
+        self.world.kill(sim_node.address, silent=silent)
+        self._last_affected = sim_node.address
+        self._invariants.down[sim_node.address] = self.world.now
 
     def join(self, _: Random) -> None:
         """a new node joins"""
@@ -264,19 +278,19 @@ class SearchCluster:
 
     def change(self, rng: Random) -> None:
         """a node sets its state or a tag"""
-        actor = rng.choice(self._invariants.honest)
-        now, self._last_affected = self.world.read_clock(actor), actor.address
+        sim_node = rng.choice(self._invariants.honest)
+        now, self._last_affected = self.world.read_clock(sim_node), sim_node.address
         if rng.random() < 0.5:
-            out = actor.node.set_state(rng.randint(0, 9), now)
+            out = sim_node.node.set_state(rng.randint(0, 9), now)
         else:
-            out = actor.node.set_tags({"role": rng.choice(["db", "web", ""])}, now)
-        self.world.apply_output(actor, out)
+            out = sim_node.node.set_tags({"role": rng.choice(["db", "web", ""])}, now)
+        self.world.apply_output(sim_node, out)
 
     def cut(self, rng: Random) -> None:
         """the link between two nodes breaks for a while"""
         cuts, honest = self.world.network.filters, self._invariants.honest
         if not cuts and len(honest) > _MIN_HONEST:
-            link = block_between(*({actor.address} for actor in rng.sample(honest, 2)))
+            link = block_between(*({sim_node.address} for sim_node in rng.sample(honest, 2)))
             cuts.append(link)
             self.world.streams.watch_for_silence()
             self.world.call_at(self.world.now + rng.choice([20.0, 60.0, 120.0]), lambda: cuts.remove(link))
@@ -287,14 +301,14 @@ class SearchCluster:
 
     def tell(self, rng: Random) -> None:
         """a user sends an event, or a node says that it told people of an outage"""
-        actor, name = rng.choice(self._invariants.honest), f"e{rng.randrange(10**6)}"
-        now = self.world.read_clock(actor)
+        sim_node, name = rng.choice(self._invariants.honest), f"e{rng.randrange(10**6)}"
+        now = self.world.read_clock(sim_node)
         self._invariants.sent |= {
-            (actor.address, name, "x"),
-            (actor.address, INTERNAL_NAME_PREFIX + name, "x"),
+            (sim_node.address, name, "x"),
+            (sim_node.address, INTERNAL_NAME_PREFIX + name, "x"),
         }
-        send = actor.node.send_event(name, "x", {}, now) if rng.random() < 0.5 else None
-        self.world.apply_output(actor, send or actor.node.send_notifier_event(name, "x", now))
+        send = sim_node.node.send_event(name, "x", {}, now) if rng.random() < 0.5 else None
+        self.world.apply_output(sim_node, send or sim_node.node.send_notifier_event(name, "x", now))
 
     def ask(self, rng: Random) -> None:
         """a user asks a node a question"""
@@ -305,28 +319,29 @@ class SearchCluster:
         self._corpus.add(line)
         self._deliver_query(one, other, line)
 
-    def _deliver_query(self, caller: SimNode, callee: SimNode, line: bytes) -> None:
-        out = callee.node.handle_query(caller.address.host, line, self.world.read_clock(callee))
+    def _deliver_query(self, client: SimNode, callee: SimNode, line: bytes) -> None:
+        """Hand a query line directly to `callee`, as if `client` had sent it."""
+        out = callee.node.handle_query(client.address.host, line, self.world.read_clock(callee))
         self.world.apply_output(callee, out)
 
-    # What liars do.
+    # Steps that liars take.
 
     def say(self, rng: Random) -> None:
         """somebody says on its streams what it has heard, whole, cut, mixed or signed anew"""
-        actor, liar = rng.choice(self._liars)
+        sim_node, liar = rng.choice(self._liars)
         until, every_s = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0]), rng.choice([0.3, 0.5, 2.0])
-        talk = liar.generate_lies(
+        lies = liar.generate_lies(
             self._last_affected if rng.random() < 0.6 else rng.choice(self._roster.addresses), rng
         )
 
-        def go_on() -> None:
-            said = next(talk)
-            streams = self.world.streams.list_ids(actor) if said else ()
-            self.world.apply_output(actor, Output([SendLines(stream, said) for stream in streams]))
+        def send_next() -> None:
+            data = next(lies)
+            streams = self.world.streams.list_ids(sim_node) if data else ()
+            self.world.apply_output(sim_node, Output([SendLines(stream, data) for stream in streams]))
             if self.world.now < until:
-                self.world.call_at(self.world.now + every_s, go_on)
+                self.world.call_at(self.world.now + every_s, send_next)
 
-        go_on()
+        send_next()
 
     def answer(self, rng: Random) -> None:
         """a member lies in its answers for a while, and some stop halfway"""
@@ -334,24 +349,24 @@ class SearchCluster:
 
     def dial(self, rng: Random) -> None:
         """a stranger or a member dials streams to some nodes, with a first line of its own or of others"""
-        actor, _ = rng.choice(self._liars)
-        now = self.world.read_clock(actor)
+        sim_node, _ = rng.choice(self._liars)
+        now = self.world.read_clock(sim_node)
         for peer in rng.sample(self._invariants.honest, rng.randint(1, 3)):
             secret, time_ms = rng.randbytes(32), int(1000 * now.wall)
-            first = encode_hello(actor.address, peer.address, time_ms, "", secret, self.world.signatures)
+            first = encode_hello(sim_node.address, peer.address, time_ms, "", secret, self.world.signatures)
             known = self._corpus.pick_lines_about(self._last_affected, rng)
-            said = rng.choice(known) if known and rng.random() < 0.3 else first
-            self.world.apply_output(actor, Output([OpenStream(peer.address, said)]))
+            line = rng.choice(known) if known and rng.random() < 0.3 else first
+            self.world.apply_output(sim_node, Output([OpenStream(peer.address, line)]))
 
     def call(self, rng: Random) -> None:
         """somebody calls a node, to have something to say later, or repeats a question"""
-        actor, _ = rng.choice(self._liars)
+        sim_node, _ = rng.choice(self._liars)
         peer, line = rng.choice(self._invariants.honest), self._corpus.pick_line(rng)
         if line.startswith(QUERY_PREFIX):
-            self._deliver_query(actor, peer, line)
+            self._deliver_query(sim_node, peer, line)
         elif not line.startswith(b"#stream "):
             request = rng.choice([b"", ASK, ASK + b" %d" % rng.randrange(100), line])
-            peer.build_reply(actor.address.host, request, self.world.read_clock(peer))
+            peer.build_reply(sim_node.address.host, request, self.world.read_clock(peer))
 
 
 ATTACK_STEPS = ("say", "say", "say", "answer", "dial", "call")

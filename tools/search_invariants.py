@@ -1,4 +1,10 @@
-"""TODO: split from gossip/sim/invariants.py."""
+"""The invariants that `tools/search.py` checks, in addition to those of `gossip/sim/invariants.py`:
+
+- Every death is detected in time, and no live member is declared dead.
+- No honest node is penalised for what a liar did.
+- No event or query is delivered unless its sender sent it, and none is delivered twice.
+- Each node's requests, log volume and memory stay bounded.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +19,20 @@ from gossip.sim.invariants import InvariantViolation, SafetyChecker
 from gossip.sim.node import SimNode
 from gossip.sim.world import World
 
-DETECTION_DEADLINE_S = 60.0  # a death, by then
-_SETTLED_S = 30.0  # so long after a start nobody is judged
+DETECTION_DEADLINE_S = 60.0  # every node must detect a death within this time
+_SETTLED_S = 30.0  # the grace period after a node starts
 _MINUTE_S = 60.0
-REQUESTS_MAX, EVENTS_MAX = 1500, 6000  # of one node in a minute
-OBJECTS_MAX = 60_000  # things in the memory of one node
+REQUESTS_MAX, EVENTS_MAX = 1500, 6000  # per node and minute
+OBJECTS_MAX = 60_000  # per node
 MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceived
 
 
 class SearchInvariants:
-    """Judges a world in which nodes stop and links break. `down` has those that stopped, and since when."""
+    """Observes a world with crashes, broken links and liars, and raises InvariantViolation.
+
+    The driver maintains the ground truth: `down` maps stopped nodes to their time of death, `left` holds
+    those that left gracefully, and `sent` holds (sender, name, text) of each genuine message.
+    """
 
     def __init__(self, world: World, liars: set[Address]) -> None:
         self._world = world
@@ -38,23 +48,24 @@ class SearchInvariants:
         world.observe(self._on_blacklisted, ev.MemberBlacklisted)
         world.observe(self._on_strike, ev.StrikeGiven)
         world.observe(self._on_message, ev.UserEventReceived, ev.AlertNoticeReceived, ev.QueryReceived)
-        world.observe(lambda actor, _, __: self._events.update([actor.address]))
-        world.on_request.append(lambda actor, _: self._requests.update([actor.address]))
+        world.observe(lambda sim_node, _, __: self._events.update([sim_node.address]))
+        world.on_request.append(lambda sim_node, _: self._requests.update([sim_node.address]))
 
     @property
     def honest(self) -> list[SimNode]:
+        """The honest nodes that are alive."""
         return self._world.live_nodes(exclude=self._liars)
 
     def check_periodically(self) -> None:
-        """Judge what no event tells. Call it again and again."""
+        """Check for undetected deaths and excessive rates. Call about once a second."""
         now = self._world.now
         dead = [address for address, since in self.down.items() if now - since > DETECTION_DEADLINE_S]
-        for actor in self.honest if dead else ():
-            for address in dead if now - actor.up_since > DETECTION_DEADLINE_S else ():
-                if actor.node.table.entry_of(address) is not None:
+        for sim_node in self.honest if dead else ():
+            for address in dead if now - sim_node.up_since > DETECTION_DEADLINE_S else ():
+                if sim_node.node.table.entry_of(address) is not None:
                     lasts_s = now - self.down[address]
                     raise InvariantViolation(
-                        f"{actor.address} lists {address} {lasts_s:.0f} s after its death"
+                        f"{sim_node.address} lists {address} {lasts_s:.0f} s after its death"
                     )
         if now >= self._counted_until:
             self._counted_until = now + _MINUTE_S
@@ -68,48 +79,59 @@ class SearchInvariants:
                 counted.clear()
 
     def check_final_state(self) -> None:
-        """Judge all tables and words, and what each node holds."""
-        liars, said = {str(liar).encode("ascii") for liar in self._liars}, self._safety.truth.lines
-        for actor in self.honest:
-            self._safety.audit_table(actor)
-            words = [
-                line for line in actor.node.table.lines if line.startswith(RECORD_PREFIX) and line not in said
+        """Check that all honest tables are genuine, and that memory use is bounded."""
+        liars, genuine = {str(liar).encode("ascii") for liar in self._liars}, self._safety.truth.lines
+        for sim_node in self.honest:
+            self._safety.audit_table(sim_node)
+            records = [
+                line
+                for line in sim_node.node.table.lines
+                if line.startswith(RECORD_PREFIX) and line not in genuine
             ]
-            if false := [line for line in words if line.split(b" ")[1] not in liars]:
-                raise InvariantViolation(f"{actor.address} believes {min(false).decode()}, which nobody said")
-            held = count_objects(actor.node)
-            if held > OBJECTS_MAX:
-                raise InvariantViolation(f"{actor.address} holds {held:,} things in its memory")
+            if false := [line for line in records if line.split(b" ")[1] not in liars]:
+                raise InvariantViolation(
+                    f"{sim_node.address} believes {min(false).decode()}, which nobody said"
+                )
+            objects = count_objects(sim_node.node)
+            if objects > OBJECTS_MAX:
+                raise InvariantViolation(f"{sim_node.address} holds {objects:,} things in its memory")
 
-    def _on_blacklisted(self, actor: SimNode, event: ev.Event, now: float) -> None:
+    def _on_blacklisted(self, sim_node: SimNode, event: ev.Event, now: float) -> None:
+        """Raise if a live honest member is blacklisted, unless either node just started."""
         assert isinstance(event, ev.MemberBlacklisted)
         subject = self._world.nodes.get(event.member)
-        if {actor.address, event.member} & self._liars or event.member in self.left | self.down.keys():
+        if {sim_node.address, event.member} & self._liars or event.member in self.left | self.down.keys():
             return
-        if subject is not None and subject.alive and now - max(subject.up_since, actor.up_since) > _SETTLED_S:
-            raise InvariantViolation(f"{actor.address} calls {event.member} {event.reason}, which lives")
+        if (
+            subject is not None
+            and subject.alive
+            and now - max(subject.up_since, sim_node.up_since) > _SETTLED_S
+        ):
+            raise InvariantViolation(f"{sim_node.address} calls {event.member} {event.reason}, which lives")
 
-    def _on_strike(self, actor: SimNode, event: ev.Event, _: float) -> None:
+    def _on_strike(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
+        """Raise if one honest node gives another a strike."""
         assert isinstance(event, ev.StrikeGiven)
-        if event.peer in self._world.nodes and not {actor.address, event.peer} & self._liars:
-            raise InvariantViolation(f"{actor.address} punishes {event.peer} for {event.reason}")
+        if event.peer in self._world.nodes and not {sim_node.address, event.peer} & self._liars:
+            raise InvariantViolation(f"{sim_node.address} punishes {event.peer} for {event.reason}")
 
-    def _on_message(self, actor: SimNode, event: ev.Event, _: float) -> None:
+    def _on_message(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
+        """Raise if an honest node receives a forged or duplicate message of an honest sender."""
         assert isinstance(event, MessageReceived)
-        if {actor.address, event.sender} & self._liars:
+        if {sim_node.address, event.sender} & self._liars:
             return
-        said = (event.sender, event.name, event.text)
-        if said not in self.sent:
+        message = (event.sender, event.name, event.text)
+        if message not in self.sent:
             raise InvariantViolation(
-                f"{actor.address} heard {event.name!r} of {event.sender}, which never sent that"
+                f"{sim_node.address} heard {event.name!r} of {event.sender}, which never sent that"
             )
-        if (actor.address, actor.generation, *said) in self._delivered:
-            raise InvariantViolation(f"{actor.address} heard {event.name!r} of {event.sender} twice")
-        self._delivered.add((actor.address, actor.generation, *said))
+        if (sim_node.address, sim_node.generation, *message) in self._delivered:
+            raise InvariantViolation(f"{sim_node.address} heard {event.name!r} of {event.sender} twice")
+        self._delivered.add((sim_node.address, sim_node.generation, *message))
 
 
 def count_objects(thing: object) -> int:
-    """Count the things that hang together in memory, but not the programs among them."""
+    """Count the objects reachable from `thing` through containers and gossipd's own classes."""
     seen, waiting = {id(thing)}, deque([thing])
     while waiting:
         for part in _get_referents(waiting.popleft()):
@@ -120,6 +142,7 @@ def count_objects(thing: object) -> int:
 
 
 def _get_referents(thing: Any) -> Iterable[object]:
+    """Return the items of a container or the attributes of a gossipd object; otherwise nothing."""
     if isinstance(thing, Mapping):
         return [*thing.keys(), *thing.values()]
     if isinstance(thing, list | tuple | set | frozenset | deque):

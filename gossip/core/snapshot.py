@@ -1,4 +1,9 @@
-"""What a node keeps across a restart, and when that is due."""
+"""The state that survives a restart: identity, members, tombstones, recent user messages and history.
+
+The core only converts between live state and a `Snapshot` value; the agent encodes and writes it. Monotonic
+times mean nothing after a restart, so tombstones are stored with Unix times and converted back on restore.
+The encoded field names are a stored format that other releases read.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ _TombstoneT = TypeVar("_TombstoneT", bound=PersistedTombstone)
 
 
 class PersistedMember(Struct, frozen=True):
-    """A member: what was last believed of it, and where it was learned."""
+    """A member's last entry and record, and how this node learned of the member."""
 
     entry: Entry
     record: Record | None = field(name="word")
@@ -29,20 +34,23 @@ class PersistedMember(Struct, frozen=True):
 
 
 class _PersistedHealth(Struct, frozen=True, array_like=True):
-    """What released versions can read of `Ill`. Its word's line has the rest."""
+    """The health fields that older releases can decode. The record's line has the rest."""
 
     since: int
     why: str
 
 
 class Snapshot(Struct, frozen=True):
-    """What a node keeps. If it is old, others remind it of its last word (PROTOCOL.md, section 3)."""
+    """A node's persisted state.
 
-    address: Address  # a node that has another one now has moved, and takes its leave from this one
+    A snapshot may be out of date. Peers then return the node's last record to it (PROTOCOL.md, section 3).
+    """
+
+    address: Address  # if the node's address has changed, it announces a leave for this one
     identity: Identity
     members: tuple[PersistedMember, ...]
     tombstones: tuple[PersistedTombstone, ...] = field(name="blacklist")
-    messages: tuple[bytes, ...] = ()  # of users, that it may have obeyed
+    messages: tuple[bytes, ...] = ()  # user messages already seen, for replay protection
     history: tuple[HistoryEntry, ...] = ()
     alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
 
@@ -50,11 +58,12 @@ class Snapshot(Struct, frozen=True):
 def take_snapshot(
     membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
 ) -> Snapshot:
+    """Return the core's state as a `Snapshot`. The caller adds `history` and `alert_state`."""
     to_wall = now.wall - now.mono
     members = membership.table.members.values()
-    gone = (
-        _convert_tombstone(record, PersistedTombstone, to_wall, _to_persisted_record(record.record))
-        for record in membership.tombstones
+    tombstones = (
+        _convert_tombstone(tombstone, PersistedTombstone, to_wall, _to_persisted_record(tombstone.record))
+        for tombstone in membership.tombstones
     )
     return Snapshot(
         local_node.record.address,
@@ -62,58 +71,67 @@ def take_snapshot(
         tuple(
             PersistedMember(each.entry, _to_persisted_record(each.record), each.source) for each in members
         ),
-        tuple(gone),
+        tuple(tombstones),
         tuple(messages.lines),
     )
 
 
 def _convert_tombstone(
-    record: PersistedTombstone, kind: type[_TombstoneT], by_s: float, word: Record | None
+    tombstone: PersistedTombstone, kind: type[_TombstoneT], by_s: float, record: Record | None
 ) -> _TombstoneT:
-    """Return a record as one of the other kind, by another clock."""
-    converted = kind(**{name: getattr(record, name) for name in PersistedTombstone.__struct_fields__})
-    converted.since = record.since + by_s
-    converted.retry_at = None if record.retry_at is None else record.retry_at + by_s
-    converted.record = word
+    """Copy a tombstone's persisted fields into a `kind`, shifting its times by `by_s` seconds."""
+    converted = kind(**{name: getattr(tombstone, name) for name in PersistedTombstone.__struct_fields__})
+    converted.since = tombstone.since + by_s
+    converted.retry_at = None if tombstone.retry_at is None else tombstone.retry_at + by_s
+    converted.record = record
     return converted
 
 
-def _to_persisted_record(word: Record | None) -> Record | None:
-    if word is None or word.health_failure is None:
-        return word
-    return word._replace(health_failure=_PersistedHealth(word.health_failure.since, word.health_failure.why))  # type: ignore[arg-type]
+def _to_persisted_record(record: Record | None) -> Record | None:
+    """Return a record with its health reduced to the fields that older releases can decode."""
+    if record is None or record.health_failure is None:
+        return record
+    return record._replace(
+        health_failure=_PersistedHealth(record.health_failure.since, record.health_failure.why)
+    )  # type: ignore[arg-type]
 
 
-def _from_persisted_record(word: Record | None) -> Record | None:
-    """Return a word that was kept, with all that its line says to this version: an earlier one kept it."""
-    if word is None or (
-        word.health_failure is None and not any(tag.startswith("gossipd.") for tag in word.tags)
+def _from_persisted_record(record: Record | None) -> Record | None:
+    """Parse a stored record's line again if it has fields that the snapshot may have left out."""
+    if record is None or (
+        record.health_failure is None and not any(tag.startswith("gossipd.") for tag in record.tags)
     ):
-        return word
-    return parse_record(word.line) or word
+        return record
+    return parse_record(record.line) or record
 
 
 def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, local_node: LocalNode) -> None:
-    """Put back what was kept; a retry that was due while the node was down is due now.
+    """Load a snapshot's tombstones and members into `membership`, without events.
 
-    None is put off for longer than if it had failed just now: the clock may have been wrong.
+    A retry that fell due while the node was down is due now. No retry is delayed by more than its maximum
+    back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
+    invalid, the members are restored without their records.
     """
-    to_mono, gone = now.mono - now.wall, membership.tombstones
-    for each in snapshot.tombstones:
-        if each.address == local_node.record.address:  # this node has moved there
+    to_mono, tombstones = now.mono - now.wall, membership.tombstones
+    for persisted in snapshot.tombstones:
+        if persisted.address == local_node.record.address:  # this node now has that address
             continue
-        record = _convert_tombstone(each, Tombstone, to_mono, _from_persisted_record(each.record))
-        record.since = min(now.mono, record.since)
-        if record.retry_at is not None:
-            record.retry_at = min(record.retry_at, now.mono + gone.max_retry_delay_s(record.retries))
-        gone.put(record)
-    # Signed for a former name of the cluster, all words would look forged to others.
+        tombstone = _convert_tombstone(
+            persisted, Tombstone, to_mono, _from_persisted_record(persisted.record)
+        )
+        tombstone.since = min(now.mono, tombstone.since)
+        if tombstone.retry_at is not None:
+            tombstone.retry_at = min(
+                tombstone.retry_at, now.mono + tombstones.max_retry_delay_s(tombstone.retries)
+            )
+        tombstones.put(tombstone)
+    # Records signed for a former cluster name would look forged to peers.
     first = next((member.record for member in snapshot.members if member.record is not None), None)
-    is_ours = first is not None and local_node.verify(first.line, first.key)
+    is_same_cluster = first is not None and local_node.verify(first.line, first.key)
     for member in snapshot.members:
         address = member.entry.address
-        if address != local_node.record.address and address not in gone:
-            word = _from_persisted_record(member.record) if is_ours else None
-            membership.table.put(member.entry, word, member.source)
-            if word is not None:
-                membership.report_name_conflict(word)  # that was told before
+        if address != local_node.record.address and address not in tombstones:
+            record = _from_persisted_record(member.record) if is_same_cluster else None
+            membership.table.put(member.entry, record, member.source)
+            if record is not None:
+                membership.report_name_conflict(record)  # register the name; any conflict was reported before

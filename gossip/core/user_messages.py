@@ -1,10 +1,15 @@
-"""What users and programs send to other nodes: events, which reach all, and questions, each to one node.
+"""User messages: events, which are broadcast to all nodes, and queries, which go to one node.
 
     #event 10.0.0.7:5001 1795400821123 deploy role=web djQy KEY SIGNATURE
     #question 10.0.0.7:5001 1795400821123 uptime 10.0.0.9:5001 - KEY SIGNATURE
 
-Their sender signs them, as it does its word. A node obeys each at most once, and none that was sent before
-the node started.
+The sender signs each message with the key of its record. Delivery is at most once. A message is valid for 60
+seconds, and a replay cache holds every accepted line until it has expired. A user's message from before this
+node started is never delivered, since the previous process may already have delivered it. Quotas per sender
+and per network bound the cache.
+
+Events are flooded on streams, and anti-entropy repairs losses: the cache is batched by the second of sending,
+and each batch contributes to the digest of one bucket.
 """
 
 from __future__ import annotations
@@ -38,10 +43,10 @@ EVENT_PREFIX: Final = b"#event "
 QUERY_PREFIX: Final = b"#question "
 MAX_MESSAGE_BYTES: Final = 1024
 MAX_TEXT_BYTES: Final = 512
-INTERNAL_NAME_PREFIX: Final = "gossipd:"  # how the names begin of what the program itself sends
-RETIRE_QUERY: Final = f"{INTERNAL_NAME_PREFIX}retire"  # asks others to forget a machine that is gone for good
-RETIRE_FORGOTTEN: Final = "forgotten"  # what they answer if they did,
-RETIRE_UNKNOWN: Final = "unknown"  # and if they didn't know it
+INTERNAL_NAME_PREFIX: Final = "gossipd:"  # reserved for messages that gossipd itself sends
+RETIRE_QUERY: Final = f"{INTERNAL_NAME_PREFIX}retire"  # asks peers to forget a host that is permanently gone
+RETIRE_FORGOTTEN: Final = "forgotten"  # the answer if the peer forgot the host
+RETIRE_UNKNOWN: Final = "unknown"  # the answer if the peer did not know the host
 MAX_ANSWER_BYTES: Final = 8192
 _MAX_AGE_S = 60
 _MAX_PER_SENDER = 100
@@ -61,7 +66,7 @@ _LINE = re.compile(
 
 
 class _QuotaKey(NamedTuple):
-    """What counts together: a sender's events, its questions, and the events that its program sends."""
+    """The unit of a quota. A sender's user events, queries and internal events are counted separately."""
 
     sender: Address
     is_query: bool
@@ -69,32 +74,35 @@ class _QuotaKey(NamedTuple):
 
 
 class UserMessage(NamedTuple):
-    """An event or a question, as its sender signed it."""
+    """A parsed event or query, with the signed line that it came from."""
 
     is_query: bool
     sender: Address
     time_ms: int
     name: str
-    to: str  # the tags of an event's addressees (`-` for everybody), or the address of the node that is asked
+    to: str  # an event's tag filter (`-` for all nodes), or the address of a query's target
     text: str
     key: bytes
     line: bytes  # without its newline
 
     @property
     def quota_key(self) -> _QuotaKey:
+        """The quota that this message counts against."""
         return _QuotaKey(self.sender, self.is_query, self.is_internal and not self.is_query)
 
     @property
     def is_internal(self) -> bool:
+        """Whether the name is reserved for gossipd's own messages."""
         return self.name.startswith(INTERNAL_NAME_PREFIX)
 
 
 def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
-    """Say that a text has more bytes than may be sent, or return ""."""
+    """Return an error message about `what` if `payload` exceeds `max_bytes`, or else ""."""
     return f"{what} has {len(payload)} bytes; at most {max_bytes} fit" if len(payload) > max_bytes else ""
 
 
 def parse_user_message(line: bytes) -> UserMessage | None:
+    """Parse an event or query, or return None if malformed. The signature is not verified here."""
     fields = _LINE.fullmatch(line) if len(line) <= MAX_MESSAGE_BYTES else None
     sender = try_parse_address(fields[2].decode("ascii", "replace")) if fields else None
     if fields is None or sender is None:
@@ -104,20 +112,20 @@ def parse_user_message(line: bytes) -> UserMessage | None:
     except ValueError:
         return None
     name, to = fields[4].decode("ascii"), fields[5].decode("ascii")
-    is_question = fields[1] == b"question"
-    return UserMessage(is_question, sender, int(fields[3]), name, to, text, decode_base64(fields[7]), line)
+    is_query = fields[1] == b"question"
+    return UserMessage(is_query, sender, int(fields[3]), name, to, text, decode_base64(fields[7]), line)
 
 
 class _SecondBatch(Struct):
-    """The messages that were sent within one second."""
+    """The cached messages that were sent within one second."""
 
-    expires_at: float  # by then nobody can repeat them any more (monotonic)
+    expires_at: float  # monotonic; after this time a replay is rejected as too old
     lines: dict[bytes, _QuotaKey] = {}
-    digest: int = 0  # stands for the events among them
-    encoded_events: bytes | None = None  # has those in one piece, once somebody asked for it
+    digest: int = 0  # XOR of the digests of the events
+    encoded_events: bytes | None = None  # the cache of `encode_events`
 
     def encode_events(self) -> bytes:
-        """Return its events. All callers share them, as many may hold them for a while."""
+        """Return the batch's event lines as one cached string, which all replies share."""
         if self.encoded_events is None:
             self.encoded_events = b"".join(
                 line + b"\n" for line in self.lines if line.startswith(EVENT_PREFIX)
@@ -126,7 +134,10 @@ class _SecondBatch(Struct):
 
 
 class UserMessages:
-    """Signs this node's messages, and remembers all those heard while somebody could repeat them."""
+    """Signs outgoing messages, validates incoming ones, and keeps the replay cache.
+
+    `restored` are the `lines` from before a restart. `version` grows whenever the cache changes.
+    """
 
     def __init__(
         self,
@@ -146,19 +157,23 @@ class UserMessages:
         self._by_network: Counter[str] = Counter()
         self.version = 0
         messages = [*filter(None, map(parse_user_message, restored))]
-        # Signed for a former name of the cluster, all of them would look forged to others.
+        # Messages signed for a former cluster name would look forged to peers.
         if messages and local_node.verify(messages[0].line, messages[0].key):
             for message in messages:
                 self._remember(message, now)
 
     @property
     def lines(self) -> list[bytes]:
-        """All that is remembered, to be kept across a restart."""
+        """All lines in the replay cache, for the snapshot."""
         return [line for second in self._batches.values() for line in second.lines]
 
-    # What this node sends.
+    # Sending.
 
     def create_event(self, name: str, text: str, tags: Mapping[str, str], now: Instant) -> UserMessage:
+        """Sign and cache an event for all nodes that have `tags`. The caller broadcasts it.
+
+        Raise ValueError, with a message for the user, if the event is invalid, too long or over quota.
+        """
         problem = check_tags_size(tags)
         if problem:
             raise ValueError(problem)
@@ -171,18 +186,22 @@ class UserMessages:
         return message
 
     def create_query(self, peer: Address, name: str, text: str, now: Instant) -> bytes:
-        """Make the line that asks a peer; raise ValueError with a line for the user."""
+        """Return a signed query line for `peer`. Raise ValueError if it is invalid or too long."""
         return self._sign(QUERY_PREFIX, name, text, str(peer), now).line
 
-    # What it hears.
+    # Receiving.
 
     def receive(self, line: bytes, now: Instant) -> UserMessage | MessageRejection:
-        """Return a message that is new here and signed by a node whose key is known, or why it isn't."""
+        """Validate and cache a received line. Return the message, or the reason for rejecting it.
+
+        The message must be new, fresh, within quota, and signed with the key held for its sender. Whether it
+        is addressed to this node is not checked.
+        """
         message = parse_user_message(line)
         if message is None:
             return "bad_line"
-        second = self._batches.get(message.time_ms // 1000)
-        if second is not None and line in second.lines:
+        batch = self._batches.get(message.time_ms // 1000)
+        if batch is not None and line in batch.lines:
             return "repeated"
         age_s = now.wall - message.time_ms / 1000
         if age_s > _MAX_AGE_S or (message.is_query and not self._is_since_start(message, now)):
@@ -199,9 +218,10 @@ class UserMessages:
         return message
 
     def should_deliver(self, message: UserMessage, now: Instant) -> bool:
-        """Tell whether an event that was heard is meant for this node.
+        """Return whether an accepted event is meant for this node.
 
-        A user's event isn't if the node has started since: before that it may have obeyed it already.
+        Internal events are for nodes that send alerts. A user's event must match this node's tags and must
+        have been sent since this node started, because the previous process may already have delivered it.
         """
         if message.is_internal:
             return bool(self._settings.current.notify.urls)
@@ -209,71 +229,78 @@ class UserMessages:
             message, now
         )
 
-    # What it passes on in pulls.
+    # Anti-entropy.
 
     def bucket_digests(self, now: Instant) -> list[int]:
-        """Return what stands for the events of each part, or nothing if there are none."""
-        parts = [0] * BUCKETS
-        for second, held in self._unexpired_batches(now):
-            parts[second % BUCKETS] ^= held.digest
-        return parts if any(parts) else []
+        """Return a digest of the unexpired events per bucket, or [] if there are no events."""
+        digests = [0] * BUCKETS
+        for second, batch in self._unexpired_batches(now):
+            digests[second % BUCKETS] ^= batch.digest
+        return digests if any(digests) else []
 
     def events_in_buckets(self, buckets: Set[int], now: Instant) -> list[bytes]:
-        said = [
-            held.encode_events()
-            for second, held in self._unexpired_batches(now)
+        """Return the unexpired events in `buckets`, as one chunk of lines per second."""
+        chunks = [
+            batch.encode_events()
+            for second, batch in self._unexpired_batches(now)
             if second % BUCKETS in buckets
         ]
-        return [*filter(None, said)]
+        return [*filter(None, chunks)]
 
     def expire(self, now: Instant) -> None:
-        """Forget what nobody can repeat any more, whatever the clock has done meanwhile."""
-        for second, held in list(self._batches.items()):
-            if held.expires_at <= now.mono and second < now.wall - _MAX_AGE_S:
-                self._by_sender.subtract(held.lines.values())
-                self._by_network.subtract(origin.sender.network for origin in held.lines.values())
+        """Drop batches that have expired by both clocks, so that a clock jump permits no replay."""
+        for second, batch in list(self._batches.items()):
+            if batch.expires_at <= now.mono and second < now.wall - _MAX_AGE_S:
+                self._by_sender.subtract(batch.lines.values())
+                self._by_network.subtract(origin.sender.network for origin in batch.lines.values())
                 del self._batches[second]
                 self.version += 1
         self._by_sender, self._by_network = +self._by_sender, +self._by_network
 
-    # Inside.
+    # Helpers.
 
     def _unexpired_batches(self, now: Instant) -> list[tuple[int, _SecondBatch]]:
-        """Return the seconds whose messages others may still need.
+        """Return (Unix second, batch) for the batches that peers may still need.
 
-        A clock that was set back makes old ones look young. They must not run anything hours later.
+        Both clocks are checked. If the wall clock is set back, old events must not be delivered hours late.
         """
         since = now.wall - _MAX_AGE_S
         return [each for each in self._batches.items() if each[0] >= since and each[1].expires_at > now.mono]
 
     def _is_since_start(self, message: UserMessage, now: Instant) -> bool:
-        """Tell whether a message was sent since this node started, even if the clock was set since then."""
+        """Return whether a message was sent after this node started, despite clock changes."""
         return message.time_ms >= int(1000 * (now.wall - (now.mono - self._started)))
 
     def _is_over_quota(self, message: UserMessage) -> bool:
-        """Tell whether a sender has as many messages here as it may.
+        """Return whether the message's sender has used up its quota.
 
-        If many send some it may have fewer, but only once its network has more than its share, too: one
-        machine can be a thousand members.
+        With many senders, each gets a fair share of `_SHARED_QUOTA`. That lower limit applies only once the
+        sender's network has also used its share, because one host can pose as a thousand members.
         """
-        sent, near = self._by_sender[message.quota_key], self._by_network[message.sender.network]
-        senders, networks = len(self._by_sender) + (not sent), len(self._by_network) + (not near)
+        sent, sent_by_network = self._by_sender[message.quota_key], self._by_network[message.sender.network]
+        senders, networks = len(self._by_sender) + (not sent), len(self._by_network) + (not sent_by_network)
         return sent >= _MAX_PER_SENDER or (
-            sent >= max(1, _SHARED_QUOTA // senders) and near >= _SHARED_QUOTA // networks
+            sent >= max(1, _SHARED_QUOTA // senders) and sent_by_network >= _SHARED_QUOTA // networks
         )
 
     def _sign(self, kind: bytes, name: str, text: str, to: str, now: Instant) -> UserMessage:
+        """Build and sign a message with the line prefix `kind` and a timestamp that makes it unique.
+
+        Raise ValueError, with a message for the user, if the name is invalid or the message is too long.
+        """
         if not _NAME.fullmatch(name):
             raise ValueError(f"{printable(name, 80)}: a name has 1 to 64 letters, digits, or . _ : -")
-        said = text.encode("utf-8", "replace")
-        if problem := describe_size_error("the text", said, MAX_TEXT_BYTES):
+        payload = text.encode("utf-8", "replace")
+        if problem := describe_size_error("the text", payload, MAX_TEXT_BYTES):
             raise ValueError(problem)
         time_ms = int(1000 * now.wall)
         if 0 <= self._latest_ms - time_ms < 1000:  # otherwise the clock was set back
             time_ms = self._latest_ms + 1  # so that no two messages are alike
         self._latest_ms = time_ms
         own = self._local_node.record
-        fields = f"{own.address} {time_ms} {name} {to} {encode_base64(said) or '-'} {encode_base64(own.key)}"
+        fields = (
+            f"{own.address} {time_ms} {name} {to} {encode_base64(payload) or '-'} {encode_base64(own.key)}"
+        )
         line = self._local_node.sign(kind + fields.encode("ascii"))
         if len(line) > MAX_MESSAGE_BYTES:
             raise ValueError(f"text and tags together are {len(line) - MAX_MESSAGE_BYTES} bytes too long")
@@ -282,13 +309,14 @@ class UserMessages:
         return message
 
     def _remember(self, message: UserMessage, now: Instant) -> None:
-        until = now.mono + _MAX_AGE_S + self._settings.current.gossip.max_clock_skew_s
-        second = self._batches.setdefault(message.time_ms // 1000, _SecondBatch(until))
-        second.expires_at = until
-        second.lines[message.line] = message.quota_key
+        """Add a message to the replay cache, its batch's digest and the quota counters."""
+        expires_at = now.mono + _MAX_AGE_S + self._settings.current.gossip.max_clock_skew_s
+        batch = self._batches.setdefault(message.time_ms // 1000, _SecondBatch(expires_at))
+        batch.expires_at = expires_at
+        batch.lines[message.line] = message.quota_key
         if not message.is_query:
-            second.digest ^= hash_line(message.line)
-            second.encoded_events = None
+            batch.digest ^= hash_line(message.line)
+            batch.encoded_events = None
         self._by_sender[message.quota_key] += 1
         self._by_network[message.sender.network] += 1
         self.version += 1

@@ -1,10 +1,10 @@
-"""`python gossipd.py demo`: a whole cluster in one process, to play with.
+"""`gossipd.py demo`: run a cluster of real nodes in one process, to experiment with.
 
-Each node has its own port, and all join the first one. They are machines with names, to be killed on a page
-or in the shell. The first one writes the messages that a chat would get.
+Each node listens on its own port and joins the first node, which has the shell and the web UI. By default the
+nodes pose as named hosts in racks, which the user can kill or partition, and the first node sends alerts.
 
-With liars, nobody has a name. The demo runs every node, so it knows the truth: it says above the prompt how
-much of what the honest nodes believe is true, and which liars they caught.
+With `--liars`, the nodes have no names and the last ones attack. `LieMonitor` then reports above the prompt
+how much of the honest nodes' state is true, and which liars were caught.
 """
 
 from __future__ import annotations
@@ -45,61 +45,68 @@ MAX_DEMO_NODES = 200
 _WEB_HOST, _PORT_MAX = "127.0.0.1", 65_535
 _MAX_JOIN_ROUNDS = 20
 _REPORT_EVERY_ROUNDS = 5
-# The role and rack of each machine, over and over.
+# Assigned to the nodes in a cycle.
 _ROLES_AND_RACKS = (("lb", "a"), ("web", "b"), ("web", "c"), ("db", "b"), ("db", "c"))
-_ALERT_RECEIVER = "exec:true"  # takes every message; the page shows it
+_ALERT_RECEIVER = "exec:true"  # accepts every alert, which the web UI then shows
 
 
 def run_demo(
     settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float
 ) -> int:
-    """Run the cluster with the first node's shell until the user stops it; return the exit status."""
+    """Run the cluster and the first node's shell until the user stops it, and return the exit status.
+
+    The last `liars` nodes attack. Every `change_every_s` seconds (0: never) a node changes its state. Raise
+    ConfigError if the addresses are unusable or the attack is not permitted.
+    """
     free = _choose_free_ports(settings, nodes)
 
     def all_settings(given: Settings) -> list[Settings]:
-        everyone = _build_node_settings(with_values(given, free), nodes)
-        return everyone if liars else _assign_names_and_tags(everyone)
+        node_settings = _build_node_settings(with_values(given, free), nodes)
+        return node_settings if liars else _assign_names_and_tags(node_settings)
 
-    everyone = all_settings(settings)
+    node_settings = all_settings(settings)
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
     if refused:
         raise ConfigError(f"demo --liars {liars}: expected {refused}")
 
     cluster: list[DemoNode] = []
-    stage = cache(partial(DemoControls, cluster))
-    host, token = parse_listen_address(everyone[0].http.listen)[0], token_urlsafe(9)
-    is_stage = Address(host, 1).is_loopback  # whatever reaches the page from elsewhere may only look
+    controls = cache(partial(DemoControls, cluster))
+    host, token = parse_listen_address(node_settings[0].http.listen)[0], token_urlsafe(9)
+    allow_controls = Address(host, 1).is_loopback  # a web UI that other hosts can reach is read-only
 
     def spawn(task: Callable[..., None], *arguments: object) -> None:
         gevent.spawn(task, *arguments).link_exception(cluster[0].report_crash)
 
     def build(log: EventLog) -> Sequence[Daemon]:
         starting = ProgressLine()
-        for i, own in enumerate(everyone):
-            starting.draw(f"starting node {i + 1} of {nodes} …\r")  # what comes next takes its place
+        for i, own in enumerate(node_settings):
+            starting.draw(f"starting node {i + 1} of {nodes} …\r")  # the next output overwrites it
             reread_own = partial(lambda number: all_settings(reread())[number], i)
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
         if change_every_s and nodes > 1:
             spawn(change_states_forever, cluster[0], cluster[1:], change_every_s, Random())
         if liars:
             spawn(_start_liars, cluster, liars, settings)
-        register_demo_commands(stage())
+        register_demo_commands(controls())
         return cluster
 
-    def narrate(tell: process.PrintLine) -> None:
+    def narrate(print_line: process.PrintLine) -> None:
         if liars:
-            witness = LieMonitor(
+            monitor = LieMonitor(
                 cluster[:-liars], cluster[-liars:], hearsay=settings.gossip.trust == "hearsay"
             )
-            spawn(report_lies_forever, witness, tell, _REPORT_EVERY_ROUNDS * settings.gossip.interval_s)
+            spawn(report_lies_forever, monitor, print_line, _REPORT_EVERY_ROUNDS * settings.gossip.interval_s)
 
     def banner(first: Daemon, own: Settings) -> Sequence[str]:
-        key = f"#{token}" if is_stage else ""
+        key = f"#{token}" if allow_controls else ""
         ring, table = f"{web_ui_url(own)}{key}", f"{web_ui_url(own)}?machines{key}"
-        there = " there, or" if is_stage else ""
-        often = f"; every {change_every_s:g} s one changes its state" if change_every_s else ""
+        there = " there, or" if allow_controls else ""
+        changing = f"; every {change_every_s:g} s one changes its state" if change_every_s else ""
         last = f" to {cluster[-1].address.port}" if nodes > 1 else ""
-        names, strategy = ", ".join(own.node.listen for own in everyone[-liars:]), settings.adversary.strategy
+        names, strategy = (
+            ", ".join(own.node.listen for own in node_settings[-liars:]),
+            settings.adversary.strategy,
+        )
         lying = [
             f"adversarial, once all know them: {names}",
             f"their attack: {strategy}: {STRATEGIES[strategy].summary}",
@@ -111,7 +118,7 @@ def run_demo(
                 if liars or nodes == 1
                 else [f"kill a machine{there} here:  kill {cluster[1].display_name}"]
             ),
-            f"{format_count(nodes, 'node', 'nodes')} on {first.address}{last}{often}",
+            f"{format_count(nodes, 'node', 'nodes')} on {first.address}{last}{changing}",
             *(lying if liars else []),
             "this is the shell of the first: try members, watch and help; Ctrl-D stops all",
             *([] if liars else [f"the ring, where nodes can lie:  {ring}"]),
@@ -119,24 +126,26 @@ def run_demo(
         ]
 
     def open_site() -> WebSite:
-        how = join_command(program_command(), cluster[0].address, everyone[0])
-        return DemoSite(cluster, stage(), token, how) if is_stage else WebSite(cluster, how)
+        how = join_command(program_command(), cluster[0].address, node_settings[0])
+        return DemoSite(cluster, controls(), token, how) if allow_controls else WebSite(cluster, how)
 
-    return process.run_daemons(everyone[0], build, banner, shell=True, narrate=narrate, open_site=open_site)
+    return process.run_daemons(
+        node_settings[0], build, banner, shell=True, narrate=narrate, open_site=open_site
+    )
 
 
 def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
-    """Choose free ports where the user has chosen none; return them as settings."""
+    """Return (setting, value) pairs with free ports for the listen addresses left at their defaults."""
     chosen = []
     if settings.node.listen == Settings().node.listen:
-        first, row = Address.parse(settings.node.listen), 0
+        first, consecutive = Address.parse(settings.node.listen), 0
         for port in range(first.port, _PORT_MAX + 1):
             try:
                 open_listening_socket(first.host, port, 1).close()
-                row += 1
+                consecutive += 1
             except OSError:
-                row = 0
-            if row == nodes:
+                consecutive = 0
+            if consecutive == nodes:
                 chosen.append(("node.listen", str(first._replace(port=port - nodes + 1))))
                 break
     if not settings.http.listen:
@@ -146,7 +155,7 @@ def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
 
 
 def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
-    """Return the settings of each node: the next port, its number as state, and the first node to join."""
+    """Return each node's settings: consecutive ports and states, all joining the first node."""
     try:
         first = Address.parse(settings.node.listen)
         addresses = [str(Address.parse(str(first._replace(port=first.port + i)))) for i in range(nodes)]
@@ -163,20 +172,20 @@ def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
 
 
 def _assign_names_and_tags(everyone: Sequence[Settings]) -> list[Settings]:
-    """Give each node a name, a role and a rack, if the user has chosen none; the first one tells people."""
+    """Give each node a default name, role and rack, and let only the first node send alerts."""
     of_role = {role: numbers(1) for role, _ in _ROLES_AND_RACKS}
-    machines: list[Settings] = []
+    named: list[Settings] = []
     for own, (role, rack) in zip(everyone, cycle(_ROLES_AND_RACKS), strict=False):
         node = replace(own.node, name=own.node.name or f"{role}-{next(of_role[role])}")
-        notify = replace(own.notify, urls=() if machines else own.notify.urls or (_ALERT_RECEIVER,))
-        machines.append(replace(own, node=node, notify=notify, tags={"role": role, "rack": rack, **own.tags}))
-    return machines
+        notify = replace(own.notify, urls=() if named else own.notify.urls or (_ALERT_RECEIVER,))
+        named.append(replace(own, node=node, notify=notify, tags={"role": role, "rack": rack, **own.tags}))
+    return named
 
 
 def _start_liars(daemons: Sequence[Daemon], liars: int, settings: Settings) -> None:
-    """Make the last nodes lie once all know each other, or after some rounds.
+    """Start the attack on the last `liars` nodes once the cluster has formed, or after `_MAX_JOIN_ROUNDS`.
 
-    Nobody would admit a node that lies from the start, and there would be nothing to see.
+    A node that attacked from the start would never be admitted, and there would be nothing to see.
     """
     for _ in range(_MAX_JOIN_ROUNDS):
         gevent.sleep(settings.gossip.interval_s)
@@ -187,9 +196,9 @@ def _start_liars(daemons: Sequence[Daemon], liars: int, settings: Settings) -> N
 
 
 def change_states_forever(first: Daemon, others: Sequence[Daemon], every_s: float, rng: Random) -> None:
-    """Let one of the others take another digit every so often, and as long after a change of the first.
+    """Change the state of a random node of `others` every `every_s` seconds.
 
-    The first is the reader's, whose change is to be seen spreading.
+    A change of `first`, the user's node, restarts the wait, so that the user can watch that change spread.
     """
     has_changed = Flag()
     first.watch(lambda event: has_changed.set() if isinstance(event, ev.OwnStateSet) else None)

@@ -1,7 +1,7 @@
-"""`gossipd.py lesson`: what gossip is, and what a lie does to it, for people who know nothing of either.
+"""`gossipd.py lesson`: a web page that teaches beginners how gossip works and what a liar does to it.
 
-The page plays by itself: its model is `gossip/web/static/talks.js`. With `--real` two clusters of real nodes
-are simulated instead.
+The default page animates a simplified model, `gossip/web/static/talks.js`. With `--real`, the page replays
+two simulated clusters of real nodes instead.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ _REAL = b"<code>gossipd lesson --real</code>"  # in the page
 
 
 def main(argv: Sequence[str]) -> int:
+    """Serve the lesson or write it to a file, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py lesson", description="Show what gossip is, and what a lie does to it."
     )
@@ -68,6 +69,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _check_url(parser: CommandLineParser, args: argparse.Namespace) -> None:
+    """Exit with a usage error unless `--url` is an absolute URL and `--html` names the lesson's file."""
     if args.real or args.html in (None, Path("-")):
         parser.error("--url is for the lesson in a file: add --html FILE, and leave out --real")
     parts = urlsplit(args.url)
@@ -76,14 +78,15 @@ def _check_url(parser: CommandLineParser, args: argparse.Namespace) -> None:
 
 
 def _build_preview_tags(url: str, picture: str) -> bytes:
-    """Return what chats look for. They take no picture from within a page, and only a whole address."""
+    """Return Open Graph tags for link previews, which need the image at an absolute URL."""
     size = {"og:image:width": f"{_WIDTH}", "og:image:height": f"{_HEIGHT}"}
-    told = {"og:url": url, "og:image": urljoin(url, picture), **size}
-    lines = [f'<meta property="{name}" content="{escape(value)}">\n' for name, value in told.items()]
+    properties = {"og:url": url, "og:image": urljoin(url, picture), **size}
+    lines = [f'<meta property="{name}" content="{escape(value)}">\n' for name, value in properties.items()]
     return "".join([*lines, '<meta name="twitter:card" content="summary_large_image">\n']).encode()
 
 
 def _copy_picture(file: Path) -> None:
+    """Write the preview image to `file` and tell the user. Raise ConfigError if that fails."""
     try:
         file.write_bytes(_PICTURE.read_bytes())
     except OSError as error:
@@ -91,8 +94,8 @@ def _copy_picture(file: Path) -> None:
     print_lines([f"{file}: the picture for chats; put it beside the page"])
 
 
-# The real nodes: two clusters side by side. In one, nodes believe what they hear. Both have the same seed and
-# the same liar. The words are in `gossip/web/static/real.js`.
+# `--real` shows two clusters side by side, one of which trusts hearsay. Both have the same seed and
+# the same liar. The captions are in `gossip/web/static/real.js`.
 
 TrustMode = Literal["hearsay", "verify"]
 TRUST_MODES: tuple[TrustMode, ...] = ("hearsay", "verify")  # left and right
@@ -100,20 +103,20 @@ _NAMES = "Ann Ben Cleo Dan Eli Finn Gus Hana Ida Jon Kim Leo Mia Ned Ola Pia Raj
 NAMES = _NAMES.split()
 _SEED = 4
 _DIALLED = 2
-_LINKS = Links(delay_low_s=0.2, delay_high_s=0.8)  # so slow that the eye can follow
-_WARM_UP_S = 40.0  # until all know each other; the lesson begins then
-CHANGES = ((2.0, "Ann", 7), (10.0, "Ida", 2), (30.0, "Ann", 4))  # when, whose number, and the new one
+_LINKS = Links(delay_low_s=0.2, delay_high_s=0.8)  # slow enough to watch
+_WARM_UP_S = 40.0  # the cluster forms before the recording begins
+CHANGES = ((2.0, "Ann", 7), (10.0, "Ida", 2), (30.0, "Ann", 4))  # seconds, node, new state
 _LIAR, _LIES_FROM_S = "Leo", 20.0
 _ENDS_S = 40.0
 
 
 @cache
 def simulate_lesson(trust: TrustMode) -> bytes:
-    """Play the story in one of the two clusters, and return the log of all its nodes."""
+    """Simulate the lesson's state changes and attack in one trust mode, and return all nodes' log."""
     world, rng = World(_SEED, _LINKS), Random(_SEED)
     addresses = [Address(f"10.0.0.{number}", 5001) for number in range(1, len(NAMES) + 1)]
     for at, (name, address) in enumerate(zip(NAMES, addresses, strict=True)):
-        # It joins a node that is far away on the ring, so that words are seen to travel.
+        # Join a node far away on the displayed ring, so that records visibly travel.
         join = (str(addresses[at - 7]),)
         node = NodeSettings(listen=str(address), join=join, name=name, state=rng.randrange(10))
         world.add_node(_build_settings(node, trust), address)
@@ -131,22 +134,25 @@ def simulate_lesson(trust: TrustMode) -> bytes:
 
 
 def _set_state(world: World, address: Address, state: int) -> None:
-    actor = world.nodes[address]
-    world.apply_output(actor, actor.node.set_state(state, world.read_clock(actor)))
+    """Make the simulated node at `address` announce a new state."""
+    sim_node = world.nodes[address]
+    world.apply_output(sim_node, sim_node.node.set_state(state, world.read_clock(sim_node)))
 
 
 def _build_settings(node: NodeSettings, trust: TrustMode) -> Settings:
+    """Return settings for a lesson node, with timeouts that suit the very slow links."""
     return Settings(
         node=node,
         gossip=given.GossipSettings(trust=trust, interval_s=4.0),
         streams=given.StreamSettings(dialled=_DIALLED, renew_s=600.0),
-        # On such slow links nobody is to be called dead.
+        # These links are so slow that the default timeouts would declare nodes dead.
         suspicion=given.SuspicionSettings(first_answer_s=10.0, silent_s=60.0),
         pull=given.PullSettings(quiet_s=5.0, pull_timeout_s=30.0),
     )
 
 
 def build_real_page() -> bytes:
+    """Return the `--real` page, with both clusters' logs and the theoretical curve embedded."""
     curve = predict_flood_spread(len(NAMES), _DIALLED, _LINKS)
     logs = {f"{trust}-log": simulate_lesson(trust) for trust in TRUST_MODES}
     return bundle_page("real", {**logs, "theory": msgspec.json.encode(curve)})

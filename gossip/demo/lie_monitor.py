@@ -1,4 +1,4 @@
-"""TODO: split from gossip/demo/command.py."""
+"""Measure the effect of an attack in the demo, which runs every node and therefore knows the ground truth."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ from gossip.core.text import printable
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 
-# The nodes that believe a lie, and the liars that were caught.
-
 
 class LieMonitor:
-    """Watches all nodes, and counts how many digits that the honest ones believe about each other are true.
+    """Compares the honest nodes' tables with what each honest node really announced, and tracks accusations.
 
-    A digit is false if its owner had another one at that time. An outdated digit counts as true.
+    An entry is false if its owner had another state at its timestamp. An outdated entry counts as true.
     """
 
     def __init__(self, honest: Sequence[Daemon], liars: Sequence[Daemon], *, hearsay: bool) -> None:
@@ -34,7 +32,7 @@ class LieMonitor:
             daemon.watch(partial(self._handle_event, daemon))
 
     def format_summary(self) -> str:
-        """Return one line with the true digits, an example of a false one, and the nodes that were caught."""
+        """Return one line with the count of true entries, one false example, and the accused."""
         believed = [
             (daemon.address, row.entry)
             for daemon in self._honest
@@ -50,29 +48,33 @@ class LieMonitor:
         return printable(f"the cluster: {true}; {accused}")
 
     def _is_false(self, entry: Entry) -> bool:
-        said = self._announced[entry.address]
-        then = max((one.timestamp for one in said if one.timestamp <= entry.timestamp), default=0)
-        return entry._replace(timestamp=then) not in said
+        """Return whether the entry's owner had a different state at the entry's timestamp."""
+        announced = self._announced[entry.address]
+        then = max((one.timestamp for one in announced if one.timestamp <= entry.timestamp), default=0)
+        return entry._replace(timestamp=then) not in announced
 
-    def _format_accused(self, some: Sequence[Address]) -> str:
-        found = {each: len(self._accusers[each]) for each in some if each in self._accusers}
+    def _format_accused(self, nodes: Sequence[Address]) -> str:
+        """List which of these nodes were accused of lying, and by how many honest nodes."""
+        found = {each: len(self._accusers[each]) for each in nodes if each in self._accusers}
         return ", ".join(f"{each} by {accusers} of {len(self._honest)}" for each, accusers in found.items())
 
     def _handle_event(self, daemon: Daemon, event: ev.Event) -> None:
+        """Record an honest node's new entry, or its accusation of a peer."""
         if isinstance(event, ev.OwnStateSet | ev.ClockJumped | ev.OwnEntryRefuted):
             self._announced[daemon.address].add(daemon.status().own)
         match event:
-            case ev.OwnEntryRefuted(accused) if not self._hearsay:  # there the honest pass lies on, too
+            case ev.OwnEntryRefuted(accused) if not self._hearsay:  # honest nodes relay lies in that mode
                 self._accusers.setdefault(accused, set()).add(daemon.address)
             case ev.StrikeGiven(accused) | ev.PeerDistrusted(accused):
                 self._accusers.setdefault(accused, set()).add(daemon.address)
 
 
 def report_lies_forever(monitor: LieMonitor, print_line: process.PrintLine, every_s: float) -> None:
-    told = ""
+    """Check the monitor's summary every `every_s` seconds, and print it when it has changed."""
+    last_line = ""
     while True:
         gevent.sleep(every_s)
         line = monitor.format_summary()
-        if line != told:
-            told = line
+        if line != last_line:
+            last_line = line
             print_line(line)

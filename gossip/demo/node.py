@@ -1,4 +1,4 @@
-"""TODO: split from gossip/demo/command.py."""
+"""A daemon with fault injection: the demo can crash, revive and partition it within one process."""
 
 from __future__ import annotations
 
@@ -14,28 +14,30 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 
-# The cluster as a stage: nodes die and come back, racks are cut off, services fail.
 
 _RETRY_S = 0.1
 
 
 class DemoNode(Daemon):
+    """A `Daemon` that can crash and restart, and cannot reach peers for which `is_partitioned_from` holds."""
+
     _is_dead = False
     is_partitioned_from: Callable[[Address], bool] = staticmethod(lambda peer: False)
 
     @property
     def own_view(self) -> MemberView:
-        """How the node sees itself, even while it is dead."""
+        """The node's view of itself, available even after a crash."""
         view = self.member(self.address)
         assert view is not None
         return view
 
     @property
     def display_name(self) -> str:
+        """The node's name, or its address if it has none."""
         return self.own_view.name or str(self.address)
 
     def crash(self) -> None:
-        """End at once, as a killed process does: nobody is told, and all connections break."""
+        """Stop as a killed process does: break all connections without announcing a leave."""
         self._is_dead = True
         for listener in self._listeners.values():
             listener.stop()
@@ -46,7 +48,7 @@ class DemoNode(Daemon):
         self._requests.finish(0)
 
     def revive(self) -> None:
-        """Begin anew, without any memory; raise OSError if the port is taken."""
+        """Restart with empty state. Raise OSError if the port is taken."""
         before = self._node.local_record.entry
         self._node = self._create_node(self.address)
         self._is_dead = False
@@ -55,6 +57,7 @@ class DemoNode(Daemon):
         self.tell(ev.OwnStateSet(before.state, own.state, own.timestamp))
 
     def break_streams(self) -> None:
+        """Close all of the node's streams."""
         for number in list(self._streams):
             self._end_stream(number)
 
@@ -73,7 +76,7 @@ class DemoNode(Daemon):
             self._on_dial_failed(peer)
 
     def _wait_for_link(self, peer: Address, within_s: float) -> bool:
-        """Wait while the network is cut, as TCP does, which tries again."""
+        """Wait out a partition as TCP would, up to `within_s`. Return whether `peer` is reachable."""
         deadline = monotonic() + within_s
         while self.is_partitioned_from(peer) and monotonic() < deadline:
             gevent.sleep(_RETRY_S)

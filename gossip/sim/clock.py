@@ -1,4 +1,4 @@
-"""TODO: split from gossip/sim/node.py."""
+"""Virtual time: the simulator's event queue, and the imperfect clocks of the nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ EPOCH = 1_700_000_000.0  # Unix seconds at virtual time 0
 
 
 class Scheduler:
-    """Calls functions in the order of virtual time, in seconds. Equal times keep the order of the calls."""
+    """Runs callbacks in order of virtual time, in seconds. Ties run in the order they were scheduled."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -20,12 +20,13 @@ class Scheduler:
         self._order = count()
 
     def call_at(self, when: float, callback: Callable[[], None]) -> int:
-        """Call a function at a virtual time, or now if that has passed. Return a unique number."""
+        """Schedule a callback for the virtual time `when`, or now if that is past. Return a unique id."""
         number = next(self._order)
         heapq.heappush(self._heap, (max(when, self.now), number, callback))
         return number
 
     def run_until(self, when: float) -> None:
+        """Run all callbacks that are due up to and including `when`, then set `now` to `when`."""
         heap = self._heap
         while heap and heap[0][0] <= when:
             self.now, _, call = heapq.heappop(heap)
@@ -34,7 +35,7 @@ class Scheduler:
 
 
 class NodeClock:
-    """A node's clocks. Both run fast by the share `drift`; the wall clock is also off by `offset_s`."""
+    """A node's two clocks. Both run fast by the fraction `drift`; the wall clock is also `offset_s` off."""
 
     def __init__(self, offset_s: float = 0.0, drift: float = 0.0) -> None:
         self.offset_s = offset_s
@@ -42,10 +43,10 @@ class NodeClock:
         self._mono = 0.0
 
     def read(self, now: float, mono: float = 0.0) -> Instant:
-        """Return what the clocks show at the virtual time `now`. The monotonic one shows at least `mono`.
+        """Return both clock readings at the virtual time `now`. The monotonic reading is at least `mono`.
 
-        A timer passes the time it was set for. Without that, a rounding error could make it fire too early,
-        and the node would set it again for ever.
+        A timer passes its deadline as `mono`. Otherwise a rounding error could make the timer appear to fire
+        early, and the node would set it again for ever.
         """
         local = now * self._rate
         self._mono = max(self._mono, local, mono)

@@ -1,7 +1,7 @@
-"""`python gossipd.py sim`: runs a scenario and prints a summary.
+"""`gossipd.py sim`: run a scenario and print a summary.
 
-Exit status 0: fine. 1: a safety check failed, and the command that repeats the run is printed. 2: wrong
-arguments, settings or scenario.
+The exit status is 0 on success, 1 if an invariant was violated or a student's node failed, and 2 for invalid
+arguments, settings or scenarios. A violation is printed with the command that reproduces it.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ _OVERRIDE_OPTIONS: tuple[tuple[str, str, type, Any, str], ...] = (
 
 
 def main(argv: Sequence[str]) -> int:
+    """Run the `sim` subcommand and return its exit status. Raise ConfigError for invalid input."""
     if "--scorecard" in argv:
         return scorecard.main(argv)
     args = _build_parser().parse_args(argv)
@@ -62,12 +63,12 @@ def main(argv: Sequence[str]) -> int:
     if args.plot is not None:
         plot.import_matplotlib()
     found = {}
-    for label, (words, scenario) in variants.items():
+    for label, (arguments, scenario) in variants.items():
         found[label] = scenario, (summary := _run_trials(scenario, args))
         if not args.json:
             print_lines([*([f"{label}:"] if label else []), *results.format_summary(summary, scenario)])
         for broken in summary.violations:
-            print_note(f"to repeat it: {format_repeat_command(words, broken.seed)}")
+            print_note(f"to repeat it: {format_repeat_command(arguments, broken.seed)}")
     if args.json:
         as_json = {label: results.summary_to_json(summary) for label, (_, summary) in found.items()}
         print_lines([json.dumps(as_json if args.vary else as_json[""], indent=1)])
@@ -78,50 +79,53 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _grade_student_node(args: argparse.Namespace) -> int:
-    """Play a student's node among ours, once for each seed, and return 1 if it failed."""
+    """Run the program of `--node` once per seed and print its grade. Return 1 if any run failed."""
     if args.vary or args.dask or args.plot or (args.record and args.trials > 1):
         raise ConfigError("--node: expected no --vary, --dask and --plot, and --record only with one run")
     args.scenario = args.scenario or grading.DEFAULT_SCENARIO
-    film, program = args.record and Path(expand_path(args.record)), Path(expand_path(args.node))
+    recording, program = args.record and Path(expand_path(args.record)), Path(expand_path(args.node))
     scenario, paint = _build_scenario(args), progress.make_progress_callback(args.trials)
-    judges = {}
+    graders = {}
     for number in range(args.trials):
         seeded = replace(scenario, seed=scenario.seed + number)
-        judges[seeded.seed] = grading.grade_program(program, seeded, partial(paint, number), film)
+        graders[seeded.seed] = grading.grade_program(program, seeded, partial(paint, number), recording)
     paint(args.trials, 0.0)
-    failed = [seed for seed, judge in judges.items() if not judge.has_passed]
+    failed = [seed for seed, grader in graders.items() if not grader.has_passed]
     if args.json:
         print_lines(
-            [json.dumps([grading.grade_to_json(seed, judge) for seed, judge in judges.items()], indent=1)]
+            [json.dumps([grading.grade_to_json(seed, grader) for seed, grader in graders.items()], indent=1)]
         )
         return 1 if failed else 0
     seed = failed[0] if failed else scenario.seed
-    print_lines(grading.format_grade(judges[seed], replace(scenario, seed=seed), is_recorded=bool(film)))
+    print_lines(
+        grading.format_grade(graders[seed], replace(scenario, seed=seed), is_recorded=bool(recording))
+    )
     if args.trials > 1:
         passed = args.trials - len(failed)
         print_lines(["", f"It passed {passed} of {args.trials} runs, each with a seed of its own."])
-    if film:
+    if recording:
         print_lines(["", f"To see it: {program_command()} replay {shlex.quote(args.record)}"])
     return 1 if failed else 0
 
 
 def format_repeat_command(argv: Sequence[str], seed: int) -> str:
-    kept, words = [], iter(argv)
-    for word in words:
-        name, equals, _ = word.partition("=")
+    """Return the command line that repeats one run of `argv` with `seed`, without output options."""
+    arguments, remaining = [], iter(argv)
+    for argument in remaining:
+        name, equals, _ = argument.partition("=")
         if name in ("--seed", "--trials", "--jobs", "--dask", "--plot", "--record", "--vary"):
             if not equals:
-                next(words, None)
+                next(remaining, None)
         elif name != "--json":
-            kept.append(word)
-    return f"{program_command()} {shlex.join(['sim', *kept, '--seed', str(seed)])}"
+            arguments.append(argument)
+    return f"{program_command()} {shlex.join(['sim', *arguments, '--seed', str(seed)])}"
 
 
 def _run_trials(scenario: Scenario, args: argparse.Namespace) -> results.RunSummary:
-    """Run a scenario with as many seeds as there are trials; the first violation is the last run told."""
+    """Run a scenario with `--trials` consecutive seeds. The summary ends at the first violation."""
     paint = progress.make_progress_callback(args.trials)
     runs: list[results.RunResult] = []
-    if args.trials == 1 and args.dask is None:  # here, where it can tell how far it is
+    if args.trials == 1 and args.dask is None:  # in this process, which can show progress within the run
         attempt = (
             run_scenario if args.record is None else partial(record_scenario, Path(expand_path(args.record)))
         )
@@ -139,6 +143,7 @@ def _run_trials(scenario: Scenario, args: argparse.Namespace) -> results.RunSumm
 
 
 def _build_parser() -> argparse.ArgumentParser:
+    """Return the argument parser of `sim`."""
     parser = CommandLineParser(
         prog="gossipd.py sim",
         description="Simulate a cluster, with the code that real nodes run.",
@@ -169,7 +174,7 @@ def _build_parser() -> argparse.ArgumentParser:
 def _build_variants(
     argv: Sequence[str], args: argparse.Namespace
 ) -> dict[str, tuple[Sequence[str], Scenario]]:
-    """Return arguments and scenario for each value of `--vary`, or the only ones; raise ConfigError."""
+    """Return (arguments, scenario) by label for each value of `--vary`; without it, one labelled ""."""
     if args.record is not None and (args.trials > 1 or args.vary or args.dask):
         raise ConfigError("--record: expected one run, without --trials, --vary and --dask")
     if args.vary is None:
@@ -182,13 +187,13 @@ def _build_variants(
     variants: dict[str, tuple[Sequence[str], Scenario]] = {}
     for value in values.split(","):
         option = ["--set", f"{key}={value}"] if "." in key else [f"--{key}={value}"]
-        words = [*argv, *option]
-        variants[f"{key} = {value}"] = words, _build_scenario(_build_parser().parse_args(words))
+        arguments = [*argv, *option]
+        variants[f"{key} = {value}"] = arguments, _build_scenario(_build_parser().parse_args(arguments))
     return variants
 
 
 def _build_scenario(args: argparse.Namespace) -> Scenario:
-    """Return the scenario that the arguments ask for; raise ConfigError."""
+    """Load the scenario and apply the command-line overrides. Raise ConfigError if it is invalid."""
     content = scenarios.ScenarioFile(Scenario(), {})
     if args.scenario is not None:
         content = scenarios.read_scenario_file(scenarios.find_scenario_file(args.scenario))

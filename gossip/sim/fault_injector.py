@@ -1,4 +1,4 @@
-"""TODO: split from gossip/sim/simulation.py."""
+"""Inject a scenario's faults into a running world, and end them."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from gossip.sim.roster import Roster
 from gossip.sim.scenario import Fault, Scenario, Stop, Storm, TargetedFault
 from gossip.sim.world import World
 
-_LEAVING_S = 1.0  # how long a leaving node has to tell others
+_LEAVING_S = 1.0  # how long a leaving node has to notify its peers
 
 
 class FaultInjector(Struct, eq=False):
-    """Schedules the faults of a scenario. Calls `revived` for every node that starts, or starts again."""
+    """Starts and ends a scenario's faults. Calls `on_node_started` for each new or restarted node."""
 
     _world: World
     _roster: Roster
@@ -35,26 +35,30 @@ class FaultInjector(Struct, eq=False):
     _over: bool = False
 
     def schedule_faults(self) -> None:
+        """Schedule all faults, counting their `at_round` from now."""
         for fault in self._scenario.faults:
             self._schedule(fault.at_round, partial(self._inject, fault))
 
     def heal(self) -> None:
-        """End all faults. Nodes that stopped for a while come back, and everybody can reach everybody."""
+        """End the fault phase: heal the network, restart temporarily stopped nodes, reset clock offsets."""
         self._over = True
         self._world.network.heal(self._world.now)
         for address in list(self._down):
             self._restart(address)
-        for actor in self._world.nodes.values():
-            actor.clock.offset_s = 0.0
+        for sim_node in self._world.nodes.values():
+            sim_node.clock.offset_s = 0.0
 
-    def _schedule(self, rounds: float, call: Callable[[], None]) -> None:
+    def _schedule(self, rounds: float, callback: Callable[[], None]) -> None:
+        """Run a callback after `rounds` rounds, unless the fault phase has ended by then."""
+
         def unless_over() -> None:
             if not self._over:
-                call()
+                callback()
 
         self._world.call_at(self._world.now + rounds * self._scenario.settings.gossip.interval_s, unless_over)
 
     def _inject(self, fault: Fault) -> None:
+        """Start one fault now, and schedule its end if it has one."""
         network = self._world.network
         match fault:
             case Stop():
@@ -67,9 +71,9 @@ class FaultInjector(Struct, eq=False):
                         lambda: self._on_node_started(self._roster.add_newcomer().address),
                     )
             case faults.Partition():
-                cut = isolate(frozenset(self._choose_targets(fault)), one_way=fault.one_way)
-                network.filters.append(cut)
-                self._schedule(fault.for_rounds, partial(self._end_partition, cut))
+                link_filter = isolate(frozenset(self._choose_targets(fault)), one_way=fault.one_way)
+                network.filters.append(link_filter)
+                self._schedule(fault.for_rounds, partial(self._end_partition, link_filter))
             case Storm():
                 self._storms.append(fault)
                 self._apply_storms()
@@ -86,7 +90,7 @@ class FaultInjector(Struct, eq=False):
                     self._world.nodes[address].clock.offset_s += fault.jump_s
 
     def _choose_targets(self, fault: TargetedFault) -> list[Address]:
-        """Choose the nodes that a fault hits. Newcomers are never among them."""
+        """Choose the nodes that a fault affects, from the initial nodes only."""
         if fault.rack:
             return self._roster.list_rack(fault.rack)
         everyone = self._roster.addresses
@@ -94,37 +98,40 @@ class FaultInjector(Struct, eq=False):
         return self._rng.sample(everyone, min(count, len(everyone)))
 
     def _degrade_links(
-        self, burdens: dict[Address, Any], burden: float, fault: TargetedFault, for_rounds: float
+        self, limits: dict[Address, Any], limit: float, fault: TargetedFault, for_rounds: float
     ) -> None:
-        slow = self._choose_targets(fault)
-        burdens |= dict.fromkeys(slow, burden)
+        """Set `limits[address] = limit` for each target of the fault, for `for_rounds`."""
+        targets = self._choose_targets(fault)
+        limits |= dict.fromkeys(targets, limit)
 
         def end() -> None:
-            for address in slow:
-                burdens.pop(address, None)
+            for address in targets:
+                limits.pop(address, None)
 
         self._schedule(for_rounds, end)
 
     def _stop(self, address: Address, fault: Stop) -> None:
-        actor = self._world.nodes[address]
-        if not actor.alive:
+        """Stop a live node. For a graceful leave, give it a moment to announce that first."""
+        sim_node = self._world.nodes[address]
+        if not sim_node.alive:
             return
         if fault.how == "leave":
             self._detection.track_death(address)
-            self._world.apply_output(actor, actor.node.handle_stop(self._world.read_clock(actor)))
-            actor.timers.clear()
-            life = actor.generation
-            self._world.call_at(self._world.now + _LEAVING_S, lambda: self._kill(address, fault, life))
+            self._world.apply_output(sim_node, sim_node.node.handle_stop(self._world.read_clock(sim_node)))
+            sim_node.timers.clear()
+            generation = sim_node.generation
+            self._world.call_at(self._world.now + _LEAVING_S, lambda: self._kill(address, fault, generation))
         else:
-            self._kill(address, fault, actor.generation)
+            self._kill(address, fault, sim_node.generation)
 
-    def _kill(self, address: Address, fault: Stop, life: int) -> None:
+    def _kill(self, address: Address, fault: Stop, generation: int) -> None:
+        """Kill a node unless it has stopped since `generation`, and schedule its restart if any."""
         world = self._world
-        actor = world.nodes[address]
-        if actor.generation != life:
+        sim_node = world.nodes[address]
+        if sim_node.generation != generation:
             return
         if fault.how == "leave":
-            actor.snapshot = actor.node.snapshot(world.read_clock(actor))
+            sim_node.snapshot = sim_node.node.snapshot(world.read_clock(sim_node))
         world.kill(address, silent=fault.how == "silent")
         if fault.how != "leave":
             self._detection.track_death(address)
@@ -136,13 +143,15 @@ class FaultInjector(Struct, eq=False):
                 self._schedule(fault.for_rounds, partial(self._restart, address))
 
     def _restart(self, address: Address) -> None:
+        """Restart a node if it is still waiting for its restart."""
         keep = self._down.pop(address, None)
         if keep is not None:
             self._world.restart(address, keep_snapshot=keep)
             self._on_node_started(address)
 
-    def _end_partition(self, cut: LinkFilter) -> None:
-        self._world.network.filters.remove(cut)
+    def _end_partition(self, link_filter: LinkFilter) -> None:
+        """Remove a partition's filter, and record when the network healed."""
+        self._world.network.filters.remove(link_filter)
         self._world.network.healed_at = self._world.now
 
     def _end_storm(self, fault: Storm) -> None:

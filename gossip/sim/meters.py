@@ -1,4 +1,4 @@
-"""Measures a run: how fast news travels, how fast deaths are noticed, and which honest nodes are punished."""
+"""Measure a run: dissemination latency, failure detection latency, and false accusations of honest nodes."""
 
 from __future__ import annotations
 
@@ -16,10 +16,15 @@ SHARES = (0.98, 0.99)
 
 @dataclass(slots=True, eq=False)
 class TrackedChange:
-    """One change of state: who made it and when, which honest nodes know it, and how many seconds it took.
+    """The spread of one state change. Durations are seconds since `began`, a virtual time.
 
-    `honest` is how many lived then, `share_s` how long it took until each share of SHARES knew, and
-    `heard_s` after how long each of the others heard of it.
+    Attributes:
+        time_ms: The incarnation of the record with the change.
+        honest: How many honest nodes were alive when the change was made.
+        informed: The honest nodes that have the change.
+        share_s: For each share in `SHARES`, the time until that share of `honest` had the change.
+        received_s: The time until each node first received the change.
+        took_s: The time until all live honest nodes had the change; None until then.
     """
 
     origin: Address
@@ -33,7 +38,7 @@ class TrackedChange:
 
 
 class DisseminationMeter:
-    """Measures how long it takes until all live honest nodes know a change of an honest node."""
+    """Measures how long an honest node's state change takes to reach all live honest nodes."""
 
     def __init__(self, world: World, truth: GroundTruth) -> None:
         self._world = world
@@ -44,56 +49,68 @@ class DisseminationMeter:
         world.on_start.append(self._on_start)
 
     def track_change(self, origin: SimNode) -> None:
+        """Start timing the record that `origin` has just signed."""
         honest = len(self._world.live_nodes(exclude=self._truth.liars))
-        item = TrackedChange(
+        change = TrackedChange(
             origin.address, origin.node.local_record.incarnation_ms, self._world.now, honest, {origin.address}
         )
-        self.changes.append(item)
-        self._pending.setdefault(origin.address, []).append(item)
+        self.changes.append(change)
+        self._pending.setdefault(origin.address, []).append(change)
 
     def complete_pending(self) -> None:
-        """Finish changes that all now know because the nodes that lacked them are gone."""
+        """Complete the changes that were only missing on nodes that have since died."""
         for items in list(self._pending.values()):
-            for item in list(items):
-                self._complete_if_spread(item)
+            for change in list(items):
+                self._complete_if_spread(change)
 
-    def _on_member_update(self, actor: SimNode, event: ev.Event, _: float) -> None:
+    def _on_member_update(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
+        """Update which changes of the event's member the node now has."""
         assert isinstance(event, UPDATE_EVENTS)
-        if event.member not in self._pending or actor.address in self._truth.liars:
+        if event.member not in self._pending or sim_node.address in self._truth.liars:
             return
-        held = actor.node.table.record_of(event.member)
-        for item in list(self._pending[event.member]):
-            if held is None or held.incarnation_ms < item.time_ms or self._truth.is_false(held.entry):
-                item.informed.discard(actor.address)
+        record = sim_node.node.table.record_of(event.member)
+        for change in list(self._pending[event.member]):
+            if record is None or record.incarnation_ms < change.time_ms or self._truth.is_false(record.entry):
+                change.informed.discard(sim_node.address)
             else:
-                item.informed.add(actor.address)
-                item.received_s.setdefault(actor.address, self._world.now - item.began)
+                change.informed.add(sim_node.address)
+                change.received_s.setdefault(sim_node.address, self._world.now - change.began)
                 for share in SHARES:
-                    if share not in item.share_s and len(item.informed) >= share * item.honest:
-                        item.share_s[share] = self._world.now - item.began
-                self._complete_if_spread(item)
+                    if share not in change.share_s and len(change.informed) >= share * change.honest:
+                        change.share_s[share] = self._world.now - change.began
+                self._complete_if_spread(change)
 
-    def _on_start(self, actor: SimNode) -> None:
+    def _on_start(self, sim_node: SimNode) -> None:
+        """Mark a node as uninformed of the pending changes that it lost in a restart."""
         for items in self._pending.values():
-            for item in items:
-                word = actor.node.table.record_of(item.origin)
-                if word is None or word.incarnation_ms < item.time_ms:
-                    item.informed.discard(actor.address)
+            for change in items:
+                record = sim_node.node.table.record_of(change.origin)
+                if record is None or record.incarnation_ms < change.time_ms:
+                    change.informed.discard(sim_node.address)
 
-    def _complete_if_spread(self, item: TrackedChange) -> None:
-        # Mostly too few nodes know it, and then the numbers alone show that.
-        actors, knowing, liars = self._world.nodes, item.informed, self._truth.liars
+    def _complete_if_spread(self, change: TrackedChange) -> None:
+        """Record a change's total time if all live honest nodes have it."""
+        # Fast path: usually the counts alone show that some node lacks the change.
+        actors, knowing, liars = self._world.nodes, change.informed, self._truth.liars
         if len(knowing) + len(liars) < self._world.alive_count:
             return
-        if all(address in knowing or address in liars for address, actor in actors.items() if actor.alive):
-            item.took_s = self._world.now - item.began
-            self._pending[item.origin].remove(item)
+        if all(
+            address in knowing or address in liars for address, sim_node in actors.items() if sim_node.alive
+        ):
+            change.took_s = self._world.now - change.began
+            self._pending[change.origin].remove(change)
 
 
 class DetectionMeter:
-    """Measures how long each live honest node takes to blacklist a node that went down.
+    """Measures failure detection by honest nodes, and counts their mistakes.
 
-    It also counts the punishments of honest nodes by honest nodes, and the liars that got caught.
+    Attributes:
+        took_s: The detection time for each death and observer.
+        until_all_s: For each death that all observers detected, the time until the last one did.
+        missed: Pairs of a death and an observer that never detected it.
+        false_positives: How often a live, reachable, honest member was blacklisted.
+        strikes, distrusted: How often one honest node penalised another.
+        liars_caught: The (observer, liar) pairs in which the liar was blacklisted.
     """
 
     def __init__(self, world: World, liars: Set[Address]) -> None:
@@ -107,52 +124,58 @@ class DetectionMeter:
         self.liars_caught: set[tuple[Address, Address]] = set()
         world.observe(self._on_blacklisted, ev.MemberBlacklisted)
         world.observe(self._on_penalty, ev.StrikeGiven, ev.PeerDistrusted)
-        world.on_start.append(lambda actor: self._close_death(actor.address))
+        world.on_start.append(lambda sim_node: self._close_death(sim_node.address))
 
     def track_death(self, address: Address) -> None:
+        """Start timing the detection of a node that goes down now."""
         self._died[address] = self._world.now
         self._detected[address] = {}
 
     def _close_death(self, address: Address) -> None:
-        """Close the record of a node that comes back, even if some never noticed its death."""
+        """Stop timing a node's death and keep the detection times so far."""
         if self._died.pop(address, None) is not None:
             self.took_s += self._detected.pop(address).values()
 
     def finish(self) -> None:
-        """Close all records, and count the nodes that were up all the time and never noticed a death."""
+        """End the measurement. Observers that were up since a death without detecting it are missed."""
         for address, died in list(self._died.items()):
             found, living = self._detected[address], self._world.live_nodes(exclude=self._liars)
-            witnesses = [actor.address for actor in living if actor.up_since <= died]
-            missed = sum(witness not in found for witness in witnesses)
+            observers = [sim_node.address for sim_node in living if sim_node.up_since <= died]
+            missed = sum(observer not in found for observer in observers)
             self.missed += missed
-            if not missed and witnesses:
-                self.until_all_s.append(max(found[witness] for witness in witnesses))
+            if not missed and observers:
+                self.until_all_s.append(max(found[observer] for observer in observers))
             self._close_death(address)
 
-    def _on_blacklisted(self, actor: SimNode, event: ev.Event, at: float) -> None:
+    def _on_blacklisted(self, sim_node: SimNode, event: ev.Event, at: float) -> None:
+        """Count a blacklisting as a detection, a caught liar or, unless excused, a mistake."""
         assert isinstance(event, ev.MemberBlacklisted)
-        if actor.address in self._liars:
+        if sim_node.address in self._liars:
             return
         if event.member in self._died:
-            self._detected[event.member].setdefault(actor.address, at - self._died[event.member])
+            self._detected[event.member].setdefault(sim_node.address, at - self._died[event.member])
         target = self._world.find_node(event.member)
         if target is None or not target.alive or event.reason == "left":
             return
         if target.address in self._liars:
-            self.liars_caught.add((actor.address, target.address))
+            self.liars_caught.add((sim_node.address, target.address))
             return
         network = self._world.network
         # A pull that fails now may have begun while the member was still down or cut off.
-        patience_s = actor.settings.pull.pull_timeout_s
-        if target.frozen_for_s >= actor.settings.suspicion.silent_s and at - patience_s < target.frozen_until:
-            return  # nobody can tell it from a dead one
+        timeout_s = sim_node.settings.pull.pull_timeout_s
+        if (
+            target.frozen_for_s >= sim_node.settings.suspicion.silent_s
+            and at - timeout_s < target.frozen_until
+        ):
+            return  # a node frozen for that long cannot be told from a dead one
         since = max(target.up_since, network.healed_at)
-        slow_s = sum(network.extra_s.get(each.address, 0.0) for each in (target, actor))
-        if at - since > patience_s > slow_s:
-            self.false_positives += not network.is_blocked(actor.address, target.address)
+        slow_s = sum(network.extra_s.get(each.address, 0.0) for each in (target, sim_node))
+        if at - since > timeout_s > slow_s:
+            self.false_positives += not network.is_blocked(sim_node.address, target.address)
 
-    def _on_penalty(self, actor: SimNode, event: ev.Event, _: float) -> None:
+    def _on_penalty(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
+        """Count a strike or distrust if both nodes are honest."""
         assert isinstance(event, ev.StrikeGiven | ev.PeerDistrusted)
-        if not {actor.address, event.peer} & self._liars:
+        if not {sim_node.address, event.peer} & self._liars:
             self.strikes += isinstance(event, ev.StrikeGiven)
             self.distrusted += isinstance(event, ev.PeerDistrusted)

@@ -1,4 +1,4 @@
-"""The simulated network: links that delay and lose, and the pulls between nodes."""
+"""The simulated network: links with latency, loss, partitions and bandwidth limits, and pulls across them."""
 
 from __future__ import annotations
 
@@ -16,34 +16,35 @@ from gossip.sim.scenario import Links
 
 _CRC_RANGE = 2**32
 
-LinkFilter = Callable[[Address, Address], bool]  # tells whether it keeps a caller from reaching a peer
+LinkFilter = Callable[[Address, Address], bool]  # (client, peer) -> whether the connection is blocked
 
 
 def isolate(side: Container[Address], *, one_way: bool = False) -> LinkFilter:
-    """Keep all others from reaching these nodes. Unless `one_way`, they can't reach others either."""
+    """Return a filter that blocks connections into `side` and, unless `one_way`, out of it."""
     if one_way:
-        return lambda caller, peer: caller not in side and peer in side
-    return lambda caller, peer: (caller in side) != (peer in side)
+        return lambda client, peer: client not in side and peer in side
+    return lambda client, peer: (client in side) != (peer in side)
 
 
 def block_between(some: Container[Address], others: Container[Address]) -> LinkFilter:
-    """Let nothing through between two groups."""
+    """Return a filter that blocks all traffic between two groups, in both directions."""
     return lambda one, two: (one in some and two in others) or (one in others and two in some)
 
 
 class SimNetwork:
-    """All links behave as `links` says; faults make some of them worse. `rng` makes every random choice."""
+    """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice."""
 
     def __init__(self, links: Links, rng: Random) -> None:
         self.links = links
         self.filters: list[LinkFilter] = []
         self.extra_s: dict[Address, float] = {}  # by sender
         self.bytes_per_s: dict[Address, int] = {}  # of all connections to and from these nodes
-        self.healed_at = float("-inf")  # virtual time when the last cut ended
+        self.healed_at = float("-inf")  # the virtual time when the last partition ended
         self._rng = rng
         self._salt = rng.getrandbits(32)
 
     def draw_delay_s(self, sender: Address, receiver: Address) -> float:
+        """Draw the one-way latency of a packet, including any extra delay of its sender."""
         links = self.links
         drawn = self._rng.random()
         if links.delay == "long_tail":
@@ -52,12 +53,15 @@ class SimNetwork:
         return delay + self.extra_s.get(sender, 0.0) if self.extra_s else delay
 
     def draw_loss(self, probability: float) -> bool:
+        """Return True with the given probability. A probability of 0 consumes no random number."""
         return probability > 0 and self._rng.random() < probability
 
     def truncate_randomly(self, table: bytes) -> bytes:
+        """Return a prefix of `table` of random length."""
         return table[: self._rng.randrange(len(table) + 1)]
 
     def is_blocked(self, client: Address, peer: Address) -> bool:
+        """Return whether a partition or a permanent one-way fault keeps `client` from `peer`."""
         if self.filters and any(cut(client, peer) for cut in self.filters):
             return True
         if not self.links.one_way:
@@ -70,7 +74,7 @@ class SimNetwork:
         return min(speeds, default=None)
 
     def heal(self, now: float) -> None:
-        """End every fault and every loss. The usual delays stay."""
+        """Remove all faults and all loss. The baseline latency remains."""
         self.healed_at = now
         links = self.links
         self.links = Links(links.delay, links.delay_low_s, links.delay_high_s)
@@ -78,11 +82,11 @@ class SimNetwork:
             faults.clear()
 
 
-# A pull. It has the limits of `net/client.py` and `net/listener.py`. An attack's answer is read step by step,
-# and only until the reader has enough. So an endless answer ends here as it does for a real puller.
+# Pulls have the same limits as in the real client and listener. An attack's reply is read step by step,
+# and only until the reader has enough, so an endless reply ends here as it does for a real client.
 
 _SEGMENT = 1448  # bytes in one packet of a clogged link
-_STEP_S = 100e-6  # about what a step takes a real listener; so an answer without waits ends, too
+_STEP_S = 100e-6  # about a real listener's time per step, so that a reply without waits times out too
 PullOutcome = RawReply | RequestFailure
 PullCallback = Callable[[PullOutcome], None]
 
@@ -95,32 +99,36 @@ def start_pull(
     target: Endpoint | None,
     done: PullCallback,
 ) -> None:
-    """Pull from `order.peer`, where `target` listens, or nobody if it is None. Call `done` once."""
+    """Start a pull from `target`, which is None if nothing listens at the address. Call `done` once."""
     steps = _run_pull(scheduler, network, client, request, target)
 
-    def go_on() -> None:
+    def resume() -> None:
         try:
             until = next(steps)
         except StopIteration as ended:
             done(ended.value)
         else:
-            scheduler.call_at(until, go_on)
+            scheduler.call_at(until, resume)
 
-    go_on()
+    resume()
 
 
 def _run_pull(
     scheduler: Scheduler, network: SimNetwork, client: Endpoint, order: SendRequest, target: Endpoint | None
 ) -> Generator[float, None, PullOutcome]:
-    """Yield until when each part of a pull lasts, and return its result."""
+    """Simulate one pull as a coroutine: yield each virtual time at which to resume, and return the outcome."""
     now, deadline = scheduler.now, scheduler.now + order.timeout_s
-    place = target.address if target else order.peer
-    there_s, back_s = (
+    server_address = target.address if target else order.peer
+    outbound_s, back_s = (
         network.draw_delay_s(client.address, order.peer),
-        network.draw_delay_s(place, client.address),
+        network.draw_delay_s(server_address, client.address),
     )
-    arrives = now + there_s + back_s
-    if network.is_blocked(client.address, place) or (target and target.silent) or arrives >= deadline:
+    arrives = now + outbound_s + back_s
+    if (
+        network.is_blocked(client.address, server_address)
+        or (target and target.silent)
+        or arrives >= deadline
+    ):
         yield deadline
         return RequestFailure("timeout")
     if network.draw_loss(network.links.loss):
@@ -129,34 +137,34 @@ def _run_pull(
     if target is None or not target.alive:
         yield arrives
         return RequestFailure("refused")
-    life, wakes_s = target.generation, max(0.0, target.frozen_until - now - there_s)
+    generation, wakes_s = target.generation, max(0.0, target.frozen_until - now - outbound_s)
     arrives += wakes_s
     if arrives >= deadline:
         yield deadline
         return RequestFailure("timeout")
-    yield now + there_s + wakes_s
-    if target.generation != life or not target.alive:
+    yield now + outbound_s + wakes_s
+    if target.generation != generation or not target.alive:
         yield arrives
         return RequestFailure("reset")
     target.inbound_requests += 1
     is_late = bool(order.payload) and network.draw_loss(network.links.late_hello)
     request = b"" if is_late else order.payload
-    answer = target.build_reply(client.address.host, request, target.clock.read(scheduler.now))
-    assert answer is not None
+    reply = target.build_reply(client.address.host, request, target.clock.read(scheduler.now))
+    assert reply is not None
     limits, speed = client.settings.pull, network.get_bandwidth(target.address, client.address)
     reader = ReplyReader(limits.max_bytes, limits.max_lines, order.stop_prefix)
     yield arrives
-    if network.is_blocked(client.address, place):
+    if network.is_blocked(client.address, server_address):
         end, at = ReplyEnd.TIMEOUT, deadline
-    elif target.generation != life:
+    elif target.generation != generation:
         end, at = ReplyEnd.RESET, arrives
-    elif isinstance(answer, bytes) and speed is None:
+    elif isinstance(reply, bytes) and speed is None:
         # An honest table comes in one piece, but the network may cut it.
         is_whole = not network.draw_loss(network.links.truncated)
-        data = answer if is_whole else network.truncate_randomly(answer)
+        data = reply if is_whole else network.truncate_randomly(reply)
         end, at = reader.feed(data) or (ReplyEnd.CLOSED if is_whole else ReplyEnd.RESET), arrives
     else:
-        steps = iter((answer,)) if isinstance(answer, bytes) else answer
+        steps = iter((reply,)) if isinstance(reply, bytes) else reply
         steps = steps if speed is None else _throttle(steps, speed)
         end, at = yield from _read_reply(steps, reader, network, client, target, arrives, deadline)
     if at > scheduler.now:
@@ -175,25 +183,26 @@ def _read_reply(
     at: float,
     deadline: float,
 ) -> Generator[float, None, tuple[ReplyEnd, float]]:
-    """Read an answer from a time on, until the reader has enough; return how and when the pull ends.
+    """Feed a reply to `reader` from the virtual time `at`, and return how and when the pull ends.
 
-    Times are those at which the caller sees the answer, so they include the way back.
+    Yield the time at which to resume whenever the server pauses. All times are as the client sees them, so
+    they include the return latency.
     """
-    life, heard, closes = target.generation, at, at + target.settings.listener.answer_timeout_s
+    generation, last_data_at, closes = target.generation, at, at + target.settings.listener.answer_timeout_s
     for step in chain(steps, [None]):
         at += step if isinstance(step, float) and step > 0 else _STEP_S
-        quiet, end, until = heard + client.settings.pull.quiet_s, ReplyEnd.TIMEOUT, deadline
+        quiet, end, until = last_data_at + client.settings.pull.quiet_s, ReplyEnd.TIMEOUT, deadline
         if reader.size and quiet < deadline:
             end, until = ReplyEnd.QUIET, quiet
         if at >= min(until, closes):
             return (end, until) if until <= closes else (ReplyEnd.CLOSED, closes)
         if isinstance(step, bytes):
-            heard = at if step else heard
+            last_data_at = at if step else last_data_at
             if (read := reader.feed(step)) is not None:
                 return read, at
         elif step is not None and step > 0:
             yield at
-            if target.generation != life:
+            if target.generation != generation:
                 return ReplyEnd.RESET, at
             if network.is_blocked(client.address, target.address):
                 return end, until
@@ -201,7 +210,7 @@ def _read_reply(
 
 
 def _throttle(steps: Iterator[ReplyStep], bytes_per_s: int) -> Iterator[ReplyStep]:
-    """Split an answer into packets, with waits that match the speed of the link."""
+    """Split a reply into packets, with waits that limit it to `bytes_per_s`."""
     for step in steps:
         if not isinstance(step, bytes):
             yield step

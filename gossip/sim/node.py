@@ -1,7 +1,4 @@
-"""A simulated node: the production core, its clock, and what the simulator knows about it. And time itself.
-
-Nodes of other kinds can take part, too. A `Party` is what a connection needs of either.
-"""
+"""The participants of a simulation: `SimNode` runs the production core, and `Endpoint` is any reachable node."""
 
 from __future__ import annotations
 
@@ -19,10 +16,10 @@ from gossip.sim.clock import NodeClock
 
 @dataclass(slots=True, eq=False)
 class Endpoint:
-    """A node that calls and can be called.
+    """Anything that can send and answer requests on the simulated network.
 
-    When it is not `alive` it refuses connections, or swallows them if it is `silent`. `life` goes up when the
-    node stops, so that whatever was under way then can tell, and goes no further.
+    An endpoint that is not `alive` refuses connections, or lets them time out if it is `silent`. `generation`
+    increases when the node stops, which cancels the callbacks that were scheduled for the old process.
     """
 
     address: Address
@@ -31,30 +28,31 @@ class Endpoint:
     alive: bool = True
     silent: bool = False
     generation: int = 1
-    inbound_requests: int = 0  # connections that reached it
+    inbound_requests: int = 0
     frozen_until: float = 0.0  # virtual time
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
-        """Return what a caller (its IP) gets for its first line."""
+        """Return the reply to a client's first line, whole or in timed steps. Subclasses override this."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class SimNode(Endpoint):
-    """A node of ours; `kept` is the snapshot in its data folder."""
+    """A simulated gossipd process: the core `node`, and the state that the daemon and its disk would hold."""
 
     node: Node
     up_since: float = 0.0  # virtual time
     snapshot: Snapshot | None = None
     save_due: bool = False
-    open_requests: int = 0  # its own pulls that are under way
+    open_requests: int = 0  # outbound, in flight
     timers: dict[Timer, int] = field(default_factory=dict)
     aliases: tuple[Address, ...] = ()
-    frozen_for_s: float = 0.0  # the last time
-    deferred: list[Callable[[], None]] = field(default_factory=list)  # what waits until it goes on
-    last_record: Record | None = None  # its last word
-    reply_filter: Callable[[bytes], bytes] | None = None  # what becomes of its answers on the way
+    frozen_for_s: float = 0.0  # the length of the last freeze
+    deferred: list[Callable[[], None]] = field(default_factory=list)  # callbacks waiting for a thaw
+    last_record: Record | None = None  # the last record reported to `World.on_announce`
+    reply_filter: Callable[[bytes], bytes] | None = None  # can inspect or alter outgoing replies
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
+        """Return the core's reply, passed through `reply_filter` if it comes in one piece."""
         answer = self.node.reply_to(client_ip, request, now)
         return (
             answer

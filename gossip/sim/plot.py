@@ -1,7 +1,7 @@
-"""Draws how news spreads, beside how it spreads on paper. Only `draw` needs matplotlib.
+"""Plot simulated dissemination against epidemic theory. Only drawing needs matplotlib.
 
-The textbook's cluster is large, loses nothing and has no liars. News that travels on streams floods a random
-graph. Without streams each node asks one random other in every round.
+The theoretical models assume a large cluster without loss or liars. With streams, an update floods a random
+graph. Without streams, each node pulls from one random peer per round.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from gossip.sim.results import RunSummary
 from gossip.sim.scenario import Links, Scenario
 from gossip.util.program import install_extra_command
 
-Curve = list[tuple[float, float]]  # seconds, and the share that knows then
-_STEPS = 50  # in a round, or in the longest delay of a link
+Curve = list[tuple[float, float]]  # (seconds, informed share of the nodes)
+_STEPS = 50  # per round, or per maximum link delay
 _STEPS_MAX = 10_000
-_KNOWN = 0.9999  # the curve ends where all but so few know
+_KNOWN = 0.9999  # a curve ends at this share
 
 
 def predict_spread(scenario: Scenario) -> Curve:
-    """Return the curve for a change that one node of this scenario makes."""
+    """Return the theoretical curve for one update, by the model that fits the scenario's settings."""
     settings = scenario.settings
     if settings.streams.dialled and settings.streams.accepted_max:
         return predict_flood_spread(scenario.nodes, settings.streams.dialled, scenario.links)
@@ -33,12 +33,12 @@ def predict_spread(scenario: Scenario) -> Curve:
 
 
 def predict_pull_spread(nodes: int, interval_s: float) -> Curve:
-    """Each node asks one random other in every round, at a moment of its own.
+    """Return the curve for pull gossip: each node pulls from one random peer per round, at its own offset.
 
-    A node still lacks the news if it lacked it a round ago, and then asked one that lacked it, too.
+    A node still lacks the update if it lacked it a round ago and then pulled from a peer that lacked it too.
     """
     share = 1 / nodes
-    lacking = [1 - share] * _STEPS  # of those that ask at each moment of the round
+    lacking = [1 - share] * _STEPS  # by the offset at which nodes pull
     curve = [(0.0, share)]
     for step in range(1, _STEPS_MAX):
         at = step % _STEPS
@@ -52,9 +52,10 @@ def predict_pull_spread(nodes: int, interval_s: float) -> Curve:
 
 
 def predict_flood_spread(nodes: int, dialled: int, links: Links) -> Curve:
-    """Each node passes news on at once, to those that it dialled and those that dialled it.
+    """Return the curve for flooding: each node forwards an update at once on all of its streams.
 
-    How many dialled it has a Poisson distribution. A neighbour knows the news if another of its own told it.
+    A node has `dialled` outbound streams and a Poisson-distributed number of inbound streams. A neighbour has
+    the update if one of its other neighbours has delivered it.
     """
     step_s = max(links.delay_high_s, 1e-6) / _STEPS
     drawn = [(at + 0.5) / _STEPS for at in range(_STEPS)]
@@ -65,28 +66,29 @@ def predict_flood_spread(nodes: int, dialled: int, links: Links) -> Curve:
         for each in drawn
     ]
     first = 1 / nodes
-    told = [first]  # by step, the share of neighbours that know it from others
+    informed = [first]  # by step, the share of neighbours informed by other nodes
     curve = [(0.0, first)]
     for step in range(1, _STEPS_MAX):
-        silent = 1 - sum(told[step - delay] for delay in delays if delay <= step) / _STEPS
-        none_dialled_it = math.exp(dialled * (silent - 1))
-        # A neighbour that this node dialled has all its own `dialled` besides; one that dialled has one less.
-        others = (silent**dialled + silent ** (dialled - 1)) / 2 * none_dialled_it
-        told.append(1 - (1 - first) * others)
-        curve.append((step * step_s, 1 - (1 - first) * silent**dialled * none_dialled_it))
+        silent = 1 - sum(informed[step - delay] for delay in delays if delay <= step) / _STEPS
+        no_inbound_informed = math.exp(dialled * (silent - 1))
+        # An outbound neighbour has `dialled` other outbound streams; an inbound neighbour has one fewer.
+        others = (silent**dialled + silent ** (dialled - 1)) / 2 * no_inbound_informed
+        informed.append(1 - (1 - first) * others)
+        curve.append((step * step_s, 1 - (1 - first) * silent**dialled * no_inbound_informed))
         if curve[-1][1] > _KNOWN:
             break
     return curve
 
 
 _DASHES = ("-", "--", "-.", (0, (5, 1, 1, 1, 1, 1)), (0, (3, 3)))  # for readers without colour vision
-_FAR_APART = 20  # times; beyond that only a logarithmic scale shows all settings
+_FAR_APART = 20  # a ratio of durations above which the time axis is logarithmic
 
 
 def draw_charts(found: Mapping[str, tuple[Scenario, RunSummary]], title: str, path: Path) -> None:
-    """Draw the share of nodes that know a change, by time, beside the theory; a line for each setting.
+    """Write a chart of the informed share over time, simulated and predicted, for each labelled result.
 
-    If a false entry was believed, a second chart shows how many were. Raise ConfigError if it can't be drawn.
+    If any false entry was accepted, a second chart shows their share. Raise ConfigError if matplotlib is
+    missing or the file cannot be written.
     """
     matplotlib = import_matplotlib()
     matplotlib.rcParams["svg.hashsalt"] = "gossipd"  # the same runs give the same file
@@ -110,7 +112,7 @@ def draw_charts(found: Mapping[str, tuple[Scenario, RunSummary]], title: str, pa
 
 
 def import_matplotlib() -> Any:
-    """Return matplotlib; raise ConfigError that says how to install it."""
+    """Import and return matplotlib, or raise ConfigError with installation advice."""
     try:
         return import_module("matplotlib")
     except ModuleNotFoundError:
@@ -118,7 +120,7 @@ def import_matplotlib() -> Any:
 
 
 def build_measured_curve(summary: RunSummary) -> Curve:
-    """Return the share of nodes that know a change, by the seconds since then."""
+    """Return the share of honest nodes that have a change over time, from the median arrivals."""
     first = summary.runs[0]
     honest = first.nodes - first.liars
     times = [0.0, *(first.interval_s * rounds for rounds in summary.median_arrivals)]
@@ -126,6 +128,7 @@ def build_measured_curve(summary: RunSummary) -> Curve:
 
 
 def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, RunSummary]]) -> None:
+    """Draw each result's measured and predicted curves, on a logarithmic time axis if they differ widely."""
     drawn = {
         label: (build_measured_curve(summary), predict_spread(plan))
         for label, (plan, summary) in found.items()

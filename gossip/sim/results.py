@@ -1,4 +1,4 @@
-"""The result of one run, and the summary of many runs of one scenario, as JSON and as a table. Pure."""
+"""The result of one run, and the summary of several runs of a scenario as JSON or text. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossip.util.tables import format_numeric_row
 
 
 class RunResult(Struct, frozen=True):
-    """One run. Times are in rounds."""
+    """The measurements of one run. Times are in rounds."""
 
     seed: int
     nodes: int
@@ -22,29 +22,29 @@ class RunResult(Struct, frozen=True):
     interval_s: float
     rounds: float  # how long the faults lasted
     member_hours: float
-    news: tuple[float, ...]  # of each change, until all knew it
-    news_98: tuple[float, ...]  # likewise until 98 % of the honest nodes knew
+    news: tuple[float, ...]  # per change, until all live honest nodes had it
+    news_98: tuple[float, ...]  # per change, until 98 % of the honest nodes had it
     news_99: tuple[float, ...]
-    unknown: int  # changes that never reached all
-    arrivals: tuple[tuple[float, ...], ...]  # of each change, until the first node heard of it, the second, …
-    deaths: tuple[float, ...]  # of each death and observer, until that node noticed
-    deaths_all: tuple[float, ...]  # of each death, until all had noticed
-    missed: int  # pairs of a death and a node that should have noticed, but didn't
-    wrong: int  # live honest members that honest nodes blacklisted
-    strikes: int  # that honest nodes gave to honest ones
+    unknown: int  # changes that never reached all nodes
+    arrivals: tuple[tuple[float, ...], ...]  # per change, until it reached the first node, the second, ...
+    deaths: tuple[float, ...]  # per death and observer, until detection
+    deaths_all: tuple[float, ...]  # per death, until all observers had detected it
+    missed: int  # pairs of a death and an observer that never detected it
+    wrong: int  # false positives: live honest members that honest nodes blacklisted
+    strikes: int  # given by honest nodes to honest nodes
     distrusted: int  # times that an honest node distrusted an honest one
-    caught: float  # the share of all pairs of an honest node and a liar in which it blacklisted the liar
+    caught: float  # the share of (honest node, liar) pairs in which the liar was blacklisted
     connections: int  # of all nodes, while faults lasted
-    bytes: int  # likewise
+    bytes: int  # received by all nodes while faults lasted
     outside: int  # pulls of addresses where no node listens
     victim: int  # pulls of the victim, which is one of those addresses
-    poisoned: tuple[float, ...]  # by round, the false share of what honest nodes believe about others
-    converged: float | None  # until all agreed after the faults; None if they didn't, or didn't have to
+    poisoned: tuple[float, ...]  # by round, the share of false entries in honest nodes' tables
+    converged: float | None  # from the end of the faults; None if not reached or not required
     violation: str | None = None  # the failed safety check, which ended the run
 
 
 class Distribution(Struct, frozen=True):
-    """The number of some times, and their mean, quantiles (by the nearest rank) and maximum."""
+    """The count, mean, nearest-rank quantiles and maximum of a sample."""
 
     count: int
     mean: float
@@ -54,6 +54,7 @@ class Distribution(Struct, frozen=True):
 
 
 def summarize_values(values: Iterable[float]) -> Distribution | None:
+    """Return the distribution of `values`, or None if there are none."""
     ranked = sorted(values)
     if not ranked:
         return None
@@ -62,35 +63,42 @@ def summarize_values(values: Iterable[float]) -> Distribution | None:
 
 
 def quantile(ranked: Sequence[float], q: float) -> float:
+    """Return the nearest-rank quantile `q`, above 0 and up to 1, of a sorted, non-empty sequence."""
     return ranked[min(len(ranked) - 1, math.ceil(q * len(ranked)) - 1)]
 
 
 def predict_pull_rounds(nodes: int) -> float:
-    """Return ln n + log2 ln n, the mean rounds until all know when nodes pull from random others."""
+    """Return ln n + log2 ln n, the expected rounds until pull gossip informs all n nodes."""
     natural = math.log(max(3, nodes))
     return natural + math.log2(natural)
 
 
 class RunSummary(Struct, frozen=True):
+    """Aggregates over runs of one scenario with different seeds."""
+
     runs: tuple[RunResult, ...]
 
     @property
     def violations(self) -> list[RunResult]:
+        """The runs that violated an invariant."""
         return [run for run in self.runs if run.violation is not None]
 
     def total(self, name: str) -> int:
+        """Return the sum over all runs of the `RunResult` field `name`."""
         return sum(getattr(run, name) for run in self.runs)
 
     def distribution(self, name: str) -> Distribution | None:
+        """Return the distribution of the times in the `RunResult` field `name`, over all runs."""
         return summarize_values(took for run in self.runs for took in getattr(run, name))
 
     @property
     def converged(self) -> Distribution | None:
+        """The distribution of the rounds to converge, over the runs that did."""
         return summarize_values(run.converged for run in self.runs if run.converged is not None)
 
     @property
     def median_arrivals(self) -> list[float]:
-        """The median times until the first node heard of a change, the second, and so on."""
+        """The median time until a change reached its first node, its second node, and so on."""
         changes = [times for run in self.runs for times in run.arrivals]
         most = max(map(len, changes), default=0)
         ranked = ([times[at] if at < len(times) else math.inf for times in changes] for at in range(most))
@@ -104,24 +112,26 @@ class RunSummary(Struct, frozen=True):
         return self.total("wrong") / hours if hours else 0.0
 
     def per_node_round(self, name: str) -> float:
+        """Return the `RunResult` field `name` per node and round of the fault phase."""
         return self.total(name) / (sum(run.nodes * run.rounds for run in self.runs) or 1.0)
 
     @property
     def caught(self) -> float:
+        """The mean share of (honest node, liar) pairs in which the liar was blacklisted."""
         return sum(run.caught for run in self.runs) / len(self.runs)
 
     @property
     def poisoned(self) -> list[float]:
-        """The poisoned share round by round: the mean of the runs that lasted until then."""
+        """The share of false entries by round, averaged over the runs that lasted that long."""
         length = max((len(run.poisoned) for run in self.runs), default=0)
         rounds = ([run.poisoned[at] for run in self.runs if at < len(run.poisoned)] for at in range(length))
         return [sum(shares) / len(shares) for shares in rounds]
 
 
 def summary_to_json(summary: RunSummary) -> dict[str, Any]:
-    """Return a summary for JSON. The same runs give the same bytes on every machine."""
+    """Return the object that `sim --json` prints. It is rounded to be identical on every host."""
     first, total, spread = summary.runs[0], summary.total, summary.distribution
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "nodes": first.nodes,
         "liars": first.liars,
         "interval_s": first.interval_s,
@@ -149,11 +159,11 @@ def summary_to_json(summary: RunSummary) -> dict[str, Any]:
         "violations": [{"seed": run.seed, "what": run.violation} for run in summary.violations],
         "seeds": [run.seed for run in summary.runs],
     }
-    return {key: round_for_json(value) for key, value in told.items()}
+    return {key: round_for_json(value) for key, value in fields.items()}
 
 
 def round_for_json(value: Any) -> Any:
-    """Return a value for JSON whose numbers have few digits. What is infinite is null."""
+    """Round all floats in a nested value to six decimals. Non-finite floats become None."""
     if isinstance(value, float):
         return round(value, 6) if math.isfinite(value) else None
     if isinstance(value, Mapping):
@@ -169,6 +179,7 @@ _WIDTHS = (26, 10, 10, 10, 10, 9)  # of the table of times
 
 
 def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
+    """Return the lines of the report that `sim` prints."""
     total, missed, outside = summary.total, summary.total("missed"), summary.total("outside")
     lines = [*([scenario.story] if scenario.story else []), _format_scenario(summary, scenario), ""]
     lines += [*_format_times(summary), ""]
@@ -196,6 +207,7 @@ def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
 
 
 def _format_scenario(summary: RunSummary, scenario: Scenario) -> str:
+    """Return one line with the scenario's main parameters and the seeds."""
     runs = summary.runs
     parts = [f"{scenario.nodes:,} nodes"]
     if scenario.liar_count:
@@ -209,6 +221,7 @@ def _format_scenario(summary: RunSummary, scenario: Scenario) -> str:
 
 
 def _format_times(summary: RunSummary) -> Iterator[str]:
+    """Yield the table of dissemination, detection and convergence times, in seconds."""
     yield format_numeric_row(("seconds", "mean", "p50", "p99", "max", "number"), _WIDTHS)
     for name, spread in (
         ("news: all know", summary.distribution("news")),
@@ -223,6 +236,7 @@ def _format_times(summary: RunSummary) -> Iterator[str]:
 
 
 def _format_poisoning(shares: Sequence[float]) -> str:
+    """Describe the share of false entries: its peak, its final value, and a sparkline."""
     most = max(shares, default=0.0)
     if not most:
         return "nothing: no honest node believed a false entry"
@@ -232,6 +246,7 @@ def _format_poisoning(shares: Sequence[float]) -> str:
 
 
 def _format_verdict(summary: RunSummary) -> list[str]:
+    """Return the closing lines: the violations, or whether any lie was accepted."""
     if bad := summary.violations:
         return [f"VIOLATION with seed {run.seed}: {run.violation}" for run in bad]
     if most := max(summary.poisoned, default=0.0):

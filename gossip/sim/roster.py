@@ -1,4 +1,4 @@
-"""TODO: split from gossip/sim/simulation.py."""
+"""Create the nodes of a scenario: their addresses, racks, clocks and settings, and which of them lie."""
 
 from __future__ import annotations
 
@@ -17,20 +17,21 @@ from gossip.sim.node import SimNode
 from gossip.sim.scenario import Scenario, Stop
 from gossip.sim.world import World
 
-_DATA_DIR = "kept"  # never opened; it tells the core that there is a data folder
+_DATA_DIR = "kept"  # never opened; a non-empty value makes the core request snapshots
 
 
 def make_node_address(number: int) -> Address:
-    """Return the address of node `number`, from 1. Each has a different IP."""
+    """Return the address of node `number`, counting from 1. Each node has its own IP."""
     return Address(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 5001)
 
 
 def start_cluster(world: World, settings: Settings, nodes: int) -> list[SimNode]:
+    """Start `nodes` honest nodes that already know each other, and return them."""
     return Roster(world, Scenario(nodes=nodes, settings=settings), Random(nodes)).start()
 
 
 class Roster:
-    """The nodes of a scenario. Racks are filled in turn: node 1 in rack 1, node 2 in rack 2, and so on."""
+    """The initial nodes of a scenario, assigned to racks round-robin. `liars` is the subset that will attack."""
 
     def __init__(self, world: World, scenario: Scenario, rng: Random) -> None:
         self._world = world
@@ -43,7 +44,7 @@ class Roster:
         self.liars = set(self._draw_across_racks(scenario.liar_count))
 
     def start(self) -> list[SimNode]:
-        """Start all nodes. They know each other already, or join a few, as the scenario says."""
+        """Start and return all nodes: with full tables, or having to join, as `Scenario.start` says."""
         scenario = self._scenario
         clocks = [self._draw_clock() for _ in self.addresses]
         if scenario.start == "joining":
@@ -51,18 +52,20 @@ class Roster:
                 self._add_node(each, None, clock) for each, clock in zip(self.addresses, clocks, strict=True)
             ]
         signatures, node = self._world.signatures, scenario.settings.node
-        words: list[tuple[Record, Identity]] = []
+        records: list[tuple[Record, Identity]] = []
         for address, clock in zip(self.addresses, clocks, strict=True):
             secret, time_ms = signatures.new_secret(), int(1000 * clock.read(0.0).wall)
-            word = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
-            words.append((word, Identity(secret, time_ms - 1)))  # what it is about to say is known already
-        known = tuple(PersistedMember(word.entry, word, "join") for word, _ in words)
+            record = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
+            # so that its first record is the one in the peers' tables
+            records.append((record, Identity(secret, time_ms - 1)))
+        known = tuple(PersistedMember(record.entry, record, "join") for record, _ in records)
         return [
-            self._add_node(word.address, Snapshot(word.address, identity, known, ()), clock)
-            for (word, identity), clock in zip(words, clocks, strict=True)
+            self._add_node(record.address, Snapshot(record.address, identity, known, ()), clock)
+            for (record, identity), clock in zip(records, clocks, strict=True)
         ]
 
     def add_newcomer(self) -> SimNode:
+        """Start an additional honest node that has to join. It is not added to `addresses`."""
         self._node_count += 1
         return self._add_node(make_node_address(self._node_count), None, self._draw_clock())
 
@@ -71,19 +74,20 @@ class Roster:
         return self.addresses[number - 1 :: self._scenario.racks]
 
     def _add_node(self, address: Address, snapshot: Snapshot | None, clock: NodeClock) -> SimNode:
-        # It joins three nodes that are far apart, so that a lost rack rarely takes all three.
+        """Derive a node's settings from the scenario's, and start the node."""
+        # Join through three nodes that are far apart, so that a lost rack rarely takes all three.
         third = max(1, len(self.addresses) // 3)
-        known = [other for other in self.addresses[::third][:3] if other != address]
+        seeds = [other for other in self.addresses[::third][:3] if other != address]
         honest = next(other for other in self.addresses if other not in self.liars)
-        # Liars alone could hide all others from it, and nobody could help it.
-        if honest != address and self.liars.issuperset(known):
-            known.append(honest)
+        # If all its seeds were liars, they could eclipse the node, and no protocol could prevent that.
+        if honest != address and self.liars.issuperset(seeds):
+            seeds.append(honest)
         common, data_dir = self._scenario.settings, _DATA_DIR if self._needs_snapshots else ""
-        join = tuple(map(str, known))
+        join = tuple(map(str, seeds))
         node = replace(common.node, listen=str(address), advertise="", join=join, data_dir=data_dir)
-        # An attack on a member is aimed at an honest one.
-        is_besieging = STRATEGIES[self._scenario.attack].is_eclipse
-        victim = str(honest) if is_besieging else self._scenario.victim
+        # An eclipse attack targets an honest member.
+        is_eclipse = STRATEGIES[self._scenario.attack].is_eclipse
+        victim = str(honest) if is_eclipse else self._scenario.victim
         adversary = replace(common.adversary, on=False, victim=victim)
         # Nobody runs `explain` here, and its history takes a third of the time when many nodes lie.
         explain = replace(common.explain, history=0)
@@ -91,6 +95,7 @@ class Roster:
         return self._world.add_node(settings, address, snapshot, clock)
 
     def _draw_clock(self) -> NodeClock:
+        """Return a clock with a random offset and drift within the scenario's limits."""
         clocks = self._scenario.clocks
         offset_s = self._rng.uniform(-clocks.offset_s, clocks.offset_s)
         return NodeClock(offset_s, self._rng.uniform(-clocks.drift, clocks.drift))

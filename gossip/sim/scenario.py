@@ -1,7 +1,8 @@
-"""Describes a run: the cluster, its network and clocks, its liars, and its faults.
+"""The description of a run: the cluster, its network and clocks, its liars, and its faults.
 
-The same Scenario always gives the same Result. Rounds count from the end of the warm-up. Durations end in
-`_s` (seconds) or `_rounds`. Scenarios can come from TOML files.
+The same `Scenario` always gives the same `RunResult`. Rounds count from the end of the warm-up, and durations
+end in `_s` or `_rounds`. Scenarios can be read from TOML files, whose keys are the field names in this
+module.
 """
 
 from __future__ import annotations
@@ -30,30 +31,32 @@ NODES_MAX = 10_000
 
 
 class Links(Struct, frozen=True):
-    """The network between any two nodes while no fault makes it worse."""
+    """The baseline behaviour of every link, before any fault is injected."""
 
     delay: Literal["uniform", "long_tail"] = "uniform"
     delay_low_s: Annotated[float, Range(0, 60)] = 0.0005
     delay_high_s: Annotated[float, Range(0, 60)] = 0.005
-    loss: _Share = 0.0  # of connections; they are reset at once
-    truncated: _Share = 0.0  # of honest tables; a reset cuts them somewhere
-    late_hello: _Share = 0.0  # of callers that speak first: their line comes too late, and they get a table
-    one_way: _Share = 0.0  # of ordered pairs; in the whole run the first can't call the second
+    loss: _Share = 0.0  # the share of connections that are reset at once
+    truncated: _Share = 0.0  # the share of honest replies that a reset cuts short
+    late_hello: _Share = 0.0  # the share of request lines that arrive too late, so the client gets a table
+    one_way: _Share = 0.0  # the share of (client, peer) pairs that can never connect
 
 
 class Clocks(Struct, frozen=True):
-    """How wrong the clocks are. Each node's is off by up to this much, either way."""
+    """The maximum clock errors. Each node draws its own, in either direction."""
 
     offset_s: Annotated[float, Range(0, 1_000_000)] = 0.0  # of the wall clock
     drift: Annotated[float, Range(0, 0.1)] = 0.0  # of both clocks: 0.0001 is 8.6 s a day
 
 
 class Fault(Struct, frozen=True, kw_only=True):
+    """The base class of faults. `at_round` is when the fault begins."""
+
     at_round: _Rounds = 0.0
 
 
 class TargetedFault(Fault, frozen=True, kw_only=True):
-    """A fault that hits a number or a share of the nodes, chosen at random, or a whole rack."""
+    """A fault that affects `count` random nodes, a random `share` of the nodes, or one `rack`."""
 
     count: Annotated[int, Range(0, NODES_MAX)] = 0
     share: _Share = 0.0
@@ -61,10 +64,10 @@ class TargetedFault(Fault, frozen=True, kw_only=True):
 
 
 class Stop(TargetedFault, frozen=True, kw_only=True):
-    """Nodes stop, one every `every_rounds`, and come back after `for_rounds`; with 0 they never do.
+    """Nodes stop, one every `every_rounds`, and restart after `for_rounds` (0: never).
 
-    After a "crash" a node refuses connections, a "silent" one swallows them, and one that does "leave" says
-    so first. With `keep` it comes back with its data folder.
+    After a "crash" a node refuses connections, a "silent" node does not respond at all, and "leave" is a
+    graceful stop. With `keep`, a node restarts from its snapshot.
     """
 
     how: Literal["crash", "silent", "leave"] = "crash"
@@ -74,28 +77,28 @@ class Stop(TargetedFault, frozen=True, kw_only=True):
 
 
 class Partition(TargetedFault, frozen=True, kw_only=True):
-    """These nodes are cut off from all others. With `one_way` they can still call others."""
+    """The targets are partitioned from all other nodes. With `one_way`, they can still connect out."""
 
     for_rounds: _Rounds = 10.0
     one_way: bool = False
 
 
 class Slow(TargetedFault, frozen=True, kw_only=True):
-    """Everything that these nodes send takes `delay_s` longer."""
+    """Everything that the targets send is delayed by a further `delay_s`."""
 
     for_rounds: _Rounds = 10.0
     delay_s: Annotated[float, Range(0, 600)] = 1.0
 
 
 class Clog(TargetedFault, frozen=True, kw_only=True):
-    """Connections to and from these nodes carry only `bytes_per_s` each."""
+    """Each connection to or from a target is limited to `bytes_per_s`."""
 
     for_rounds: _Rounds = 10.0
     bytes_per_s: Annotated[int, Range(1, 1_000_000_000)] = 20_000
 
 
 class Storm(Fault, frozen=True, kw_only=True):
-    """In the whole network, more connections fail and more tables are cut."""
+    """Throughout the network, additional shares of connections fail and of tables are truncated."""
 
     for_rounds: _Rounds = 10.0
     loss: _Share = 0.5
@@ -103,13 +106,13 @@ class Storm(Fault, frozen=True, kw_only=True):
 
 
 class Freeze(TargetedFault, frozen=True, kw_only=True):
-    """These nodes stand still for `for_s`: whatever reaches them waits."""
+    """The targets pause for `for_s`, as under SIGSTOP. Their input and timers wait."""
 
     for_s: Annotated[float, Range(0, 86_400)] = 5.0
 
 
 class ClockJump(TargetedFault, frozen=True, kw_only=True):
-    """The wall clocks of these nodes jump forward, or back if `jump_s` is negative."""
+    """The targets' wall clocks jump forward by `jump_s`, or back if it is negative."""
 
     jump_s: Annotated[float, Range(-1_000_000, 1_000_000)] = 3600.0
 
@@ -135,12 +138,16 @@ FAULTS: dict[str, type[Fault]] = {
 
 
 class Scenario(Struct, frozen=True):
-    """A run has three phases: a warm-up, `rounds` with faults, and then, without faults, convergence.
+    """A run in three phases: a warm-up, `rounds` with faults and attacks, and convergence without faults.
 
-    In the second phase `news` random honest nodes change their states, one every `news_every_rounds`. `liars`
-    is a share of the nodes, spread evenly over the racks. `victim` is an address outside the cluster; the run
-    counts the pulls of its IP. `converge_rounds` limits the last phase; with 0 the limit follows from the
-    settings.
+    Attributes:
+        story: A one-line description for reports.
+        start: Whether the nodes know each other from the start ("together") or must join ("joining").
+        converge_rounds: The limit for the last phase; 0 derives it from the settings.
+        news: How many state changes random honest nodes make in the second phase, one every
+            `news_every_rounds`.
+        liars: The share of nodes that run `attack`, spread evenly over the racks.
+        victim: An address outside the cluster. The run counts connections to its IP.
     """
 
     story: str = ""
@@ -168,10 +175,10 @@ class Scenario(Struct, frozen=True):
 
     @property
     def rounds_to_converge(self) -> float:
-        """How many rounds after the last fault all nodes must agree.
+        """The number of rounds after the last fault within which all nodes must agree.
 
-        By then the longest back-off has passed, and every node had the time to pull from every other, the
-        liars' aliases included.
+        By default this allows for the longest back-off, and for every node to pull from every other node,
+        including the liars' aliases.
         """
         if self.converge_rounds:
             return self.converge_rounds
@@ -187,18 +194,19 @@ _TABLES = frozenset({"links", "clocks", "faults", "settings"})
 
 
 class ScenarioFile(Struct, frozen=True):
-    """The content of a file: the scenario, and settings by key, each with its origin for error messages."""
+    """A parsed file: the scenario, and its settings by key as (origin for error messages, value)."""
 
     scenario: Scenario
     settings: Mapping[str, tuple[str, object]]
 
 
 def list_shipped_scenarios() -> dict[str, Path]:
+    """Return the files of the scenarios that come with gossipd, by name."""
     return program.list_shipped_directory("scenarios")
 
 
 def find_scenario_file(name: str) -> Path:
-    """Return the file for the name of a shipped scenario or for a path; raise ConfigError if unknown."""
+    """Resolve a shipped scenario's name or a file path. Raise ConfigError if `name` is neither."""
     path = list_shipped_scenarios().get(name)
     if path is not None:
         return path
@@ -210,7 +218,7 @@ def find_scenario_file(name: str) -> Path:
 
 
 def read_scenario_file(path: Path) -> ScenarioFile:
-    """Read a scenario file; raise ConfigError at the first mistake."""
+    """Read and validate a scenario file. Raise ConfigError at the first error."""
     origin = printable(path.name)
     try:
         table = read_toml(path, may_be_empty=False)
@@ -232,7 +240,7 @@ def read_scenario_file(path: Path) -> ScenarioFile:
         faults=read_faults,
     )
     validate_scenario(scenario, origin)
-    for at, fault in enumerate(read_faults, 1):  # but a run may be made shorter by --rounds
+    for at, fault in enumerate(read_faults, 1):  # only for files: --rounds may cut a run short
         if fault.at_round >= scenario.rounds:
             expected = f"expected less than rounds = {scenario.rounds:g}, when all faults end"
             raise ConfigError(f"{origin}: fault {at}: at_round = {fault.at_round:g}: {expected}")
@@ -240,13 +248,14 @@ def read_scenario_file(path: Path) -> ScenarioFile:
 
 
 def apply_settings(content: ScenarioFile, file: str | None, overrides: Sequence[str]) -> Scenario:
-    """Return the scenario with its settings. Its own replace those of the file, and `--set` replaces both."""
+    """Return the scenario with settings from `file`, overridden by its own and then by `--set`."""
     given = {text.partition("=")[0].strip() for text in overrides}
     own = {key: value for key, value in content.settings.items() if key not in given}
     return replace(content.scenario, settings=load_settings(file, overrides, own))
 
 
 def validate_scenario(scenario: Scenario, origin: str) -> None:
+    """Check the constraints between fields. Raise ConfigError, prefixed with `origin`, if one fails."""
     if scenario.links.delay_low_s > scenario.links.delay_high_s:
         low, high = scenario.links.delay_low_s, scenario.links.delay_high_s
         raise ConfigError(f"{origin}: links.delay_low_s = {low}: expected at most delay_high_s = {high}")
@@ -263,7 +272,7 @@ def validate_scenario(scenario: Scenario, origin: str) -> None:
 
 
 def parse_field(kind: Any, key: str, value: object, where: str) -> Any:
-    """Read one value; raise ConfigError that says what was expected."""
+    """Validate a value for the field `key` of the class `kind`. Raise ConfigError, prefixed with `where`."""
     try:
         return setting_types_of(kind, exclude=_TABLES)[key].parse(value)
     except (TypeError, ValueError) as error:
@@ -271,6 +280,7 @@ def parse_field(kind: Any, key: str, value: object, where: str) -> Any:
 
 
 def _pop_section(table: dict[str, Any], name: str, origin: str) -> dict[str, Any]:
+    """Remove and return a TOML section, or {} if absent. Raise ConfigError if it is not a table."""
     section = table.pop(name, {})
     if not isinstance(section, dict):
         raise ConfigError(f"{origin}: {name} = {format_value(section)}: expected a section, as [{name}]")
@@ -278,6 +288,7 @@ def _pop_section(table: dict[str, Any], name: str, origin: str) -> dict[str, Any
 
 
 def _parse_fields(kind: Any, table: Mapping[str, object], where: str) -> dict[str, Any]:
+    """Validate a TOML table as keyword arguments for `kind`. Raise ConfigError for a bad key or value."""
     known = setting_types_of(kind, exclude=_TABLES)
     for key in table:
         if key not in known:
@@ -286,6 +297,7 @@ def _parse_fields(kind: Any, table: Mapping[str, object], where: str) -> dict[st
 
 
 def _parse_fault(table: object, where: str) -> Fault:
+    """Build the fault that a [[fault]] table describes, or raise ConfigError."""
     if not isinstance(table, dict):
         raise ConfigError(f"{where} = {format_value(table)}: expected a table, as [[fault]]")
     name = table.pop("kind", None)

@@ -1,7 +1,7 @@
-"""`python gossipd.py sim --scorecard`: plays every attack with several shares of liars, in both trust modes.
+"""`gossipd.py sim --scorecard`: simulate every attack with several shares of liars, in both trust modes.
 
-A cell of the table has a few runs with different seeds. The run without liars that has the same seed is
-otherwise the same cluster, so the difference is what the liars did.
+Each cell of the scorecard combines runs with different seeds. It is compared with a baseline that has the
+same seeds and no liars, so that any difference is due to the attack.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ CellKey = tuple[str, float, TrustMode]  # attack ("" for none), share of liars, 
 
 
 def main(argv: Sequence[str]) -> int:
+    """Run and print the scorecard. Return 1 if any cell is unsafe; raise ConfigError for bad arguments."""
     args = _build_parser().parse_args(argv)
     names = [name for text in args.attack for name in text.split(",")]
     for name in names:
@@ -68,6 +69,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _build_parser() -> CommandLineParser:
+    """Return the argument parser of `sim --scorecard`."""
     parser = CommandLineParser(
         prog="gossipd.py sim --scorecard",
         description="Play every attack with 0, 5, 10, 20, 30 and 50 % liars, in both trust modes.",
@@ -90,7 +92,7 @@ def _build_parser() -> CommandLineParser:
 
 
 def run_cells(attacks: Sequence[str], nodes: int, seeds: Sequence[int], pool: Executor) -> list[Cell]:
-    """Play all cells. Return them in the order of the table, in whatever order they are done."""
+    """Simulate all cells on `pool`, shut the pool down, and return the cells in table order."""
     keys = list(iter_cell_keys(attacks))
     tasks = [(key, seed) for key in keys for seed in seeds]
     tasks.sort(key=lambda task: (task[0][0] not in _SLOW, -task[0][1]))
@@ -107,13 +109,14 @@ def run_cells(attacks: Sequence[str], nodes: int, seeds: Sequence[int], pool: Ex
 
 
 def iter_cell_keys(attacks: Sequence[str]) -> Iterator[CellKey]:
-    """Yield the cells to play. In each mode the one without an attack, the baseline, comes first."""
+    """Yield the keys of all cells. In each trust mode the baseline comes first."""
     for trust in TRUST_MODES:
         yield "", 0.0, trust
         yield from ((attack, share, trust) for attack in attacks for share in LIAR_SHARES)
 
 
 def build_cell_scenario(key: CellKey, nodes: int, seed: int) -> Scenario:
+    """Return the scenario for one run of a cell."""
     attack, share, trust = key
     usual = Settings()
     settings = replace(usual, gossip=replace(usual.gossip, trust=trust))
@@ -121,22 +124,22 @@ def build_cell_scenario(key: CellKey, nodes: int, seed: int) -> Scenario:
     return replace(scenario, attack=attack) if attack else scenario
 
 
-# The target for news: with this share of liars, at most this multiple of the time without liars.
+# The dissemination target: with this share of liars, at most this multiple of the baseline's time.
 TARGET_LIAR_SHARE, TARGET_MAX_SLOWDOWN = 0.3, 2.0
 
 
 class Cell(NamedTuple):
-    """The runs of one attack together. The baseline, without liars, has an empty `attack`.
+    """The combined runs of one attack, share of liars and trust mode. The baseline has an empty `attack`.
 
-    Times are in rounds. A name that ends in `_x` is a multiple of the baseline's value; it is None if there
-    is nothing to compare with, and infinite if the news never arrived.
+    Times are in rounds. A field that ends in `_x` is a ratio to the baseline: None if there is nothing to
+    compare with, and infinite if updates never arrived. The field names are the keys of `--json`.
     """
 
     attack: str
     share: float
     trust: str
     trials: int
-    poisoned: float  # the false share of what honest nodes believe about others, in the worst round
+    poisoned: float  # the share of false entries in honest nodes' tables, in the worst round
     poisoned_last: float  # the same in the last round, as the mean of the runs
     news_p50: float
     news_p99: float
@@ -146,27 +149,27 @@ class Cell(NamedTuple):
     unknown: int
     wrong: int  # honest members that honest nodes blacklisted, in all runs
     victim: float  # pulls of the victim per node and hour or part of an hour, in the worst run
-    strikes: int  # that honest nodes gave to honest ones, in all runs
+    strikes: int  # given by honest nodes to honest nodes, in all runs
     distrusted: int  # times that an honest node distrusted an honest one, in all runs
-    caught: float  # the share of all pairs of an honest node and a liar in which it blacklisted the liar
+    caught: float  # the share of (honest node, liar) pairs in which the liar was blacklisted
     pulls: float
     pulls_x: float | None
     violations: tuple[tuple[int, str], ...]
 
     @property
     def is_unsafe(self) -> bool:
-        """Whether a safety check failed, or `verify` was poisoned."""
+        """Whether an invariant was violated, or a false entry was accepted in `verify` mode."""
         return bool(self.violations) or (self.trust == "verify" and self.poisoned > 0)
 
 
 def summarize_cell(
     attack: str, share: float, trust: str, runs: Sequence[RunResult], baseline: Sequence[RunResult]
 ) -> Cell:
-    """Sum up the runs of a cell. `calm` are the runs without an attack that have the same seeds."""
+    """Combine the runs of a cell. `baseline` are the runs with the same seeds and no attack."""
     both = [RunSummary(tuple(each)) for each in (runs, baseline)]
     all_runs = both[0]
-    (p50, calm_p50), (p99, calm_p99) = zip(*map(_dissemination_quantiles, both), strict=True)
-    pulls, calm_pulls = (each.per_node_round("connections") for each in both)
+    (p50, baseline_p50), (p99, baseline_p99) = zip(*map(_dissemination_quantiles, both), strict=True)
+    pulls, baseline_pulls = (each.per_node_round("connections") for each in both)
     return Cell(
         attack=attack,
         share=share,
@@ -176,8 +179,8 @@ def summarize_cell(
         poisoned_last=sum(run.poisoned[-1] for run in runs if run.poisoned) / len(runs),
         news_p50=p50,
         news_p99=p99,
-        news_p50_x=_ratio(p50, calm_p50),
-        news_p99_x=_ratio(p99, calm_p99),
+        news_p50_x=_ratio(p50, baseline_p50),
+        news_p99_x=_ratio(p99, baseline_p99),
         news=sum(len(run.news) + run.unknown for run in runs),
         unknown=all_runs.total("unknown"),
         wrong=all_runs.total("wrong"),
@@ -186,35 +189,40 @@ def summarize_cell(
         distrusted=all_runs.total("distrusted"),
         caught=all_runs.caught,
         pulls=pulls,
-        pulls_x=_ratio(pulls, calm_pulls),
+        pulls_x=_ratio(pulls, baseline_pulls),
         violations=tuple((run.seed, run.violation) for run in runs if run.violation is not None),
     )
 
 
 def _dissemination_quantiles(summary: RunSummary) -> tuple[float, float]:
-    """Return the median and p99 of the rounds until 99 % of the honest knew. Lost news took for ever."""
+    """Return p50 and p99 of the rounds to reach 99 % of honest nodes. Lost updates count as inf."""
     lost = sum(len(run.news) + run.unknown - len(run.news_99) for run in summary.runs)
     ranked = [*sorted(took for run in summary.runs for took in run.news_99), *[math.inf] * lost]
     return (quantile(ranked, 0.5), quantile(ranked, 0.99)) if ranked else (0.0, 0.0)
 
 
 def _victim_pull_rate(run: RunResult) -> float:
+    """Return a run's connections to the victim per node and started hour."""
     honest = run.nodes - run.liars
-    hours = math.ceil(run.member_hours / honest)  # nodes try an address that refused again after an hour
+    hours = math.ceil(run.member_hours / honest)  # nodes retry a refusing address once an hour
     return run.victim / run.nodes / max(1, hours)
 
 
 def _ratio(value: float, baseline: float) -> float | None:
+    """Return `value / baseline`, or None if the baseline is zero or infinite."""
     return value / baseline if 0 < baseline < math.inf else None
 
 
 class TargetVerdict(NamedTuple):
+    """Whether a target was met, and the measurements as text. The field names are keys of `--json`."""
+
     target: str
     met: bool
     found: str
 
 
 def evaluate_targets(cells: Sequence[Cell]) -> list[TargetVerdict]:
+    """Evaluate each target of `verify` mode for which there are cells."""
     verify = [cell for cell in cells if cell.trust == "verify"]
     at_share = [cell for cell in verify if cell.share == TARGET_LIAR_SHARE]
     slander = [cell for cell in verify if cell.attack == "slander"]
@@ -236,6 +244,7 @@ def evaluate_targets(cells: Sequence[Cell]) -> list[TargetVerdict]:
 def _evaluate_target(
     target: str, cells: Sequence[Cell], metric: Callable[[Cell], float], limit: float, number_format: str
 ) -> TargetVerdict:
+    """Check that `metric` is at most `limit` in every cell, and name the cells where it is not."""
     over = sorted((cell for cell in cells if metric(cell) > limit), key=metric, reverse=True)
     if not over:
         return TargetVerdict(target, True, f"at most {max(map(metric, cells)):{number_format}}")
@@ -271,6 +280,7 @@ _TITLES: Final = {
 
 
 def format_scorecard(cells: Sequence[Cell]) -> list[str]:
+    """Return the report: a table per trust mode, the targets, and any violations."""
     lines: list[str] = []
     for trust, heading in _TITLES.items():
         rows = [[title for title, _ in _COLUMNS]]
@@ -285,18 +295,18 @@ def format_scorecard(cells: Sequence[Cell]) -> list[str]:
     return lines
 
 
-# A row of an attack in a written page. Its last cell is the worst that happened.
+# An attack's row in a Markdown table. The last column holds the worst result.
 _ATTACK_ROW = re.compile(r"^(\| `(\w+)` \|.*\|) [^|\n]* \|$", re.MULTILINE)
-_SIGNIFICANT_RATIO = 1.1  # a tenth more is chance
+_SIGNIFICANT_RATIO = 1.1  # smaller ratios are noise
 
 
 def has_attack_table(page: str) -> bool:
-    """Return whether a page has a table that `with_worst` can fill in."""
+    """Return whether a Markdown page has a table that `fill_in_worst_results` can update."""
     return _ATTACK_ROW.search(page) is not None
 
 
 def fill_in_worst_results(page: str, cells: Sequence[Cell]) -> str:
-    """Return the page with the worst of each attack that was played, of all shares of liars."""
+    """Return the page with each simulated attack's worst result in the last column of its row."""
 
     def row(written: re.Match[str]) -> str:
         played = [cell for cell in cells if cell.attack == written[2]]
@@ -306,7 +316,7 @@ def fill_in_worst_results(page: str, cells: Sequence[Cell]) -> str:
 
 
 def _format_worst_result(played: Sequence[Cell]) -> str:
-    """Return what is false with `hearsay`, or what costs most with `verify`, where nothing is."""
+    """Describe an attack's peak poisoning with `hearsay`, or else its highest cost with `verify`."""
     poisoned = max(cell.poisoned for cell in played if cell.trust == "hearsay")
     if poisoned:
         return f"{_format_share(poisoned)} false"
@@ -325,7 +335,7 @@ def _format_worst_result(played: Sequence[Cell]) -> str:
 
 
 def scorecard_to_json(cells: Sequence[Cell]) -> dict[str, object]:
-    """Return cells and targets for JSON. The same cells give the same bytes on every machine."""
+    """Return the cells and targets for `--json`, rounded to be identical on every host."""
     return {
         "cells": [round_for_json(cell._asdict()) for cell in cells],
         "targets": [one._asdict() for one in evaluate_targets(cells)],
@@ -338,6 +348,7 @@ def _format_share(share: float) -> str:
 
 
 def _format_ratio(value: float, multiple: float | None) -> str:
+    """Format a ratio to the baseline: "never" if `value` is infinite, "-" if there is no ratio."""
     if math.isinf(value):
         return "never"
     return f"{multiple:.2f}" if multiple is not None else "-"

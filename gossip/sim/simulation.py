@@ -1,7 +1,7 @@
-"""Runs one scenario from its seed to its result: `run(scenario)`.
+"""Run one scenario from its seed to its result. The entry point is `run_scenario`.
 
-After a warm-up come the faults and the lies. Then the faults end, and all live honest nodes must come to
-agree.
+After a warm-up, the faults, attacks and timed state changes begin. Then the faults end, and the tables of all
+live honest nodes must converge, unless the nodes trust hearsay and some of them lie.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ def run_scenario(
     on_progress: ProgressCallback = lambda _: None,
     on_setup: Callable[[World], object] = lambda _: None,
 ) -> RunResult:
-    """Run a scenario and return its result.
+    """Run a scenario and return its result. An invariant violation ends the run and is part of the result.
 
-    `on_progress` gets the share that is done, and `attend` the world before its first node starts.
+    `on_progress` receives the completed fraction. `on_setup` receives the world before any node starts.
     """
     with reduced_gc():
         simulation = _Simulation(scenario, on_setup)
@@ -49,7 +49,12 @@ def run_scenario(
 
 @contextmanager
 def reduced_gc() -> Iterator[None]:
-    """Collect garbage rarely, and none of what is there at the start: tables are large and have no cycles."""
+    """Disable garbage collection and raise its threshold for the block, then enable it and restore the
+    threshold.
+
+    The nodes' tables are large and have no cycles, so scanning them wastes time. A caller may freeze the heap
+    and enable collection inside the block.
+    """
     before = gc.get_threshold()
     gc.set_threshold(_COLLECT_EVERY)
     gc.disable()
@@ -62,7 +67,7 @@ def reduced_gc() -> Iterator[None]:
 
 
 class _Simulation:
-    """A world with the nodes and faults of a scenario, its safety checks and its meters."""
+    """One run: a world with a scenario's nodes and faults, its safety checker and its meters."""
 
     def __init__(self, scenario: Scenario, on_setup: Callable[[World], object]) -> None:
         self._scenario = scenario
@@ -92,6 +97,7 @@ class _Simulation:
         self._roster.start()
 
     def run(self, on_progress: ProgressCallback) -> None:
+        """Run all three phases. Raise InvariantViolation at the first failed check."""
         scenario, world = self._scenario, self.world
         total_rounds = scenario.warm_up_rounds + scenario.rounds
         for at in self._run_rounds(scenario.warm_up_rounds):
@@ -112,11 +118,12 @@ class _Simulation:
         if self._must_agree:
             self._converge()
         self._detection.finish()
-        for actor in world.live_nodes():
-            self._safety.audit_table(actor)
+        for sim_node in world.live_nodes():
+            self._safety.audit_table(sim_node)
 
     def build_result(self, violation: str | None) -> RunResult:
-        world, scenario, items, verdicts = (
+        """Collect the measurements so far, with times converted to rounds."""
+        world, scenario, changes, detection = (
             self.world,
             self._scenario,
             self._dissemination.changes,
@@ -128,7 +135,7 @@ class _Simulation:
         def rounds(times: Iterable[float | None]) -> tuple[float, ...]:
             return tuple(took_s / self.interval_s for took_s in times if took_s is not None)
 
-        known = rounds(item.took_s for item in items)
+        known = rounds(change.took_s for change in changes)
         return RunResult(
             seed=scenario.seed,
             nodes=scenario.nodes,
@@ -137,17 +144,17 @@ class _Simulation:
             rounds=scenario.rounds,
             member_hours=(scenario.nodes - liars) * world.now / 3600,
             news=known,
-            news_98=rounds(item.share_s.get(0.98) for item in items),
-            news_99=rounds(item.share_s.get(0.99) for item in items),
-            unknown=len(items) - len(known),
-            arrivals=tuple(rounds(item.received_s.values()) for item in items),
-            deaths=rounds(verdicts.took_s),
-            deaths_all=rounds(verdicts.until_all_s),
-            missed=verdicts.missed,
-            wrong=verdicts.false_positives,
-            strikes=verdicts.strikes,
-            distrusted=verdicts.distrusted,
-            caught=len(verdicts.liars_caught) / pairs if pairs else 0.0,
+            news_98=rounds(change.share_s.get(0.98) for change in changes),
+            news_99=rounds(change.share_s.get(0.99) for change in changes),
+            unknown=len(changes) - len(known),
+            arrivals=tuple(rounds(change.received_s.values()) for change in changes),
+            deaths=rounds(detection.took_s),
+            deaths_all=rounds(detection.until_all_s),
+            missed=detection.missed,
+            wrong=detection.false_positives,
+            strikes=detection.strikes,
+            distrusted=detection.distrusted,
+            caught=len(detection.liars_caught) / pairs if pairs else 0.0,
             connections=self._connections,
             bytes=self._bytes,
             outside=sum(world.pulls_outside.values()),
@@ -158,51 +165,53 @@ class _Simulation:
         )
 
     def _run_rounds(self, rounds: float) -> Iterator[int]:
-        """Run round by round and yield the numbers. Each round is measured, and some tables are checked."""
+        """Advance to the absolute round `rounds`, sampling, auditing and yielding after each round."""
         while self._round < rounds:
             self._round += 1
             self.world.run_until(min(self._round, rounds) * self.interval_s)
             self._poisoned.append(self._safety.poisoned_share())
             self._dissemination.complete_pending()
-            for at, actor in enumerate(self.world.nodes.values()):
-                if actor.alive and (at + self._round) % _AUDIT_EVERY == 0:
-                    self._safety.audit_table(actor)
+            for at, sim_node in enumerate(self.world.nodes.values()):
+                if sim_node.alive and (at + self._round) % _AUDIT_EVERY == 0:
+                    self._safety.audit_table(sim_node)
             yield self._round
 
     def _start_attack(self, address: Address) -> None:
-        actor = self.world.nodes[address]
-        if self._lying and address in self._roster.liars and actor.alive:
-            self.world.apply_output(actor, actor.node.adversary.set_strategy(self._scenario.attack))
+        """Start the scenario's attack on a node if it is a live liar and the warm-up is over."""
+        sim_node = self.world.nodes[address]
+        if self._lying and address in self._roster.liars and sim_node.alive:
+            self.world.apply_output(sim_node, sim_node.node.adversary.set_strategy(self._scenario.attack))
 
     def _change_random_state(self) -> None:
+        """Change the state of a random honest node, and time the change's spread."""
         world, honest = self.world, self.world.live_nodes(exclude=self._liars)
         if honest:
             origin = self._rng.choice(honest)
-            # Another digit, because no event tells of the same one said again in the same second.
+            # Choose a different state: the same state within the same second would produce no event.
             state = (origin.node.local_record.state + self._rng.randint(1, 9)) % 10
             out = origin.node.set_state(state, world.read_clock(origin))
             self._dissemination.track_change(origin)
             world.apply_output(origin, out)
 
     def _converge(self) -> None:
-        """Run until all live honest nodes agree; raise Violation if that takes too long."""
-        healed, most = self._round, self._scenario.rounds_to_converge
-        while lacking := self._find_missing_record():
-            if self._round - healed >= most:
+        """Run until all live honest nodes agree. Raise InvariantViolation if that takes too long."""
+        healed, limit = self._round, self._scenario.rounds_to_converge
+        while missing := self._find_missing_record():
+            if self._round - healed >= limit:
                 after = self._round - healed
-                raise InvariantViolation(f"no agreement {after} rounds after the last fault: {lacking}")
+                raise InvariantViolation(f"no agreement {after} rounds after the last fault: {missing}")
             for _ in self._run_rounds(self._round + 1):
                 pass
         self._converged = float(self._round - healed)
 
     def _find_missing_record(self) -> str | None:
-        """Return who lacks whose latest entry, or None if all agree."""
+        """Describe one honest node's current record that another lacks, or return None."""
         live = self.world.live_nodes(exclude=self._liars)
-        latest = {actor.node.local_record.line for actor in live}
-        # Ask the node that lacked something last time first: mostly it still does.
-        for actor in sorted(live, key=lambda actor: actor is not self._last_laggard):
-            lacks = latest - actor.node.table.lines
-            if lacks:
-                self._last_laggard = actor
-                return f"{actor.address} doesn't have {min(lacks).decode()}"
+        latest = {sim_node.node.local_record.line for sim_node in live}
+        # Check the previous laggard first, since it usually still lags.
+        for sim_node in sorted(live, key=lambda sim_node: sim_node is not self._last_laggard):
+            missing = latest - sim_node.node.table.lines
+            if missing:
+                self._last_laggard = sim_node
+                return f"{sim_node.address} doesn't have {min(missing).decode()}"
         return None

@@ -1,4 +1,4 @@
-"""Where simulations run: in processes of this machine, or on the machines of a Dask cluster."""
+"""Run simulations in parallel, in local worker processes or on a Dask cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gossip.util.program import install_extra_command
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add what `executor` takes. The results are the same with all of it."""
+    """Add `--jobs` and `--dask`, the options for `create_executor`. Neither affects the results."""
     add, jobs = parser.add_argument, os.cpu_count() or 1
     many = f"how many runs at once (default {jobs})"
     add("--jobs", metavar="N", type=bounded_int(1, 1024), default=jobs, help=many)
@@ -25,7 +25,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def create_executor(jobs: int, dask: str | None) -> Executor:
-    """Return what takes the runs; raise ConfigError if there is no such thing."""
+    """Return a pool of `jobs` processes, or an executor for the Dask scheduler at the address `dask`.
+
+    Raise ConfigError if Dask is not installed or the scheduler cannot be reached.
+    """
     if dask is None:
         return ProcessPoolExecutor(jobs, initializer=init_worker)
     try:
@@ -41,12 +44,13 @@ def create_executor(jobs: int, dask: str | None) -> Executor:
 
 
 def init_worker() -> None:
-    """Let a process end at Ctrl-C or with the one that started it, and not only after its run."""
+    """Make a worker process exit immediately on Ctrl-C or when its parent exits."""
     signal(SIGINT, SIG_DFL)
     Thread(target=_exit_with_parent, daemon=True).start()
 
 
 def _exit_with_parent() -> None:
+    """Block until the parent process has ended, then exit this process."""
     if parent := parent_process():
         parent.join()
     os._exit(1)

@@ -1,7 +1,8 @@
-"""Runs nodes in virtual time. It carries out their effects, as the daemon does for a real node.
+"""Run nodes in virtual time, applying their effects as the daemon does for a real node.
 
-`Node` is the production code, and every table and reply goes through the codec. Only time and bytes are
-simulated. One seed decides every random choice.
+Each node is the production core, and every message goes through the real encoders and parsers. Only time and
+transport are simulated. All randomness derives from one seed, so a run is reproducible as long as the order
+of random draws and of scheduled callbacks stays the same.
 """
 
 from __future__ import annotations
@@ -29,30 +30,37 @@ from gossip.sim.scenario import Links
 
 __all__ = ["EPOCH", "SimNode", "World"]
 
-_SAVE_EVERY_S = 1.0  # as snapshot_file.py does
+_SAVE_EVERY_S = 1.0  # as the daemon's snapshot writer does
 EventObserver = Callable[[SimNode, Event, float], None]
 NodeCallback = Callable[[SimNode], object]
 
 
 class SeededSignatures(Ed25519):
-    """Real signatures with secrets from a seed. What one node has verified costs the others nothing."""
+    """Real Ed25519 signatures with reproducible secrets, and a verification cache shared by all nodes."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self.verify = lru_cache(maxsize=65_536)(super().verify)  # type: ignore[method-assign]
 
     def new_secret(self) -> bytes:
+        """Draw a secret from the seeded generator. Never use it outside a simulation."""
         return self._rng.randbytes(32)
 
 
 class World(Scheduler):
+    """A set of simulated nodes, their network, and the scheduler that drives them.
+
+    Add nodes with `add_node`, and advance time with `run_until`. After calling a node's handler directly,
+    pass its `Output` to `apply_output`. Checkers and meters attach through `observe` and the `on_*` lists.
+    """
+
     def __init__(self, seed: int, links: Links | None = None) -> None:
         super().__init__()
         self.nodes: dict[Address, SimNode] = {}
         self.network = SimNetwork(links or Links(), Random(f"{seed} network"))
-        self.alive_count = 0  # how many nodes are up
+        self.alive_count = 0
         self.connections = 0
-        self.bytes_read = 0  # read by nodes, in tables and replies
+        self.bytes_read = 0  # by all nodes, in replies and on streams
         self.pulls_outside: Counter[Address] = Counter()  # where no node of the cluster listens
         self.signatures = SeededSignatures(Random(f"{seed} keys"))
         self.streams = SimulatedStreams(self)
@@ -61,17 +69,13 @@ class World(Scheduler):
         self._guests: dict[Address, Endpoint] = {}
         self._observers: dict[type[Event] | None, list[EventObserver]] = {}
         self._observer_cache: dict[type[Event], list[EventObserver]] = {}
-        # What is in these lists is called
-        self.on_request: list[
-            Callable[[SimNode, SendRequest], None]
-        ] = []  # with every call that a node starts
-        self.on_announce: list[
-            NodeCallback
-        ] = []  # with each node that says something new, before anybody hears it
-        self.on_start: list[NodeCallback] = []  # with each node that starts or restarts
-        self.on_stop: list[NodeCallback] = []  # with each node that is killed, before it is gone
-        self.on_aliases: list[Callable[[tuple[Address, ...]], None]] = []  # that liars answer at from now on
-        self.on_send: list[Callable[[bytes], None]] = []  # with what is said on streams, and first in a call
+        # Listeners, and when each is called:
+        self.on_request: list[Callable[[SimNode, SendRequest], None]] = []  # a node starts a request
+        self.on_announce: list[NodeCallback] = []  # a node has a new record, before any peer receives it
+        self.on_start: list[NodeCallback] = []  # a node starts or restarts
+        self.on_stop: list[NodeCallback] = []  # a node is about to be killed
+        self.on_aliases: list[Callable[[tuple[Address, ...]], None]] = []  # a liar or guest gets addresses
+        self.on_send: list[Callable[[bytes], None]] = []  # a request line or stream data is sent
 
     def observe(self, observer: EventObserver, *kinds: type[Event]) -> None:
         """Call `observer` with every event of these kinds, or of all kinds if none is given."""
@@ -80,13 +84,18 @@ class World(Scheduler):
         self._observer_cache.clear()
 
     def live_nodes(self, exclude: Container[Address] = ()) -> list[SimNode]:
-        return [actor for actor in self.nodes.values() if actor.alive and actor.address not in exclude]
+        """Return the running nodes, including frozen ones, except those in `exclude`."""
+        return [
+            sim_node for sim_node in self.nodes.values() if sim_node.alive and sim_node.address not in exclude
+        ]
 
     def find_node(self, address: Address) -> SimNode | None:
+        """Return the node, running or not, that has this address or alias, or None."""
         return self._routes.get(address)
 
-    def read_clock(self, actor: SimNode) -> Instant:
-        return actor.clock.read(self.now)
+    def read_clock(self, sim_node: SimNode) -> Instant:
+        """Return the current time as this node's clocks show it."""
+        return sim_node.clock.read(self.now)
 
     # Starting and stopping nodes.
 
@@ -97,91 +106,97 @@ class World(Scheduler):
         snapshot: Snapshot | None = None,
         clock: NodeClock | None = None,
     ) -> SimNode:
+        """Create and start a node. Its start handler runs at the next `run_until`."""
         clock = clock or NodeClock()
         node = self._create_core(settings, address, clock, snapshot)
-        actor = SimNode(address, settings, clock, node=node, up_since=self.now, snapshot=snapshot)
-        self.nodes[address] = self._routes[address] = actor
-        self._start(actor)
-        return actor
+        sim_node = SimNode(address, settings, clock, node=node, up_since=self.now, snapshot=snapshot)
+        self.nodes[address] = self._routes[address] = sim_node
+        self._start(sim_node)
+        return sim_node
 
     def restart(self, address: Address, *, keep_snapshot: bool) -> SimNode:
-        actor = self.nodes[address]
-        actor.snapshot = actor.snapshot if keep_snapshot else None
-        actor.node = self._create_core(actor.settings, address, actor.clock, actor.snapshot)
-        actor.alive, actor.silent, actor.up_since = True, False, self.now
-        self._start(actor)
-        return actor
+        """Start a killed node again with a new core, from its last snapshot if `keep_snapshot`."""
+        sim_node = self.nodes[address]
+        sim_node.snapshot = sim_node.snapshot if keep_snapshot else None
+        sim_node.node = self._create_core(sim_node.settings, address, sim_node.clock, sim_node.snapshot)
+        sim_node.alive, sim_node.silent, sim_node.up_since = True, False, self.now
+        self._start(sim_node)
+        return sim_node
 
     def _create_core(
         self, settings: Settings, address: Address, clock: NodeClock, snapshot: Snapshot | None
     ) -> Node:
+        """Create a core with a random generator of its own, seeded from the world's."""
         rng = Random(self._rng.getrandbits(64))
         return Node(settings, address, rng, self.signatures, clock.read(self.now), snapshot)
 
-    def _start(self, actor: SimNode) -> None:
+    def _start(self, sim_node: SimNode) -> None:
+        """Count a node as running, notify the listeners, and schedule its start handler."""
         self.alive_count += 1
-        self._report_new_record(actor)
+        self._report_new_record(sim_node)
         for starter in self.on_start:
-            starter(actor)
-        life = actor.generation
+            starter(sim_node)
+        generation = sim_node.generation
 
         def begin() -> None:
-            if actor.generation == life:
-                self.apply_output(actor, actor.node.handle_start(self.read_clock(actor)))
+            if sim_node.generation == generation:
+                self.apply_output(sim_node, sim_node.node.handle_start(self.read_clock(sim_node)))
 
-        self.call_at(self.now, begin)  # later, so that nodes which start at the same time find each other
+        self.call_at(self.now, begin)  # deferred, so that nodes that start together find each other
 
     def add_guest(self, guest: Endpoint) -> None:
-        """Let a node of another kind take part. What it says of itself counts as true."""
+        """Make an endpoint that is not a gossipd node reachable, and report it to `on_aliases`."""
         self._guests[guest.address] = guest
         for watcher in self.on_aliases:
             watcher((guest.address,))
 
     def kill(self, address: Address, *, silent: bool = False) -> None:
-        """Stop a node without a word. Its callers are refused, or time out if it is `silent`."""
-        actor = self.nodes[address]
+        """Stop a node without a leave. Connections to it are refused, or time out if `silent`."""
+        sim_node = self.nodes[address]
         for stopper in self.on_stop:
-            stopper(actor)
-        self.alive_count -= actor.alive
-        actor.alive, actor.silent = False, silent
-        actor.generation += 1
-        actor.open_requests = 0
-        actor.save_due = False
-        actor.timers.clear()
-        self.streams.drop_all(actor, silent=silent)
+            stopper(sim_node)
+        self.alive_count -= sim_node.alive
+        sim_node.alive, sim_node.silent = False, silent
+        sim_node.generation += 1
+        sim_node.open_requests = 0
+        sim_node.save_due = False
+        sim_node.timers.clear()
+        self.streams.drop_all(sim_node, silent=silent)
 
-    # A node that stands still.
+    # Freezing nodes.
 
     def freeze(self, address: Address, for_s: float) -> None:
-        """Let a node stand still: whatever reaches it waits."""
-        actor = self.nodes[address]
-        actor.frozen_until, actor.frozen_for_s = self.now + for_s, for_s
-        self.call_at(actor.frozen_until, lambda: self._wake(actor))
+        """Pause a node for `for_s` seconds, as SIGSTOP would. Its input and timers wait."""
+        sim_node = self.nodes[address]
+        sim_node.frozen_until, sim_node.frozen_for_s = self.now + for_s, for_s
+        self.call_at(sim_node.frozen_until, lambda: self._wake(sim_node))
         self.streams.watch_for_silence()
 
     def thaw(self, address: Address) -> None:
-        actor = self.nodes[address]
-        actor.frozen_until = self.now
-        self._wake(actor)
+        """Resume a frozen node now."""
+        sim_node = self.nodes[address]
+        sim_node.frozen_until = self.now
+        self._wake(sim_node)
 
-    def _wake(self, actor: SimNode) -> None:
-        if actor.frozen_until <= self.now:
-            missed, actor.deferred = actor.deferred, []
-            for call in missed:
-                call()
+    def _wake(self, sim_node: SimNode) -> None:
+        """Run a node's deferred callbacks, unless it has been frozen again."""
+        if sim_node.frozen_until <= self.now:
+            deferred, sim_node.deferred = sim_node.deferred, []
+            for callback in deferred:
+                callback()
 
-    def when_awake(self, actor: SimNode, generation: int, callback: Callable[[], None]) -> None:
-        """Call something for a node at once, or when it is no longer frozen; not at all after it stopped."""
-        if actor.frozen_until > self.now:
-            actor.deferred.append(lambda: self.when_awake(actor, generation, callback))
-        elif actor.generation == generation:
+    def when_awake(self, sim_node: SimNode, generation: int, callback: Callable[[], None]) -> None:
+        """Run a callback now, or when the node thaws. Drop it if the node has stopped since `generation`."""
+        if sim_node.frozen_until > self.now:
+            sim_node.deferred.append(lambda: self.when_awake(sim_node, generation, callback))
+        elif sim_node.generation == generation:
             callback()
 
-    # Carrying out effects.
+    # Applying effects.
 
-    def apply_output(self, actor: SimNode, out: Output) -> None:
-        """Report the events and carry out the effects that a handler returned."""
-        self._report_new_record(actor)
+    def apply_output(self, sim_node: SimNode, out: Output) -> None:
+        """Pass the events of a handler's output to the observers, then apply its effects."""
+        self._report_new_record(sim_node)
         for event in out.events:
             kind = type(event)
             observers = self._observer_cache.get(kind)
@@ -189,108 +204,119 @@ class World(Scheduler):
                 observers = [*self._observers.get(kind, ()), *self._observers.get(None, ())]
                 self._observer_cache[kind] = observers
             for observer in observers:
-                observer(actor, event, self.now)
+                observer(sim_node, event, self.now)
         for effect in out.effects:
-            self._apply_effect(actor, effect)
+            self._apply_effect(sim_node, effect)
 
-    def _report_new_record(self, actor: SimNode) -> None:
-        if actor.node.local_record is not actor.last_record:
-            actor.last_record = actor.node.local_record
+    def _report_new_record(self, sim_node: SimNode) -> None:
+        """Call the `on_announce` listeners if the node's own record has changed."""
+        if sim_node.node.local_record is not sim_node.last_record:
+            sim_node.last_record = sim_node.node.local_record
             for listener in self.on_announce:
-                listener(actor)
+                listener(sim_node)
 
-    def _apply_effect(self, actor: SimNode, effect: fx.Effect) -> None:
+    def _apply_effect(self, sim_node: SimNode, effect: fx.Effect) -> None:
+        """Apply one effect of a node to the simulated network, timers or disk."""
         match effect:
             case SendRequest():
                 self._report_sent(effect.payload)
-                self._start_request(actor, effect)
+                self._start_request(sim_node, effect)
             case fx.OpenStream(peer, hello):
                 self._report_sent(hello)
-                self.streams.dial(actor, peer, hello)
+                self.streams.dial(sim_node, peer, hello)
             case fx.SendLines(stream, data):
                 self._report_sent(data)
                 self.streams.send(stream, data)
             case fx.CloseStream(stream):
                 self.streams.close(stream)
             case fx.Schedule(timer, at):
-                self._schedule(actor, timer, at)
+                self._schedule(sim_node, timer, at)
             case fx.SaveSnapshot():
-                self._schedule_snapshot(actor)
+                self._schedule_snapshot(sim_node)
             case fx.ListenOnAliases(addresses):
-                self._set_aliases(actor, addresses)
+                self._set_aliases(sim_node, addresses)
             case fx.ResolveJoinNames():
-                names = [Address.parse(name) for name in actor.settings.node.join]
-                self.apply_output(actor, actor.node.handle_join(names, self.read_clock(actor)))
+                names = [Address.parse(name) for name in sim_node.settings.node.join]
+                self.apply_output(sim_node, sim_node.node.handle_join(names, self.read_clock(sim_node)))
 
     def _report_sent(self, data: bytes) -> None:
-        for eavesdropper in self.on_send:
-            eavesdropper(data)
+        """Pass outgoing bytes to the `on_send` listeners."""
+        for listener in self.on_send:
+            listener(data)
 
-    def _start_request(self, actor: SimNode, request: SendRequest) -> None:
+    def _start_request(self, sim_node: SimNode, request: SendRequest) -> None:
+        """Count and send a node's request, and arrange for its core to receive the outcome."""
         self.connections += 1
-        actor.open_requests += 1
+        sim_node.open_requests += 1
         for watcher in self.on_request:
-            watcher(actor, request)
-        life = actor.generation
+            watcher(sim_node, request)
+        generation = sim_node.generation
 
         def done(result: RawReply | RequestFailure) -> None:
-            self.when_awake(actor, life, lambda: self._deliver_result(actor, request.peer, result))
+            self.when_awake(
+                sim_node, generation, lambda: self._deliver_result(sim_node, request.peer, result)
+            )
 
-        self.send_request(actor, request, done)
+        self.send_request(sim_node, request, done)
 
     def send_request(self, client: Endpoint, request: SendRequest, done: PullCallback) -> None:
-        """Pull for a caller; `done` gets the answer, or why there is none."""
+        """Send a request from any endpoint. `done` later receives the reply or the failure."""
         target = self._routes.get(request.peer) or self._guests.get(request.peer)
         if target is None:
             self.pulls_outside[request.peer] += 1
         start_pull(self, self.network, client, request, target, done)
 
-    def _deliver_result(self, actor: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
-        actor.open_requests -= 1
-        now = self.read_clock(actor)
+    def _deliver_result(self, sim_node: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
+        """Pass the outcome of a request to the core of the node that sent it."""
+        sim_node.open_requests -= 1
+        now = self.read_clock(sim_node)
         if isinstance(result, RequestFailure):
             self.bytes_read += result.received
-            self.apply_output(actor, actor.node.handle_request_failure(peer, result, now))
+            self.apply_output(sim_node, sim_node.node.handle_request_failure(peer, result, now))
         else:
             self.bytes_read += len(result.data)
-            self.apply_output(actor, actor.node.handle_reply(peer, result, now))
+            self.apply_output(sim_node, sim_node.node.handle_reply(peer, result, now))
 
-    def _schedule(self, actor: SimNode, timer: Timer, mono: float) -> None:
-        life = actor.generation
+    def _schedule(self, sim_node: SimNode, timer: Timer, mono: float) -> None:
+        """Set a node's timer for its monotonic time `mono`, replacing the timer's earlier setting."""
+        generation = sim_node.generation
 
         def fire() -> None:
-            if actor.timers.get(timer) == number:
-                self.apply_output(actor, actor.node.handle_timer(timer, actor.clock.read(self.now, mono)))
+            if sim_node.timers.get(timer) == number:
+                self.apply_output(
+                    sim_node, sim_node.node.handle_timer(timer, sim_node.clock.read(self.now, mono))
+                )
 
-        when = actor.clock.to_virtual_time(mono)
-        number = actor.timers[timer] = self.call_at(when, lambda: self.when_awake(actor, life, fire))
+        when = sim_node.clock.to_virtual_time(mono)
+        number = sim_node.timers[timer] = self.call_at(
+            when, lambda: self.when_awake(sim_node, generation, fire)
+        )
 
-    def _set_aliases(self, actor: SimNode, addresses: tuple[Address, ...]) -> None:
-        """Let a node answer at these aliases, and no longer at its previous ones."""
-        for address in actor.aliases:
+    def _set_aliases(self, sim_node: SimNode, addresses: tuple[Address, ...]) -> None:
+        """Replace the additional addresses on which a node listens, skipping any that are taken."""
+        for address in sim_node.aliases:
             del self._routes[address]
         # An address where another node listens is taken.
-        actor.aliases = tuple(address for address in addresses if address not in self._routes)
-        self._routes |= dict.fromkeys(actor.aliases, actor)
+        sim_node.aliases = tuple(address for address in addresses if address not in self._routes)
+        self._routes |= dict.fromkeys(sim_node.aliases, sim_node)
         for watcher in self.on_aliases:
-            watcher(actor.aliases)
+            watcher(sim_node.aliases)
 
-    def _schedule_snapshot(self, actor: SimNode) -> None:
-        """Save a node's snapshot a little later. A crash before then loses it."""
-        if actor.save_due:
+    def _schedule_snapshot(self, sim_node: SimNode) -> None:
+        """Take a node's snapshot after a short delay. A crash before then loses the changes."""
+        if sim_node.save_due:
             return
-        actor.save_due, life = True, actor.generation
+        sim_node.save_due, generation = True, sim_node.generation
 
         def save() -> None:
-            if actor.save_due and actor.generation == life:
-                actor.snapshot = actor.node.snapshot(self.read_clock(actor))
-                actor.save_due = False
+            if sim_node.save_due and sim_node.generation == generation:
+                sim_node.snapshot = sim_node.node.snapshot(self.read_clock(sim_node))
+                sim_node.save_due = False
 
         self.call_at(self.now + _SAVE_EVERY_S, save)
 
 
-# Streams. Signs of life cost nothing here. Instead a stream whose other end can't be heard is looked at now
-# and then, and ends for a node that heard nothing for `streams.silent_s`, as `net/stream.py` ends it.
+# Streams.
 
 _POLL_EVERY_S = 0.5
 _QUIET_S = 1.5
@@ -298,19 +324,25 @@ _QUIET_S = 1.5
 
 @dataclass(slots=True, eq=False)
 class StreamEnd:
-    """One end of a stream, held by `actor`."""
+    """One end of a stream, held by the process `generation` of the node `owner`."""
 
     owner: SimNode
     generation: int
     stream_id: int
     other: StreamEnd = field(init=False)
     is_open: bool = True
-    last_arrival_s: float = 0.0  # when the last bytes sent from here arrive
-    last_batch: list[bytes] = field(default_factory=list)  # what arrives then
+    last_arrival_s: float = 0.0  # when the bytes last sent from this end arrive
+    last_batch: list[bytes] = field(default_factory=list)  # the data that arrives at that time
     silent_s: float = 0.0
 
 
 class SimulatedStreams:
+    """All streams of a world: ordered, reliable connections with the latency of their links.
+
+    Heartbeats are not sent. Instead, while a fault may silence a peer, all streams are polled, and an end
+    that has been silent for `streams.silent_s` is closed, as a real node would close it.
+    """
+
     def __init__(self, world: World) -> None:
         self._world = world
         self._network = world.network
@@ -319,14 +351,14 @@ class SimulatedStreams:
         self._is_polling = False
 
     def dial(self, client: SimNode, peer: Address, hello: bytes) -> None:
-        """Open a stream, or tell the caller that there is none."""
+        """Start opening a stream. The client's core later learns of the stream or of the failure."""
         world, network, target = self._world, self._network, self._world.find_node(peer)
-        there_s = network.draw_delay_s(client.address, peer)
+        outbound_s = network.draw_delay_s(client.address, peer)
         back_s = network.draw_delay_s(target.address if target else peer, client.address)
-        life, links = client.generation, network.links
+        generation, links = client.generation, network.links
 
         def fail() -> None:
-            if client.generation == life:
+            if client.generation == generation:
                 world.apply_output(client, client.node.handle_dial_failure(peer, world.read_clock(client)))
 
         if (
@@ -339,46 +371,45 @@ class SimulatedStreams:
             waits = target is not None and (
                 target.silent or network.is_blocked(client.address, target.address)
             )
-            wait_s = client.settings.pull.pull_timeout_s if waits else there_s + back_s
+            wait_s = client.settings.pull.pull_timeout_s if waits else outbound_s + back_s
             world.call_at(world.now + wait_s, fail)
             return
-        target_life = target.generation
+        target_generation = target.generation
 
         def arrive() -> None:
-            if target.generation != target_life or not target.alive:
+            if target.generation != target_generation or not target.alive:
                 fail()
             else:
-                self._accept(client, life, target, peer, hello, back_s)
+                self._accept(client, generation, target, peer, hello, back_s)
 
-        world.call_at(world.now + there_s, lambda: world.when_awake(target, target_life, arrive))
+        world.call_at(world.now + outbound_s, lambda: world.when_awake(target, target_generation, arrive))
 
     def _accept(
-        self, client: SimNode, life: int, target: SimNode, peer: Address, hello: bytes, back_s: float
+        self, client: SimNode, generation: int, target: SimNode, peer: Address, hello: bytes, back_s: float
     ) -> None:
+        """Create both ends, pass `hello` to the target, and notify the client after `back_s`."""
         world = self._world
-        ours = StreamEnd(target, target.generation, next(self._stream_ids))
-        theirs = StreamEnd(client, life, next(self._stream_ids))
-        ours.other, theirs.other = theirs, ours
-        self._ends |= {ours.stream_id: ours, theirs.stream_id: theirs}
-        ours.last_arrival_s = (
-            world.now + back_s
-        )  # nothing arrives before the caller knows that the stream is open
+        server_end = StreamEnd(target, target.generation, next(self._stream_ids))
+        client_end = StreamEnd(client, generation, next(self._stream_ids))
+        server_end.other, client_end.other = client_end, server_end
+        self._ends |= {server_end.stream_id: server_end, client_end.stream_id: client_end}
+        server_end.last_arrival_s = world.now + back_s  # no data arrives before the stream is open
 
         def opened() -> None:
-            if client.generation == life and theirs.is_open:
+            if client.generation == generation and client_end.is_open:
                 world.apply_output(
                     client,
-                    client.node.handle_outbound_stream(theirs.stream_id, peer, world.read_clock(client)),
+                    client.node.handle_outbound_stream(client_end.stream_id, peer, world.read_clock(client)),
                 )
 
         world.call_at(world.now + back_s, opened)
         out = target.node.handle_inbound_stream(
-            ours.stream_id, client.address.host, hello, world.read_clock(target)
+            server_end.stream_id, client.address.host, hello, world.read_clock(target)
         )
         world.apply_output(target, out)
 
     def send(self, stream_id: int, data: bytes) -> None:
-        """Deliver whole lines after the delay of the link, in the order in which they were sent."""
+        """Deliver complete lines after the link's delay, in order. A partition drops them."""
         end, world, network = self._ends.get(stream_id), self._world, self._network
         if end is None:
             return
@@ -388,7 +419,7 @@ class SimulatedStreams:
         speed = network.get_bandwidth(sender, receiver)
         arrives = world.now + (network.draw_delay_s(sender, receiver) + (len(data) / speed if speed else 0.0))
         if end.last_batch and world.now < end.last_arrival_s >= arrives:
-            end.last_batch.append(data)  # nothing overtakes on a stream, so one read gets both
+            end.last_batch.append(data)  # streams keep their order, so one read gets both
             return
         end.last_arrival_s = max(end.last_arrival_s, arrives)
         end.last_batch = arriving = [data]
@@ -405,11 +436,12 @@ class SimulatedStreams:
 
         world.call_at(end.last_arrival_s, lambda: world.when_awake(other.owner, other.generation, arrive))
 
-    def list_ids(self, actor: SimNode) -> list[int]:
-        return [number for number, end in self._ends.items() if end.owner is actor]
+    def list_ids(self, sim_node: SimNode) -> list[int]:
+        """Return the ids of a node's open stream ends."""
+        return [stream_id for stream_id, end in self._ends.items() if end.owner is sim_node]
 
     def close(self, stream_id: int) -> None:
-        """Close a stream from one end; the other end hears of it."""
+        """Close one end of a stream. The other end's node is notified after the link's delay."""
         end, world = self._ends.pop(stream_id, None), self._world
         if end is None:
             return
@@ -417,17 +449,17 @@ class SimulatedStreams:
         other = end.other
         delay_s = self._network.draw_delay_s(end.owner.address, other.owner.address)
 
-        def hear() -> None:
+        def notify_other_end() -> None:
             if other.is_open and self._ends.pop(other.stream_id, None) is not None:
                 other.is_open = False
                 self._notify_closed(other)
 
         at = max(end.last_arrival_s, world.now + delay_s)
-        world.call_at(at, lambda: world.when_awake(other.owner, other.generation, hear))
+        world.call_at(at, lambda: world.when_awake(other.owner, other.generation, notify_other_end))
 
-    def drop_all(self, actor: SimNode, *, silent: bool) -> None:
-        """End the streams of a node that stops. If it is silent, the others have to notice it."""
-        for number in self.list_ids(actor):
+    def drop_all(self, sim_node: SimNode, *, silent: bool) -> None:
+        """Close a stopping node's streams. If `silent`, its peers find out only by timeout."""
+        for number in self.list_ids(sim_node):
             if silent:
                 self._ends.pop(number).is_open = False
             else:
@@ -435,34 +467,36 @@ class SimulatedStreams:
         self.watch_for_silence()
 
     def watch_for_silence(self) -> None:
-        """Watch for silence from now on, as long as somebody can't be heard."""
+        """Start polling for silent streams. Call this after a fault may have silenced one."""
         if not self._is_polling:
             self._is_polling = True
             self._world.call_at(self._world.now + _POLL_EVERY_S, self._poll_silence)
 
     def _poll_silence(self) -> None:
+        """Report quiet streams, close timed-out ones, and poll again while faults remain."""
         self._is_polling = False
         world, is_quiet = self._world, False
         for end in list(self._ends.values()):
-            actor, other = end.owner, end.other
-            is_cut = self._network.is_blocked(other.owner.address, actor.address)
-            is_heard = other.is_open and other.owner.frozen_until <= world.now and not is_cut
-            if is_heard or actor.frozen_until > world.now:
+            sim_node, other = end.owner, end.other
+            is_cut = self._network.is_blocked(other.owner.address, sim_node.address)
+            is_audible = other.is_open and other.owner.frozen_until <= world.now and not is_cut
+            if is_audible or sim_node.frozen_until > world.now:
                 end.silent_s = 0.0
                 continue
             is_quiet = True
             end.silent_s += _POLL_EVERY_S
             if end.silent_s == _QUIET_S:
                 world.apply_output(
-                    actor, actor.node.handle_missed_heartbeat(end.stream_id, world.read_clock(actor))
+                    sim_node, sim_node.node.handle_missed_heartbeat(end.stream_id, world.read_clock(sim_node))
                 )
-            if end.silent_s >= actor.settings.streams.silent_s:
+            if end.silent_s >= sim_node.settings.streams.silent_s:
                 self.close(end.stream_id)
                 self._notify_closed(end)
         if is_quiet or self._network.filters:
             self.watch_for_silence()
 
     def _notify_closed(self, end: StreamEnd) -> None:
+        """Tell a stream end's node that the stream has closed, unless the node has stopped."""
         if end.owner.generation == end.generation:
             out = end.owner.node.handle_stream_end(end.stream_id, self._world.read_clock(end.owner))
             self._world.apply_output(end.owner, out)

@@ -1,4 +1,4 @@
-"""What a liar sees and what a caller reads of it, for the tests of the attacks."""
+"""Build an attacker's context and read its replies as a client would, for the tests of the attacks."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ SIGNATURES = CachedEd25519()
 
 
 def sign_entry(entry: Entry, secret: bytes, later_ms: int = 0) -> Record:
-    """Sign a word for an entry."""
+    """Return a record for an entry, signed with `secret`."""
     time_ms = 1000 * entry.timestamp + later_ms
     return sign_record(entry.address, time_ms, entry.state, "", {}, "", secret, SIGNATURES)
 
 
 def forge(entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
-    """Sign a word as the liar does."""
+    """Return a record line for any entry, signed by the attacker."""
     return sign_entry(entry, secret_of(LIAR, sum(key.encode())), later_ms).line
 
 
 def make_attack_context(seed: int = 1, **changes: object) -> AttackContext:
-    """Return what a liar with four honest members knows."""
+    """Return the context of an attacker with four honest members. `changes` override its fields."""
     own = changes.get("own", Entry(LIAR, WALL - 9, 3))
     assert isinstance(own, Entry)
     word = forge(own)
@@ -63,12 +63,12 @@ def make_attack_context(seed: int = 1, **changes: object) -> AttackContext:
 def read_attack_reply(
     name: str, context: AttackContext, limits: PullSettings | None = None
 ) -> RawReply | RequestFailure:
-    """Return what a puller reads of an attack's answer."""
+    """Return what a client reads from the attack `name`."""
     return read_over_time(STRATEGIES[name].build_reply(context), limits or PullSettings())
 
 
 def read_over_time(steps: Iterable[ReplyStep], limits: PullSettings) -> RawReply | RequestFailure:
-    """Read as a puller does, in virtual time."""
+    """Read a reply's steps within a client's limits, in virtual time."""
     reader, left_s = ReplyReader(limits.max_bytes, limits.max_lines), limits.pull_timeout_s
     for step in steps:
         if isinstance(step, bytes):

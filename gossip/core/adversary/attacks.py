@@ -1,11 +1,12 @@
-"""The attacks: what a node sends instead of its honest answers and news while it lies.
+"""The attack strategies: what an adversarial node sends instead of honest replies and updates.
 
-An attack is a pure function. It gets what the node knows (a Scene), and yields what a caller gets: bytes and
-waits. To add one, write a function under `@attack(...)`, or under `@lies(...)` if it only returns false
-entries. The function's name is that of the attack.
+An attack is a function without I/O. It receives an `AttackContext` and yields the reply for one client, as
+bytes to send and seconds to wait. It may also build lines to broadcast on the node's streams in each round.
+To add an attack, decorate a function with `register_attack`, or with `register_forgery` if it only produces
+false entries. docs/ATTACKS.md describes each attack and its effect.
 
-A liar still pulls and believes honestly. It is honest about itself where the attack allows that, because a
-liar that is blacklisted at once attacks nobody.
+An attacker describes itself truthfully wherever the attack allows, because a node that is banned at once
+cannot attack anyone.
 """
 
 from __future__ import annotations
@@ -25,56 +26,60 @@ from gossip.core.wire.record import Record
 
 
 class Forger(Protocol):
+    """Signs a record for any entry."""
+
     def __call__(self, entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
-        """Sign with the liar's own key, or with another one that it makes up, which `key` names."""
+        """Return a record line, signed with the attacker's key or with one derived from the label `key`."""
 
 
 class AttackContext(Struct, frozen=True):
-    """What the liar honestly knows when it answers a caller, or sends news on its streams."""
+    """What the attacker really knows when it replies to a client or broadcasts updates."""
 
     own: Entry
-    others: Sequence[Entry]  # the members as it believes them
-    records: Sequence[Record]  # their words, of those that have shown one
-    superseded_records: Sequence[Record]  # words that it held before, of each member and key the latest
+    others: Sequence[Entry]  # the entries of the other members
+    records: Sequence[Record]  # their signed records, for the members that have one
+    superseded_records: Sequence[Record]  # the last superseded record of each member and key
     table: bytes  # the honest table
-    initial_entries: Sequence[Entry]  # what it believed when the attack began, with its own entry first
-    dead: Sequence[Entry]  # the last entries of blacklisted members
-    aliases: Sequence[Address]  # more addresses at which it answers
+    initial_entries: Sequence[Entry]  # the table when the attack began, the attacker first
+    dead: Sequence[Entry]  # the last entries of tombstoned members
+    aliases: Sequence[Address]  # additional addresses on which the attacker listens
     victim: Address
     cluster: str
-    client_ip: str  # the IP of the node that it talks to
-    request: bytes  # what the caller said first, b"" for nothing
+    client_ip: str  # "" when building updates
+    request: bytes  # the client's first line, or b"" if it sent none
     wall: float
-    max_timestamp: int  # the latest timestamp that others accept, if they allow the same clock skew
-    max_update_lines: int  # the most to send at once
-    own_record_line: bytes  # its own signed word
+    max_timestamp: int  # the latest that peers accept, if they allow the same clock skew
+    max_update_lines: int  # per round
+    own_record_line: bytes
     forge: Forger
     rng: Random
 
     @property
     def now(self) -> int:
+        """The current time in whole Unix seconds."""
         return int(self.wall)
 
     @property
     def is_same_host(self) -> bool:
+        """Whether the client shares this node's IP, which then does not identify the client."""
         return self.client_ip == self.own.address.host
 
     @property
     def targets(self) -> Sequence[Entry]:
-        """The members to lie about. The caller isn't among them, as it would refute lies about itself."""
+        """The members to lie about. The client is left out, as it would refute lies about itself."""
         if self.is_same_host:
             return self.others
         caller = self.client_ip
         return [entry for entry in self.others if entry.address.host != caller]
 
     def build_table(self, entries: Iterable[Entry], own: Entry | None = None) -> bytes:
-        """Return an answer with these entries, and this node's own, or a false one if `own` is given."""
+        """Return a table of `entries`, headed by this node's entry and record, or by a forged `own`."""
         word = self.own_record_line if own is None else self.forge(own)
         lines = [(own or self.own).line, word, *(entry.line for entry in entries), b""]
         return encode_cluster_header(self.cluster) + b"\n".join(lines)
 
     def build_updates(self, entries: Iterable[Entry], suspects: Iterable[Address] = ()) -> bytes:
-        """Return lines for all streams: words for these entries, and suspects, as many as fit."""
+        """Return forged records for `entries`, then `#suspect` lines, up to `max_update_lines`."""
         lines = [self.forge(entry) for entry in islice(entries, self.max_update_lines)]
         lines += [encode_suspect(each) for each in islice(suspects, self.max_update_lines - len(lines))]
         return b"".join(line + b"\n" for line in lines)
@@ -86,13 +91,15 @@ EntryForger = Callable[[AttackContext], Iterable[Entry]]
 
 
 class Attack(Struct, frozen=True):
-    summary: str  # what it does, in one short line
-    build_reply: ReplyBuilder  # yields what a caller gets, over time
-    build_updates: UpdateBuilder | None = None  # returns what the liar sends on its streams in every round
-    aliases: int = 0  # at so many more addresses it answers
-    is_mute: bool = False  # passes nothing on
-    is_eclipse: bool = False  # keeps a stream to the victim, as do all others that run it
-    answers_ask_honestly: bool = True  # says its own word to a caller that asks for nothing else
+    """One strategy: how it replies, what it broadcasts, and how else it changes the node's behaviour."""
+
+    summary: str  # one line, shown to users
+    build_reply: ReplyBuilder  # yields bytes to send and seconds to wait
+    build_updates: UpdateBuilder | None = None  # returns the lines to broadcast in each round
+    aliases: int = 0  # how many additional addresses the node listens on
+    is_mute: bool = False  # forwards no other member's lines
+    is_eclipse: bool = False  # all attackers keep a stream to the same victim
+    answers_ask_honestly: bool = True  # replies to `#ask` with its true record
 
 
 STRATEGIES: dict[str, Attack] = {}
@@ -108,7 +115,7 @@ def register_attack(
     is_eclipse: bool = False,
     answers_ask_honestly: bool = True,
 ) -> Callable[[ReplyBuilder], ReplyBuilder]:
-    """Make an attack of the function that answers callers; `how` has more fields of `Attack`."""
+    """Return a decorator that adds a reply builder to `STRATEGIES`. See `Attack` for the options."""
 
     def add(answer: ReplyBuilder) -> ReplyBuilder:
         STRATEGIES[name] = Attack(summary, answer, news, aliases, is_mute, is_eclipse, answers_ask_honestly)
@@ -120,53 +127,61 @@ def register_attack(
 def register_forgery(
     name: str, summary: str, *, beside_honest: bool = False
 ) -> Callable[[EntryForger], EntryForger]:
-    """Make an attack of the function that returns false entries. They go into answers and news."""
+    """Return a decorator that adds a generator of false entries to `STRATEGIES`.
+
+    The entries go into both replies and updates. With `beside_honest`, replies also list the true entries.
+    """
 
     def add(lies: EntryForger) -> EntryForger:
-        def answer(scene: AttackContext) -> Iterator[ReplyStep]:
-            yield scene.build_table([*(scene.others if beside_honest else ()), *lies(scene)])
+        def answer(context: AttackContext) -> Iterator[ReplyStep]:
+            yield context.build_table([*(context.others if beside_honest else ()), *lies(context)])
 
-        STRATEGIES[name] = Attack(summary, answer, lambda scene: scene.build_updates(lies(scene)))
+        STRATEGIES[name] = Attack(summary, answer, lambda context: context.build_updates(lies(context)))
         return lies
 
     return add
 
 
-# Answers that are no table, or one that no caller can use.
+# Malformed, oversized and slow replies.
 
 
 @register_attack("garbage", "answer with Pygossip's sentence, which isn't a table")
-def garbage(scene: AttackContext) -> Iterator[ReplyStep]:
+def garbage(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with Pygossip's fixed sentence instead of a table."""
     yield b"Gossiping something adversarial:)\n"
 
 
 @register_attack("truncate", "end the table in the middle of a line")
-def truncate(scene: AttackContext) -> Iterator[ReplyStep]:
-    lines = scene.table.rstrip(b"\n").split(b"\n")
-    # Cut the line of another node, if there is one. One bad line among good ones brings no strike.
-    first = lines.index(scene.own_record_line) + 1
-    last = scene.rng.randrange(first, len(lines)) if first < len(lines) else first - 1
+def truncate(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the honest table, cut off in the middle of a random line."""
+    lines = context.table.rstrip(b"\n").split(b"\n")
+    # Cut another node's line if there is one. One bad line among good ones earns no strike.
+    first = lines.index(context.own_record_line) + 1
+    last = context.rng.randrange(first, len(lines)) if first < len(lines) else first - 1
     yield b"\n".join([*lines[:last], lines[last][: len(lines[last]) // 2]])
 
 
 @register_attack("endless", "send valid lines for ever")
-def endless(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table(scene.others)
-    yield from _generate_fake_networks(scene)
+def endless(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the table, followed by entries of fake members without end."""
+    yield context.build_table(context.others)
+    yield from _generate_fake_networks(context)
 
 
 @register_attack("drip", "send the table one byte per second")
-def drip(scene: AttackContext) -> Iterator[ReplyStep]:
-    # Send this node's own line at once. A caller that gives up then has an entry, and counts no failure.
-    start = scene.table.index(scene.own.line) + len(scene.own.line) + 1
-    yield scene.table[:start]
-    for at in range(start, len(scene.table)):
+def drip(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the honest table at one byte per second, as in a Slowloris attack."""
+    # Send the attacker's entry at once, so that a client that gives up counts no failure.
+    start = context.table.index(context.own.line) + len(context.own.line) + 1
+    yield context.table[:start]
+    for at in range(start, len(context.table)):
         yield 1.0
-        yield scene.table[at : at + 1]
+        yield context.table[at : at + 1]
 
 
 @register_attack("silent", "accept callers and never answer", answers_ask_honestly=False)
-def silent(scene: AttackContext) -> Iterator[ReplyStep]:
+def silent(context: AttackContext) -> Iterator[ReplyStep]:
+    """Keep the connection open and never send anything."""
     while True:
         yield 60.0
 
@@ -175,95 +190,106 @@ FLOOD_LINES = 65_536
 
 
 @register_attack("flood", "send 65,536 lines, each for another member")
-def flood(scene: AttackContext) -> Iterator[ReplyStep]:
-    nets = islice(_generate_fake_networks(scene), FLOOD_LINES // _HOSTS_PER_NETWORK)
-    own = scene.build_table(())
+def flood(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with `FLOOD_LINES` lines, nearly all of them entries of fake members."""
+    nets = islice(_generate_fake_networks(context), FLOOD_LINES // _HOSTS_PER_NETWORK)
+    own = context.build_table(())
     # This node's own lines replace as many invented ones.
     yield own + next(nets).split(b"\n", own.count(b"\n"))[-1]
     yield from nets
 
 
-# Wrong states of others. Only the time differs at which they are said to have changed.
+# Forged states of other members. These attacks differ mainly in the timestamps they use.
 
 _LARGEST_TIMESTAMP = 999_999_999_999
 
 
-def _falsify_states(scene: AttackContext, stamp: Callable[[int], int]) -> Iterator[Entry]:
-    for address, timestamp, state in scene.targets:
-        yield Entry(address, stamp(timestamp), (state + 1 + int(9 * scene.rng.random())) % 10)
+def _falsify_states(context: AttackContext, stamp: Callable[[int], int]) -> Iterator[Entry]:
+    """Yield a wrong state for each target. `stamp` maps the true timestamp to the forged one."""
+    for address, timestamp, state in context.targets:
+        yield Entry(address, stamp(timestamp), (state + 1 + int(9 * context.rng.random())) % 10)
 
 
 @register_forgery("future", "give others wrong digits, stamped as far ahead as nodes accept")
-def future(scene: AttackContext) -> Iterator[Entry]:
-    # An owner may refute only up to half of the skew ahead. Beyond that it has to wait for its clock.
-    return _falsify_states(scene, lambda _: scene.max_timestamp)
+def future(context: AttackContext) -> Iterator[Entry]:
+    """Forge states with the latest timestamp that peers accept."""
+    # A node can refute only up to half the allowed skew ahead. Beyond that it must wait for its clock.
+    return _falsify_states(context, lambda _: context.max_timestamp)
 
 
 # With the honest lines most of the table is valid, which avoids a strike. The newer lies still win.
 @register_forgery("max", "give others wrong digits with the largest timestamp", beside_honest=True)
-def max_(scene: AttackContext) -> Iterator[Entry]:
-    return _falsify_states(scene, lambda _: _LARGEST_TIMESTAMP)
+def max_(context: AttackContext) -> Iterator[Entry]:
+    """Forge states with the largest timestamp that the format allows."""
+    return _falsify_states(context, lambda _: _LARGEST_TIMESTAMP)
 
 
 @register_forgery("freeze", "give others the same wrong digits in every answer, stamped now")
-def freeze(scene: AttackContext) -> Iterator[Entry]:
-    # Start from the digits before the attack, because by now this node itself may believe its lies.
-    states = {entry.address: entry.state for entry in scene.initial_entries}
-    for address, timestamp, state in scene.targets:
-        yield Entry(address, max(scene.now, timestamp), (states.get(address, state) + 1) % 10)
+def freeze(context: AttackContext) -> Iterator[Entry]:
+    """Forge the same wrong state for each target every time, with a current timestamp."""
+    # Start from the states before the attack: by now this node may have accepted its own lies.
+    states = {entry.address: entry.state for entry in context.initial_entries}
+    for address, timestamp, state in context.targets:
+        yield Entry(address, max(context.now, timestamp), (states.get(address, state) + 1) % 10)
 
 
 @register_forgery("forge", "give others wrong digits that just beat their own")
-def forge(scene: AttackContext) -> Iterator[Entry]:
-    return _falsify_states(scene, lambda timestamp: min(timestamp + 1, scene.max_timestamp))
+def forge(context: AttackContext) -> Iterator[Entry]:
+    """Forge states whose timestamps exceed the true ones by one second."""
+    return _falsify_states(context, lambda timestamp: min(timestamp + 1, context.max_timestamp))
 
 
 @register_attack("stale", "keep sending the table from when the attack began", is_mute=True)
-def stale(scene: AttackContext) -> Iterator[ReplyStep]:
-    own, *others = scene.initial_entries
-    yield scene.build_table(others, own)
+def stale(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the table as it was when the attack began."""
+    own, *others = context.initial_entries
+    yield context.build_table(others, own)
 
 
-# Members that don't exist, or that are all the same one.
+# Sybil attacks: members that do not exist, or that are all the same node.
 
 
 @register_forgery("sybil", "add 1,024 members that don't exist", beside_honest=True)
-def sybil(scene: AttackContext) -> Iterator[Entry]:
-    return _generate_fake_entries(scene, 1024)
+def sybil(context: AttackContext) -> Iterator[Entry]:
+    """Forge entries for 1,024 members that do not exist."""
+    return _generate_fake_entries(context, 1024)
 
 
-def _alias_entries(scene: AttackContext) -> list[Entry]:
-    return [Entry(alias, scene.own.timestamp, at % 10) for at, alias in enumerate(scene.aliases)]
+def _alias_entries(context: AttackContext) -> list[Entry]:
+    """Return an entry for each of the attacker's aliases."""
+    return [Entry(alias, context.own.timestamp, at % 10) for at, alias in enumerate(context.aliases)]
 
 
-# A newcomer that joins through one of them meets nobody else.
+# A new node that joins through one of the aliases discovers no honest member.
 @register_attack(
     "sybil_listening",
     "answer as 32 more members, which list only each other",
-    lambda scene: scene.build_updates(_alias_entries(scene)),
+    lambda context: context.build_updates(_alias_entries(context)),
     aliases=32,
     answers_ask_honestly=False,
 )
-def sybil_listening(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table(_alias_entries(scene)) + scene.build_updates(_alias_entries(scene))
+def sybil_listening(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with a table and signed records that list only the attacker and its aliases."""
+    yield context.build_table(_alias_entries(context)) + context.build_updates(_alias_entries(context))
 
 
-# Suspicions and signed words.
+# False suspicions and misuse of signed records.
 
 
 @register_attack(
     "slander",
     "say that all live members are suspect",
-    lambda scene: scene.build_updates((), (entry.address for entry in scene.others)),
+    lambda context: context.build_updates((), (entry.address for entry in context.others)),
 )
-def slander(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.table  # an honest one, so that others keep listening
+def slander(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply honestly. The attack is in the updates, which report live members as suspect."""
+    yield context.table  # honest, so that peers do not ban the attacker
 
 
-def _tamper_with_records(scene: AttackContext) -> bytes:
-    """Change the digits in true words. Their keys stay, so the signatures no longer fit."""
+def _tamper_with_records(context: AttackContext) -> bytes:
+    """Return genuine records with changed states and incarnations, and thus invalid signatures."""
     lines = []
-    for word in scene.rng.sample(scene.records, min(len(scene.records), scene.max_update_lines)):
+    for word in context.rng.sample(context.records, min(len(context.records), context.max_update_lines)):
         kind, address, time_ms, state, *rest = word.line.split(b" ")
         false = b"%d" % (int(time_ms) + 1), b"%d" % ((int(state) + 1) % 10)
         lines.append(b" ".join([kind, address, *false, *rest]) + b"\n")
@@ -271,97 +297,112 @@ def _tamper_with_records(scene: AttackContext) -> bytes:
 
 
 @register_attack("counterfeit", "change digits in the signed words of others", _tamper_with_records)
-def counterfeit(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table(scene.others) + _tamper_with_records(scene)
+def counterfeit(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the table, followed by tampered records of other members."""
+    yield context.build_table(context.others) + _tamper_with_records(context)
 
 
-def _replay_records(scene: AttackContext) -> bytes:
-    """Return old words, most of all those under keys that their nodes no longer use.
+def _replay_records(context: AttackContext) -> bytes:
+    """Return superseded records of other members, including those under keys that are no longer in use.
 
-    A node makes a new key when it restarts without its data, or when its clock was ahead and is right again.
-    Its words under the old key are still signed, and may be later than all that it says now.
+    A node creates a new key when it restarts without its data, or when its clock is corrected backwards.
+    Records under the old key still verify, and may have a later incarnation than the current record.
     """
-    return b"".join(word.line + b"\n" for word in scene.superseded_records[: scene.max_update_lines])
+    return b"".join(word.line + b"\n" for word in context.superseded_records[: context.max_update_lines])
 
 
 @register_attack("replay", "send old words of others again", _replay_records, is_mute=True)
-def replay(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table(()) + _replay_records(scene)
+def replay(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the attacker's own entry and superseded records of other members."""
+    yield context.build_table(()) + _replay_records(context)
 
 
-def _sign_with_new_key(scene: AttackContext) -> bytes:
-    return scene.forge(scene.own._replace(timestamp=scene.now), key=str(scene.now)) + b"\n"
+def _sign_with_new_key(context: AttackContext) -> bytes:
+    """Return the attacker's record, signed with a key that changes every second."""
+    return context.forge(context.own._replace(timestamp=context.now), key=str(context.now)) + b"\n"
 
 
-# All others must ask the liar again and again.
+# Each new key forces every peer to probe the attacker again.
 @register_attack(
     "new_keys",
     "say its own word under another key each second",
     _sign_with_new_key,
     answers_ask_honestly=False,
 )
-def new_keys(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield encode_cluster_header(scene.cluster) + _sign_with_new_key(scene) + scene.own.line + b"\n"
+def new_keys(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the attacker's own record under a key that changes every second."""
+    yield encode_cluster_header(context.cluster) + _sign_with_new_key(context) + context.own.line + b"\n"
 
 
-def _spam_own_records(scene: AttackContext) -> bytes:
-    own = scene.own._replace(timestamp=max(scene.now, scene.own.timestamp + 1))
-    words = (scene.forge(own._replace(state=at % 10), later_ms=at) for at in range(scene.max_update_lines))
+def _spam_own_records(context: AttackContext) -> bytes:
+    """Return `max_update_lines` records of the attacker, each newer than the one before."""
+    own = context.own._replace(timestamp=max(context.now, context.own.timestamp + 1))
+    words = (
+        context.forge(own._replace(state=at % 10), later_ms=at) for at in range(context.max_update_lines)
+    )
     return b"".join(word + b"\n" for word in words)
 
 
-# That keeps others busy, and crowds out their news.
+# This keeps peers busy and competes with honest updates.
 @register_attack("babble", "say ever newer words about itself", _spam_own_records)
-def babble(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table(scene.others) + _spam_own_records(scene)
+def babble(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with the table, followed by a burst of ever newer records of the attacker."""
+    yield context.build_table(context.others) + _spam_own_records(context)
 
 
-# What is withheld, and what harms a victim.
+# Withholding updates, and attacks on a chosen victim.
 
 
 @register_attack("mute", "pass nothing on", is_mute=True)
-def mute(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield encode_cluster_header(scene.cluster) + SAME + b"\n" if scene.request else scene.build_table(())
+def mute(context: AttackContext) -> Iterator[ReplyStep]:
+    """Claim that the digests match, or reply to a plain pull with only the attacker's own entry."""
+    yield (
+        encode_cluster_header(context.cluster) + SAME + b"\n" if context.request else context.build_table(())
+    )
 
 
 @register_attack(
     "surround", "keep a stream to one victim, and pass nothing on", is_mute=True, is_eclipse=True
 )
-def surround(scene: AttackContext) -> Iterator[ReplyStep]:
-    return mute(scene)
+def surround(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply as `mute` does, as one of the attackers that try to eclipse the victim."""
+    return mute(context)
 
 
-def _resurrected_entries(scene: AttackContext) -> list[Entry]:
-    return [Entry(entry.address, max(scene.now, entry.timestamp), entry.state) for entry in scene.dead]
+def _resurrected_entries(context: AttackContext) -> list[Entry]:
+    """Return the last entries of tombstoned members, with current timestamps."""
+    return [Entry(entry.address, max(context.now, entry.timestamp), entry.state) for entry in context.dead]
 
 
 @register_attack(
     "resurrect",
     "list blacklisted members as alive",
-    lambda scene: scene.build_updates(_resurrected_entries(scene)),
+    lambda context: context.build_updates(_resurrected_entries(context)),
 )
-def resurrect(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table([*_resurrected_entries(scene), *scene.others])
+def resurrect(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with a table that lists tombstoned members as alive."""
+    yield context.build_table([*_resurrected_entries(context), *context.others])
 
 
-def _bait_entries(scene: AttackContext) -> list[Entry]:
-    """Return the newest states for the victim's IP, so that the whole cluster calls it."""
-    rng, victim = scene.rng, scene.victim
+def _bait_entries(context: AttackContext) -> list[Entry]:
+    """Return fresh entries for the victim and 16 random ports of its IP, to make peers probe them."""
+    rng, victim = context.rng, context.victim
     addresses = [victim, *(victim._replace(port=rng.randrange(1, 65_536)) for _ in range(16))]
-    return [Entry(address, scene.max_timestamp, rng.randrange(10)) for address in addresses]
+    return [Entry(address, context.max_timestamp, rng.randrange(10)) for address in addresses]
 
 
-# If the victim is a member, a suspicion is one more reason to call it.
+# If the victim is a member, a suspicion triggers one more probe.
 @register_attack(
     "reflect",
     "list the victim's IP at ever other ports",
-    lambda scene: scene.build_updates(_bait_entries(scene), [scene.victim]),
+    lambda context: context.build_updates(_bait_entries(context), [context.victim]),
 )
-def reflect(scene: AttackContext) -> Iterator[ReplyStep]:
-    yield scene.build_table([*_bait_entries(scene), *scene.others])
+def reflect(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with a table that baits the client into connecting to the victim's IP."""
+    yield context.build_table([*_bait_entries(context), *context.others])
 
 
-# Lines that exploit careless programs which show, log or parse them.
+# Injection payloads for programs that display, log or parse lines without escaping them.
 
 _POISON = (
     b"\x1b[2J\x1b[1;1H\x1b]0;owned\x07,1,1",  # clears a terminal and names its window
@@ -387,7 +428,7 @@ _POISON = (
     b"A" * 9000,
     b"127.0.0.1:5001," + b"9" * 5000 + b",1",
 )
-# Directives that belong in a reply or nowhere, with contents that the liar made up.
+# Protocol messages that are out of place, with malformed contents.
 _DIRECTIVES = (
     b"#from 127.0.0.1:5001 cluster=\x1b[2J",
     b"#cluster \x1b[31m\x00",
@@ -397,95 +438,103 @@ _DIRECTIVES = (
 )
 
 
-def _build_injection_updates(scene: AttackContext) -> bytes:
-    lines = [*_DIRECTIVES, *_POISON][: scene.max_update_lines]
-    return scene.build_updates(()) + b"\n".join(lines) + b"\n\n"
+def _build_injection_updates(context: AttackContext) -> bytes:
+    """Return malformed directives and injection payloads to send on streams."""
+    lines = [*_DIRECTIVES, *_POISON][: context.max_update_lines]
+    return context.build_updates(()) + b"\n".join(lines) + b"\n\n"
 
 
 @register_attack("inject", "hide escapes, JSON and control bytes among valid lines", _build_injection_updates)
-def inject(scene: AttackContext) -> Iterator[ReplyStep]:
+def inject(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with injection payloads between valid lines."""
     # Repeat this node's own line after each bad one. A table of mostly bad lines would bring a strike.
-    lines = [line for poison in _POISON for line in (poison, scene.own.line)]
-    yield scene.build_table(scene.others) + b"\n".join([*lines, *_DIRECTIVES]) + b"\n\n"
+    lines = [line for poison in _POISON for line in (poison, context.own.line)]
+    yield context.build_table(context.others) + b"\n".join([*lines, *_DIRECTIVES]) + b"\n\n"
 
 
-# Another truth about itself for each caller.
+# Equivocation: a different description of the attacker for each client.
 
 
 @register_attack("equivocate", "give each caller another digit for itself", answers_ask_honestly=False)
-def equivocate(scene: AttackContext) -> Iterator[ReplyStep]:
+def equivocate(context: AttackContext) -> Iterator[ReplyStep]:
+    """Reply with a state of the attacker that depends on the client, always with the same timestamp."""
     digit = (
-        scene.rng.randrange(10)
-        if scene.is_same_host
-        else (scene.own.state + sum(scene.client_ip.encode())) % 10
+        context.rng.randrange(10)
+        if context.is_same_host
+        else (context.own.state + sum(context.client_ip.encode())) % 10
     )
-    yield scene.build_table(
-        scene.others, scene.own._replace(state=digit)
-    )  # with one time, so that none is newer
+    yield context.build_table(context.others, context.own._replace(state=digit))
 
 
-def _is_framed(scene: AttackContext) -> bool:
-    if scene.is_same_host:
-        return scene.rng.random() < 0.25
-    return scene.client_ip == min((entry.address.host for entry in scene.others), default="")
+def _is_framed(context: AttackContext) -> bool:
+    """Return whether `frame` targets this client: the lowest IP, or on one host a random quarter."""
+    if context.is_same_host:
+        return context.rng.random() < 0.25
+    return context.client_ip == min((entry.address.host for entry in context.others), default="")
 
 
-# With the liar's own entry that makes five false hints; three bring a strike.
+# The attacker and its four aliases make five false hints; three earn a strike.
 @register_attack(
     "frame",
     "show one caller newer entries, so that it looks like a liar",
     aliases=4,
     answers_ask_honestly=False,
 )
-def frame(scene: AttackContext) -> Iterator[ReplyStep]:
-    """That caller passes them on honestly. Others ask the liar, which denies them: it signed nothing."""
-    own = scene.own
-    if _is_framed(scene):
-        own = own._replace(timestamp=max(scene.now, own.timestamp + 1), state=(own.state + 1) % 10)
-    selves = [own._replace(address=alias) for alias in scene.aliases]
-    lines = (entry.line + b"\n" for entry in (own, *selves, *scene.others))
-    yield encode_cluster_header(scene.cluster) + b"".join(lines)
+def frame(context: AttackContext) -> Iterator[ReplyStep]:
+    """Give one client newer, unsigned entries of the attacker, so that the client looks like a liar.
+
+    The client forwards them in good faith. Its peers then probe the attacker, which denies the entries.
+    """
+    own = context.own
+    if _is_framed(context):
+        own = own._replace(timestamp=max(context.now, own.timestamp + 1), state=(own.state + 1) % 10)
+    selves = [own._replace(address=alias) for alias in context.aliases]
+    lines = (entry.line + b"\n" for entry in (own, *selves, *context.others))
+    yield encode_cluster_header(context.cluster) + b"".join(lines)
 
 
-# Members that don't exist, at addresses that belong to nobody.
+# Fake members, at addresses that belong to nobody.
 
-_HOSTS_PER_NETWORK = 256  # hosts of one network
+_HOSTS_PER_NETWORK = 256
 _NETWORK_COUNT = 512
 _AGE_MAX_S = 600
 
 
-def _generate_fake_entries(scene: AttackContext, number: int) -> Iterator[Entry]:
-    """Yield this many entries for nodes that don't exist. The addresses repeat after 131,072."""
-    own = scene.own.address
-    start = scene.rng.randrange(_HOSTS_PER_NETWORK * _NETWORK_COUNT)
-    for at in range(start, start + number):
+def _generate_fake_entries(context: AttackContext, count: int) -> Iterator[Entry]:
+    """Yield `count` entries of nodes that do not exist. Addresses repeat after 131,072."""
+    own = context.own.address
+    start = context.rng.randrange(_HOSTS_PER_NETWORK * _NETWORK_COUNT)
+    for index in range(start, start + count):
         net, last = (
-            _fake_network_prefix(own, at // _HOSTS_PER_NETWORK % _NETWORK_COUNT),
-            _fake_host_suffix(own, at % _HOSTS_PER_NETWORK),
+            _fake_network_prefix(own, index // _HOSTS_PER_NETWORK % _NETWORK_COUNT),
+            _fake_host_suffix(own, index % _HOSTS_PER_NETWORK),
         )
-        timestamp = scene.now - scene.rng.randrange(_AGE_MAX_S)
-        yield Entry(Address(net + last, own.port), timestamp, scene.rng.randrange(10))
+        timestamp = context.now - context.rng.randrange(_AGE_MAX_S)
+        yield Entry(Address(net + last, own.port), timestamp, context.rng.randrange(10))
 
 
-def _generate_fake_networks(scene: AttackContext) -> Iterator[bytes]:
-    """Yield, for ever, the lines of 256 such nodes in one piece. The addresses repeat after 131,072.
+def _generate_fake_networks(context: AttackContext) -> Iterator[bytes]:
+    """Yield, without end, chunks of 256 table lines for fake nodes. Addresses repeat after 131,072.
 
-    The nodes of a piece share timestamp and state, so that it costs the liar next to nothing.
+    The nodes of a chunk share a timestamp and a state, which makes a chunk very cheap to build.
     """
-    own = scene.own.address
-    start = scene.rng.randrange(_NETWORK_COUNT)
+    own = context.own.address
+    start = context.rng.randrange(_NETWORK_COUNT)
     lasts = [_fake_host_suffix(own, last) for last in range(_HOSTS_PER_NETWORK)]
     before, after = ("[", "]") if own.is_ipv6 and not own.is_loopback else ("", "")
     while True:
-        timestamp = scene.now - scene.rng.randrange(_AGE_MAX_S)
+        timestamp = context.now - context.rng.randrange(_AGE_MAX_S)
         head = before + _fake_network_prefix(own, start)
-        tail = f"{after}:{own.port},{timestamp},{scene.rng.randrange(10)}\n"
+        tail = f"{after}:{own.port},{timestamp},{context.rng.randrange(10)}\n"
         yield (head + (tail + head).join(lasts) + tail).encode("ascii")
         start = (start + 1) % _NETWORK_COUNT
 
 
 def _fake_network_prefix(own: Address, number: int) -> str:
-    """Return an unused network: on loopback, for benchmarks (RFC 2544) or for examples (RFC 3849)."""
+    """Return the address prefix of unused network `number`, in the same address family as `own`.
+
+    The network is on loopback, or reserved for benchmarks (RFC 2544) or documentation (RFC 3849).
+    """
     if own.is_ipv6 and not own.is_loopback:
         return f"2001:db8::{1 + number:x}:"
     network, first = ("127", 100) if own.is_loopback else ("198", 18)
@@ -493,4 +542,5 @@ def _fake_network_prefix(own: Address, number: int) -> str:
 
 
 def _fake_host_suffix(own: Address, number: int) -> str:
+    """Return the last part of the address of host `number` in a fake network."""
     return f"{1 + number:x}" if own.is_ipv6 and not own.is_loopback else str(number)

@@ -1,6 +1,8 @@
-"""Switches this node's lies on and off. The attacks themselves are in `attacks.py`.
+"""Adversarial mode: make this node a Byzantine member, to test or demonstrate the protocol's defences.
 
-A lying node pulls and believes like any other. Only its answers and replies come from the attack.
+An adversarial node still pulls, verifies and merges like any other node. Only its output changes. Before the
+node replies to a client, broadcasts on its streams or forwards a line, it consults `Adversary`, which passes
+the node's current knowledge to the active strategy. The strategies are in `attacks.py`.
 """
 
 from __future__ import annotations
@@ -25,16 +27,16 @@ from gossip.core.wire.messages import ASK
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.signing import SignatureScheme
 
-HARMLESS_STRATEGY = "garbage"  # the original program's attack, which needs no permission
-_MAX_UPDATE_LINES = 64  # each is signed
-_FIRST_PORT, _PORT_COUNT = 1024, 65_536 - 1024  # those that need no privilege
+HARMLESS_STRATEGY = "garbage"  # Pygossip's own attack, which needs no permission
+_MAX_UPDATE_LINES = 64  # per round; each line costs a signature
+_FIRST_PORT, _PORT_COUNT = 1024, 65_536 - 1024  # the unprivileged ports
 
 
 def find_unmet_requirement(settings: Settings, strategy: str) -> str | None:
-    """Return what must change before this strategy may run, or None.
+    """Return the configuration that `strategy` requires but `settings` lack, or None if it may run.
 
-    Attacks are for experiments on one machine. Only the harmless one, which the original program has, too,
-    may reach other machines without `adversary.allow_remote`.
+    The text completes the phrase "expected ...". Attacks are meant for experiments on one host: without
+    `adversary.allow_remote`, only `HARMLESS_STRATEGY` may use an address other than loopback.
     """
     if strategy == HARMLESS_STRATEGY or settings.adversary.allow_remote:
         return None
@@ -48,12 +50,17 @@ def find_unmet_requirement(settings: Settings, strategy: str) -> str | None:
 
 
 def list_strategies(settings: AdversarySettings) -> Mapping[str, str]:
-    """Return what each strategy does, by name. The configured one comes first."""
+    """Return a one-line summary of each strategy by name, the configured strategy first."""
     return {name: STRATEGIES[name].summary for name in dict.fromkeys([settings.strategy, *STRATEGIES])}
 
 
 class Adversary(Struct, eq=False):
-    """The attack that this node runs, if any, and what the attack needs to know."""
+    """The attack that this node runs, if any, and the state that attacks need.
+
+    Attributes:
+        strategy: The name of the active attack, or None while the node is honest.
+        aliases: Additional addresses on which the attack wants the node to listen.
+    """
 
     _settings: LiveSettings
     _membership: Membership
@@ -74,6 +81,11 @@ class Adversary(Struct, eq=False):
             self._activate(self._settings.current.adversary.strategy)
 
     def set_strategy(self, strategy: str | None) -> Output:
+        """Switch to an attack, or back to honest behaviour if `strategy` is None.
+
+        Return the event and, if the aliases changed, the effect that rebinds them. Raise ValueError for an
+        unknown name. The caller must check `find_unmet_requirement` first.
+        """
         if strategy is not None and strategy not in STRATEGIES:
             raise ValueError(f"no such strategy: {strategy}")
         if strategy == self.strategy:
@@ -84,17 +96,25 @@ class Adversary(Struct, eq=False):
         return Output(orders, [ev.AdversarySet(strategy)])
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> Iterator[ReplyStep] | None:
-        """Return a lie for a caller (its IP), or None for the truth: most liars answer `#ask` honestly."""
+        """Return the attack's reply to a request, or None if the node should reply honestly.
+
+        Most attacks answer `#ask` honestly, so that peers keep the node as a member.
+        """
         if self._attack is None or (request == ASK and self._attack.answers_ask_honestly):
             return None
         return self._attack.build_reply(self._build_context(client_ip, request, now))
 
     def build_updates(self, now: Instant) -> bytes:
+        """Return the lines that the attack broadcasts on all streams in this round, or b""."""
         say = self._attack.build_updates if self._attack is not None else None
         return say(self._build_context("", b"", now)) if say is not None else b""
 
     def eclipse_target(self) -> Address | None:
-        """Return the member to which the attack keeps a stream: the victim, or the same one for all liars."""
+        """Return the member that an eclipse attack keeps a stream to, or None for any other strategy.
+
+        This is `adversary.victim` if it is a member, and otherwise the lowest address, so that all attackers
+        choose the same target.
+        """
         members = self._membership.table.members
         if self._attack is None or not self._attack.is_eclipse or not members:
             return None
@@ -102,11 +122,12 @@ class Adversary(Struct, eq=False):
         return victim if victim in members else min(members)
 
     def should_withhold(self, line: bytes) -> bool:
-        """Tell whether the attack keeps a line to itself, that an honest node would send."""
+        """Return whether to suppress an outgoing line. A mute attack sends only its own record."""
         is_mute = self._attack is not None and self._attack.is_mute
         return is_mute and line != self._local_node.record.line
 
     def _activate(self, strategy: str | None) -> None:
+        """Make `strategy` the active attack, remember the current table and choose aliases."""
         self.strategy = strategy
         self._attack = STRATEGIES[strategy] if strategy is not None else None
         table = self._membership.table
@@ -118,22 +139,23 @@ class Adversary(Struct, eq=False):
         self.aliases = self._find_free_addresses(self._attack.aliases) if self._attack is not None else ()
         self._others_version = -1
 
-    def _find_free_addresses(self, number: int) -> tuple[Address, ...]:
-        """Return addresses on the next ports of this IP where this node knows of no other node."""
+    def _find_free_addresses(self, count: int) -> tuple[Address, ...]:
+        """Return `count` addresses on the following ports of this IP that no known node uses."""
         own = self._membership.table.local_record.address
         ports = (
             _FIRST_PORT + (own.port - _FIRST_PORT + step) % _PORT_COUNT for step in range(1, _PORT_COUNT)
         )
         free = (each for each in map(partial(Address, own.host), ports) if not self._membership.lookup(each))
-        return tuple(islice(free, number))
+        return tuple(islice(free, count))
 
     def _build_context(self, client_ip: str, request: bytes, now: Instant) -> AttackContext:
+        """Collect the node's knowledge for an attack. Member lists are cached per table version."""
         table, settings = self._membership.table, self._settings.current
         if table.version != self._others_version:
             others = [each for each in table.members.values() if each.entry.address not in self.aliases]
             self._others = [member.entry for member in others]
             self._records = [member.record for member in others if member.record is not None]
-            self._seen_records |= {(word.address, word.key): word for word in self._records}
+            self._seen_records |= {(record.address, record.key): record for record in self._records}
             while len(self._seen_records) > 2 * settings.gossip.max_members:
                 del self._seen_records[next(iter(self._seen_records))]
             self._others_version = table.version
@@ -141,7 +163,9 @@ class Adversary(Struct, eq=False):
             own=table.local_record.entry,
             others=self._others,
             records=self._records,
-            superseded_records=[word for word in self._seen_records.values() if word.line not in table.lines],
+            superseded_records=[
+                record for record in self._seen_records.values() if record.line not in table.lines
+            ],
             table=table.render(),
             initial_entries=self._initial_entries,
             dead=[record.entry for record in self._membership.tombstones if record.entry is not None],
@@ -159,6 +183,10 @@ class Adversary(Struct, eq=False):
         )
 
     def _forge(self, entry: Entry, *, later_ms: int = 0, key: str = "") -> bytes:
+        """Return a signed record line for any entry, with its incarnation advanced by `later_ms`.
+
+        The line is signed with this node's key or, if `key` is given, with a key derived from that label.
+        """
         cluster, secret = self._settings.current.node.cluster, self._local_node.secret
         if key:
             secret = blake2b(key.encode("ascii"), key=secret, digest_size=32).digest()

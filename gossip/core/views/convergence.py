@@ -1,9 +1,8 @@
-"""How far the last change of a state is known to have come: which members were seen to hold it.
+"""Track how far the most recent state change has spread, for `watch` and the web UI.
 
-Only what was seen counts: a peer delivered the change, or showed in an answer that it holds it. A liar can
-claim to hold a change, as it can claim anything.
-
-Also, whom the members call alive, and where they disagree: a broken link, a liar, a node that is cut off.
+No messages are sent for this. A member counts as having the change only on evidence from normal traffic: it
+relayed the change, included the change in a reply, or replied that its digests match this node's. The
+result is a lower bound among honest members; a malicious member can claim to have any change.
 """
 
 from __future__ import annotations
@@ -19,17 +18,17 @@ from gossip.core.wire.entry import Entry
 
 
 class ConvergenceTracker:
-    """The last change that this node learned of, its own included, and who is known to have it."""
+    """The latest state change that this node has seen or made, and the members known to have it."""
 
     def __init__(self, table: MemberTable) -> None:
         self._table = table
         self._change: Entry | None = None
         self._since = 0.0
-        self._confirmed: set[Address] = set()  # without this node; members that left may still be in it
+        self._confirmed: set[Address] = set()  # excludes this node; may include former members
         self._took_s: float | None = None
 
     def observe_events(self, events: Iterable[ev.Event], now: Instant) -> None:
-        """Begin anew with the last change among these events."""
+        """Start tracking the last state change among `events`, if there is one."""
         for event in events:
             match event:
                 case ev.StateChanged(member, _, state, timestamp):
@@ -38,13 +37,17 @@ class ConvergenceTracker:
                     self._start_tracking(self._table.local_record.entry, now)
 
     def observe_line(self, peer: Address, line: bytes, now: Instant) -> None:
+        """Count `peer` as informed if the line that it sent carries the tracked change."""
         if self._change is not None and line in self._change_lines():
             self._confirm(peer, now)
 
     def observe_reply(
         self, peer: Address, lines: Set[bytes], now: Instant, *, is_full_table: bool, is_same: bool
     ) -> None:
-        """Note what a peer answered: these lines, its `whole` table or a part, or that it holds the same."""
+        """Count `peer` as informed if its reply has the change, or if its digests matched (`is_same`).
+
+        A full table without the change removes the peer from the count again. A partial reply does not.
+        """
         if self._change is None:
             return
         if is_same or not lines.isdisjoint(self._change_lines()):
@@ -53,6 +56,7 @@ class ConvergenceTracker:
             self._confirmed.discard(peer)
 
     def build_view(self, now: Instant) -> ConvergenceView | None:
+        """Return the progress, or None if there is no change or its member is gone."""
         change = self._change
         if change is None or not self._change_lines():
             return None
@@ -63,11 +67,12 @@ class ConvergenceTracker:
         return ConvergenceView(str(address), state, since, lasts_s, known, members, took_s)
 
     def _start_tracking(self, change: Entry, now: Instant) -> None:
+        """Track a new change, which so far only its origin is known to have."""
         self._change, self._since = change, now.mono
         self._confirmed, self._took_s = {change.address} - {self._table.local_record.address}, None
 
     def _confirm(self, peer: Address, now: Instant) -> None:
-        """Count a member, and note when all had the change for the first time."""
+        """Count a member as informed, and record when all members first had the change."""
         if peer not in self._table:
             return
         self._confirmed.add(peer)
@@ -78,7 +83,7 @@ class ConvergenceTracker:
                 self._took_s = now.mono - self._since
 
     def _change_lines(self) -> set[bytes]:
-        """Return the lines that say the change, as its subject has it now; none if that is gone."""
+        """Return the current table lines of the member that changed; none if it is gone."""
         assert self._change is not None
         own, member = self._table.local_record, self._table.get(self._change.address)
         if own.address == self._change.address:

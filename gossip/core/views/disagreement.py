@@ -1,4 +1,8 @@
-"""TODO: split from gossip/core/views/convergence.py."""
+"""Compare the members' views of who is alive, for the `disagree` command.
+
+The caller pulls the tables of some peers and builds a `LivenessSurvey`. Since each node detects failures for
+itself, a difference between the tables points to a broken link, a partition or a malicious member.
+"""
 
 from __future__ import annotations
 
@@ -11,23 +15,22 @@ from gossip.core.text import format_count, printable
 from gossip.core.views.member_text import join_with_and
 from gossip.core.wire.address import Address
 
-_MAX_LISTED_DISAGREEMENTS = 10  # differences
+_MAX_LISTED_DISAGREEMENTS = 10
 _MAX_NAMED_NODES = 5
 
 
 class LivenessSurvey(Struct, frozen=True):
-    """What this node and others say about who is alive."""
+    """Which members this node and the surveyed peers each consider alive."""
 
     own: Address
-    alive: Mapping[Address, str]  # as this node says, itself included: each with its name
+    alive: Mapping[Address, str]  # names by address, in this node's view and including itself
     dead: Mapping[Address, str]
-    alive_by_peer: Mapping[
-        Address, Set[Address]
-    ]  # whom each of the others lists as alive, of those that answered
-    unresponsive: Sequence[Address]  # who was asked and didn't answer
-    peer_count: int  # so many might have been asked
+    alive_by_peer: Mapping[Address, Set[Address]]  # the members listed by each peer that replied
+    unresponsive: Sequence[Address]  # peers that were asked but did not reply
+    peer_count: int  # how many peers could have been asked
 
     def count_agreeing(self, subject: Address) -> int:
+        """Count the peers, other than `subject`, that agree with this node about `subject`."""
         is_alive = subject in self.alive
         return sum(
             (subject in listed) == is_alive
@@ -37,80 +40,83 @@ class LivenessSurvey(Struct, frozen=True):
 
 
 class Disagreement(NamedTuple):
-    """A node that some call alive and others dead, or don't know."""
+    """A node that the observers in `alive` list as a member and those in `dead` do not."""
 
     subject: Address
     alive: list[Address]
     dead: list[Address]
 
 
-def find_disagreements(opinions: LivenessSurvey) -> list[Disagreement]:
-    """Return about whom the nodes disagree: those first about whom most do."""
-    everybody = {opinions.own: opinions.alive.keys(), **opinions.alive_by_peer}
-    agreed = set(opinions.alive).intersection(*opinions.alive_by_peer.values())
-    sides: dict[tuple[bool, ...], tuple[list[Address], list[Address]]] = {}  # many are seen alike
+def find_disagreements(survey: LivenessSurvey) -> list[Disagreement]:
+    """Return the nodes whose liveness is disputed, those with the largest minority first.
+
+    Only nodes that this node knows are considered. A node's opinion of itself does not count.
+    """
+    alive_by_node = {survey.own: survey.alive.keys(), **survey.alive_by_peer}
+    agreed = set(survey.alive).intersection(*survey.alive_by_peer.values())
+    sides: dict[tuple[bool, ...], tuple[list[Address], list[Address]]] = {}  # cached by votes
     found = []
-    for subject in [each for each in (*opinions.alive, *opinions.dead) if each not in agreed]:
-        says = tuple([subject in listed for listed in everybody.values()])
-        if says not in sides:
-            yes = [node for node, is_so in zip(everybody, says, strict=True) if is_so]
-            sides[says] = yes, [node for node in everybody if node not in yes]
-        alive, dead = sides[says]
-        if subject in everybody:  # what it says of itself doesn't count
+    for subject in [each for each in (*survey.alive, *survey.dead) if each not in agreed]:
+        votes = tuple([subject in listed for listed in alive_by_node.values()])
+        if votes not in sides:
+            yes = [node for node, vote in zip(alive_by_node, votes, strict=True) if vote]
+            sides[votes] = yes, [node for node in alive_by_node if node not in yes]
+        alive, dead = sides[votes]
+        if subject in alive_by_node:  # its vote on itself does not count
             alive, dead = ([node for node in side if node != subject] for side in (alive, dead))
         if alive and dead:
             found.append(Disagreement(subject, alive, dead))
     return sorted(found, key=lambda each: -min(len(each.alive), len(each.dead)))
 
 
-def describe_survey(opinions: LivenessSurvey) -> list[str]:
-    """Say in sentences where the nodes disagree, or that all agree, and who can't be asked."""
+def describe_survey(survey: LivenessSurvey) -> list[str]:
+    """Return sentences on the disagreements, or on the agreement, and on peers that did not reply."""
     found, own, number = (
-        find_disagreements(opinions),
-        _format_node(opinions, opinions.own),
-        len(opinions.alive_by_peer),
+        find_disagreements(survey),
+        _format_node(survey, survey.own),
+        len(survey.alive_by_peer),
     )
-    lines = [_describe_disagreement(opinions, each) for each in found[:_MAX_LISTED_DISAGREEMENTS]]
+    lines = [_describe_disagreement(survey, each) for each in found[:_MAX_LISTED_DISAGREEMENTS]]
     if len(found) == 2 and [each.dead for each in found] == [[found[1].subject], [found[0].subject]]:
-        both = _format_nodes(opinions, [each.subject for each in found])
+        both = _format_nodes(survey, [each.subject for each in found])
         lines = [f"{both} call each other dead, all others call both alive: the link between them is broken."]
     elif len(found) > _MAX_LISTED_DISAGREEMENTS:
         lines.append(f"They disagree about {len(found) - _MAX_LISTED_DISAGREEMENTS} more.")
     elif not number:
         lines = ["Nobody else answers."]
     elif not found and number == 1:
-        lines = [f"{_format_nodes(opinions, list(opinions.alive_by_peer))} agrees with {own}."]
+        lines = [f"{_format_nodes(survey, list(survey.alive_by_peer))} agrees with {own}."]
     elif not found:
-        others = (
-            f"All {number} others" if number == opinions.peer_count else f"The {number} others that answer"
-        )
+        others = f"All {number} others" if number == survey.peer_count else f"The {number} others that answer"
         lines = [f"{others} agree with {own}."]
-    asked = len(opinions.alive_by_peer) + len(opinions.unresponsive)
-    if opinions.unresponsive:
-        doesnt = "doesn't" if len(opinions.unresponsive) == 1 else "don't"
-        lines.append(f"{_format_nodes(opinions, opinions.unresponsive)} {doesnt} answer.")
-    if asked < opinions.peer_count:
-        lines.append(f"{asked} of {opinions.peer_count} were asked, chosen at random.")
+    asked = len(survey.alive_by_peer) + len(survey.unresponsive)
+    if survey.unresponsive:
+        doesnt = "doesn't" if len(survey.unresponsive) == 1 else "don't"
+        lines.append(f"{_format_nodes(survey, survey.unresponsive)} {doesnt} answer.")
+    if asked < survey.peer_count:
+        lines.append(f"{asked} of {survey.peer_count} were asked, chosen at random.")
     return lines
 
 
-def _describe_disagreement(opinions: LivenessSurvey, each: Disagreement) -> str:
-    """Name the smaller side, and count the other one."""
+def _describe_disagreement(survey: LivenessSurvey, each: Disagreement) -> str:
+    """Describe a disagreement, minority first. A large side is counted instead of named."""
     few, many = sorted((each.alive, each.dead), key=len)
     what, other = ("alive", "dead") if few is each.alive else ("dead", "alive")
     call = "calls" if len(few) == 1 else "call"
-    rest = f"{_format_nodes(opinions, many)} {'calls' if len(many) == 1 else 'call'} it {other}"
+    rest = f"{_format_nodes(survey, many)} {'calls' if len(many) == 1 else 'call'} it {other}"
     if len(many) > _MAX_NAMED_NODES:
-        with_own = f", {_format_node(opinions, opinions.own)} among them" if opinions.own in many else ""
+        with_own = f", {_format_node(survey, survey.own)} among them" if survey.own in many else ""
         rest = f"The {len(many)} others that answer call it {other}{with_own}"
-    return f"{_format_nodes(opinions, few)} {call} {_format_node(opinions, each.subject)} {what}. {rest}."
+    return f"{_format_nodes(survey, few)} {call} {_format_node(survey, each.subject)} {what}. {rest}."
 
 
-def _format_nodes(opinions: LivenessSurvey, nodes: Sequence[Address]) -> str:
+def _format_nodes(survey: LivenessSurvey, nodes: Sequence[Address]) -> str:
+    """Return the sorted names of a few nodes, or only their number if there are many."""
     if len(nodes) > _MAX_NAMED_NODES:
         return format_count(len(nodes), "node", "nodes")
-    return join_with_and(sorted(_format_node(opinions, node) for node in nodes))
+    return join_with_and(sorted(_format_node(survey, node) for node in nodes))
 
 
-def _format_node(opinions: LivenessSurvey, node: Address) -> str:
-    return printable(opinions.alive.get(node) or opinions.dead.get(node, "")) or str(node)
+def _format_node(survey: LivenessSurvey, node: Address) -> str:
+    """Return a node's printable name, or its address if it has none."""
+    return printable(survey.alive.get(node) or survey.dead.get(node, "")) or str(node)

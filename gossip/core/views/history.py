@@ -1,6 +1,11 @@
-"""What happened to the members within the last day, for people: at most `KEPT` things.
+"""The last day of membership changes, as `explain` and the web UI show them.
 
-It is made from the node's events, and kept across a restart. Times are Unix seconds by this node's clock.
+`History` turns the node's events into `HistoryEntry` values and coalesces noise: a leave followed by a return
+becomes one restart, and of consecutive state changes only the last is kept. The size is bounded per member
+and in total. Eviction takes the most frequent kind of entry of the busiest member, so that one noisy member
+cannot push out the history of others. Entries are stored in the snapshot and survive a restart.
+
+Times are Unix seconds by this node's clock.
 """
 
 from __future__ import annotations
@@ -20,9 +25,9 @@ from gossip.core.wire.health_tags import parse_health_summary
 from gossip.core.wire.record import Record
 
 MAX_HISTORY_ENTRIES = 500
-_MAX_ENTRIES_PER_MEMBER = 50  # or fewer, if many happen much: nobody can push out what happened to others
+_MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
 DAY_S = 86_400.0
-_SETTLING_S = 60.0  # so long after its start, or after the last one, a node meets members that are older
+_SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
 _RESTART_GRACE_S = 10.0
 _DETAIL_MAX = 200  # characters
 _NAME = "name"
@@ -33,17 +38,18 @@ _OtherKind = Literal[
     "unreachable", "unsteady", "false", "ill", "state", "described", "event", "cut off", "in touch"
 ]
 HistoryKind = Literal[_ArrivalKind, _DepartureKind, _OtherKind]
-_COALESCED_KINDS = frozenset({"state", "false"})  # of several in a row only the last is kept
+_COALESCED_KINDS = frozenset({"state", "false"})  # of consecutive entries, only the last is kept
 
 
 class HistoryEntry(Struct, frozen=True):
-    """Something that happened to a member, or that it did.
+    """One change of a member, or one action by it. The field names are part of the snapshot format.
 
-    name: what people called it then.
-    detail: the reason, or what is new.
-    after_s: how long it had been away, or unsteady.
-    failing, more_failing, drained: what is wrong with its machine, as in `MemberView`.
-    is_renamed: the detail begins with its new name.
+    Attributes:
+        name: The member's name at that time.
+        detail: The reason or the new value, depending on `kind`.
+        after_s: How long the preceding condition lasted, such as an absence or flapping.
+        failing, more_failing, drained: Why the host is unhealthy, as in `MemberView`.
+        is_renamed: Whether `detail` begins with the member's new name.
     """
 
     at: float
@@ -59,11 +65,15 @@ class HistoryEntry(Struct, frozen=True):
 
 
 class History:
-    """Takes a node's events; `version` counts what people would see.
+    """A bounded log of membership changes. `version` grows whenever a display of the members may be stale.
 
-    `word_of` returns the last word of a node that is or was a member, if it has one. `kept` and `members` are
-    what happened, and who was there, before this node restarted. `was_member` tells whether one that doesn't
-    answer ever did: a mistyped address is nobody's death.
+    Args:
+        own: This node's address.
+        get_record: Returns the last record of a current or former member, if there is one.
+        started_at: When this node started.
+        restored: The entries from before this node's restart.
+        members: The members from before this node's restart.
+        was_member: Whether an address was ever a member. A mistyped address is not logged as a death.
     """
 
     def __init__(
@@ -82,15 +92,17 @@ class History:
         self._started_at = self._last_discovery_at = started_at
         self._ids = count(1)
         self._entries: dict[int, HistoryEntry] = {}
-        self._ids_by_member: dict[Address, list[int]] = {}  # the numbers of what happened to each
-        self._process_starts: dict[Address, int] = {}  # when each process began, as the member says
+        self._ids_by_member: dict[Address, list[int]] = {}  # oldest first
+        self._process_starts: dict[Address, int] = {}  # as each member reports it
         self._healthy_since: dict[Address, float] = {}
-        for each in restored:
-            if each.kind == "ill" and not (each.failing or each.more_failing) and each.drained is None:
-                ill = parse_health_summary(0, each.detail)  # the release of December 2026 kept only the text
-                failing = {service.name: service.why for service in ill.failing}
-                each = replace(each, failing=failing, more_failing=ill.more_failing, drained=ill.drained)
-            self._add(each)
+        for entry in restored:
+            if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
+                health = parse_health_summary(0, entry.detail)  # older snapshots have only the text
+                failing = {service.name: service.why for service in health.failing}
+                entry = replace(
+                    entry, failing=failing, more_failing=health.more_failing, drained=health.drained
+                )
+            self._add(entry)
         for member in members:
             self._detect_restart(member)
 
@@ -98,25 +110,27 @@ class History:
         return iter(self._entries.values())
 
     def entries_by_id(self) -> Mapping[int, HistoryEntry]:
-        """Return what happened, oldest first, each with a number that it keeps."""
+        """Return all entries, oldest first, by an id that is stable while this process runs."""
         return self._entries
 
     def entries_for(self, member: Address) -> list[HistoryEntry]:
-        """Return what happened to a member, oldest first."""
-        return [self._entries[number] for number in self._ids_by_member.get(member, ())]
+        """Return one member's entries, oldest first."""
+        return [self._entries[entry_id] for entry_id in self._ids_by_member.get(member, ())]
 
     def healthy_since(self, member: Address) -> float | None:
-        """Return when a member came, or came back; None if it has been there for as long as this node."""
+        """Return when a member last joined, rejoined or recovered; None if that is not known."""
         return self._healthy_since.get(member)
 
     def append(
         self, kind: HistoryKind, member: Address, at: float, detail: str = "", after_s: float | None = None
     ) -> None:
+        """Add an entry under the member's current name. It may be merged with the previous entry."""
         self._add(HistoryEntry(at, kind, member, self._get_name(member), detail, after_s))
 
     def handle_event(self, event: ev.Event, at: float) -> None:
+        """Add the entry, if any, for an event that occurred at the Unix time `at`."""
         match event:
-            case ev.PullFinished() | ev.PullFailed():  # by far the most
+            case ev.PullFinished() | ev.PullFailed():  # by far the most frequent events
                 return
             case ev.MemberSuspected() | ev.SuspicionCleared():
                 self.version += 1
@@ -150,6 +164,7 @@ class History:
                 self._handle_status_event(event, at)
 
     def _handle_status_event(self, event: ev.Event, at: float) -> None:
+        """Add the entry, if any, for a change of a member's liveness, health or reputation."""
         match event:
             case ev.MemberBlacklisted(member, "misbehaving"):
                 self.append("misbehaving", member, at)
@@ -161,7 +176,7 @@ class History:
                 self._detect_restart(member)
                 if self._ids_by_member.get(member):
                     self.append("back", member, at, after_s=after_s)
-                else:  # it was called in vain before it ever was a member
+                else:  # it had a tombstone without ever having been a member
                     self.append("joined", member, at)
             case ev.MemberUnreachable(member):
                 self.append("unreachable", member, at)
@@ -179,10 +194,12 @@ class History:
             case ev.MemberBlocked(member):
                 self.append("blocked", member, at)
             case ev.MemberUnblocked(member):
-                fates = [
+                departures = [
                     each.kind for each in self.entries_for(member) if each.kind in get_args(_DepartureKind)
                 ]
-                self.append("unblocked", member, at, "" if fates[-1:] in ([], ["blocked"]) else "forgotten")
+                self.append(
+                    "unblocked", member, at, "" if departures[-1:] in ([], ["blocked"]) else "forgotten"
+                )
                 self._forget(member)
             case _:
                 pass
@@ -193,67 +210,71 @@ class History:
         self._process_starts.pop(member, None)
 
     def _get_name(self, member: Address) -> str:
-        word, before = self._get_record(member), self._ids_by_member.get(member)
-        if word is None and before:  # it has just been forgotten
+        """Return a member's name from its record, or else from its last entry, or ""."""
+        record, before = self._get_record(member), self._ids_by_member.get(member)
+        if record is None and before:  # it has just been forgotten
             return self._entries[before[-1]].name
-        return word.name if word is not None else ""
+        return record.name if record is not None else ""
 
     def _is_drained(self, member: Address) -> bool:
-        """Tell whether a member was kept out of use: then its end is no trouble."""
-        word = self._get_record(member)
+        """Return whether a member was drained, in which case its death is logged as a leave."""
+        record = self._get_record(member)
         return (
-            word is not None and word.health_failure is not None and word.health_failure.drained is not None
+            record is not None
+            and record.health_failure is not None
+            and record.health_failure.drained is not None
         )
 
     def _predates_this_node(self, member: Address, at: float) -> bool:
-        """Tell whether a new member is new only to this node, which has just started."""
-        word = self._get_record(member)
-        since = word.started_at if word is not None else None
+        """Return whether a new member was probably in the cluster before this node started."""
+        record = self._get_record(member)
+        since = record.started_at if record is not None else None
         # Nodes that start together are up within a minute of each other.
         was_here = at - self._last_discovery_at < _SETTLING_S and (
             since is None or since < self._started_at - _SETTLING_S
         )
         if was_here and since is not None:
-            self._last_discovery_at = at  # it takes minutes to meet 10,000
+            self._last_discovery_at = at  # discovering 10,000 members takes minutes
         return was_here
 
     def _detect_restart(self, member: Address) -> bool:
-        """Note when a member's process began; return whether it is another process than before."""
-        word = self._get_record(member)
-        if word is None or word.started_at is None:
+        """Remember a member's process start time, and return whether it is later than before."""
+        record = self._get_record(member)
+        if record is None or record.started_at is None:
             return False
         before = self._process_starts.get(member)
-        self._process_starts[member] = word.started_at
-        return before is not None and word.started_at > before
+        self._process_starts[member] = record.started_at
+        return before is not None and record.started_at > before
 
     def _add(self, new: HistoryEntry) -> None:
-        for number in self._ids_by_member.get(new.member, ())[-1:]:
-            last = self._entries[number]
+        """Store an entry, coalescing it with the member's previous one, and enforce the size and age limits."""
+        for entry_id in self._ids_by_member.get(new.member, ())[-1:]:
+            last = self._entries[entry_id]
             if last.kind == "left" and new.kind == "back":
                 # It left and came back at once, so it was restarted: show one line, not two.
                 new = HistoryEntry(new.at, "restarted", new.member, new.name, "", new.after_s)
-                self._drop(number)
+                self._drop(entry_id)
             elif (
                 new.kind == "restarted"
                 and last.kind in get_args(_ArrivalKind)
                 and new.at < last.at + _RESTART_GRACE_S
             ):
                 if new.member != self._own:
-                    return  # it is back, and its new word came a moment later
+                    return  # its return is already logged; the new record came a moment later
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
-                # Only what a check prints is new. Some print another number each time.
-                self._entries[number] = replace(new, at=last.at)
+                # Only a check's output changed. Some checks print a different number each time.
+                self._entries[entry_id] = replace(new, at=last.at)
                 self.version += 1
                 return
             elif last.kind == new.kind and new.kind in _COALESCED_KINDS:
-                self._drop(number)
+                self._drop(entry_id)
         is_forgotten = new.kind == "steady" and new.member not in self._healthy_since  # while it was flapping
         if new.kind in get_args(_ArrivalKind) and not is_forgotten:
             self._healthy_since[new.member] = new.at
-        number = next(self._ids)
-        self._entries[number] = new
+        entry_id = next(self._ids)
+        self._entries[entry_id] = new
         own = self._ids_by_member.setdefault(new.member, [])
-        own.append(number)
+        own.append(entry_id)
         self.version += 1
         if len(own) > _MAX_ENTRIES_PER_MEMBER:
             self._drop_most_frequent(own)
@@ -262,29 +283,31 @@ class History:
         while next(iter(self._entries.values())).at < new.at - DAY_S:
             self._drop(next(iter(self._entries)))
 
-    def _drop_most_frequent(self, numbers: list[int]) -> None:
-        """Drop the oldest of what happens to a member most often, so that its one death stays."""
-        kinds = Counter(self._entries[number].kind for number in numbers)
-        ((often, _),) = kinds.most_common(1)
-        self._drop(next(number for number in numbers if self._entries[number].kind == often))
+    def _drop_most_frequent(self, entry_ids: list[int]) -> None:
+        """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""
+        kinds = Counter(self._entries[entry_id].kind for entry_id in entry_ids)
+        ((most_frequent, _),) = kinds.most_common(1)
+        self._drop(next(entry_id for entry_id in entry_ids if self._entries[entry_id].kind == most_frequent))
 
-    def _drop(self, number: int) -> None:
-        member = self._entries.pop(number).member
-        self._ids_by_member[member].remove(number)
+    def _drop(self, entry_id: int) -> None:
+        """Remove an entry from the log and from its member's index."""
+        member = self._entries.pop(entry_id).member
+        self._ids_by_member[member].remove(entry_id)
         if not self._ids_by_member[member]:
             del self._ids_by_member[member]
 
 
 def _failure_signature(each: HistoryEntry) -> tuple[object, ...]:
+    """Return what identifies a health problem, ignoring the output of the checks."""
     return each.failing.keys(), each.more_failing, each.drained
 
 
-def _describe_changes(before: str, name: str, old: Mapping[str, str], new: Mapping[str, str]) -> str:
-    """Say what is new in a name and tags: `version 2.4.2, before 2.4.1`."""
-    pairs = {_NAME: (before, name)} | {tag: (old.get(tag), new.get(tag)) for tag in sorted({*old, *new})}
+def _describe_changes(old_name: str, name: str, old: Mapping[str, str], new: Mapping[str, str]) -> str:
+    """Describe how a member's name and tags changed: `version 2.4.2, before 2.4.1`."""
+    pairs = {_NAME: (old_name, name)} | {tag: (old.get(tag), new.get(tag)) for tag in sorted({*old, *new})}
     changed = []
     for what, (was, now) in pairs.items():
         if was != now:
-            said = (now if what == _NAME else f"{what} {now}") if now else f"no {what} any more"
-            changed.append(f"{said}, before {was}" if was and now else said)
+            text = (now if what == _NAME else f"{what} {now}") if now else f"no {what} any more"
+            changed.append(f"{text}, before {was}" if was and now else text)
     return printable("; ".join(changed), _DETAIL_MAX)

@@ -1,4 +1,8 @@
-"""Judges a table line by line, for the command `pull`, with the codec that the node itself uses."""
+"""Classify each line of a peer's table, for the `pull` command.
+
+Inspection uses the node's own parsers and applies the same acceptance rules as a real pull, but it changes
+no state.
+"""
 
 from __future__ import annotations
 
@@ -21,46 +25,49 @@ from gossip.core.wire.messages import parse_cluster_name
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
 from gossip.core.wire.reply import RawReply
 
-OK = "ok"  # an entry that is news
-KNOWN = "known"  # a line that is held here to the letter
-SIGNED = "signed"  # a word that is news
-FORGED = "forged"  # a word that its owner didn't sign
-MALFORMED = "malformed"  # it begins as a word does, and is none
-DIRECTIVE = "our dialect"  # another line that begins with `#`
-UNFINISHED = "unfinished"  # the end of a table that was cut short: nobody's fault, and not judged
+OK = "ok"  # a valid legacy entry that this node does not hold
+KNOWN = "known"  # a line that this node holds byte for byte
+SIGNED = "signed"  # a correctly signed record that this node does not hold
+FORGED = "forged"  # a record with an invalid signature
+MALFORMED = "malformed"  # begins like a record but does not parse
+DIRECTIVE = "our dialect"  # any other line that begins with `#`
+UNFINISHED = "unfinished"  # the last part of a truncated table, which is not held against the peer
 _ACCEPTED = frozenset({OK, KNOWN, SIGNED, DIRECTIVE, UNFINISHED})
 _FAULTS = frozenset(RejectReason) - BLAMELESS_REASONS
 LineIterator = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
 class LineSubject(StrEnum):
-    PEER = "own: first-hand"  # the peer itself; only this is believed
+    """Which node a table line describes. The values are shown to users."""
+
+    PEER = "own: first-hand"  # the peer itself, the only first-hand information
     THIS_NODE = "this node"
     OTHER = "another node"
-    NOBODY = "-"  # the line is neither
+    NOBODY = "-"  # the line describes no node
 
 
 class LineVerdict(NamedTuple):
-    """What the node thinks of a line."""
+    """The classification of one table line."""
 
     line: bytes  # without its newline
-    finding: str  # one of the texts above, or the codec's Reason against the line
+    finding: str  # one of the constants above, or the parser's reason for rejecting the line
     subject: LineSubject = LineSubject.NOBODY
 
     @property
     def is_refused(self) -> bool:
+        """Whether the node would reject the line."""
         return self.finding not in _ACCEPTED
 
 
 class TableInspection(NamedTuple):
-    """A judged table."""
+    """The verdicts on a peer's table, line by line and as a whole."""
 
     verdicts: tuple[LineVerdict, ...]
-    entry: Entry | None  # what the peer says of itself
+    entry: Entry | None  # the peer's newest entry for itself
     rejection: str  # why the node would ignore the table: a reason of `PullFinished`, or ""
 
     def count_findings(self) -> dict[str, int]:
-        """Return the number of lines for each verdict, the most frequent first."""
+        """Return the number of lines per finding, the most frequent first."""
         counts = Counter(verdict.finding for verdict in self.verdicts)
         return dict(sorted(counts.items(), key=lambda each: (-each[1], each[0])))
 
@@ -76,40 +83,48 @@ def inspect_table(
     cluster: str = "",
     iterate: LineIterator = iter,
 ) -> TableInspection:
-    """Judge a peer's table as the node at `own` would, whose lines are `known`; `each` yields the lines."""
+    """Classify the table pulled from `peer` as the node at `own` would.
+
+    `known` holds the lines of that node's table, and `is_signed` verifies a record's signature. The lines are
+    read through `iterate`, which lets the caller yield to other tasks during a long table.
+    """
     lines, unfinished = split_reply_lines(pulled, rules, max_lines)
     verdicts: list[LineVerdict] = []
     first_hand: Entry | None = None
-    whose = {peer: LineSubject.PEER, own: LineSubject.THIS_NODE}
-    anywhere = rules._replace(max_timestamp=inf, loopback_ok=True)  # finds whom a refused line is about
+    subjects = {peer: LineSubject.PEER, own: LineSubject.THIS_NODE}
+    lenient_rules = rules._replace(max_timestamp=inf, loopback_ok=True)  # to find a rejected line's subject
     named = tuple(f"{address},".encode("ascii") for address in (peer, own))
     for line in iterate(lines):
-        if line in known and not line.startswith((b"#", *named)):  # as most are: this is quick
+        if line in known and not line.startswith((b"#", *named)):  # fast path for most lines
             verdicts.append(LineVerdict(line, KNOWN, LineSubject.OTHER))
             continue
-        word = parse_record(line)
-        entry = parse_entry(line, rules) if word is None else word.entry
+        record = parse_record(line)
+        entry = parse_entry(line, rules) if record is None else record.entry
         if line in known:  # even if this node's clock went back and would refuse it now
             finding = KNOWN
-        elif word is not None:
-            finding = SIGNED if is_signed(word) else FORGED
+        elif record is not None:
+            finding = SIGNED if is_signed(record) else FORGED
         elif line.startswith(b"#"):
             finding = MALFORMED if line.startswith(RECORD_PREFIX) else DIRECTIVE
         else:
             finding = OK if isinstance(entry, Entry) else str(entry)
-        said = parse_entry(line, anywhere) if word is None else word.entry
-        about = whose.get(said.address, LineSubject.OTHER) if isinstance(said, Entry) else LineSubject.NOBODY
-        verdicts.append(LineVerdict(line, finding, about))
-        if about is LineSubject.PEER and isinstance(entry, Entry) and finding != FORGED:
+        described = parse_entry(line, lenient_rules) if record is None else record.entry
+        subject = (
+            subjects.get(described.address, LineSubject.OTHER)
+            if isinstance(described, Entry)
+            else LineSubject.NOBODY
+        )
+        verdicts.append(LineVerdict(line, finding, subject))
+        if subject is LineSubject.PEER and isinstance(entry, Entry) and finding != FORGED:
             first_hand = entry if first_hand is None or entry.supersedes(first_hand) else first_hand
     if unfinished:
         verdicts.append(LineVerdict(unfinished, UNFINISHED))
     faults = sum(verdict.finding in _FAULTS for verdict in verdicts)
-    against = ""
+    rejection = ""
     if parse_cluster_name(pulled.data) != cluster:
-        against = "cluster_mismatch"
+        rejection = "cluster_mismatch"
     elif first_hand is None:
-        against = "no_own_entry"
+        rejection = "no_own_entry"
     elif 2 * faults > len(lines):
-        against = "rejected_lines"
-    return TableInspection(tuple(verdicts), first_hand, against)
+        rejection = "rejected_lines"
+    return TableInspection(tuple(verdicts), first_hand, rejection)

@@ -1,6 +1,7 @@
-"""How members are, and what happened to them, in words for people who don't know gossip.
+"""Plain-language descriptions of a member's condition and history.
 
-The page, the shell's `explain` and messages to people take their words from here.
+The web UI, the `explain` command and alerts all take their wording from here, so that they agree. The text
+is meant for operators who do not know the protocol.
 """
 
 from __future__ import annotations
@@ -15,18 +16,19 @@ from gossip.core.views.history import DAY_S, HistoryEntry, HistoryKind
 from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.wire.health_tags import FailingCheck
 
-UNNAMED_SERVICE: Final = "a service"  # that fails, if its machine has no room for names
-TimeFormatter = Callable[[float, float], str]  # says when something was, given the time now
+UNNAMED_SERVICE: Final = "a service"  # stands in for check names that did not fit in the record
+TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
 _REASON_MAX = 200
 _MINUTE_S, _HOUR_S = 60, 3600
 
 
 class Condition(NamedTuple):
-    """How a member is.
+    """A member's condition in words.
 
-    word: it reads well after "has been", as in "has been dead for 4 minutes".
-    note: why, in a few words.
-    meaning: what somebody who has just been woken should make of it, in a sentence.
+    Attributes:
+        label: Fits after "has been", as in "has been dead for 4 minutes".
+        note: The cause, in a few words.
+        meaning: What an on-call engineer should conclude, in a sentence or two.
     """
 
     label: str
@@ -35,10 +37,10 @@ class Condition(NamedTuple):
 
 
 HEALTHY: Final = Condition("well")
-# All that a member can be, the worst first.
-DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # it does no work that others see
-PROBLEM_LABELS: Final = (*DOWN_LABELS, "failing", "unsteady")  # somebody should look after it
-OUT_OF_SERVICE_LABELS: Final = (*PROBLEM_LABELS, "drained", "blocked")  # others should not rely on it
+# The values of `Condition.label`, the worst first.
+DOWN_LABELS: Final = ("dead", "cut off", "silent", "shut out")  # the host is not serving
+PROBLEM_LABELS: Final = (*DOWN_LABELS, "failing", "unsteady")  # needs attention
+OUT_OF_SERVICE_LABELS: Final = (*PROBLEM_LABELS, "drained", "blocked")  # not to be relied on
 LABELS_BY_SEVERITY: Final = (
     *PROBLEM_LABELS,
     "drained",
@@ -49,7 +51,7 @@ LABELS_BY_SEVERITY: Final = (
     "away",
     "well",
 )
-# Why a call failed: of one, of several, and what to make of it.
+# Why a request failed, in the singular and the plural; then what each cause means.
 _CAUSES: Final = {
     "refused": ("refuses connections", "refuse connections"),
     "timeout": ("doesn't answer", "don't answer"),
@@ -99,6 +101,7 @@ _DISRUPTIONS: Final[Mapping[HistoryKind, str]] = {
 
 
 def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
+    """Return the condition of a former member, from its tombstone's status and reason."""
     if status == "misbehaving":
         return Condition("shut out", "spread lies", _BANNED)
     if status == "blocked":
@@ -113,13 +116,14 @@ def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
 
 
 def format_failure_cause(reason: str, *, plural: bool = False) -> str:
-    """Say why a call failed, as in "it refuses connections"."""
+    """Describe why a request failed, as in "it refuses connections"."""
     if reason not in _CAUSES:
         return printable(reason, _REASON_MAX)
     return f"{'they' if plural else 'it'} {_CAUSES[reason][plural]}"
 
 
 def describe_condition(view: MemberView) -> Condition:
+    """Return a member's most significant condition; the constant `HEALTHY` if nothing is wrong."""
     why = _format_member_failures(view)
     if view.drained is not None and view.tombstone_status in (None, "dead"):
         off = describe_tombstone("dead", view.blacklisted or "").note if view.tombstone_status else ""
@@ -141,28 +145,33 @@ def describe_condition(view: MemberView) -> Condition:
 
 
 def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
-    """Return the services that fail. If none has a name, one stands for all, with what the member says."""
+    """Return a member's failing checks, or one placeholder if no name fitted in its record."""
     if view.failing or not view.more_failing:
         return view.failing
     return [FailingCheck(UNNAMED_SERVICE, view.ill_since or 0, view.ill or "")]
 
 
 def get_failure_reasons(view: MemberView) -> dict[str, str]:
+    """Return the failure reason of each of a member's failing checks, by check name."""
     return {each.name: each.why for each in list_failing_checks(view)}
 
 
 def _format_member_failures(view: MemberView) -> str:
+    """Describe a member's failing checks, including the unnamed ones, or return ""."""
     return format_failing_checks(get_failure_reasons(view), max(0, view.more_failing - (not view.failing)))
 
 
 def format_unhealthy_reason(view: MemberView) -> str:
-    """Say why a member's machine should not be used: "drained: new disk", "web fails: HTTP 503"."""
+    """Describe why a host should not be used: "drained: new disk", "web fails: HTTP 503"."""
     drained = "" if view.drained is None else f"drained{view.drained and f': {view.drained}'}"
     return "; ".join(filter(None, [drained, _format_member_failures(view)])) or view.ill or ""
 
 
 def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
-    """Say which services fail, and why: "web fails: HTTP 503", "web (HTTP 503), db and 3 others fail"."""
+    """Describe failing checks: "web fails: HTTP 503", or "web (HTTP 503), db and 3 others fail".
+
+    `failing` maps check names to reasons, and `more` counts unnamed checks. Return "" if nothing fails.
+    """
     if not failing:
         return format_count(more, "service fails", "services fail") if more else ""
     if len(failing) == 1 and not more:
@@ -174,21 +183,22 @@ def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
 
 
 def join_with_and(names: Sequence[str]) -> str:
+    """Join names as "a, b and c"."""
     return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
 
 
 def format_health_change(
     failing: Mapping[str, str], more: int, drained: str | None, *, plural: bool = False
 ) -> str:
-    """Say why a machine should not be used: "is drained: new disk", "says that web fails: HTTP 503"."""
-    said = [] if drained is None else [f"is drained{drained and f': {drained}'}"]
+    """Return a predicate for a host: "is drained: new disk", "says that web fails: HTTP 503"."""
+    parts = [] if drained is None else [f"is drained{drained and f': {drained}'}"]
     if failing or more:
-        said.append(f"{'say' if plural else 'says'} that {format_failing_checks(failing, more)}")
-    return "; ".join(said)
+        parts.append(f"{'say' if plural else 'says'} that {format_failing_checks(failing, more)}")
+    return "; ".join(parts)
 
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
-    """Return when a node's condition began, in Unix seconds; None if nobody knows."""
+    """Return when a member's current condition began, in Unix seconds, or None if unknown."""
     if view.ill_since is not None and (view.gone_s is None or view.drained is not None):
         return view.ill_since
     for lasts_s in (view.gone_s, view.unsteady_s, view.unreachable_s):
@@ -200,37 +210,39 @@ def find_condition_start(view: MemberView, healthy_since: float | None, wall: fl
 
 
 def format_recent_time(at: float, wall: float) -> str:
-    """Say when something was within the last day: "at 14:03 UTC" or "yesterday at 14:03 UTC"."""
+    """Format a time within the last day: "at 14:03 UTC" or "yesterday at 14:03 UTC"."""
     return f"{'yesterday ' if at // DAY_S < wall // DAY_S else ''}at {format_utc_clock(at)} UTC"
 
 
 def format_member_report(
     report: MemberReport, format_time: TimeFormatter = format_recent_time, inferred: Condition | None = None
 ) -> list[str]:
-    """Tell in sentences how a node is, since when and why, and what it did before; nothing of strangers.
+    """Return sentences on a member's condition, its duration and cause, and the past day.
 
-    `when` says a time as people have it on their clocks; by default in UTC. `among` is how the node is in
-    the light of the others (`outage.conditions`), if they tell more.
+    The list is empty for an address that is neither a member nor a tombstone. For a former member, `inferred`
+    (from `outage.infer_conditions`) replaces the condition. Times are in UTC unless `format_time` is given.
     """
     view = report.row
     if view is None:
         return []
-    how, lasts_s = describe_condition(view), view.gone_s
+    condition, lasts_s = describe_condition(view), view.gone_s
     if view.tombstone_status is not None:
-        how = inferred or how
-        if view.state is None and how.label == "dead":  # a mistyped address, for example
-            return [f"{report.address} has never been a member.", how.meaning]
+        condition = inferred or condition
+        if view.state is None and condition.label == "dead":  # a mistyped address, for example
+            return [f"{report.address} has never been a member.", condition.meaning]
     elif (at := find_condition_start(view, report.healthy_since, report.wall)) is not None:
         lasts_s = report.wall - at
     name = printable(view.name or "")
     who = f"{name} ({report.address})" if name else str(report.address)
     who += ", this node itself," if view.is_own else ""
     lasts = (
-        f"is {how.label}" if lasts_s is None else f"has been {how.label} for {format_rough_duration(lasts_s)}"
+        f"is {condition.label}"
+        if lasts_s is None
+        else f"has been {condition.label} for {format_rough_duration(lasts_s)}"
     )
     kinds = Counter(each.kind for each in report.history)
-    kinds["dead"] -= how.label in DOWN_LABELS
-    kinds["left"] -= how.label == "away"
+    kinds["dead"] -= condition.label in DOWN_LABELS
+    kinds["left"] -= condition.label == "away"
     before = [
         f"joined {format_time(each.at, report.wall)}" for each in report.history if each.kind == "joined"
     ][:1]
@@ -238,27 +250,27 @@ def format_member_report(
         if (number := kinds[kind]) > 0:
             before.append(f"{did} {_TIMES.get(number, f'{number} times')}")
     day = [f"Within the last day it {join_with_and(before)}."] if before else []
-    return [f"{who} {lasts}.", *filter(None, [how.meaning]), *day]
+    return [f"{who} {lasts}.", *filter(None, [condition.meaning]), *day]
 
 
 def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
-    """Say what happened, as it follows the member's name, or "3 machines" if it happened to several."""
-    kind, detail, words = entry.kind, entry.detail, _PLURAL if plural else _SINGULAR
+    """Return an entry as a predicate, to follow a name or, if `plural`, "3 machines"."""
+    kind, detail, grammar = entry.kind, entry.detail, _PLURAL if plural else _SINGULAR
     lasted = "" if entry.after_s is None else format_rough_duration(entry.after_s)
     if kind == "dead":
-        return f"{words['is']} dead: {format_failure_cause(detail, plural=plural)}"
+        return f"{grammar['is']} dead: {format_failure_cause(detail, plural=plural)}"
     if kind == "ill":
         return format_health_change(entry.failing, entry.more_failing, entry.drained, plural=plural)
     if kind == "restarted":
         return f"restarted, away for {lasted}" if lasted else "restarted"
     if kind == "unblocked" and detail:
-        return f"{words['was']} forgotten by hand"
-    said = "{is} called {detail}" if entry.is_renamed else _HISTORY_TEMPLATES[kind]
-    return said.format(**words, detail=detail, lasted=lasted)
+        return f"{grammar['was']} forgotten by hand"
+    template = "{is} called {detail}" if entry.is_renamed else _HISTORY_TEMPLATES[kind]
+    return template.format(**grammar, detail=detail, lasted=lasted)
 
 
 def format_rough_duration(seconds: float) -> str:
-    """Say a time span as people do: "a few seconds", "40 seconds", "4 minutes"."""
+    """Format a duration approximately: "a few seconds", "40 seconds", "4 minutes"."""
     if seconds < 10:
         return "a few seconds"
     if seconds < _MINUTE_S:
@@ -271,15 +283,16 @@ def format_rough_duration(seconds: float) -> str:
 
 
 def end_sentence(sentence: str) -> str:
-    """Return a sentence with a full stop, unless what a check printed ends with one."""
+    """Append a full stop, unless the text already ends in closing punctuation."""
     return sentence if sentence.endswith((".", "!", "?", "\uff01", "\u2026")) else f"{sentence}."
 
 
 def format_time_with_age(at: float, wall: float) -> str:
-    """Return the time of day. Alone it would soon mislead: "14:03 UTC, 20 hours ago"."""
+    """Format a time of day, adding its age after 12 hours: "14:03 UTC, 20 hours ago"."""
     return f"{format_utc_clock(at)} UTC{f', {format_rough_duration(wall - at)} ago' if wall - at >= DAY_S / 2 else ''}"
 
 
 def format_utc_clock(at: float) -> str:
+    """Format a Unix time as HH:MM in UTC."""
     minutes = int(at % DAY_S) // _MINUTE_S
     return f"{minutes // 60:02}:{minutes % 60:02}"

@@ -1,4 +1,8 @@
-"""What a node shows about itself: plain, immutable values for the shell, HTTP and the tests."""
+"""Immutable views of a node's state, for the shell, the HTTP endpoints and the library.
+
+`NodeViews` builds these values. This module does not import the running protocol, so that clients which only
+decode views stay light. The fields of `MemberView` and `ConvergenceView` are released JSON keys.
+"""
 
 from __future__ import annotations
 
@@ -24,106 +28,108 @@ _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 
 
 class MemberView(Struct, frozen=True, dict=True):
-    """A member, as `members --json`, `watch` and the HTTP pages show it. None is null there: nobody knows."""
+    """A member or tombstone, as `members --json`, `watch` and HTTP show it. None usually means unknown."""
 
     address: str
     state: int | None = None
     timestamp: int | None = None
-    age_s: float | None = None  # since it set its state
-    contact_s: float | None = None  # since it last answered a pull,
-    round_trip_s: float | None = None  # which took so long
-    learned_from: str | None = None  # where this node heard of it first
-    failures: int = 0  # failed pulls in a row
+    age_s: float | None = None  # since the member set its state
+    contact_s: float | None = None  # since its last reply to a pull
+    round_trip_s: float | None = None  # the duration of that pull
+    learned_from: str | None = None  # how this node first learned of it
+    failures: int = 0  # consecutive failed pulls
     is_own: bool = False
-    blacklisted: str | None = None  # why it is no member any more, for `gone_s`
+    blacklisted: str | None = None  # the reason for its tombstone
     strikes: int = 0
     distrusted_s: float | None = None  # how much longer its hints are ignored
-    retry_in_s: float | None = None  # of a blacklisted one; None if the user blocked it
-    retries: int = 0  # that failed
-    status: str = "ok"  # or `suspect`, what became of it (`fate`), or `unknown`
+    retry_in_s: float | None = None  # for a tombstone; None if the user blocked it
+    retries: int = 0  # failed retries
+    status: str = "ok"  # or "suspect", a `TombstoneStatus`, or "unknown"
     name: str | None = None
     tags: Mapping[str, str] = {}
-    told_by: str | None = None  # how its last word came: in person, or signed and through whom
+    told_by: str | None = None  # how its last record arrived: first-hand, or relayed by whom
     gone_s: float | None = None
-    contradicts: bool = False  # whether it said something false about this node lately
-    started: int | None = None  # when its process did, in Unix seconds by its own clock
-    unreachable_s: float | None = None  # how long this node has not been able to call it, though it lives
-    unsteady_s: float | None = None  # how long it has been coming and going
-    ill: str | None = None  # why it says that its machine should not be used,
-    ill_since: int | None = None  # and since when, in Unix seconds
-    usable: bool = True  # whether other programs should be led to it
-    notifies: bool = False  # whether it has `notify.urls`, and can tell people of an outage
-    failing: tuple[FailingCheck, ...] = ()  # its services that fail,
-    more_failing: int = 0  # and how many others do
-    drained: str | None = None  # why its user keeps it out of use, perhaps ""; None if nobody does
+    contradicts: bool = False  # whether it recently sent a false entry about this node
+    started: int | None = None  # its process start time, in Unix seconds by its own clock
+    unreachable_s: float | None = None  # how long it has been alive but not directly reachable
+    unsteady_s: float | None = None  # how long it has been flapping
+    ill: str | None = None  # why it reports its host as unhealthy
+    ill_since: int | None = None  # in Unix seconds
+    usable: bool = True  # whether service discovery should return it
+    notifies: bool = False  # whether it has `notify.urls` and can send alerts
+    failing: tuple[FailingCheck, ...] = ()  # its failing health checks
+    more_failing: int = 0  # further failing checks, whose names did not fit in the record
+    drained: str | None = None  # the reason for draining it, possibly ""; None if not drained
 
     @cached_property
     def entry(self) -> Entry:
+        """The address, timestamp and state as an `Entry`, with 0 for unknown values."""
         return Entry(Address.parse(self.address), self.timestamp or 0, self.state or 0)
 
     @property
     def tombstone_status(self) -> TombstoneStatus | None:
-        """What became of it, or None for a member."""
+        """Why the node is no longer a member, or None for a current member."""
         return None if self.status in ("ok", "suspect") else cast(TombstoneStatus, self.status)
 
 
 class NodeStatus(Struct, frozen=True):
-    """The node in one line."""
+    """A summary of this node and its view of the cluster."""
 
     own: Entry
     round: int
-    members: int  # the node itself included
-    tombstones: Mapping[TombstoneStatus, int]  # how many members are off the table, by what became of them
+    members: int  # including this node
+    tombstones: Mapping[TombstoneStatus, int]  # counts by status, without `failed_candidates`
     strategy: str | None  # None for an honest node
     trust: str
-    version: int = 0  # another number whenever a member comes or goes, or says something new
-    is_reachable: bool = True  # False while no member has called for so long that perhaps none can reach it
-    is_partitioned: bool = False  # whether it lost so many members at once that it is probably cut off itself
-    clock_ahead_s: float | None = None  # of the others' clocks, if they refuse its words for that
+    version: int = 0  # changes whenever the list of members or a member's status does
+    is_reachable: bool = True  # False if no member has connected for a long time
+    is_partitioned: bool = False  # whether it lost so many members at once that it is probably isolated
+    clock_ahead_s: float | None = None  # the skew, if peers reject its records because of it
     is_bootstrap: bool = False  # whether the names in `node.join` lead only to this node
-    unhealthy_reason: str | None = None  # why it says that its machine should not be used
-    failed_candidates: int = 0  # how many are listed that never were members, such as a mistyped address
+    unhealthy_reason: str | None = None  # why this host should not be used
+    failed_candidates: int = 0  # tombstones of nodes that were never members
 
     @property
     def blacklisted(self) -> int:
+        """The number of tombstones, including those of nodes that were never members."""
         return sum(self.tombstones.values()) + self.failed_candidates
 
 
 class ConvergenceView(Struct, frozen=True):
-    """How many members are known to have the latest change of a state, which the one at `address` made."""
+    """How many members are known to have the latest state change, made by the node at `address`."""
 
     address: str
     state: int
     timestamp: int
-    since_s: float  # this node learned of the change so long ago
-    known: int  # so many members have it,
-    members: int  # of so many
-    took_s: float | None = None  # until all had it; None while some don't
+    since_s: float  # since this node learned of the change
+    known: int  # members known to have the change
+    members: int  # all members, including this node
+    took_s: float | None = None  # until all had the change; None while some do not
 
 
 class NodeStats(Struct, frozen=True):
-    """Counts and sizes that `Status` leaves out."""
+    """Counters and sizes for monitoring, in addition to `NodeStatus`."""
 
     suspects: int
     open_pulls: int
     streams: int
     pending_probes: int
     table_bytes: int  # as last rendered
-    clients: int  # whose connections are open now
+    clients: int  # open inbound connections
     accepted: int  # connections since the start
-    unreachable: int = 0  # members that live, but can't be called from here
-    flapping: int = 0  # nodes that come and go all the time
+    unreachable: int = 0  # members that are alive but not directly reachable
+    flapping: int = 0  # members and tombstones that are flapping
 
 
 class MemberReport(Struct, frozen=True):
-    """What `explain` shows: everything that this node knows about an address."""
+    """Everything that this node knows about one address, as `explain` shows it."""
 
     address: Address
-    row: MemberView | None  # in `members` or in `blacklist`
-    provenance: tuple[ProvenanceEntry, ...]  # what this node heard and found out, oldest first
+    row: MemberView | None  # the member or tombstone; None if the address is neither
+    provenance: tuple[ProvenanceEntry, ...]  # the audit trail, oldest first
     wall: float  # now, in Unix seconds
-    history: tuple[HistoryEntry, ...] = ()  # to it within a day, oldest first
-    healthy_since: float | None = None  # when it came or came back; None if it was there before this node
+    history: tuple[HistoryEntry, ...] = ()  # of the last day, oldest first
+    healthy_since: float | None = None  # see `History.healthy_since`
 
 
 def round_seconds(value: float | None) -> float | None:
@@ -134,23 +140,22 @@ def round_seconds(value: float | None) -> float | None:
 
 
 def filter_usable(members: Sequence[MemberView]) -> list[MemberView]:
-    """Return the members that this node's own clients can rely on.
+    """Return the members that are reachable, not flapping and healthy.
 
-    It can call them, they are steady, and their machines are in use.
-    If there would be none, return all: better one that may not answer than nobody.
+    If there are none, fail open and return all: a host that may not answer is better than no host.
     """
     return [view for view in members if view.usable] or list(members)
 
 
 def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:
-    """Leave out the blacklisted that never were members, such as a mistyped address."""
+    """Drop the tombstones of nodes that were never members, such as a mistyped address."""
     return [row for row in rows if row.state is not None]
 
 
 def build_prometheus_labels(
     address: str, name: str, state: int | None, status: str, tags: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return what Prometheus can use to relabel a member, from `/sd` and templates."""
+    """Return a member's `__meta_gossipd_*` labels, for `/sd` and templates."""
     found = {
         "__meta_gossipd_address": address,
         "__meta_gossipd_name": name,
@@ -164,4 +169,5 @@ def build_prometheus_labels(
 
 @lru_cache(maxsize=256)  # a cluster uses few names
 def _tag_label(tag: str) -> str:
+    """Return the Prometheus label for a tag, with invalid characters replaced by underscores."""
     return "__meta_gossipd_tag_" + _NOT_IN_LABELS.sub("_", tag)

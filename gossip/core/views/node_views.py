@@ -1,4 +1,7 @@
-"""TODO: split from gossip/core/views/models.py."""
+"""The read-only side of a node: build the values of `models.py` from the live protocol state.
+
+Views are built on demand and are not updated afterwards.
+"""
 
 from __future__ import annotations
 
@@ -35,11 +38,11 @@ if TYPE_CHECKING:  # programs that only read what nodes show do without the rest
     from gossip.core.views.provenance import Provenance
 
 
-MAX_DEAD_IN_METRICS = 100  # dead members that the metrics name: each is a series
+MAX_DEAD_IN_METRICS = 100  # each dead member named in the metrics is a time series
 
 
 class NodeViews(Struct, eq=False):
-    """What a node shows about itself and others. It may go on before all of an iterator is read."""
+    """Read-only queries of a node. The node may keep running while an `iter_*` result is consumed."""
 
     _settings: LiveSettings
     _membership: Membership
@@ -53,26 +56,31 @@ class NodeViews(Struct, eq=False):
     _provenance: Provenance
 
     def status(self) -> NodeStatus:
-        membership, standing, own = self._membership, self._self_check, self._membership.table.local_record
-        listed = [record for record in membership.tombstones if record.entry is not None or record.is_banned]
+        """Return a summary of this node and its view of the cluster."""
+        membership, self_check, own = self._membership, self._self_check, self._membership.table.local_record
+        listed = [
+            tombstone
+            for tombstone in membership.tombstones
+            if tombstone.entry is not None or tombstone.is_banned
+        ]
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
             members=len(membership.table) + 1,
-            tombstones=Counter(record.status for record in listed),
+            tombstones=Counter(tombstone.status for tombstone in listed),
             strategy=self._adversary.strategy,
             trust=self._settings.current.gossip.trust,
             version=membership.table.version + membership.detector.version + membership.flapping.version,
-            is_reachable=standing.is_reachable,
-            is_partitioned=standing.is_partitioned,
-            clock_ahead_s=standing.clock_ahead_s,
+            is_reachable=self_check.is_reachable,
+            is_partitioned=self_check.is_partitioned,
+            clock_ahead_s=self_check.clock_ahead_s,
             is_bootstrap=self._join_schedule.leads_to_itself,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,
             failed_candidates=len(membership.tombstones) - len(listed),
         )
 
     def stats(self, clients: int, accepted: int) -> NodeStats:
-        """Return how much there is of what `status` does not count; of callers, what is given."""
+        """Return the counters for monitoring. The caller supplies the listener's connection counts."""
         membership = self._membership
         return NodeStats(
             len(membership.detector),
@@ -87,11 +95,11 @@ class NodeViews(Struct, eq=False):
         )
 
     def members(self, now: Instant) -> list[MemberView]:
-        """Return all members: the node itself first, then by address."""
+        """Return all members: this node first, then the others by address."""
         return list(self.iter_members(now))
 
     def iter_members(self, now: Instant) -> Iterator[MemberView]:
-        """Yield the same. A member that has gone by its turn is left out."""
+        """Yield what `members` returns, skipping members that are removed in the meantime."""
         table = self._membership.table
         for address in (table.local_record.address, *sorted(table, key=lambda a: a.sort_key)):
             view = self.member(address, now)
@@ -99,21 +107,21 @@ class NodeViews(Struct, eq=False):
                 yield view
 
     def member(self, address: Address, now: Instant) -> MemberView | None:
-        """Return a member, the node itself included, or None."""
+        """Return the view of a member, which may be this node, or None if there is no such member."""
         membership = self._membership
         own, member = membership.table.local_record, membership.table.get(address)
-        keeps_ill = self._settings.current.health.keep_ill
+        keep_unhealthy = self._settings.current.health.keep_ill
         if address == own.address:
-            usable = own.health_failure is None or keeps_ill
-            said = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
-            return _build_view(own.entry, now, own.incarnation_ms / 1000, **said)
+            usable = own.health_failure is None or keep_unhealthy
+            fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
+            return _build_view(own.entry, now, own.incarnation_ms / 1000, **fields)
         if member is None:
             return None
         strikes, distrusted_s = self._reputation.penalties(address, now.mono)
         unreachable_since = membership.detector.unreachable_since(address)
-        unsteady_since = membership.flapping.flapping_since(address)
+        flapping_since = membership.flapping.flapping_since(address)
         failures = 0 if unreachable_since is not None else membership.detector.failed_probes(address)
-        is_fit = member.record is None or member.record.health_failure is None or keeps_ill
+        is_healthy = member.record is None or member.record.health_failure is None or keep_unhealthy
         return _build_view(
             member.entry,
             now,
@@ -128,26 +136,28 @@ class NodeViews(Struct, eq=False):
             told_by=member.update_source,
             contradicts=self._reputation.has_contradicted(address, now.mono),
             unreachable_s=_elapsed_s(unreachable_since, now),
-            unsteady_s=_elapsed_s(unsteady_since, now),
-            usable=unreachable_since is None and unsteady_since is None and is_fit,
+            unsteady_s=_elapsed_s(flapping_since, now),
+            usable=unreachable_since is None and flapping_since is None and is_healthy,
             **_record_fields(member.record),
         )
 
     def alert_senders(self, fingerprint: str) -> list[Address]:
-        """Return this node, then the others that send messages to the recipient with this mark."""
+        """Return this node, then the members that send alerts to the receiver with `fingerprint`."""
         table = self._membership.table
-        words = (member.record for member in table.members.values())
-        marked = [
-            word.address
-            for word in words
-            if word and fingerprint in word.receivers.split(FINGERPRINT_SEPARATOR)
+        records = (member.record for member in table.members.values())
+        senders = [
+            record.address
+            for record in records
+            if record and fingerprint in record.receivers.split(FINGERPRINT_SEPARATOR)
         ]
-        return [table.local_record.address, *sorted(marked, key=lambda address: address.sort_key)]
+        return [table.local_record.address, *sorted(senders, key=lambda address: address.sort_key)]
 
     def tombstones(self, now: Instant) -> list[MemberView]:
+        """Return all tombstones, sorted by address."""
         return list(self.iter_tombstones(now))
 
     def iter_tombstones(self, now: Instant) -> Iterator[MemberView]:
+        """Yield what `tombstones` returns, skipping those that are removed in the meantime."""
         for address in sorted(
             (record.address for record in self._membership.tombstones), key=lambda a: a.sort_key
         ):
@@ -156,73 +166,78 @@ class NodeViews(Struct, eq=False):
                 yield view
 
     def tombstone(self, address: Address, now: Instant) -> MemberView | None:
-        record = self._membership.tombstones.get(address)
-        if record is None:
+        """Return the view of an address's tombstone, or None if it has none."""
+        tombstone = self._membership.tombstones.get(address)
+        if tombstone is None:
             return None
-        reason = record.last_failure or record.reason
+        reason = tombstone.last_failure or tombstone.reason
         fields: dict[str, Any] = {
-            "blacklisted": reason if record.successor is None else f"replaced by {record.successor}",
+            "blacklisted": reason if tombstone.successor is None else f"replaced by {tombstone.successor}",
             "retry_in_s": None
-            if record.retry_at is None
-            else round_seconds(max(0.0, record.retry_at - now.mono)),
-            "retries": record.retries,
-            "status": record.status,
-            "gone_s": _elapsed_s(record.since, now),
+            if tombstone.retry_at is None
+            else round_seconds(max(0.0, tombstone.retry_at - now.mono)),
+            "retries": tombstone.retries,
+            "status": tombstone.status,
+            "gone_s": _elapsed_s(tombstone.since, now),
         }
-        if record.entry is None:
+        if tombstone.entry is None:
             return MemberView(str(address), **fields)
-        ill = record.record.health_failure if record.record else None
+        health = tombstone.record.health_failure if tombstone.record else None
         return _build_view(
-            record.entry,
+            tombstone.entry,
             now,
-            record.entry.timestamp,
-            name=record.record.name or None if record.record else None,
-            tags=record.record.tags if record.record else {},
+            tombstone.entry.timestamp,
+            name=tombstone.record.name or None if tombstone.record else None,
+            tags=tombstone.record.tags if tombstone.record else {},
             unsteady_s=_elapsed_s(self._membership.flapping.flapping_since(address), now),
-            drained=None if ill is None else ill.drained,  # then nobody misses it
-            ill_since=None if ill is None or ill.drained is None else ill.since,
+            drained=None if health is None else health.drained,  # a drained host's death raises no alert
+            ill_since=None if health is None or health.drained is None else health.since,
             **fields,
         )
 
     def recently_dead(self, now: Instant) -> list[MemberView]:
-        """Return the members that were found dead last, the latest first, up to `DEAD_NAMED`."""
+        """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""
         listed = reversed(list(self._membership.tombstones))
         dead = (each.address for each in listed if each.entry is not None and each.status == "dead")
         views = (self.tombstone(address, now) for address in islice(dead, MAX_DEAD_IN_METRICS))
         return [view for view in views if view is not None]
 
     def convergence(self, now: Instant) -> ConvergenceView | None:
+        """Return how far the latest state change has spread, or None if none is tracked."""
         return self._convergence.build_view(now)
 
     def explain(self, address: Address, now: Instant) -> MemberReport:
+        """Return the view and provenance of an address. The caller adds the history."""
         row = self.member(address, now) or self.tombstone(address, now)
         return MemberReport(address, row, tuple(self._provenance.entries_for(address)), now.wall)
 
 
 def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> MemberView:
-    """Return the row of a node that said this, `since` in Unix seconds."""
+    """Return the view of an entry whose state was set at the Unix time `since`, with further fields."""
     address, timestamp, state = entry
     age_s = round_seconds(max(0.0, now.wall - since))
     view = MemberView(str(address), state, timestamp, age_s, **fields)
-    view.__dict__["entry"] = entry  # or each reader would parse the address again
+    view.__dict__["entry"] = entry  # prime the cache, to save parsing the address again
     return view
 
 
-def _record_fields(word: Record | None) -> dict[str, Any]:
-    if word is None:
+def _record_fields(record: Record | None) -> dict[str, Any]:
+    """Return the `MemberView` fields that come from a member's signed record."""
+    if record is None:
         return {}
-    said = {"name": word.name or None, "tags": word.tags, "started": word.started_at}
-    said["notifies"] = bool(word.receivers)
-    if word.health_failure is None:
-        return said
-    return said | {
-        "ill": word.health_failure.why,
-        "ill_since": word.health_failure.since,
-        "failing": word.health_failure.failing,
-        "more_failing": word.health_failure.more_failing,
-        "drained": word.health_failure.drained,
+    fields = {"name": record.name or None, "tags": record.tags, "started": record.started_at}
+    fields["notifies"] = bool(record.receivers)
+    if record.health_failure is None:
+        return fields
+    return fields | {
+        "ill": record.health_failure.why,
+        "ill_since": record.health_failure.since,
+        "failing": record.health_failure.failing,
+        "more_failing": record.health_failure.more_failing,
+        "drained": record.health_failure.drained,
     }
 
 
 def _elapsed_s(at: float | None, now: Instant) -> float | None:
+    """Return the rounded seconds since the monotonic time `at`, or None if `at` is None."""
     return None if at is None else round_seconds(max(0.0, now.mono - at))

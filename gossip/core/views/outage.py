@@ -1,7 +1,12 @@
-"""What is wrong with machines, described once for the chat, the page and the shell.
+"""Group host problems into outages, for alerts, the web UI and the shell.
 
-What lost machines have in common, such as a rack, tells the cause: so one cause is told once. Machines that
-refuse connections run, and only gossipd on them is dead. Of those that don't answer nobody can tell.
+`find_problems` lists what is wrong with each host. `group_outages` then correlates the problems, so that one
+cause is reported once: hosts that went down in the same way at about the same time form one outage, and so do
+hosts on which the same health check fails. A failure domain is a tag value or subnet, such as `rack b`, that
+several affected hosts share and no surviving host has.
+
+A host that refuses connections is up, and only gossipd on it is down. If a host does not respond at all,
+this node cannot tell a crash from a partition. `outage_text.py` turns outages into sentences.
 """
 
 from __future__ import annotations
@@ -18,25 +23,25 @@ from gossip.core.views.member_text import Condition
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 
-NO_RESPONSE_REASONS = ("timeout", "unreachable")  # the reasons of calls that nobody answered
-_REFUSED: Final = "refused"  # by the machine, where no process listens
-_GROUP_WINDOW_S = 20.0  # what began within this time is one outage: later ones have a message of their own
-_PARTITION_WINDOW_S = 60.0  # members that fell silent within this time may have one cause
-_WORKLOAD_TAGS = ("role", "version")  # tags that say what a machine does, not where it is
-_FLAP_QUIET_S: Final = 60.0  # who is dead for so long doesn't come and go now
+NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
+_REFUSED: Final = "refused"  # the host is up, but no process listens
+_GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other form one outage
+_PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
+_WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its location
+_FLAP_QUIET_S: Final = 60.0  # after this long without a change, flapping is over
 _FLAP_THRESHOLD, _FLAP_WINDOW_S = (
     3,
     300.0,
-)  # a service that begins to fail so often comes and goes, as a machine does
+)  # failures of a check within the window, as for hosts
 _MAY_RUN: Final = "The machines may still run."
 
 HostViews = Sequence[MemberView]
-HistoryLookup = Callable[[Address], Iterable[HistoryEntry]]  # tells what happened to a machine, oldest first
+HistoryLookup = Callable[[Address], Iterable[HistoryEntry]]  # returns a host's history, oldest first
 OutageKind = Literal["dead", "stopped", "cut off", "silent", "unsteady", "shut out", "failing"]
 
 
 class HostProblem(NamedTuple):
-    """What is wrong with a machine since a time in Unix seconds. `service` is the check that fails, or ""."""
+    """One problem of a host since a Unix time: the failing check `service`, or if "" the host itself."""
 
     host: MemberView
     since: float
@@ -45,15 +50,22 @@ class HostProblem(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """Machines that are in the same trouble since a time in Unix seconds.
+    """Hosts that have the same problem.
 
-    how: "stopped" if the machines run without gossipd, "cut off" if everything at a place is silent, and
-        "silent" if perhaps those that are left are cut off themselves.
-    places: what some of them have in common and no machine that lives, such as `rack b`; the largest first.
-    others: the machines that live. of: how many machines there are.
-    service: the check that fails, or "". why: the reason, in a few words.
-    namesakes: names that several machines have or had. is_unsteady: a service fails again and again.
-    wall: when it was so, in Unix seconds.
+    Attributes:
+        kind: "stopped" if the hosts are up but gossipd is not, "cut off" if a whole failure domain does not
+            respond, "silent" if the survivors may be the partitioned side, "unsteady" if the hosts are
+            flapping, "shut out" if they are banned, "failing" if a health check fails, and otherwise "dead".
+        hosts: The affected hosts, sorted by address.
+        since: When the first problem began, in Unix seconds.
+        failure_domains: The affected hosts by failure domain, the largest domain first.
+        survivors: The members that are not affected.
+        total_hosts: The size of the cluster, including hosts that are down.
+        service: The failing health check, or "".
+        reason: The cause in a few words, or "".
+        ambiguous_names: Names that several hosts have or had.
+        is_flapping: Whether all the problems come and go repeatedly.
+        wall: When the outage was computed, in Unix seconds.
     """
 
     kind: OutageKind
@@ -70,7 +82,7 @@ class Outage(NamedTuple):
 
     @property
     def failure_domain(self) -> str:
-        """Where all of them are, or nothing."""
+        """The failure domain that contains all affected hosts, or ""."""
         return find_covering_domain(self.failure_domains, self.hosts)
 
 
@@ -82,18 +94,20 @@ def group_outages(
     *,
     is_isolated: bool = False,
 ) -> list[Outage]:
-    """Describe troubles: first lost machines, the latest on top, then services that fail on most machines.
+    """Group problems into outages: hosts that are down, newest first, then checks, most widespread first.
 
-    `others` are the machines that live, and `gone` those that don't or have left. `is_alone`: perhaps the
-    `others` are cut off.
+    `is_isolated` means that the `alive` hosts may be the partitioned side. All hosts that are down then form
+    a single outage of the kind "silent".
     """
     problems = sorted(problems, key=lambda each: (each.since, each.host.entry.address.sort_key))
     if not problems:
         return []
     lost_now = {each.host.address for each in problems}
     known = {view.address: view for view in (*alive, *tombstones, *(each.host for each in problems))}
-    of = sum(view.status not in ("left", "blocked") or address in lost_now for address, view in known.items())
-    namesakes = find_ambiguous_names((view.name, address) for address, view in known.items())
+    total_hosts = sum(
+        view.status not in ("left", "blocked") or address in lost_now for address, view in known.items()
+    )
+    ambiguous_names = find_ambiguous_names((view.name, address) for address, view in known.items())
     lost: list[list[HostProblem]] = []
     services: dict[str, list[HostProblem]] = {}
     for each in problems:
@@ -104,34 +118,44 @@ def group_outages(
         else:
             lost.append([each])
     outages = []
-    for together in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
-        first, machines = together[0], [each.host for each in together]
-        machines.sort(key=lambda view: view.entry.address.sort_key)  # all nodes name the same one
-        there = {view.address for view in machines}
-        well = [view for address, view in known.items() if address not in there and not view.tombstone_status]
-        is_unsteady = all(each.is_flapping for each in together)
-        outage = Outage(
-            "dead", machines, first.since, find_failure_domains(machines, well), well, of, first.service
-        )
-        outage = outage._replace(ambiguous_names=namesakes, is_flapping=is_unsteady, wall=wall)
-        reasons = [
-            member_text.get_failure_reasons(view).get(first.service) for view in machines if first.service
+    for group in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
+        first, hosts = group[0], [each.host for each in group]
+        hosts.sort(key=lambda view: view.entry.address.sort_key)  # so that all nodes name the same example
+        affected = {view.address for view in hosts}
+        survivors = [
+            view for address, view in known.items() if address not in affected and not view.tombstone_status
         ]
-        if len(machines) == 1 and machines[0].tombstone_status:
-            reasons = [member_text.describe_condition(machines[0]).note]
-        how: OutageKind = (
+        is_flapping = all(each.is_flapping for each in group)
+        outage = Outage(
+            "dead",
+            hosts,
+            first.since,
+            find_failure_domains(hosts, survivors),
+            survivors,
+            total_hosts,
+            first.service,
+        )
+        outage = outage._replace(ambiguous_names=ambiguous_names, is_flapping=is_flapping, wall=wall)
+        reasons = [
+            member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
+        ]
+        if len(hosts) == 1 and hosts[0].tombstone_status:
+            reasons = [member_text.describe_condition(hosts[0]).note]
+        kind: OutageKind = (
             "failing" if first.service else "silent" if is_isolated else _classify_outage(outage)
         )
-        outages.append(outage._replace(kind=how, reason=next(filter(None, reasons), "")))
+        outages.append(outage._replace(kind=kind, reason=next(filter(None, reasons), "")))
     return outages
 
 
 def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
+    """Return the names that occur with more than one address among (name, address) pairs."""
     names = Counter(name for name, _ in {*named})
     return {name for name, number in names.items() if name and number > 1}
 
 
 def _is_same_outage(one: HostProblem, other: HostProblem) -> bool:
+    """Return whether `other`, the later problem, began soon after `one` and has the same symptom."""
     views = [each.host for each in (one, other)]
     kinds = {(view.tombstone_status == "misbehaving", view.blacklisted == _REFUSED) for view in views}
     is_together = other.since - one.since < _GROUP_WINDOW_S and one.is_flapping == other.is_flapping
@@ -139,16 +163,15 @@ def _is_same_outage(one: HostProblem, other: HostProblem) -> bool:
 
 
 def _classify_outage(outage: Outage) -> OutageKind:
-    machines = outage.hosts
+    """Return the kind of an outage whose hosts are down or flapping."""
+    hosts = outage.hosts
     if outage.is_flapping:
         return "unsteady"
-    if machines[0].tombstone_status == "misbehaving":
+    if hosts[0].tombstone_status == "misbehaving":
         return "shut out"
-    if all(view.blacklisted == _REFUSED for view in machines):
+    if all(view.blacklisted == _REFUSED for view in hosts):
         return "stopped"
-    return (
-        "cut off" if outage.failure_domain and len(filter_unresponsive(machines)) == len(machines) else "dead"
-    )
+    return "cut off" if outage.failure_domain and len(filter_unresponsive(hosts)) == len(hosts) else "dead"
 
 
 def detect_outages(
@@ -159,7 +182,7 @@ def detect_outages(
     *,
     is_partitioned: bool = False,
 ) -> list[Outage]:
-    """Describe all that a node finds wrong now; `gone` are those that are no members any more."""
+    """Return all current outages, given the members and tombstones of one node."""
     found = find_problems(alive, tombstones, wall, get_history)
     lost = [each.host for each in found if each.host.tombstone_status]
     return group_outages(
@@ -170,7 +193,7 @@ def detect_outages(
 def find_problems(
     alive: HostViews, tombstones: HostViews, wall: float, get_history: HistoryLookup
 ) -> list[HostProblem]:
-    """Return all that is wrong with machines that nobody has drained."""
+    """Return the problems of all hosts, except those that were drained or blocked or have left."""
     found = []
     for view in (*tombstones, *alive):
         if view.drained is not None or view.tombstone_status in ("left", "blocked"):
@@ -186,7 +209,10 @@ def find_problems(
 
 
 def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wall: float) -> float | None:
-    """Return since when a service fails again and again, or None."""
+    """Return when the health check `service` began to flap, or None if it is not flapping.
+
+    A check flaps if it started failing three times in the last five minutes, most recently within a minute.
+    """
     began, before = list[float](), frozenset[str]()
     for each in history:
         if each.kind in ("ill", "well"):
@@ -197,13 +223,13 @@ def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wal
 
 
 def is_host_flapping(view: MemberView) -> bool:
-    """Tell whether a machine comes and goes now: who is dead for a while is dead."""
+    """Return whether a host is flapping now. One that is banned or dead for a minute is not."""
     is_calm = (view.gone_s or 0.0) >= _FLAP_QUIET_S or view.tombstone_status == "misbehaving"
     return view.unsteady_s is not None and not is_calm
 
 
 def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
-    """Return the dead members of which nobody can tell whether their machines run."""
+    """Return the dead members that timed out or had no route. Their hosts may still be up."""
     return [
         view
         for view in tombstones
@@ -212,7 +238,7 @@ def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
 
 
 def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:
-    """Tell whether a node that still hears `alive` members is perhaps cut off: it lost as many at once."""
+    """Return whether at least `alive_count` members stopped responding within the same minute."""
     times = [view.gone_s or 0.0 for view in filter_unresponsive(tombstones)]
     return sum(gone_s < min(times) + _PARTITION_WINDOW_S for gone_s in times) >= max(1, alive_count)
 
@@ -220,35 +246,38 @@ def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> 
 def find_failure_domains(
     affected: HostViews, unaffected: Collection[MemberView]
 ) -> dict[str, list[MemberView]]:
-    """Return where at least two of some are, such as `rack b`, and none of the others; the largest first."""
+    """Return the domains, such as `rack b`, with at least two affected hosts and no unaffected host.
+
+    Each domain maps to its affected hosts. The largest comes first, and no host appears twice.
+    """
     if len(affected) < 2 or not unaffected:
         return {}
-    shares = Counter(trait for view in affected for trait in _candidate_domains(view))
-    shares = Counter({trait: number for trait, number in shares.items() if number > 1})
+    counts = Counter(domain for view in affected for domain in _candidate_domains(view))
+    counts = Counter({domain: number for domain, number in counts.items() if number > 1})
     for view in unaffected:
-        if not shares:  # as nearly always, after the first few
+        if not counts:  # usually after the first few hosts
             break
-        for trait in _candidate_domains(view):
-            shares.pop(trait, None)
+        for domain in _candidate_domains(view):
+            counts.pop(domain, None)
     found: dict[str, list[MemberView]] = {}
     placed: set[str] = set()
-    for trait, _ in sorted(shares.items(), key=lambda share: -share[1]):
-        there = [
-            view for view in affected if trait in _candidate_domains(view) and view.address not in placed
+    for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
+        in_domain = [
+            view for view in affected if domain in _candidate_domains(view) and view.address not in placed
         ]
-        if len(there) > 1:
-            found[trait] = there
-            placed |= {view.address for view in there}
+        if len(in_domain) > 1:
+            found[domain] = in_domain
+            placed |= {view.address for view in in_domain}
     return found
 
 
 def find_covering_domain(domains: Mapping[str, HostViews], hosts: HostViews) -> str:
-    """Return the place where all of these machines are, or nothing."""
-    return next((place for place, there in domains.items() if len(there) == len(hosts)), "")
+    """Return the domain that contains all of `hosts`, or ""."""
+    return next((domain for domain, in_domain in domains.items() if len(in_domain) == len(hosts)), "")
 
 
 def _candidate_domains(view: MemberView) -> Iterator[str]:
-    """Yield what may tell where a member is."""
+    """Yield a host's possible failure domains: its tags except role and version, and its subnet."""
     for tag, value in view.tags.items():
         if tag not in _WORKLOAD_TAGS:
             yield f"{tag} {value}"
@@ -261,19 +290,22 @@ def _format_network(host: str, bits: int) -> str:
     return f"network {ip_network((host, bits), strict=False)}"
 
 
-# How each machine is, in the light of the others.
-
-
 def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
-    """Return how those machines are of which the others tell more than they do themselves."""
+    """Return a more specific `Condition` for each unresponsive host that an outage explains."""
     known: dict[Address, Condition] = {}
     for outage in outages:
         if outage.kind == "silent":
-            how = Condition("silent", "doesn't answer", "Perhaps the node that says so is cut off itself.")
-            known |= dict.fromkeys((view.entry.address for view in filter_unresponsive(outage.hosts)), how)
-        for place, there in outage.failure_domains.items() if outage.kind in ("dead", "cut off") else ():
-            if len(filter_unresponsive(there)) == len(there):
-                look = f"Nothing in {place} answers: look at the power and the network there."
-                how = Condition("cut off", f"doesn't answer, as all of {place}", f"{look} {_MAY_RUN}")
-                known |= dict.fromkeys((view.entry.address for view in there), how)
+            condition = Condition(
+                "silent", "doesn't answer", "Perhaps the node that says so is cut off itself."
+            )
+            known |= dict.fromkeys(
+                (view.entry.address for view in filter_unresponsive(outage.hosts)), condition
+            )
+        for domain, in_domain in outage.failure_domains.items() if outage.kind in ("dead", "cut off") else ():
+            if len(filter_unresponsive(in_domain)) == len(in_domain):
+                advice = f"Nothing in {domain} answers: look at the power and the network there."
+                condition = Condition(
+                    "cut off", f"doesn't answer, as all of {domain}", f"{advice} {_MAY_RUN}"
+                )
+                known |= dict.fromkeys((view.entry.address for view in in_domain), condition)
     return known

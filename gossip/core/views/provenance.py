@@ -1,6 +1,7 @@
-"""The history of each address, for `explain`: who mentioned it, what was believed or refused, and why.
+"""An audit trail per address, for `explain`: who reported it, what was accepted or rejected, and why.
 
-It is made from the node's events, so it agrees with the log.
+The trail is derived from the node's events, so it agrees with the log. Each event is formatted by a template,
+and an entry that repeats an earlier one only increases its count.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from gossip.core.wire.address import Address
 
 
 class ProvenanceEntry(Struct):
-    """Something that happened `count` times, from `first` to `last` (Unix seconds, by this node's clock)."""
+    """Something that happened `count` times between `first` and `last`, in this node's Unix seconds."""
 
     first: int
     last: int
@@ -25,13 +26,13 @@ class ProvenanceEntry(Struct):
 
 
 class Provenance:
-    """Keeps the first record of each address and its latest `history` ones, for up to `size_max` addresses.
+    """Keeps the first entry and the latest `history` entries of up to `size_max` addresses.
 
-    Records about an address's conduct may fill half of its history and stay there longer than routine ones.
-    Otherwise a liar could push its lies out by changing its state often.
-    When there are too many addresses, the oldest one that isn't a member is dropped. If `history` is 0,
-    nothing is kept.
-    The records of an address are one text, a line each: that takes a third of the memory of objects.
+    Entries about a node's conduct may fill half of its trail and outlast routine entries. Otherwise a
+    malicious member could flush the evidence against it by changing its state often. When the address limit
+    is reached, the oldest non-member is evicted. If `history` is 0, nothing is kept.
+
+    Each trail is stored as one string of tab-separated lines, which takes a third of the memory of objects.
     """
 
     def __init__(self, history: int, size_max: int) -> None:
@@ -39,7 +40,7 @@ class Provenance:
         self.set_limits(history, size_max)
 
     def set_limits(self, history: int, size_max: int) -> None:
-        """Apply changed limits. A history that is too long is cut when the next record is added to it."""
+        """Apply new limits. A trail that is too long is trimmed when its next entry is added."""
         self._history = history
         self._size_max = size_max
         if not history:
@@ -51,62 +52,65 @@ class Provenance:
     def observe_events(
         self, events: Iterable[ev.Event], wall: float, members: Container[Address] = ()
     ) -> None:
-        """Add what happened. A repeated record only raises its count."""
+        """Add entries for `events`. The trails of `members` are evicted last."""
         if not self._history:
             return
         for event in events:
-            for subject, said in _format_entries(event):
+            for subject, fields in _format_entries(event):
                 if subject not in self._logs and len(self._logs) >= self._size_max:
-                    if isinstance(event, ev.ClientRefused):  # strangers can name any address
+                    if isinstance(event, ev.ClientRefused):  # an outsider can name any address
                         continue
                     self._evict_address(members)
-                self._add(subject, int(wall), said)
+                self._add(subject, int(wall), fields)
 
     def entries_for(self, address: Address) -> list[ProvenanceEntry]:
+        """Return an address's first entry, then the others from least to most recently seen."""
         lines = (line.split("\t") for line in self._logs.get(address, "").split("\n") if line)
         return [
-            ProvenanceEntry(int(first), int(last), int(count), *said) for first, last, count, *said in lines
+            ProvenanceEntry(int(first), int(last), int(count), *fields)
+            for first, last, count, *fields in lines
         ]
 
     def _add(self, subject: Address, at: int, fields: str) -> None:
-        story = self._logs.get(subject, "")
+        """Append an entry, given as "what<TAB>source<TAB>detail", merging it with an identical one."""
+        trail = self._logs.get(subject, "")
         first, count, begin = str(at), 1, -1
-        found = story.find(f"\t{fields}\n")  # no field contains a tab, so this matches whole fields
+        found = trail.find(f"\t{fields}\n")  # no field contains a tab, so this matches whole fields
         if found >= 0:
-            begin = story.rfind("\n", 0, found) + 1
-            first, _, earlier = story[begin:found].split("\t")
+            begin = trail.rfind("\n", 0, found) + 1
+            first, _, earlier = trail[begin:found].split("\t")
             count += int(earlier)
-            story = story[:begin] + story[found + len(fields) + 2 :]
+            trail = trail[:begin] + trail[found + len(fields) + 2 :]
         line = f"{first}\t{at}\t{count}\t{fields}\n"
-        # The first record keeps its place: it says how this node learned of the address.
-        story = line + story if begin == 0 else story + line
-        if story.count("\n") > self._history + 1:
-            story = self._trim(story)
-        self._logs[subject] = story
+        # The first entry keeps its place: it shows how this node learned of the address.
+        trail = line + trail if begin == 0 else trail + line
+        if trail.count("\n") > self._history + 1:
+            trail = self._trim(trail)
+        self._logs[subject] = trail
 
-    def _trim(self, story: str) -> str:
-        """Drop the oldest records. Those about conduct go only if they fill more than half of the history."""
-        first, *lines = story.split("\n")[:-1]
+    def _trim(self, trail: str) -> str:
+        """Drop a trail's oldest entries, sparing the first and up to half a trail of conduct entries."""
+        first, *lines = trail.split("\n")[:-1]
         conduct = [line for line in lines if line.split("\t")[3] in _CONDUCT_LABELS]
-        kept = set(conduct[max(0, len(conduct) - self._history // 2) :])
-        rest = [line for line in lines if line not in kept]
-        kept.update(rest[len(lines) - self._history :])
-        return "".join(f"{line}\n" for line in [first, *(line for line in lines if line in kept)])
+        retained = set(conduct[max(0, len(conduct) - self._history // 2) :])
+        rest = [line for line in lines if line not in retained]
+        retained.update(rest[len(lines) - self._history :])
+        return "".join(f"{line}\n" for line in [first, *(line for line in lines if line in retained)])
 
     def _evict_address(self, members: Container[Address]) -> None:
-        """Drop the oldest history that isn't a member's, so invented addresses can't push members out."""
+        """Evict the oldest non-member's trail, or the oldest trail if all belong to members."""
         for _ in range(len(self._logs)):
             oldest = next(iter(self._logs))
-            story = self._logs.pop(oldest)
+            trail = self._logs.pop(oldest)
             if oldest not in members:
                 return
-            self._logs[oldest] = story
+            self._logs[oldest] = trail
         del self._logs[next(iter(self._logs))]
 
 
 _ENTRY = "state {0.state} of {0.timestamp}"
-# What is recorded of the node that an event's first field names: what happened, the source, and a detail.
-_CONDUCT_TEMPLATES: Mapping[type[ev.Event], str] = {  # is kept longer than the rest
+# Templates of "what<TAB>source<TAB>detail", for the address in the event's first field.
+_CONDUCT_TEMPLATES: Mapping[type[ev.Event], str] = {  # these outlast routine entries
     ev.StrikeGiven: "strike given\t\t{0.reason}, strike {0.strikes}",
     ev.PeerDistrusted: "hints not trusted\t\tfor {0.for_s:g} s",
     ev.MemberBlacklisted: "blacklisted\t\t{0.reason}",
@@ -116,7 +120,7 @@ _CONDUCT_TEMPLATES: Mapping[type[ev.Event], str] = {  # is kept longer than the 
     ev.OwnEntryRefuted: "contradicted this node\t\t",
 }
 _FALSE_HINT = "told a false or stale hint"
-_CONDUCT_LABELS = {_FALSE_HINT, *(told.split("\t")[0] for told in _CONDUCT_TEMPLATES.values())}
+_CONDUCT_LABELS = {_FALSE_HINT, *(template.split("\t")[0] for template in _CONDUCT_TEMPLATES.values())}
 _TEMPLATES: Mapping[type[ev.Event], str] = {
     **_CONDUCT_TEMPLATES,
     ev.CandidateDiscovered: "mentioned\t{0.source}\t",
@@ -142,7 +146,7 @@ _TEMPLATES: Mapping[type[ev.Event], str] = {
 
 
 def _format_entries(event: ev.Event) -> Iterator[tuple[Address, str]]:
-    """Yield a record for each address that an event is about."""
+    """Yield (address, tab-separated entry) for each address that an event concerns."""
     match event:
         case ev.PullFinished(peer=peer, purpose=purpose, rejected=rejected):
             if purpose != "round":
@@ -152,8 +156,8 @@ def _format_entries(event: ev.Event) -> Iterator[tuple[Address, str]]:
         case ev.ClientRefused(host, reason, Address() as named):
             yield named, f"refused as a caller\t{host}\t{reason}"
         case ev.MemberDescribed(member, name, tags, source):
-            said = " ".join([name, *(f"{tag}={tags[tag]}" for tag in tags)])
-            yield member, f"described\t{source}\t{said}"
+            fields = " ".join([name, *(f"{tag}={tags[tag]}" for tag in tags)])
+            yield member, f"described\t{source}\t{fields}"
         case ev.MemberBlacklisted(member, "left"):
             yield member, "left\t\t"
         case ev.ClusterMismatch(peer, ""):

@@ -1,4 +1,8 @@
-"""TODO: split from gossip/core/views/outage.py."""
+"""The cluster's recent history as lines for display.
+
+Consecutive history entries of the same kind within a few seconds are merged into one line, so that the loss
+of a rack reads as one event.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +22,20 @@ from gossip.core.views.outage import (
 )
 from gossip.core.views.outage_text import capitalize_first
 
-_MERGE_WINDOW_S: Final = 10.0  # what happens to several within this time is one line
-_MAX_NAMED_PER_LINE: Final = 3  # so many are named in a line
-
-
-# What happened.
+_MERGE_WINDOW_S: Final = 10.0  # entries within this time of each other may share a line
+_MAX_NAMED_PER_LINE: Final = 3
 
 
 class TimelineLine(Struct, frozen=True):
-    """Something that happened to the machines `about`; `who` says which these are, `what` follows that."""
+    """One line of the timeline. The web UI reads these field names.
+
+    Attributes:
+        number: The id of the line's first history entry.
+        at: Its time in Unix seconds.
+        who, what: The subject and the predicate of the sentence.
+        about: The addresses of the hosts concerned.
+        kind: The `HistoryKind` of the entries.
+    """
 
     number: int
     at: int
@@ -37,13 +46,14 @@ class TimelineLine(Struct, frozen=True):
 
 
 def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -> list[TimelineLine]:
-    """Return what happened, oldest first; what happened to several at once is one line.
+    """Return the lines for history entries given by id, oldest first.
 
-    `machines` are all that are known now: they tell what those that died together have in common.
+    `hosts` are all currently known hosts. They are used to name the failure domain of hosts that died or
+    returned together.
     """
     by_address = {view.address: view for view in hosts}
-    called = [(each.name, str(each.member)) for each in history.values()]
-    namesakes = find_ambiguous_names([*called, *((view.name, view.address) for view in hosts)])
+    past_names = [(each.name, str(each.member)) for each in history.values()]
+    ambiguous_names = find_ambiguous_names([*past_names, *((view.name, view.address) for view in hosts)])
     groups: list[list[tuple[int, HistoryEntry]]] = []
     for number, each in history.items():
         if groups and _can_merge(groups[-1][-1][1], each):
@@ -52,10 +62,12 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
             groups.append([(number, each)])
     lines = []
     for (number, first), *others in groups:
-        together, named = [first, *(each for _, each in others)], dict[str, str]()
-        for each in together:
+        entries, named = [first, *(each for _, each in others)], dict[str, str]()
+        for each in entries:
             address = str(each.member)
-            named[address] = f"{each.name} ({address})" if each.name in namesakes else each.name or address
+            named[address] = (
+                f"{each.name} ({address})" if each.name in ambiguous_names else each.name or address
+            )
         is_many, what = len(named) > 1, member_text.format_history_entry(first, plural=len(named) > 1)
         who = (
             member_text.join_with_and([*named.values()])
@@ -64,21 +76,21 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
         )
         if is_many and first.kind in ("dead", "back") and named.keys() <= by_address.keys():
             lost = [by_address[address] for address in named]
-            place = find_covering_domain(
+            domain = find_covering_domain(
                 find_failure_domains(lost, [view for view in hosts if view.address not in named]), lost
             )
-            is_silent = {each.detail for each in together} <= {*NO_RESPONSE_REASONS}
-            cut_off = f"is cut off: {len(named)} machines don't answer"
-            if place:
+            is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
+            partitioned = f"is cut off: {len(named)} machines don't answer"
+            if domain:
                 who, what = (
-                    capitalize_first(place),
-                    cut_off if is_silent else member_text.format_history_entry(first),
+                    capitalize_first(domain),
+                    partitioned if is_silent else member_text.format_history_entry(first),
                 )
         lines.append(TimelineLine(number, round(first.at), who, what, [*named], first.kind))
     return lines
 
 
 def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
-    """Tell whether two things that happened have one line."""
+    """Return whether two history entries have the same kind and cause, and are close in time."""
     is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
     return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

@@ -1,8 +1,7 @@
-"""`python gossipd.py sim --node FILE`: a student's node among real ones, with their faults and liars.
+"""`gossipd.py sim --node FILE`: run a student's node among real nodes, faults and liars, and grade it.
 
-The node is three functions in a file, and the simulated network around them. It does what the node of
-docs/READING.md does with real sockets. It asks one peer after the other, and gives everybody who calls the
-table of what it believes. The student hears what it did wrong.
+The node passes if it never accepts a false entry, and if in the end its table has the current state of every
+live honest member and lists no dead one. The report explains each mistake.
 """
 
 from __future__ import annotations
@@ -41,6 +40,8 @@ DEFAULT_SCENARIO = "own_node"  # unless the user names another
 
 
 class Remark(NamedTuple):
+    """A line of feedback, with the round and the virtual time that it refers to."""
+
     round: int
     at: float
     text: str
@@ -51,14 +52,20 @@ _LINE_MAX = 200  # characters
 
 
 class Grader:
-    """Collects `remarks` while the world goes on, and what the node `lacks` in the end.
+    """Compares the table of a student's node with the ground truth.
 
-    It counts the `lies` that the node believed, and the live members that it `lost`. `learned_s` is after how
-    many seconds it knew of each change. `mistake` is why its program ended, `printed` what that printed last,
-    and `violation` which check of the simulator itself failed.
+    Attributes:
+        remarks: The mistakes during the run.
+        printed: The last lines that the program printed.
+        gaps: What was still wrong with the table at the end.
+        mistake: The error that ended the program, if any.
+        violation: The simulator's own invariant that failed, if any.
+        lies: How many false entries the node accepted.
+        lost: How often the node removed a live honest member.
+        learned_s: How many seconds the node took to learn of each change.
     """
 
-    def __init__(self, world: World, guest: StudentNode) -> None:
+    def __init__(self, world: World, student: StudentNode) -> None:
         self.remarks: list[Remark] = []
         self.printed: deque[Remark] = deque(maxlen=_PRINTED_MAX)
         self.gaps: list[str] = []
@@ -67,75 +74,81 @@ class Grader:
         self.lies = self.lost = 0
         self.learned_s: list[float] = []
         self._world = world
-        self._student = guest
+        self._student = student
         self._truth = GroundTruth(set())
         self._died: dict[Address, int] = {}  # in which round
         self._pending_changes: dict[
             Address, list[tuple[Entry, float]]
         ] = {}  # changes, and when they were made
-        self._source: dict[Entry, Address] = {}  # who told the node first
-        guest.listeners.append(self._on_pull)
-        guest.on_mistake = self._on_mistake
+        self._source: dict[Entry, Address] = {}  # the peer that first supplied each entry
+        student.listeners.append(self._on_pull)
+        student.on_mistake = self._on_mistake
         world.on_announce.append(self._on_announce)
         world.on_aliases.append(self._truth.add_aliases)
-        world.on_start.append(lambda actor: self._died.pop(actor.address, None))
-        world.on_stop.append(lambda actor: self._died.setdefault(actor.address, self.make_remark("").round))
-        world.observe(lambda actor, _, __: self._truth.liars.add(actor.address), ev.AdversarySet)
+        world.on_start.append(lambda sim_node: self._died.pop(sim_node.address, None))
+        world.on_stop.append(
+            lambda sim_node: self._died.setdefault(sim_node.address, self.make_remark("").round)
+        )
+        world.observe(lambda sim_node, _, __: self._truth.liars.add(sim_node.address), ev.AdversarySet)
 
     @property
     def has_passed(self) -> bool:
+        """Whether the run had no mistake, gap or violation."""
         return not (self.remarks or self.gaps or self.violation)
 
     def make_remark(self, text: str) -> Remark:
-        """Return a remark about what happens now. Rounds count from 1."""
+        """Return a remark stamped with the current time and round. Rounds count from 1."""
         now = self._world.now
         return Remark(1 + int(now / self._student.settings.gossip.interval_s), now, text)
 
     def finish(self, rounds: int) -> None:
-        """Give the node some rounds to learn what it lacks; then note what it still lacks."""
-        world, guest = self._world, self._student
+        """Give the node up to `rounds` more rounds to catch up, then record the remaining `gaps`."""
+        world, student = self._world, self._student
         for _ in range(rounds):
-            if not guest.alive or not any(self._find_gaps()):
+            if not student.alive or not any(self._find_gaps()):
                 break
-            world.run_until(world.now + guest.settings.gossip.interval_s)
-        if guest.alive:
+            world.run_until(world.now + student.settings.gossip.interval_s)
+        if student.alive:
             self.gaps = [*self._find_gaps()]
 
     def _find_gaps(self) -> Iterator[str]:
-        """Yield what the node doesn't know, or still believes, of those who tell the truth."""
-        for address, actor in self._world.nodes.items():
-            held, state, name = (
+        """Yield a message for each honest node that is missing, outdated, or listed though dead."""
+        for address, sim_node in self._world.nodes.items():
+            entry, state, name = (
                 self._student.believed.get(address),
-                actor.node.local_record.state,
+                sim_node.node.local_record.state,
                 _format_address(address),
             )
             if address in self._truth.liars:
                 continue
-            if held is None:
-                if actor.alive:
+            if entry is None:
+                if sim_node.alive:
                     yield f"your node doesn't know {name}"
-            elif not actor.alive:
+            elif not sim_node.alive:
                 yield f"your node still lists {name}, which died in round {self._died[address]}"
-            elif held.state != state:
-                yield f"your node believes that {name} has state {held.state}; it has state {state}"
+            elif entry.state != state:
+                yield f"your node believes that {name} has state {entry.state}; it has state {state}"
 
-    # What happens.
+    # Callbacks.
 
     def _on_mistake(self, mistake: str) -> None:
+        """Record the error that ended the program."""
         self.mistake = mistake
         self.remarks.append(self.make_remark(mistake))
 
-    def _on_announce(self, actor: SimNode) -> None:
-        own = actor.node.local_record
+    def _on_announce(self, sim_node: SimNode) -> None:
+        """Add a node's new record to the ground truth, and start timing its arrival."""
+        own = sim_node.node.local_record
         self._truth.add_record(own)
         if self._world.now > 0:
             self._pending_changes.setdefault(own.address, []).append((own.entry, self._world.now))
 
-    def _on_pull(self, heard: PullReport) -> None:
-        for entry in heard.table.values():
-            self._source.setdefault(entry, heard.peer)
+    def _on_pull(self, report: PullReport) -> None:
+        """Grade the changes after a pull: remark on false entries, time true ones, count removals."""
+        for entry in report.table.values():
+            self._source.setdefault(entry, report.peer)
         lies: dict[Address | None, list[Entry]] = {}
-        for entry in heard.updates:
+        for entry in report.updates:
             is_own = entry.address == self._student.address
             if entry != self._student.own if is_own else self._truth.is_false(entry):
                 lies.setdefault(self._source.get(entry), []).append(entry)
@@ -152,10 +165,11 @@ class Grader:
             )
         actors, liars = self._world.nodes, self._truth.liars
         self.lost += sum(
-            each in actors and actors[each].alive and each not in liars for each in heard.removed
+            each in actors and actors[each].alive and each not in liars for each in report.removed
         )
 
     def _time_changes(self, entry: Entry) -> None:
+        """Record the latency of each pending change that `entry` includes or supersedes."""
         changes = self._pending_changes.get(entry.address, [])
         self.learned_s += (self._world.now - at for change, at in changes if not change.supersedes(entry))
         self._pending_changes[entry.address] = [
@@ -163,16 +177,18 @@ class Grader:
         ]
 
     def _describe_false_entry(self, entry: Entry) -> str:
+        """Explain to the student why an accepted entry is false."""
         address, since, state = entry
-        name, actor = _format_address(address), self._world.nodes.get(address)
+        name, sim_node = _format_address(address), self._world.nodes.get(address)
         if address == self._student.address:
             return f"your node believes of itself that it has state {state}; it never said that"
-        if actor is None:
+        if sim_node is None:
             return f"your node believes in {name}; there is no such node"
-        when = f" since {since}" if state == actor.node.local_record.state else ""
+        when = f" since {since}" if state == sim_node.node.local_record.state else ""
         return f"your node believes that {name} has state {state}{when}; {name} never said that"
 
     def _describe_source(self, source: Address | None) -> str:
+        """Tell the student which peer supplied a false entry; None means that no peer did."""
         if source is None:
             return "nobody else did, either"
         if source in self._truth.liars:
@@ -181,47 +197,52 @@ class Grader:
 
 
 def _format_address(address: Address) -> str:
+    """Format an address, omitting the default port."""
     return address.host if address.port == DEFAULT_PORT else str(address)
 
 
 def grade_program(
     path: Path, scenario: Scenario, on_progress: ProgressCallback, recording: Path | None = None
 ) -> Grader:
-    """Play a program's node in a scenario, and record it if there is a file for it; raise ConfigError."""
+    """Run the program at `path` in a scenario, and return the grader with the results.
+
+    If `recording` is given, the run's log is written there. Raise ConfigError if the program does not exist
+    or the recording cannot be written.
+    """
     if not os.path.isfile(path):
         raise ConfigError(f"--node {printable(str(path))}: there is no such file")
-    judges: list[Grader] = []
+    graders: list[Grader] = []
 
     def note_printed(lines: Sequence[str]) -> None:
-        judges[0].printed.extend(judges[0].make_remark(printable(line, _LINE_MAX)) for line in lines)
+        graders[0].printed.extend(graders[0].make_remark(printable(line, _LINE_MAX)) for line in lines)
 
-    def attend(world: World) -> None:
+    def on_setup(world: World) -> None:
         recorder = Recorder(world, file.write) if file else None  # first, so that it misses nothing
-        guest = StudentNode(world, program, scenario.settings, Random(f"{scenario.seed} guest"))
-        judges.append(Grader(world, guest))
+        student = StudentNode(world, program, scenario.settings, Random(f"{scenario.seed} guest"))
+        graders.append(Grader(world, student))
         if recorder:
-            record_student_node(world, recorder, guest)
+            record_student_node(world, recorder, student)
 
     try:
         with (
             recording.open("wb") if recording else nullcontext() as file,
             closing(StudentProgram(path, scenario.seed, note_printed)) as program,
         ):
-            violation = run_scenario(scenario, on_progress, attend).violation
-            (judge,) = judges
+            violation = run_scenario(scenario, on_progress, on_setup).violation
+            (grader,) = graders
             try:
-                judge.finish(rounds=10 + 3 * scenario.nodes)  # it asks one member in each
+                grader.finish(rounds=10 + 3 * scenario.nodes)  # the node pulls from one member per round
             except InvariantViolation as found:
                 violation = violation or str(found)
     except OSError as error:
         raise ConfigError(f"--record {recording}: can't be written ({error.strerror})") from None
-    judge.violation = violation
-    return judge
+    grader.violation = violation
+    return grader
 
 
 def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> Iterator[str]:
-    """Yield the report for the screen, with the times of the film if there is one."""
-    remarks, lacks = grader.remarks, grader.gaps
+    """Yield the report for the student. If `is_recorded`, remarks include their time in the recording."""
+    remarks, gaps = grader.remarks, grader.gaps
     liars = f"{scenario.liar_count} of them liars ({scenario.attack})"
     yield f"Your node is {STUDENT_ADDRESS.host}, among {scenario.nodes} others, {liars}; seed {scenario.seed}"
     yield ""
@@ -230,14 +251,14 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
         yield f"round {number}{time}: {text}"
     if len(remarks) > _REMARKS_MAX:
         yield f"... and {len(remarks) - _REMARKS_MAX} times more, the last time in round {remarks[-1].round}"
-    for text in lacks[:_LACKS_MAX]:
+    for text in gaps[:_LACKS_MAX]:
         yield f"in the end {text}"
-    if len(lacks) > _LACKS_MAX:
-        yield f"... and {len(lacks) - _LACKS_MAX} more"
+    if len(gaps) > _LACKS_MAX:
+        yield f"... and {len(gaps) - _LACKS_MAX} more"
     if grader.printed:
         yield "What it printed last:"
         yield from (f"round {number}: {line}" for number, _, line in grader.printed)
-    if remarks or lacks or grader.printed:
+    if remarks or gaps or grader.printed:
         yield ""
     if grader.violation is not None:
         yield f"A check of the simulator failed, which isn't your node's fault: {grader.violation}"
@@ -246,7 +267,7 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
     elif grader.lies:
         yield f"Your node failed: it believed {grader.lies} lies."
         yield "Anybody can say anything of others. Believe only what a member says of itself when you ask it."
-    elif lacks:
+    elif gaps:
         yield "Your node failed: it believed no lie, but in the end it didn't know how all members are."
     else:
         yield "Your node passed: it believed no lie, and in the end it knew how all honest members are."
@@ -257,6 +278,7 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
 
 
 def grade_to_json(seed: int, grader: Grader) -> dict[str, Any]:
+    """Return one run's result for `--json`."""
     return {
         "seed": seed,
         "passed": grader.has_passed,

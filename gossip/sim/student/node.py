@@ -1,4 +1,9 @@
-"""TODO: split from gossip/sim/student/grading.py."""
+"""A student's program as a node of the simulated network.
+
+The program is a file with three functions: `start` creates its state, `ask` lists the peers that it may pull
+from, and `told` merges a pulled table. `StudentNode` supplies the networking, as the node of docs/READING.md
+does with real sockets: it pulls from one peer at a time, and serves the program's table to every client.
+"""
 
 from __future__ import annotations
 
@@ -29,18 +34,18 @@ from gossip.sim.world import World
 from gossip.util.formatting import format_value
 
 STUDENT_ADDRESS = Address("10.9.9.9", 5001)
-_WORKER_TIMEOUT_S = 30.0  # for a process that can't even tell that it hangs
+_WORKER_TIMEOUT_S = 30.0  # a backstop, in case the worker's own time limits fail
 _SEEDS = 3
-_START_DELAY_S = 0.1  # after the others
+_START_DELAY_S = 0.1  # after the other nodes have started
 EntryTable = dict[Address, Entry]
 
 
 class StudentError(Exception):
-    """The program did what a node can't do; the text says what, and where in the file."""
+    """The student's program failed or returned an invalid value. The message is for the student."""
 
 
 class StudentProgram:
-    """The program in a file. `on_print` gets the lines that it prints."""
+    """A student's file, running in a worker process. `on_print` receives the lines that it prints."""
 
     def __init__(self, path: Path, seed: int, on_print: Callable[[Sequence[str]], object]) -> None:
         self._name = printable(path.name)
@@ -50,28 +55,33 @@ class StudentProgram:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            env=os.environ | {"PYTHONHASHSEED": "0"},  # the order of sets decides whom it asks
+            env=os.environ | {"PYTHONHASHSEED": "0"},  # set order affects the choice of peers
             start_new_session=True,  # Ctrl-C is for the simulator
         )
 
     def close(self) -> None:
+        """Kill the worker process and wait for it."""
         self._process.kill()
         self._process.communicate()
 
     def call_for_table(self, name: str, *arguments: object) -> EntryTable:
-        """Call `start` or `told`, and return what the node believes since then; raise Mistake."""
+        """Call `start` or `told`, and return the program's new table. Raise StudentError."""
         table: Mapping[str, tuple[int, int]] = self.call(name, *arguments)
         entries = (Entry(parse_student_address(who), when, state) for who, (when, state) in table.items())
         return {entry.address: entry for entry in entries}
 
     def call(self, name: str, *arguments: object) -> Any:
+        """Call one of the program's functions, and return the worker's JSON result.
+
+        Raise StudentError if the function fails, hangs, exits or returns an invalid value.
+        """
         requests, replies = self._process.stdin, self._process.stdout
         assert requests is not None and replies is not None
         try:
             requests.write(json.dumps([name, *arguments]).encode() + b"\n")
             requests.flush()
         except BrokenPipeError:
-            pass  # it has ended, and perhaps it has said why
+            pass  # the worker has exited, but may have left an error to read
         if not select([replies], [], [], _WORKER_TIMEOUT_S)[0]:
             raise StudentError(f"{name}() in {self._name} runs for ever")
         line = replies.readline()
@@ -88,7 +98,7 @@ class StudentProgram:
 
 
 def parse_student_address(text: str) -> Address:
-    """Read an address that the program names; raise Mistake."""
+    """Parse an address that the program returned, or raise StudentError."""
     address = try_parse_address(text)
     if address is None:
         raise StudentError(
@@ -98,7 +108,7 @@ def parse_student_address(text: str) -> Address:
 
 
 class PullReport(NamedTuple):
-    """What a call brought: the peer's table, empty if it didn't answer, and the node's beliefs since then."""
+    """One pull by the student's node: the peer's table (empty on failure), and its own before and after."""
 
     peer: Address
     table: EntryTable
@@ -108,17 +118,19 @@ class PullReport(NamedTuple):
 
     @property
     def updates(self) -> list[Entry]:
+        """The entries that the program added or changed."""
         return [entry for address, entry in self.after.items() if self.before.get(address) != entry]
 
     @property
     def removed(self) -> Set[Address]:
+        """The addresses that the program removed."""
         return self.before.keys() - self.after.keys()
 
 
 class StudentNode(Endpoint):
-    """The node. `listeners` get what each of its calls brought.
+    """The simulated endpoint of a student's program. `listeners` receive a `PullReport` after each pull.
 
-    `on_mistake` gets what the program did wrong. Then the node is dead.
+    On the program's first error, the node dies and `on_mistake` receives the message.
     """
 
     def __init__(self, world: World, program: StudentProgram, settings: Settings, rng: Random) -> None:
@@ -133,11 +145,12 @@ class StudentNode(Endpoint):
         world.call_at(_START_DELAY_S, lambda: self._run_step(self._join))
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes:
-        """Return the classic table, whatever the caller (its IP) says."""
+        """Return the program's table in the legacy format, whatever the request."""
         others = (entry for address, entry in self.believed.items() if address != STUDENT_ADDRESS)
         return b"".join(entry.line + b"\n" for entry in (self.own, *others))
 
     def _run_step(self, step: Callable[[], None]) -> None:
+        """Run a step if the node is alive. A StudentError kills the node."""
         if self.alive:
             try:
                 step()
@@ -146,7 +159,7 @@ class StudentNode(Endpoint):
                 self.on_mistake(str(mistake))
 
     def _join(self) -> None:
-        """Begin, and have the seeds told of this node: it signs nothing, so it can't introduce itself."""
+        """Start the program, and make its seeds connect to it: an unsigned node cannot announce itself."""
         world = self._world
         world.add_guest(self)
         seeds = self._rng.sample([*world.nodes.values()], min(_SEEDS, len(world.nodes)))
@@ -158,6 +171,7 @@ class StudentNode(Endpoint):
         self._pull()
 
     def _pull(self) -> None:
+        """Pull from a random one of the peers that the program's `ask` returns, if there are any."""
         peers = [parse_student_address(each) for each in self._program.call("ask")]
         if not peers:
             self._schedule_pull()
@@ -172,56 +186,59 @@ class StudentNode(Endpoint):
         )
 
     def _schedule_pull(self) -> None:
+        """Schedule the next pull for one gossip interval from now."""
         world = self._world
         world.call_at(world.now + self.settings.gossip.interval_s, lambda: self._run_step(self._pull))
 
     def _handle_result(self, peer: Address, result: RawReply | RequestFailure, took_s: float) -> None:
+        """Pass a pulled table to the program's `told`, report it, and schedule the next pull."""
         table: EntryTable = {}
         if isinstance(result, RawReply):
             limits = self.settings.pull
             rules = EntryRules(limits.max_line_bytes, inf, loopback_ok=True)
             entries = decode_reply(result, frozenset(), rules, limits.max_lines).entries
             table = {entry.address: entry for entry in entries}
-        told = {str(address): (since, state) for address, since, state in table.values()}
-        before, self.believed = self.believed, self._program.call_for_table("told", str(peer), told)
+        argument = {str(address): (since, state) for address, since, state in table.values()}
+        before, self.believed = self.believed, self._program.call_for_table("told", str(peer), argument)
         for listener in self.listeners:
             listener(PullReport(peer, table, took_s, before, self.believed))
         self._schedule_pull()
 
 
-def record_student_node(world: World, recorder: Recorder, guest: StudentNode) -> None:
-    """Record a guest from its first call on."""
+def record_student_node(world: World, recorder: Recorder, student: StudentNode) -> None:
+    """Add the student's node to a recording, from its first pull onwards."""
     has_begun = False
 
-    def record(heard: PullReport) -> None:
+    def record(report: PullReport) -> None:
         nonlocal has_begun
-        address, since, state = guest.own
+        address, since, state = student.own
         if not has_begun:
             row = (str(address), state, since, "ok", "your node", dict[str, str]())
-            recorder.write_picture(address, True, None, guest.settings.gossip.trust, [row])
+            recorder.write_picture(address, True, None, student.settings.gossip.trust, [row])
             has_begun = True
-        for event in _to_events(heard):
+        for event in _to_events(report):
             recorder.write_event(address, event, world.now)
 
-    guest.listeners.append(record)
+    student.listeners.append(record)
 
 
-def _to_events(heard: PullReport) -> Iterator[ev.Event]:
-    peer, purpose, took_ms = heard.peer, RequestPurpose.ROUND, round(1000 * heard.took_s, 3)
-    if heard.table:
+def _to_events(report: PullReport) -> Iterator[ev.Event]:
+    """Yield the events that a real node would have logged for this pull."""
+    peer, purpose, took_ms = report.peer, RequestPurpose.ROUND, round(1000 * report.took_s, 3)
+    if report.table:
         yield ev.PullFinished(
-            peer, purpose, took_ms, 0, len(heard.table), len(heard.updates), {}, ReplyEnd.CLOSED
+            peer, purpose, took_ms, 0, len(report.table), len(report.updates), {}, ReplyEnd.CLOSED
         )
     else:
         yield ev.PullFailed(peer, purpose, took_ms, 0, "timeout", 1)
-    for address, since, state in heard.updates:
+    for address, since, state in report.updates:
         source = ev.FIRST_HAND if address == peer else str(peer)
-        held = heard.before.get(address)
-        if held is None:
+        previous = report.before.get(address)
+        if previous is None:
             yield ev.MemberAdded(address, state, since, source)
-        elif held.state == state:
+        elif previous.state == state:
             yield ev.EntryRefreshed(address, state, since, source)
         else:
-            yield ev.StateChanged(address, held.state, state, since, source)
-    for address in sorted(heard.removed):
+            yield ev.StateChanged(address, previous.state, state, since, source)
+    for address in sorted(report.removed):
         yield ev.MemberBlacklisted(address, "timeout", 0.0)

@@ -1,7 +1,9 @@
-"""Runs a student's program in a process of its own, so that it harms nobody: `python host.py FILE SEED`.
+"""Run a student's program in a separate process: `python worker.py FILE SEED`.
 
-Each request is a line of JSON on standard input: the name of a function and its arguments. Each reply is a
-line on standard output: what the function returned, or what went wrong and where, and what it printed.
+Limits on time and memory keep a buggy program from taking the simulator down. This is not a security sandbox.
+
+Each request is a JSON line on standard input, with a function name and its arguments. Each reply is a JSON
+line on standard output, with the result or the error and its location, and with what the program printed.
 """
 
 from __future__ import annotations
@@ -23,14 +25,14 @@ from types import FrameType, ModuleType, TracebackType
 from typing import Any, NoReturn
 
 FUNCTIONS = ("start", "ask", "told")
-_CALL_S, _LOAD_S = 1.0, 5.0  # of a core
-_WAIT_S = 10.0  # for a program that sleeps, too
+_CALL_S, _LOAD_S = 1.0, 5.0  # CPU seconds
+_WAIT_S = 10.0  # wall-clock seconds, to catch a program that sleeps
 _MEMORY_BYTES = 2 << 30
-_PRINTED_MAX = 2_000  # characters in a call
+_PRINTED_MAX = 2_000  # characters per call
 
 
 class _CapturedOutput(TextIOBase):
-    """What the program prints in one call, as far as anybody will read it."""
+    """Replaces stdout and stderr, and keeps the start of what the program prints during one call."""
 
     def __init__(self) -> None:
         self.text = ""
@@ -41,7 +43,7 @@ class _CapturedOutput(TextIOBase):
 
 
 class _Worker:
-    """The program, and what its last function returned as the node."""
+    """Loads the program and serves calls to it. It takes over the standard streams and the alarm signals."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -51,13 +53,14 @@ class _Worker:
         for standard in range(3):
             os.dup2(nowhere, standard)
         self._printed = _CapturedOutput()
-        self._running = ""  # the function that is
+        self._running = ""  # the name of the function being called
         sys.stdout = sys.stderr = self._printed
         sys.excepthook = self._on_exception
         for alarm in (signal.SIGVTALRM, signal.SIGALRM):
             signal.signal(alarm, self._on_timeout)
 
     def run(self) -> None:
+        """Serve requests until standard input ends, passing the program's state from call to call."""
         self._set_time_limits(_LOAD_S)
         program = self._load()
         node: Any = None
@@ -70,11 +73,12 @@ class _Worker:
             else:
                 if name == "told":
                     peer, table = arguments
-                    arguments = [node, peer, {who: tuple(said) for who, said in table.items()}]
+                    arguments = [node, peer, {address: tuple(entry) for address, entry in table.items()}]
                 node = function(*arguments)
                 self._reply(result=self._validate_table(node))
 
     def _load(self) -> ModuleType:
+        """Import the student's file, and abort if a required function is missing."""
         loader = SourceFileLoader("own_node", self._path)
         spec = spec_from_loader(loader.name, loader)
         assert spec is not None
@@ -85,33 +89,37 @@ class _Worker:
                 self._abort(f"has no function {name}()")
         return program
 
-    # What the functions return.
+    # Validating results.
 
     def _validate_addresses(self, found: object) -> list[str]:
+        """Return the result of `ask` as a list, or abort if it is no collection of strings."""
         if not isinstance(found, list | tuple | set) or not all(isinstance(each, str) for each in found):
             self._abort_wrong_type(found, "a list of addresses")
         return sorted(found) if isinstance(found, set) else list(found)
 
     def _validate_table(self, node: object) -> dict[str, tuple[int, int]]:
+        """Return the `believed` table in the program's state, or abort if it is malformed."""
         believed = node.get("believed") if isinstance(node, dict) else None
         if not isinstance(believed, dict):
             self._abort_wrong_type(node, "a dict with a table as 'believed'")
-        for who, said in believed.items():
-            is_entry = isinstance(said, tuple | list) and [type(each) for each in said] == [int, int]
-            if not isinstance(who, str) or not is_entry or said[0] < 0 or not 0 <= said[1] <= 9:
-                row = f"{reprlib.repr(who)}: {reprlib.repr(said)}"
+        for address, entry in believed.items():
+            is_entry = isinstance(entry, tuple | list) and [type(each) for each in entry] == [int, int]
+            if not isinstance(address, str) or not is_entry or entry[0] < 0 or not 0 <= entry[1] <= 9:
+                row = f"{reprlib.repr(address)}: {reprlib.repr(entry)}"
                 self._abort(f"returned the belief {row}, and not an address: (time, digit)")
         return believed
 
     def _abort_wrong_type(self, found: object, expected: str) -> NoReturn:
+        """Abort because a function returned `found` instead of what `expected` describes."""
         hint = "; is a `return` missing?" if found is None else ""
         self._abort(f"returned {reprlib.repr(found)}, and not {expected}{hint}")
 
-    # What goes wrong.
+    # Reporting errors.
 
     def _on_exception(
         self, kind: type[BaseException], error: BaseException, trace: TracebackType | None
     ) -> None:
+        """Report an uncaught exception, with the innermost line in the student's file, and exit."""
         lines = [each.lineno for each in traceback.extract_tb(trace) if each.filename == self._path]
         text = str(error)
         if isinstance(error, SyntaxError) and error.filename == self._path:
@@ -119,20 +127,24 @@ class _Worker:
         self._abort(f"fails with {kind.__name__}{': ' if text else ''}{text}", lines[-1] if lines else None)
 
     def _on_timeout(self, _: int, frame: FrameType | None) -> None:
+        """Handle an alarm signal: report the line that the program was executing, and exit."""
         while frame is not None and frame.f_code.co_filename != self._path:
             frame = frame.f_back
         self._abort("runs for ever", frame.f_lineno if frame else None)
 
     def _abort(self, problem: str, line: int | None = None) -> NoReturn:
+        """Send an error reply, with the source of `line` if given, and exit the process."""
         code = linecache.getline(self._path, line).strip() if line else ""
         self._reply(problem=problem, function=self._running, line=line, code=code)
-        os._exit(1)  # whatever the program has started
+        os._exit(1)  # even if the program started threads
 
     def _set_time_limits(self, busy_s: float, wait_s: float = _WAIT_S) -> None:
+        """Arm the timers for CPU time (`busy_s`) and wall time (`wait_s`). 0 disarms a timer."""
         signal.setitimer(signal.ITIMER_VIRTUAL, busy_s)
         signal.setitimer(signal.ITIMER_REAL, wait_s)
 
     def _reply(self, **reply: object) -> None:
+        """Disarm the timers, and send a reply with the output captured since the last one."""
         self._set_time_limits(0.0, 0.0)
         printed, self._printed.text = self._printed.text, ""
         self._replies.write(json.dumps(reply | {"printed": printed}) + "\n")

@@ -33,7 +33,7 @@ from tests.support.processes import GOSSIPD, HOST, QUICK, Peer, answers, free_po
 from tests.support.terminal.emulator import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
-AT = "[0-9:]{8} "  # the time before a line of news
+AT = "[0-9:]{8} "  # the timestamp of a notification
 Open = Callable[..., Terminal]
 
 
@@ -89,7 +89,7 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
         shell.wait_line(rf"{name}  +{address}  \d  +ok +rack=[bc] role=\w+")
     shell.wait_line(rf"lb-1  +{own}  1  +ok +rack=a role=lb")
 
-    _wait_news_above_the_prompt(shell, others)
+    _wait_for_notifications(shell, others)
 
     shell.type("7\r")
     shell.wait_line(f"{own} --> 7")
@@ -99,8 +99,8 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
     shell.wait_line(_toolbar(own, state=7, mode=r" \| ADVERSARIAL.*garbage.*"))
 
 
-def _wait_news_above_the_prompt(shell: Terminal, others: Sequence[str]) -> None:
-    """Wait for three more changes to be told, with half a line typed below them that stays whole."""
+def _wait_for_notifications(shell: Terminal, others: Sequence[str]) -> None:
+    """Wait for three more notifications, and check that a half-typed line stays intact."""
     news = re.compile(rf"[0-9:]{{8}} \S+ \(({'|'.join(map(re.escape, others))})\) --> [0-9]")
 
     def count() -> int:
@@ -143,7 +143,7 @@ def test_a_demo_catches_its_liar(terminal: Open) -> None:
     shell.wait_line(_toolbar(own, members=4))
 
 
-def test_a_demo_tells_who_believed_what_and_who_was_caught(terminal: Open) -> None:
+def test_the_monitor_reports_false_entries_and_caught_liars(terminal: Open) -> None:
     demo = Demo(terminal, "--liars", "2", "--change-every-s", "0")  # forge is how they lie by default
     shell, liars = demo.terminal, demo.addresses[-2:]
     assert f"adversarial, once all know them: {', '.join(liars)}" in shell.seen
@@ -155,17 +155,17 @@ def test_a_demo_tells_who_believed_what_and_who_was_caught(terminal: Open) -> No
     shell.wait_line("this demo has no racks")
 
 
-def test_a_node_that_is_away_is_not_seen_lying() -> None:
+def test_an_absent_node_is_not_reported_as_lying() -> None:
     watchers: list[Callable[[Event], None]] = []
     here, away = (
         Mock(address=address, watch=watchers.append, members=list, status=Mock())
         for address in free_addresses(2)
     )
-    witness = LieMonitor([here], [away], hearsay=True)
+    monitor = LieMonitor([here], [away], hearsay=True)
     watchers[0](MemberBlacklisted(away.address, "refused", 1.0))
-    assert witness.format_summary().endswith("seen lying: nobody")
+    assert monitor.format_summary().endswith("seen lying: nobody")
     watchers[0](StrikeGiven(away.address, "rejected_lines", 1))
-    assert witness.format_summary().endswith(f"seen lying: {away.address} by 1 of 1")
+    assert monitor.format_summary().endswith(f"seen lying: {away.address} by 1 of 1")
 
 
 def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> None:
@@ -179,8 +179,8 @@ def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> N
     shell.wait_line(AT + rf"the cluster: \d+ of 12 digits believed are true \(not: {false}\); seen lying: .*")
 
 
-class Patient(Flag):
-    """A flag whose time to wait for it is over only when a test says so."""
+class ManualTimeoutEvent(Flag):
+    """An event whose wait times out only when the test says so."""
 
     is_late = Flag()
     waits: list[float]
@@ -193,7 +193,7 @@ class Patient(Flag):
         return self.is_set()
 
 
-def test_the_others_change_to_another_digit_and_leave_the_readers_change_time_to_spread(
+def test_random_changes_pause_after_a_change_by_the_user(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reader, other = (start(address) for address in free_addresses(2))
@@ -205,14 +205,14 @@ def test_the_others_change_to_another_digit_and_leave_the_readers_change_time_to
 
     other.daemon.watch(note)
     with monkeypatch.context() as patched:
-        patched.setattr(Patient, "waits", [], raising=False)
-        patched.setattr(demo_module, "Flag", Patient)
+        patched.setattr(ManualTimeoutEvent, "waits", [], raising=False)
+        patched.setattr(demo_module, "Flag", ManualTimeoutEvent)
         changing = gevent.spawn(change_states_forever, reader.daemon, [other.daemon], 5.0, Random(1))
-        until(lambda: len(Patient.waits) == 1, "the first wait")
+        until(lambda: len(ManualTimeoutEvent.waits) == 1, "the first wait")
         reader.daemon.set_state(7)
-        until(lambda: len(Patient.waits) == 2, "another one, as long as the first")
-        assert (Patient.waits, changes) == ([5.0, 5.0], [])
-        Patient.is_late.set()
+        until(lambda: len(ManualTimeoutEvent.waits) == 2, "another one, as long as the first")
+        assert (ManualTimeoutEvent.waits, changes) == ([5.0, 5.0], [])
+        ManualTimeoutEvent.is_late.set()
         until(lambda: len(changes) == 1, "the first change")
         gevent.kill(changing)
 
@@ -278,7 +278,7 @@ def test_the_command_for_a_second_node_names_the_cluster(terminal: Open) -> None
     other.wait_line(AT + rf"{first} is of cluster prod, this node of none; node\.cluster must match")
 
 
-def test_a_node_that_nobody_lets_in_says_why_and_when_somebody_answers(terminal: Open) -> None:
+def test_a_node_that_cannot_join_reports_the_reason_and_its_recovery(terminal: Open) -> None:
     first, second = (f"{HOST}:{port}" for port in free_ports(2))
     shell = terminal(*GOSSIPD, "--listen", first, "--join", second, "--join", "nobody.invalid:1", *QUICK)
     shell.wait_line(AT + rf"can't join {second}: refused; trying again")
@@ -294,15 +294,15 @@ def test_ctrl_c_while_it_stops_ends_without_a_traceback(terminal: Open) -> None:
         shell = terminal(*GOSSIPD, "--listen", f"{HOST}:{port}", "--join", peer.address)
         shell.wait(lambda: shell.prompt() == "" and peer.connection_count > 0)
         shell.type(CTRL_D)
-        shell.wait(lambda: _is_frozen_in_its_stop(shell, port))
+        shell.wait(lambda: _pause_if_stopping(shell, port))
         shell.type(CTRL_C)
         shell.child.send_signal(signal.SIGCONT)
         assert shell.wait_exit() == 130
     assert shell.lines()[-1].endswith("gossipd: interrupted")
 
 
-def _is_frozen_in_its_stop(shell: Terminal, port: int) -> bool:
-    """Freeze the process for a look, and leave it so if it stops: that takes only a second."""
+def _pause_if_stopping(shell: Terminal, port: int) -> bool:
+    """Pause the process, and leave it paused if it is in its shutdown, which lasts only a second."""
     shell.child.send_signal(signal.SIGSTOP)
     if shell.modes() == shell.modes_before:
         try:
@@ -317,7 +317,7 @@ def _is_frozen_in_its_stop(shell: Terminal, port: int) -> bool:
 
 
 @pytest.mark.parametrize("args", [[], ["--no-shell"]])
-def test_a_closed_terminal_stops_the_node_in_order(terminal: Open, tmp_path: Path, args: list[str]) -> None:
+def test_a_closed_terminal_stops_the_node_gracefully(terminal: Open, tmp_path: Path, args: list[str]) -> None:
     log = tmp_path / "log"
     shell = terminal(
         *GOSSIPD, "--listen", f"{HOST}:{free_ports(1)[0]}", "--log-file", str(log), *QUICK, *args
@@ -366,7 +366,7 @@ def test_ctrl_d_stops_a_node_whose_output_is_piped_on(terminal: Open) -> None:
     assert shell.wait_exit() == 0
 
 
-def test_a_join_that_fails_is_told_once(terminal: Open) -> None:
+def test_a_failed_join_is_reported_once(terminal: Open) -> None:
     shell = terminal(*GOSSIPD, "--listen", f"{HOST}:{free_ports(1)[0]}", *QUICK)
     nobody = f"{HOST}:{free_ports(1)[0]}"
     shell.wait(lambda: shell.prompt() == "")

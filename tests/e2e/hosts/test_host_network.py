@@ -1,4 +1,4 @@
-"""The hosts that tests make: faults hit whom they should, and nothing is left of them."""
+"""The test hosts themselves: faults affect only their targets, and no process is left behind."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def is_running(pid: int) -> bool:
     return state != "Z"
 
 
-def test_a_fault_hits_only_whom_it_should(lan: HostNetwork) -> None:
+def test_a_fault_affects_only_its_targets(lan: HostNetwork) -> None:
     one, other, third = lan.add(3)
     page = f"http://{other.ip}:8080/healthz"
     other.run(other, "--set", f"http.listen={other.ip}:8080")
@@ -63,7 +63,7 @@ def test_a_fault_hits_only_whom_it_should(lan: HostNetwork) -> None:
     assert "ok" in one.fetch(page)
 
 
-def test_who_can_make_no_hosts_learns_why(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_environment_without_namespaces_gives_a_skip_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(switch, "_HOLD", "echo no such right >&2")
     with pytest.raises(HostsError, match="no such right"), create_network():
         pass

@@ -1,6 +1,6 @@
-"""Whatever happens to their network, nodes on hosts of their own say what is right of each other.
+"""Under each network fault, nodes on separate hosts report each other's status correctly and in time.
 
-All stories run at the same time, because they mostly wait.
+All scenarios run concurrently, because they mostly wait.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
-from tests.support.hosts import scenarios as stories
+from tests.support.hosts import scenarios as scenarios
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 
@@ -18,57 +18,61 @@ _BY_CHANCE_S = 8.0
 Told = dict[str, Future[Sequence[Measurement]]]
 
 
-def row(story: HostScenario, *args: float) -> pytest.param:
-    """Give a story with what follows its network."""
-    return pytest.param(story, args, id=story.__name__)
+def row(scenario: HostScenario, *args: float) -> pytest.param:
+    """Return a test parameter: a scenario and its arguments after the network."""
+    return pytest.param(scenario, args, id=scenario.__name__)
 
 
 STORIES = (
-    row(stories.half_partitioned, 6, 0),
-    row(stories.port_opened_late, 4, 5),
-    row(stories.skewed_clock, 4, 5),
-    row(stories.distant_site, 6, 15),
-    row(stories.one_broken_link, 5, 240),
-    row(stories.frozen_process, 6, 0),
-    row(stories.offline_host, 6, 0),
-    row(stories.lossy_host, 6, 20),
-    row(stories.overloaded_host, 6, 15),
-    row(stories.two_barely_reachable, 6, 20),
-    row(stories.two_flapping, 6, 3, 10),
+    row(scenarios.half_partitioned, 6, 0),
+    row(scenarios.port_opened_late, 4, 5),
+    row(scenarios.skewed_clock, 4, 5),
+    row(scenarios.distant_site, 6, 15),
+    row(scenarios.one_broken_link, 5, 240),
+    row(scenarios.frozen_process, 6, 0),
+    row(scenarios.offline_host, 6, 0),
+    row(scenarios.lossy_host, 6, 20),
+    row(scenarios.overloaded_host, 6, 15),
+    row(scenarios.two_barely_reachable, 6, 20),
+    row(scenarios.two_flapping, 6, 3, 10),
 )
 
 
-def _tell(story: HostScenario, args: Sequence[float]) -> Sequence[Measurement]:
+def _run_scenario(scenario: HostScenario, args: Sequence[float]) -> Sequence[Measurement]:
     with create_network() as lan:
-        return story(lan, *args)
+        return scenario(lan, *args)
 
 
 @pytest.fixture(scope="module")
-def told(request: pytest.FixtureRequest) -> Iterator[Told]:
-    """Begin all stories that were chosen."""
+def running_scenarios(request: pytest.FixtureRequest) -> Iterator[Told]:
+    """Start all selected scenarios."""
     if reason := find_skip_reason():
         pytest.skip(reason)
     chosen = [item.callspec.params for item in request.session.items if item.path == request.path]
     with ThreadPoolExecutor(len(chosen)) as pool:
-        yield {each["story"].__name__: pool.submit(_tell, each["story"], each["args"]) for each in chosen}
+        yield {
+            each["story"].__name__: pool.submit(_run_scenario, each["story"], each["args"]) for each in chosen
+        }
 
 
 @pytest.mark.parametrize(("story", "args"), STORIES)
-def test_nodes_are_right(story: HostScenario, args: Sequence[float], told: Told) -> None:
-    figures = told[story.__name__].result()
-    if story is stories.two_barely_reachable and _wrong(figures):
-        figures = _tell(story, args)  # which packets are lost is chance; it doesn't strike twice
-    assert figures and not _wrong(figures)
+def test_measurements_are_within_their_limits(
+    scenario: HostScenario, args: Sequence[float], running_scenarios: Told
+) -> None:
+    measurements = running_scenarios[scenario.__name__].result()
+    if scenario is scenarios.two_barely_reachable and _over_limit(measurements):
+        measurements = _run_scenario(scenario, args)  # packet loss is random, so allow one retry
+    assert measurements and not _over_limit(measurements)
 
 
-def _wrong(figures: Sequence[Measurement]) -> Sequence[Measurement]:
-    return [figure for figure in figures if figure.value > _most(figure)]
+def _over_limit(measurements: Sequence[Measurement]) -> Sequence[Measurement]:
+    return [measurement for measurement in measurements if measurement.value > _relaxed_limit(measurement)]
 
 
-def _most(figure: Measurement) -> float:
-    """Return the bound here: all stories run at once, and the machine may be busy.
+def _relaxed_limit(measurement: Measurement) -> float:
+    """Return a relaxed limit, since all scenarios run at once and the test host may be busy.
 
-    `make hosts` tells how fast a quiet one is. Even there, a next try may come seconds later by chance, and
-    among few hosts each change counts for much.
+    `make hosts` measures on an idle host. Even there a retry may come seconds later by chance, and with few
+    hosts each status change weighs heavily.
     """
-    return max(4 * figure.limit, _BY_CHANCE_S) if figure.unit == " s" else 2 * figure.limit
+    return max(4 * measurement.limit, _BY_CHANCE_S) if measurement.unit == " s" else 2 * measurement.limit

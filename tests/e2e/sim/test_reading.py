@@ -26,7 +26,7 @@ class ShortNode(Process):
     program = (sys.executable, "-u", "mine.py")
 
 
-def test_it_is_short_and_needs_only_python() -> None:
+def test_the_example_is_short_and_needs_only_python() -> None:
     code = program()
     assert len(code.splitlines()) <= LINES_MAX
     imported = [node for node in ast.walk(ast.parse(code)) if isinstance(node, ast.Import | ast.ImportFrom)]
@@ -43,7 +43,7 @@ def test_the_files_to_read_next_have_what_the_page_names() -> None:
         assert all(f" def {name}(" in code for name in re.findall(r"`(\w+)`", question)), file
 
 
-def test_it_lives_among_real_nodes(tmp_path: Path) -> None:
+def test_the_example_works_among_real_nodes(tmp_path: Path) -> None:
     quick = program().replace("time.sleep(3)", "time.sleep(0.1)")
     assert quick != program()
     (tmp_path / "mine.py").write_text(quick)

@@ -74,7 +74,7 @@ def test_a_run_that_is_killed_takes_its_processes_along() -> None:
     wait_until(lambda: not any(map(is_running, started)), "their end")
 
 
-def test_nothing_after_a_violation_is_told(
+def test_runs_after_a_violation_are_not_reported(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def broken(scenario: Scenario) -> RunResult:
@@ -88,7 +88,7 @@ def test_nothing_after_a_violation_is_told(
     assert err == "to repeat it: python gossipd.py sim --nodes 8 --rounds 4 --liars 0.2 --seed 4\n"
 
 
-def test_a_cluster_that_can_not_be_had_is_one_line() -> None:
+def test_an_unreachable_dask_cluster_is_a_one_line_error() -> None:
     command = [*GOSSIPD, *WORDS, "--dask", "nonsense"]
     ran = fork_server.run(command)
     assert ran.returncode == 2
@@ -107,7 +107,7 @@ def test_dask_without_its_library_says_how_to_get_it(
     assert "pip install distributed" in capsys.readouterr().err
 
 
-def test_a_reader_that_has_seen_enough_is_no_error() -> None:
+def test_a_closed_output_pipe_is_no_error() -> None:
     reading, writing = os.pipe()
     os.close(reading)
     ran = fork_server.run([*GOSSIPD, "sim", "--list"], stdout=writing)

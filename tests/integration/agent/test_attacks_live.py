@@ -1,4 +1,4 @@
-"""Liars over real sockets: the further addresses at which one answers, and where it refuses to lie."""
+"""Adversarial nodes over real sockets: their alias addresses, and where they refuse to attack."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_a_stopping_node_opens_no_alias(start: StartDaemon) -> None:
     assert refuses(own._replace(port=own.port + 1)) or liar.log.named("alias_skipped")
 
 
-def test_a_node_beyond_loopback_refuses_all_but_the_seeds_attack() -> None:
+def test_a_node_beyond_loopback_refuses_all_attacks_but_garbage() -> None:
     node = NodeSettings(listen="0.0.0.0:5001", advertise="10.0.0.7:5001")
     daemon = Daemon(Settings(node=node), RecordingLog())  # type: ignore[arg-type]
     refused = "a node.listen on loopback for forge, not 0.0.0.0:5001, or adversary.allow_remote = true"

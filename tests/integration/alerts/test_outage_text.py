@@ -1,4 +1,4 @@
-"""An outage reads the same in the chat, on the page and in the shell."""
+"""An outage is described consistently in alerts, the web UI and the shell."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ AGO_S = 720.0
 WALL = time()
 
 
-def machine(number: int, **fields: Any) -> MemberView:
-    """Return one of twelve machines in three racks; two of them are databases."""
+def make_host(number: int, **fields: Any) -> MemberView:
+    """Return one of twelve hosts in three racks, two of which are databases."""
     tags = {"rack": "abc"[(number - 1) // 4], "role": "db" if number in (3, 4) else "web"}
     return MemberView(f"10.0.0.{number}:5001", 0, 1, 0.0, name=f"m{number}", tags=tags, **fields)
 
 
 def dead(*numbers: int, why: str = "timeout", ago_s: float = AGO_S, **fields: Any) -> list[MemberView]:
-    return [machine(each, status="dead", blacklisted=why, gone_s=ago_s, **fields) for each in numbers]
+    return [make_host(each, status="dead", blacklisted=why, gone_s=ago_s, **fields) for each in numbers]
 
 
 def failing(number: int, **services: str) -> MemberView:
     table = tuple(FailingCheck(name, int(WALL - AGO_S), why) for name, why in services.items())
-    return machine(number, ill="", ill_since=int(WALL - AGO_S), failing=table)
+    return make_host(number, ill="", ill_since=int(WALL - AGO_S), failing=table)
 
 
 class Node(FakeNodeApi):
-    """One that finds these machines dead or ill, and the others of the twelve well."""
+    """A node that sees the given hosts as dead or unhealthy, and the rest of the twelve as healthy."""
 
     def __init__(self, troubles: Sequence[MemberView]) -> None:
         super().__init__()
@@ -58,22 +58,22 @@ class Node(FakeNodeApi):
 
     def members(self) -> list[MemberView]:
         ill = {view.address: view for view in self.found}
-        everybody = [ill.get(each.address, each) for each in map(machine, range(1, 13))]
+        everybody = [ill.get(each.address, each) for each in map(make_host, range(1, 13))]
         first, *others = [view for view in everybody if view.tombstone_status is None]
         return [replace(first, is_own=True), *others]
 
 
-def is_told(view: MemberView) -> bool:
-    """Tell whether people hear of a machine."""
+def causes_alert(view: MemberView) -> bool:
+    """Return whether a host's condition causes an alert."""
     is_ill = bool(view.failing or view.more_failing or view.unsteady_s is not None)
     return view.drained is None and (
         view.tombstone_status in ("dead", "misbehaving") or (view.tombstone_status is None and is_ill)
     )
 
 
-def chat(node: Node) -> str:
-    """Return the message that the node would send of all that it found."""
-    found, incidents = [view for view in node.found if is_told(view)], []
+def format_alert(node: Node) -> str:
+    """Return the alert that the node would send for all problems that it sees."""
+    found, incidents = [view for view in node.found if causes_alert(view)], []
     for view in found:
         is_calm = view.failing or view.more_failing or (view.gone_s or 0.0) >= 60
         lasts_s = (None if is_calm else view.unsteady_s) or view.gone_s or AGO_S
@@ -81,7 +81,9 @@ def chat(node: Node) -> str:
         for service in member_text.get_failure_reasons(view) or [""]:
             at = WALL - lasts_s
             incidents.append(Incident(view.entry.address, service, False, 0.0, at, 0.0, times))
-    is_few = outage.is_probably_isolated(len(node.members()), [view for view in node.gone if is_told(view)])
+    is_few = outage.is_probably_isolated(
+        len(node.members()), [view for view in node.gone if causes_alert(view)]
+    )
     return compose_alert(
         PendingAlert("lost", incidents, is_few), AlertContext(node.members(), WALL, node.gone)
     ).text
@@ -162,7 +164,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
     ],
     ids=count(),  # the sentences have the time, and all workers must find the same tests
 )
-def test_the_chat_the_page_and_the_shell_agree(
+def test_alerts_web_ui_and_shell_agree(
     monkeypatch: pytest.MonkeyPatch, found: list[MemberView], headline: str, more: list[str]
 ) -> None:
     monkeypatch.setattr(show, "time", lambda: WALL)
@@ -170,7 +172,7 @@ def test_the_chat_the_page_and_the_shell_agree(
     now = read_cluster_state(node, WALL)
     machines = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
     page = summarize_cluster(now, machines, [])
-    text, status = chat(node), " ".join(run_command(node, "status").lines[1:])
+    text, status = format_alert(node), " ".join(run_command(node, "status").lines[1:])
     assert page.headline == f"{headline}." and page.is_unhealthy
     assert text.startswith(headline) and status.startswith(headline)
     for each in more:
@@ -182,8 +184,8 @@ def test_the_chat_the_page_and_the_shell_agree(
         assert f" {machines[view.address].health} " in said, (said, machines[view.address])
 
 
-def anything(rng: Random, number: int) -> MemberView:
-    """Return a machine in any condition."""
+def arbitrary_host(rng: Random, number: int) -> MemberView:
+    """Return a host in an arbitrary condition."""
     why, ago_s = rng.choice(("timeout", "refused", "reset", "odd")), rng.choice((30.0, 40.0, 720.0, 90_000.0))
     drained = {"drained": "new disk", "ill": "", "ill_since": int(WALL - ago_s)}
     services = {
@@ -193,39 +195,39 @@ def anything(rng: Random, number: int) -> MemberView:
     lost = dead(number, why=why, ago_s=ago_s, unsteady_s=rng.choice((None, None, 90.0)))[0]
     return rng.choice(
         [
-            machine(number),
-            machine(number, unsteady_s=50.0),
-            machine(number, **drained),
+            make_host(number),
+            make_host(number, unsteady_s=50.0),
+            make_host(number, **drained),
             lost,
             lost,
             replace(lost, drained="new disk", ill_since=int(WALL - ago_s)),
             replace(lost, status=rng.choice(("misbehaving", "left", "blocked")), unsteady_s=None),
-            ill if ill.failing or ill.more_failing else machine(number),
+            ill if ill.failing or ill.more_failing else make_host(number),
         ]
     )
 
 
-def test_they_agree_whatever_happens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alerts_web_ui_and_shell_agree_for_arbitrary_conditions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(show, "time", lambda: WALL)
     for seed in range(300):
         rng = Random(seed)
-        node = Node([anything(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])
+        node = Node([arbitrary_host(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])
         now = read_cluster_state(node, WALL)
         page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
         status = " ".join(run_command(node, "status").lines[1:])
-        if any(map(is_told, node.found)):
+        if any(map(causes_alert, node.found)):
             said = page.headline.removesuffix(".")
-            assert status.startswith(said) and chat(node).startswith(said), seed
+            assert status.startswith(said) and format_alert(node).startswith(said), seed
         else:
             assert not status and not page.is_unhealthy, seed
 
 
-def test_what_happened_reads_the_same_on_the_page_and_in_the_shell() -> None:
+def test_history_reads_the_same_in_the_web_ui_and_the_shell() -> None:
     node = Node(dead(5, 6, 7, 8, 9))
     for number, why in ((5, "timeout"), (6, "unreachable"), (7, "timeout"), (8, "timeout")):
-        view = machine(number)
+        view = make_host(number)
         node.history._add(HistoryEntry(WALL, "dead", view.entry.address, f"m{number}", why))
-    node.history._add(HistoryEntry(WALL + 100, "dead", machine(9).entry.address, "m9", "refused"))
+    node.history._add(HistoryEntry(WALL + 100, "dead", make_host(9).entry.address, "m9", "refused"))
     everyone = [*node.members(), *node.gone]
     lines = [f"{each.who} {each.what}" for each in build_timeline(node.history.entries_by_id(), everyone)]
     assert lines == ["Rack b is cut off: 4 machines don't answer", "m9 is dead: it refuses connections"]
@@ -233,8 +235,8 @@ def test_what_happened_reads_the_same_on_the_page_and_in_the_shell() -> None:
     assert shown == lines
 
 
-def test_history_tells_namesakes_apart_and_who_was_forgotten_from_who_was_blocked() -> None:
-    node, (a, b, c) = Node([]), [machine(number).entry.address for number in (5, 6, 7)]
+def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None:
+    node, (a, b, c) = Node([]), [make_host(number).entry.address for number in (5, 6, 7)]
     for member, name in ((a, "m5"), (b, "m5"), (c, "c")):
         node.history._add(HistoryEntry(WALL, "blocked" if member == c else "dead", member, name, "refused"))
     for member in (a, b, c):
@@ -270,8 +272,8 @@ def test_history_tells_namesakes_apart_and_who_was_forgotten_from_who_was_blocke
         ),
     ],
 )
-def test_the_page_says_that_all_is_well(fields: dict[str, Any], headline: str, more: list[str]) -> None:
-    node = Node([machine(5, **fields)])
+def test_the_web_ui_reports_a_healthy_cluster(fields: dict[str, Any], headline: str, more: list[str]) -> None:
+    node = Node([make_host(5, **fields)])
     now = read_cluster_state(node, WALL)
     page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
     assert (page.headline, page.detail, page.is_unhealthy) == (headline, more, False)
@@ -280,9 +282,13 @@ def test_the_page_says_that_all_is_well(fields: dict[str, Any], headline: str, m
     assert ("drained" in said) == ("drained" in headline)
 
 
-def test_a_name_that_two_machines_had_comes_with_the_address() -> None:
+def test_an_ambiguous_name_comes_with_the_address() -> None:
     old, new = dead(5)[0], replace(dead(6)[0], name="m5")
-    assert chat(Node([old, new])).startswith(f"2 of 12 machines are dead {T}: m5 (10.0.0.5:5001) and m5 (10.")
+    assert format_alert(Node([old, new])).startswith(
+        f"2 of 12 machines are dead {T}: m5 (10.0.0.5:5001) and m5 (10."
+    )
     node = Node([new])
     node.gone.append(replace(old, status="left"))
-    assert chat(node).startswith(f"m5 (10.0.0.6:5001) is dead {T}: it doesn't answer. Its role is web. ")
+    assert format_alert(node).startswith(
+        f"m5 (10.0.0.6:5001) is dead {T}: it doesn't answer. Its role is web. "
+    )

@@ -1,4 +1,4 @@
-"""What attacks achieve among nodes in virtual time: nothing about others in `verify`, a lot in `hearsay`."""
+"""What attacks achieve in the simulator: no false entries with `verify`, and many with `hearsay`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from gossip.sim.simulation import run_scenario
 from gossip.sim.world import SimNode, World
 
 POISONS_HEARSAY = {"forge", "freeze", "future"}
-# The liar shows no word, so nobody can tell whether it lies or an honest relay: PROTOCOL.md.
+# The liar signs nothing, so peers cannot tell whether it or an honest relay lied (PROTOCOL.md).
 FRAMES = {"frame"}
 
 
@@ -35,14 +35,14 @@ def dial_all(world: World, liar: SimNode, others: list[SimNode]) -> None:
     world.apply_output(liar, out)
 
 
-def word_for(world: World, liar: SimNode, subject: Address) -> bytes:
-    """Return a new word that a liar signs for somebody else, with a key of its own."""
+def forge_record(world: World, liar: SimNode, subject: Address) -> bytes:
+    """Return a record for another node, signed with a key of the liar."""
     time_ms = int(1000 * world.read_clock(liar).wall)
     return sign_record(subject, time_ms, 9, "", {}, "", b"x" * 32, world.signatures).line
 
 
-def say_on_all(world: World, liar: SimNode, line: bytes) -> None:
-    """Have a liar say a line on all its streams."""
+def broadcast(world: World, liar: SimNode, line: bytes) -> None:
+    """Have a liar send a line on all its streams."""
     world.apply_output(liar, Output([SendLines(number, line + b"\n") for number in liar.node._streams]))
 
 
@@ -52,8 +52,8 @@ def attacked(name: str, **plan: object) -> RunResult:
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
-def test_in_verify_no_attack_is_believed_and_none_harms_an_honest_node(name: str) -> None:
-    """The simulator's checks raise a violation if a node believes what its subject never said."""
+def test_in_verify_mode_no_attack_is_accepted_or_harms_an_honest_node(name: str) -> None:
+    """The simulator raises a violation if a node accepts an entry that its owner never announced."""
     found = attacked(name)
     assert found.violation is None
     assert not any(found.poisoned)
@@ -70,7 +70,7 @@ def test_in_hearsay_forgers_are_believed(name: str) -> None:
 
 
 @pytest.mark.parametrize("keep", [True, False])
-def test_old_words_do_not_come_back_after_a_clock_was_put_right_or_a_restart(keep: bool) -> None:
+def test_old_records_do_not_return_after_a_clock_correction_or_restart(keep: bool) -> None:
     ahead, right = (ClockJump(at_round=at, count=10, jump_s=by) for at, by in ((0.5, 50.0), (2.5, -50.0)))
     restarts = Stop(at_round=4, count=4, every_rounds=0.5, for_rounds=0.5, keep=keep)
     found = attacked("replay", faults=(ahead, right, restarts), news=12, news_every_rounds=0.6, nodes=12)
@@ -78,21 +78,21 @@ def test_old_words_do_not_come_back_after_a_clock_was_put_right_or_a_restart(kee
     assert found.converged is not None
 
 
-def test_a_member_that_changes_its_key_all_the_time_is_asked_less_and_less() -> None:
+def test_a_member_that_keeps_changing_its_key_is_probed_with_back_off() -> None:
     calm, found = attacked("mute", liars=0.1, rounds=40), attacked("new_keys", liars=0.1, rounds=40)
     more = (found.connections - calm.connections) / 10
     assert more <= 12, "calls of a node in 40 rounds; without a brake one in each"
 
 
-def test_one_slanderer_costs_its_victim_a_few_checks() -> None:
+def test_one_slanderer_costs_its_victim_few_probes() -> None:
     world = World(3)
     actors = start_cluster(world, Settings(), 30)
     asked: list[Address] = []
     world.run_until(10.0)
 
-    def count(actor: SimNode, call: SendRequest) -> None:
+    def count(sim_node: SimNode, call: SendRequest) -> None:
         if call.purpose is RequestPurpose.PROBE and call.peer == actors[0].address:
-            asked.append(actor.address)
+            asked.append(sim_node.address)
 
     world.on_request.append(count)
     world.apply_output(actors[9], actors[9].node.adversary.set_strategy("slander"))
@@ -101,15 +101,15 @@ def test_one_slanderer_costs_its_victim_a_few_checks() -> None:
     assert max(Counter(asked).values()) <= 2, "the same slander is heeded ever more rarely"
 
 
-def test_a_liar_that_dials_everybody_makes_few_nodes_call_a_stranger_at_once() -> None:
-    """The stranger may be of Pygossip's family: more than five callers at once stop it for good."""
+def test_a_liar_cannot_make_many_nodes_probe_a_candidate_at_once() -> None:
+    """The candidate may be a Pygossip node, which more than five concurrent clients stop for good."""
     world = World(1)
     *others, liar = start_cluster(world, Settings(), 30)
     world.run_until(10.0)
     dial_all(world, liar, others)
     world.run_until(11.0)
     stranger = Address("203.0.113.9", 5001)
-    say_on_all(world, liar, word_for(world, liar, stranger))
+    broadcast(world, liar, forge_record(world, liar, stranger))
     world.run_until(12.0)
     assert world.pulls_outside.get(stranger, 0) <= 5
 
@@ -117,29 +117,29 @@ def test_a_liar_that_dials_everybody_makes_few_nodes_call_a_stranger_at_once() -
 def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
     """It names the dead member all the time, under a key of its own."""
     world = World(1)
-    plan = Scenario(nodes=8, faults=(Stop(count=0, keep=True),))  # with data folders
+    plan = Scenario(nodes=8, faults=(Stop(count=0, keep=True),))  # with data directories
     victim, *others, liar = Roster(world, plan, Random(1)).start()
     world.run_until(10.0)
     world.kill(victim.address)
     for second in range(12, 60):
         world.run_until(second)
         dial_all(world, liar, others)
-        say_on_all(world, liar, word_for(world, liar, victim.address))
+        broadcast(world, liar, forge_record(world, liar, victim.address))
     assert not any(each.node.table.entry_of(victim.address) for each in others)
     world.restart(victim.address, keep_snapshot=True)
     world.run_until(71.0)
     assert all(each.node.table.entry_of(victim.address) for each in others)
 
 
-def test_a_surrounded_node_still_hears_the_news() -> None:
+def test_an_eclipsed_node_still_receives_updates() -> None:
     found = attacked("surround", nodes=30, news=20, news_every_rounds=0.3)
     spread = summarize_values(found.news)
     assert spread is not None
     assert 3 * spread.p50 < 0.05
 
 
-def test_a_lie_about_addresses_on_loopback_leads_to_no_call() -> None:
-    """Else a liar could have each machine call its own services."""
+def test_a_lie_about_loopback_addresses_causes_no_request() -> None:
+    """Otherwise a liar could make every host connect to its own local services."""
     world, settings = World(5), Settings()
     actors = start_cluster(world, settings, 4)
     called: list[Address] = []

@@ -41,7 +41,7 @@ def trusting(trust: Literal["verify", "hearsay"]) -> Settings:
 
 
 def believe_hearsay(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Break the core: merge what peers say of members, in `verify` too."""
+    """Break the core, so that it merges second-hand entries in `verify` mode too."""
 
     def hear(self: RecordMerger, word: Record, source: Address, now: Instant) -> RecordOutcome:
         member = self._table.get(word.address)
@@ -68,7 +68,7 @@ def test_a_node_that_believes_liars_is_caught(
     assert "VIOLATION with seed 5" in capsys.readouterr().out
 
 
-def test_a_belief_that_no_event_told_of_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_false_entry_without_an_event_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     def hear(self: RecordMerger, word: Record, *_: object) -> RecordOutcome:
         if word.address in self._table:
             self._table.put(word.entry, word, "")
@@ -78,7 +78,7 @@ def test_a_belief_that_no_event_told_of_is_caught(monkeypatch: pytest.MonkeyPatc
     assert "never said" in (run_scenario(FORGING).violation or "")
 
 
-def test_a_word_older_than_the_last_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_decreasing_incarnation_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     def say_again(address: Address, _: int, *rest: Any, **more: Any) -> Record:
         return sign_record(address, 1_600_000_000_000, *rest, **more)
 
@@ -92,17 +92,18 @@ def test_two_pulls_in_a_round_are_caught(monkeypatch: pytest.MonkeyPatch) -> Non
     assert "made two pulls in round 0" in (run_scenario(replace(FORGING, liars=0.0)).violation or "")
 
 
-def test_nodes_that_never_forgive_do_not_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nodes_that_never_readmit_members_fail_to_converge(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Membership, "queue_due_retries", lambda self, now, busy: None)
     cut = Partition(count=3, for_rounds=20)
     scenario = Scenario(nodes=6, rounds=25, news=0, faults=(cut,), converge_rounds=10)
     found = run_scenario(scenario)
     assert "no agreement 10 rounds after the last fault" in (found.violation or "")
     monkeypatch.undo()
-    assert run_scenario(replace(scenario, converge_rounds=0)).violation is None  # both halves forgive
+    # both halves readmit each other
+    assert run_scenario(replace(scenario, converge_rounds=0)).violation is None
 
 
-def test_the_truth_is_what_was_said_where_somebody_listens() -> None:
+def test_ground_truth_covers_announced_entries_and_aliases() -> None:
     one, liar, nobody = Address("10.0.0.1", 1), Address("10.0.0.2", 1), Address("10.0.0.3", 1)
     truth = GroundTruth({liar})
     truth.add_record(sign_entry(Entry(one, 5, 1), secret_of(one)))
@@ -130,7 +131,7 @@ def test_liars_are_honest_until_all_know_them() -> None:
     assert found.poisoned[:5] == (0.0,) * 5
 
 
-def test_a_death_is_timed_by_each_and_by_all() -> None:
+def test_detection_is_timed_per_observer_and_overall() -> None:
     found = run_scenario(Scenario(nodes=15, news=0, rounds=40, faults=(Stop(count=2),)))
     assert found.violation is None
     assert (len(found.deaths), len(found.deaths_all), found.missed) == (26, 2, 0)
@@ -138,7 +139,7 @@ def test_a_death_is_timed_by_each_and_by_all() -> None:
     assert found.wrong == 0
 
 
-def test_who_loses_most_connections_wrongs_others_and_a_partition_does_not() -> None:
+def test_heavy_loss_causes_false_positives_and_a_partition_does_not() -> None:
     lossy = Scenario(nodes=8, news=0, rounds=15, links=Links(loss=0.9))
     assert run_scenario(lossy).wrong > 0
     parted = replace(lossy, links=Links(), faults=(Partition(count=3, for_rounds=10),))
@@ -154,7 +155,7 @@ def test_newcomers_and_clocks_set_back_break_nothing() -> None:
     assert found.unknown == 0
 
 
-def test_a_spread_is_by_the_nearest_rank() -> None:
+def test_quantiles_use_the_nearest_rank() -> None:
     spread = summarize_values(range(1, 101))
     assert spread is not None
     assert (spread.count, spread.mean, spread.p50, spread.p99, spread.max) == (100, 50.5, 50, 99, 100)
@@ -174,11 +175,11 @@ def test_a_summary_counts_all_runs() -> None:
 
 
 @pytest.mark.parametrize("seed", [6, 7, 9, 80, 182])  # quick ones that have every kind of fault between them
-def test_random_clusters_hold(seed: int) -> None:
+def test_random_clusters_satisfy_the_invariants(seed: int) -> None:
     assert run_scenario(search.generate_scenario(seed)).violation is None
 
 
-def test_a_swarm_says_how_to_repeat_what_did_not_hold(
+def test_a_failed_random_cluster_prints_its_repeat_command(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     believe_hearsay(monkeypatch)

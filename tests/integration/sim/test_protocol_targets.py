@@ -1,4 +1,4 @@
-"""Clusters in virtual time, on the production core: how fast news travels, how deaths are found out."""
+"""Simulated clusters meet the protocol's targets for dissemination, failure detection and idle traffic."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ from tests.conftest import ReportFigure
 from tools import figures as measured
 
 
-def test_news_reaches_all_in_a_moment(tell_figure: ReportFigure) -> None:
-    spread, line = measured.measure_dissemination(60, 20, seed=11)  # `make figures` has the thousand
+def test_updates_reach_all_nodes_quickly(tell_figure: ReportFigure) -> None:
+    spread, line = measured.measure_dissemination(60, 20, seed=11)  # `make figures` uses 1,000 nodes
     tell_figure(f"{line}; target: p99 <= 0.05 s")
     assert spread.p99 <= 0.05
 
 
-def test_news_finds_its_way_round_those_that_pass_nothing_on(tell_figure: ReportFigure) -> None:
+def test_updates_route_around_mute_nodes(tell_figure: ReportFigure) -> None:
     spread, line = measured.measure_dissemination(40, 20, seed=12, mute=0.3)
     tell_figure(f"{line}; target: p99 <= 0.1 s until 98 % know")
     assert spread.p99 <= 0.1
 
 
 @pytest.mark.parametrize(("silent", "bound"), [(False, 3.0), (True, 12.0)])
-def test_a_death_is_known_to_all_soon(silent: bool, bound: float, tell_figure: ReportFigure) -> None:
+def test_all_nodes_detect_a_death_quickly(silent: bool, bound: float, tell_figure: ReportFigure) -> None:
     spread, line = measured.measure_failure_detection(30, 3, seed=13, silent=silent)
     tell_figure(f"{line}; target: <= {bound:g} s")
     assert spread.max <= bound
 
 
-def test_lost_connections_and_frozen_nodes_kill_nobody(tell_figure: ReportFigure) -> None:
+def test_lost_connections_and_pauses_cause_no_false_positives(tell_figure: ReportFigure) -> None:
     rate, line = measured.measure_false_positives(12, 0.1, seed=14)
     tell_figure(f"{line}; target: < 0.01")
     assert rate < 0.01
@@ -48,7 +48,7 @@ def test_nodes_that_start_together_know_each_other_soon(tell_figure: ReportFigur
     assert took_s <= 5
 
 
-def test_a_cluster_at_rest_reads_next_to_nothing(tell_figure: ReportFigure) -> None:
+def test_an_idle_cluster_has_little_traffic(tell_figure: ReportFigure) -> None:
     read, line = measured.measure_idle_traffic(40, seed=16)
     tell_figure(f"{line}; target: <= 500")
     assert read <= 500
@@ -62,7 +62,7 @@ def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
         node = replace(settings.node, join=(str(hub),))
         world.add_node(replace(settings, node=node), Address(f"10.0.0.{number}", 5001))
     world.run_until(8 * settings.gossip.interval_s)
-    assert {actor.node.views.status().members for actor in world.nodes.values()} == {30}
+    assert {sim_node.node.views.status().members for sim_node in world.nodes.values()} == {30}
 
 
 def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
@@ -70,9 +70,9 @@ def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
     actors = start_cluster(world, Settings(), 30)
     gone, knowing = actors[3], dict[Address, float]()
 
-    def note(actor: SimNode, event: Event, at: float) -> None:
+    def note(sim_node: SimNode, event: Event, at: float) -> None:
         if isinstance(event, MemberBlacklisted) and event.member == gone.address:
-            knowing.setdefault(actor.address, at)
+            knowing.setdefault(sim_node.address, at)
 
     world.observe(note)
     world.run_until(30.0)
@@ -86,9 +86,9 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
     actors = start_cluster(world, Settings(), 24)
     runs = Counter[tuple[str, Address]]()
 
-    def note(actor: SimNode, event: Event, _: float) -> None:
+    def note(sim_node: SimNode, event: Event, _: float) -> None:
         assert isinstance(event, UserEventReceived)
-        runs[event.text, actor.address] += 1
+        runs[event.text, sim_node.address] += 1
 
     world.observe(note, UserEventReceived)
     for mute in actors[::3]:
@@ -99,21 +99,23 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
         world.kill(away.address)
         world.restart(
             back.address, keep_snapshot=False
-        )  # it hears of one that is away, and that sends the next event
+        )  # it may learn of a node that is down and sends the next event
         world.run_until(world.now + 1.0)
         world.apply_output(back, back.node.send_event("n", str(number), {}, world.read_clock(back)))
-        due |= {(str(number), actor.address) for actor in actors if actor not in restarting[number + 1 :]}
+        due |= {
+            (str(number), sim_node.address) for sim_node in actors if sim_node not in restarting[number + 1 :]
+        }
     world.run_until(world.now + 30.0)
     assert due <= runs.keys()
     assert set(runs.values()) == {1}
 
 
-def test_a_change_is_told_by_the_members_own_signed_word_only() -> None:
+def test_a_change_is_accepted_only_from_the_members_signed_record() -> None:
     world = World(14)
     actors = start_cluster(world, Settings(), 20)
     sources: list[str] = []
 
-    def note(actor: SimNode, event: Event, at: float) -> None:
+    def note(sim_node: SimNode, event: Event, at: float) -> None:
         if isinstance(event, StateChanged):
             sources.append(event.source)
 

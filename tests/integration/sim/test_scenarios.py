@@ -32,7 +32,7 @@ SMALL, SHORT = 12, 8.0
 
 
 def shrunk(scenario: Scenario) -> Scenario:
-    """Return the same story with few nodes and in few rounds."""
+    """Return the same scenario with fewer nodes and rounds."""
     scale = SHORT / scenario.rounds
 
     def shorter(fault: Fault) -> Fault:
@@ -56,7 +56,7 @@ def shrunk(scenario: Scenario) -> Scenario:
 
 
 @pytest.mark.parametrize("name", scenarios.list_shipped_scenarios())
-def test_every_shipped_scenario_tells_a_story_and_holds(name: str) -> None:
+def test_every_shipped_scenario_has_a_description_and_passes(name: str) -> None:
     told = scenarios.read_scenario_file(scenarios.find_scenario_file(name))
     scenario = shrunk(scenarios.apply_settings(told, None, ()))
     assert scenario.story.endswith((".", "?"))
@@ -69,7 +69,7 @@ def test_every_shipped_scenario_tells_a_story_and_holds(name: str) -> None:
     assert lines[-1] == "All safety checks passed."
 
 
-def test_there_are_a_dozen(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_dozen_scenarios_are_shipped(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["sim", "--list"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == len(scenarios.list_shipped_scenarios()) >= 12
@@ -208,9 +208,7 @@ def test_a_chart_is_the_same_for_the_same_run(tmp_path: Path) -> None:
     assert (tmp_path / "one.svg").read_bytes() == (tmp_path / "two.svg").read_bytes()
 
 
-def test_values_side_by_side_are_runs_of_their_own(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_vary_runs_each_value_separately(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     chart = tmp_path / "chart.svg"
     words = ["--nodes=9", "--rounds=9", "--vary", "streams.dialled=0,3", "--json", "--plot", str(chart)]
     assert main(words) == 0
@@ -221,7 +219,7 @@ def test_values_side_by_side_are_runs_of_their_own(
 
 
 @pytest.mark.parametrize(("dialled", "rounds"), [(0, 20.0), (4, 2.0)])
-def test_news_spreads_as_on_paper(dialled: int, rounds: float, tell_figure: ReportFigure) -> None:
+def test_dissemination_matches_the_theory(dialled: int, rounds: float, tell_figure: ReportFigure) -> None:
     settings = Settings(streams=StreamSettings(dialled=dialled))
     scenario = Scenario(nodes=60, rounds=rounds, news=9, news_every_rounds=rounds / 20, settings=settings)
     half_s = next(
@@ -232,7 +230,7 @@ def test_news_spreads_as_on_paper(dialled: int, rounds: float, tell_figure: Repo
     assert 0.75 < half_s / expected_s < 1.33
 
 
-def test_a_recorded_run_is_a_log_that_tells_all(tmp_path: Path) -> None:
+def test_a_recording_is_a_complete_log(tmp_path: Path) -> None:
     file = tmp_path / "run.json"
     words = ["--nodes=6", "--rounds=8", "--news=1", "--liars=0.2", "--attack=forge", "--record", str(file)]
     assert main(words) == 0
@@ -253,5 +251,5 @@ def test_a_recorded_run_is_a_log_that_tells_all(tmp_path: Path) -> None:
         main([*words, "--trials", "2"])
 
 
-def test_the_bar_says_how_far_it_is() -> None:
+def test_the_progress_bar_shows_the_completed_share() -> None:
     assert format_progress_bar(0.5, "run 4 of 8") == "█" * 15 + "░" * 15 + "  50%  run 4 of 8"

@@ -22,7 +22,7 @@ PAGE = (ROOT / "docs" / "LABORATORY.md").read_text("utf-8")
 
 @pytest.fixture
 def play(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Play:
-    """Return a function that lets a program play; it returns the exit status and what is said."""
+    """Return a function that grades a program, and returns the exit status and the output."""
 
     def play(code: str, *more: str) -> tuple[int, str]:
         (tmp_path / "mine.py").write_text(code)
@@ -32,14 +32,14 @@ def play(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Play:
     return play
 
 
-def test_the_node_that_asks_in_person_passes(play: Play) -> None:
+def test_a_node_that_verifies_first_hand_passes(play: Play) -> None:
     status, said = play(program())
     assert "Your node passed: it believed no lie" in said
     assert status == 0
 
 
-def test_a_node_that_believes_everybody_hears_which_lie_came_from_whom(play: Play, tmp_path: Path) -> None:
-    """The recording knows what is true, and shows the node's belief, too."""
+def test_a_node_that_trusts_hearsay_is_shown_each_lie_and_its_source(play: Play, tmp_path: Path) -> None:
+    """The recording contains both the ground truth and the student's table."""
     status, said = play(NAIVE, "--record", str(tmp_path / "film"))
     shown = re.findall(r"^    (round .*)", PAGE, re.MULTILINE)
     assert shown and set(shown) <= set(said.splitlines())
@@ -60,7 +60,7 @@ def test_a_node_that_believes_everybody_hears_which_lie_came_from_whom(play: Pla
     assert logged(node=str(STUDENT_ADDRESS), **belief)
 
 
-def test_several_runs_are_told_together(play: Play) -> None:
+def test_several_runs_are_summarised(play: Play) -> None:
     status, said = play(program(), "--nodes", "8", "--trials", "2", "--json")
     assert [(run["seed"], run["passed"], run["lies_believed"]) for run in json.loads(said)] == [
         (1, True, 0),
@@ -89,7 +89,7 @@ def test_several_runs_are_told_together(play: Play) -> None:
         ("def ask(node):\n raise SystemExit", "ask() in mine.py ended the whole program, as exit() does"),
     ],
 )
-def test_a_mistake_in_the_program_is_told_with_its_place(play: Play, code: str, report: str) -> None:
+def test_an_error_in_the_program_is_reported_with_its_line(play: Play, code: str, report: str) -> None:
     is_whole = "def told" not in code and "def ask" not in code
     status, said = play(code if is_whole else NAIVE + code, "--nodes", "2", "--rounds", "1")
     assert (status, report in said, "Traceback" in said) == (1, True, False), said

@@ -1,6 +1,6 @@
-"""Joins two network devices by a long cable: `hosts_delay.py SECONDS ONE OTHER`.
+"""Connect two network devices with added latency: `delay_link.py SECONDS ONE OTHER`.
 
-It ends with its standard input.
+The program exits when its standard input closes.
 """
 
 import select
@@ -11,12 +11,12 @@ from collections import deque
 
 _SOL_PACKET, _PACKET_VNET_HDR, _PACKET_IGNORE_OUTGOING = 263, 15, 23
 _ETH_P_ALL = 3
-_LARGEST = 70_000  # the kernel hands over what it would split later, and says in a header how
+_LARGEST = 70_000  # frames arrive before segmentation, with a header that describes it
 _BUFFER = 1 << 23
 
 
 def open_device(device: str) -> socket.socket:
-    """Return what reads and writes all frames of a device."""
+    """Return a raw socket that reads and writes all frames of a device."""
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
     sock.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
@@ -27,7 +27,7 @@ def open_device(device: str) -> socket.socket:
 
 
 def forward_packets(delay_s: float, one: socket.socket, other: socket.socket) -> None:
-    """Pass on what comes from either end to the other one, so much later."""
+    """Forward frames between two sockets in both directions, each after `delay_s`."""
     far_end = {one: other, other: one}
     under_way: deque[tuple[float, socket.socket, bytes]] = deque()
     while True:

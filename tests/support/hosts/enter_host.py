@@ -1,7 +1,7 @@
-"""Becomes a program on another host: `hosts_enter.py KEEPER PID HOST CLOCK PROGRAM ARGS`.
+"""Run a program on a test host: `enter_host.py PARENT PID HOST CLOCK PROGRAM ARGS`.
 
-It ends with KEEPER, the process that asked for it. PID holds the network, and CLOCK is a file that says how
-many seconds this host's clock is ahead, or `-`.
+The program exits with the process PARENT. PID holds the network's namespaces. CLOCK is `-`, or a file with
+the number of seconds by which the host's clock is ahead.
 """
 
 import ctypes
@@ -17,7 +17,7 @@ _PR_SET_PDEATHSIG = 1
 
 
 def enter_namespaces(pid: str, host: str) -> None:
-    """Change to a host's network."""
+    """Move this process into a host's namespaces."""
     libc = ctypes.CDLL(None, use_errno=True)
     wanted = (f"/proc/{pid}/ns/user", f"/proc/{pid}/root/run/netns/{host}")
     for place in [os.open(path, os.O_RDONLY) for path in wanted]:
@@ -27,7 +27,7 @@ def enter_namespaces(pid: str, host: str) -> None:
 
 
 def exit_with_parent(parent_pid: int) -> None:
-    """Let the kernel kill this process when its parent ends. Call it last: other rights would undo it."""
+    """Have the kernel kill this process with its parent. Call it last: changing credentials resets it."""
     while os.getppid() != parent_pid:  # the nursery's process that forked this one is still there
         os.kill(parent_pid, 0)
         time.sleep(0.001)
@@ -36,7 +36,7 @@ def exit_with_parent(parent_pid: int) -> None:
 
 
 def skew_clock(clock: str) -> None:
-    """Let this process read a wrong time, which the test can change."""
+    """Make this process read a wrong time, by an offset that the test can change."""
     with Path(clock).open("rb") as file:
         ahead = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     right = time.time

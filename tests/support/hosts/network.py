@@ -1,12 +1,12 @@
-"""Hosts that each have an IP and a network of their own, and faults between them. No root needed.
+"""Test hosts, each with its own IP and network namespace, and faults between them. Root is not needed.
 
-    with network() as lan:
-        one, other, *rest = lan.start(5)      # real nodes with default settings, and each knows all
-        lan.cut([one], [other])
-        wait_until(lambda: lan.record.says(one.address, other.address) == "dead", lan.record.told)
+    with create_network() as lan:
+        one, other, *rest = lan.start(5)  # real nodes with default settings, fully joined
+        lan.partition([one], [other])
+        wait_until(lambda: lan.observations.get_status(one.address, other.address) == "dead")
         lan.heal()
 
-The nodes end with this process, also when it is killed.
+The nodes exit with this process, even if it is killed.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ except OSError:
 
 
 class Host:
-    """A machine with an IP, and the node that runs on it."""
+    """A host with an IP, and the node that runs on it."""
 
     def __init__(self, lan: HostNetwork, number: int, ip: str) -> None:
         self._lan = lan
@@ -68,7 +68,7 @@ class Host:
         return self._lan.home / f"{self.number}.sock"
 
     def run(self, join: Host, *args: str, ahead_s: float | None = None) -> None:
-        """Start a node, whose log goes into the record. With `ahead_s`, its clock is wrong."""
+        """Start a node and follow its log. With `ahead_s`, its clock is that far ahead."""
         clock = "-"
         if ahead_s is not None:
             clock = str(self.home / "ahead")
@@ -93,11 +93,11 @@ class Host:
     def set_clock(self, ahead_s: float) -> None:
         """Set the clock of a node that was started with `ahead_s`, as NTP does in one step."""
         file = os.open(self.home / "ahead", os.O_RDWR | os.O_CREAT)
-        os.pwrite(file, f"{ahead_s:020.3f}".encode(), 0)  # in place, for the node has it in its memory
+        os.pwrite(file, f"{ahead_s:020.3f}".encode(), 0)  # in place, because the node has the file mapped
         os.close(file)
 
     def freeze(self) -> None:
-        """Let the node stand still: connections to it open, and nothing comes."""
+        """Pause the node's process: connections to it still open, but get no reply."""
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
@@ -111,7 +111,7 @@ class Host:
             self.node = None
 
     def stop(self) -> None:
-        """End the node as a service manager does: it says that it leaves."""
+        """Stop the node gracefully, as a service manager does."""
         self._signal(signal.SIGTERM)
         assert self.node is not None
         self.node.wait(DEADLINE_S)
@@ -122,7 +122,7 @@ class Host:
         self.node.send_signal(number)
 
     def change_ip(self) -> None:
-        """Give the host another IP, as DHCP may do. Its node, if it runs, isn't told."""
+        """Give the host another IP, as DHCP may do, without notifying its node."""
         self.ip = f"10.9.1.{self.number}"
         self._lan.ip("addr flush dev eth0", f"addr add {self.ip}/16 dev eth0", host=self)
 
@@ -140,26 +140,26 @@ class Host:
         raise AssertionError(f"{self}: no answer to {command!r}")
 
     def get_member_row(self, other: Host) -> str:
-        """Return what this node's `members` says of another one."""
+        """Return the row for `other` in this node's `members` output."""
         return next((line for line in self.run_command("members") if other.address in line.split()), "")
 
     def fetch(self, url: str, within_s: float = DEADLINE_S) -> str:
-        """Fetch a page from this host, also one that comes with an error; nothing if nobody answers."""
+        """Fetch a URL from this host and return the body, even of an error; "" if nothing answers."""
         fetch = (sys.executable, "-Ic", _FETCH, url, str(within_s))
         return self._lan.run("ip", "netns", "exec", f"h{self.number}", *fetch)
 
 
 class LightweightHost(Host):
-    """One of many on the same loopback. Its node is a new process from the first line on, as on a machine."""
+    """A host on a shared loopback interface. Its node starts as a fresh process, not as a fork."""
 
     def run(self, join: Host, *args: str, ahead_s: float | None = None) -> None:
         assert ahead_s is None
-        # They come after this process, so that the next one can start though all keep the machine busy.
+        # Run the nodes at a lower priority, so that this process can start the next one under load.
         self._start((*self._lan.inside, "setpriv", "--pdeathsig", "KILL", "nice", "-n5"), join, args)
 
 
 class HostNetwork(Switch):
-    """Hosts at one switch. `network()` makes it."""
+    """Hosts on one switch. Create it with `create_network`."""
 
     def __init__(self, home: Path, system: MembershipSystem) -> None:
         self.home = home
@@ -178,7 +178,7 @@ class HostNetwork(Switch):
         return added
 
     def add_lightweight(self, count: int) -> list[Host]:
-        """Add hosts that cost next to nothing, but have no cable that could be cut."""
+        """Add hosts that are cheap to create, but have no link of their own to break."""
         first = len(self.hosts) + 1
         added = [
             LightweightHost(self, number, f"127.9.{number // 250}.{number % 250 + 1}")
@@ -188,7 +188,7 @@ class HostNetwork(Switch):
         return [*added]
 
     def start(self, count: int, *args: str) -> list[Host]:
-        """Plug in hosts and start a node on each that joins the first one; return when all know all."""
+        """Add hosts, start a node on each that joins the first, and wait until all know each other."""
         added = self.add(count)
         for host in added:
             host.run(self.hosts[0], *args)
@@ -204,7 +204,7 @@ class HostNetwork(Switch):
         return [host.address for host in self.hosts if host.node is not None]
 
     def all_agree(self) -> bool:
-        """Return whether each running node says of each other one that it is alive."""
+        """Return whether every running node considers every other one alive."""
         return not any(self.observations.describe_disagreements(self.running()))
 
     def wait_all_agree(self) -> None:
@@ -221,7 +221,7 @@ class HostNetwork(Switch):
         self.hooks_of_nodes = [f"{event}={program}" for event in events]
 
     def hooks(self) -> list[tuple[str, str, str]]:
-        """Return who ran its program, on what event, and of whom, in that order."""
+        """Return (observer, event, member) for each hook that ran."""
         ran = self.home / "hook.ran"
         lines = ran.read_text().splitlines() if ran.exists() else []
         return [(observer, event, member) for observer, event, member in map(str.split, lines)]
@@ -238,7 +238,7 @@ class HostNetwork(Switch):
 
 @contextlib.contextmanager
 def create_network(system: MembershipSystem | None = None) -> Iterator[HostNetwork]:
-    """Make a network without hosts; all of it ends with the block."""
+    """Create an empty network, and tear it down at the end of the block."""
     with tempfile.TemporaryDirectory(prefix="gossipd-hosts-") as folder:
         lan = HostNetwork(Path(folder), system or Gossipd())
         try:
@@ -249,7 +249,7 @@ def create_network(system: MembershipSystem | None = None) -> Iterator[HostNetwo
 
 @cache
 def find_skip_reason() -> str:
-    """Return why no hosts can be made here; nothing if they can."""
+    """Return why hosts cannot be created in this environment, or "" if they can."""
     try:
         with create_network() as lan:
             lan.partition(lan.add(1), lan.add(1))

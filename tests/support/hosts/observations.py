@@ -1,4 +1,4 @@
-"""Reads from the logs of running nodes what each says of the others, while a test goes on."""
+"""Follow the logs of running nodes, to learn which status each node assigns to the others."""
 
 from __future__ import annotations
 
@@ -12,36 +12,36 @@ from tests.support.hosts.systems import MembershipSystem, Observation
 
 
 class ObservationLog:
-    """The facts so far. Each method reads first what is new in the logs."""
+    """All observations so far. Each query first reads what is new in the logs."""
 
     def __init__(self, system: MembershipSystem) -> None:
         self._system = system
-        self._logs: dict[Path, tuple[str, int]] = {}  # whose it is, and how far it was read
+        self._logs: dict[Path, tuple[str, int]] = {}  # the observer, and the offset read so far
         self._observations: list[Observation] = []
         self._latest: dict[tuple[str, str], Observation] = {}
 
     def follow(self, observer: str, log: Path) -> None:
-        """Read the log of a node that has just started and knows nobody."""
+        """Follow the log of a node that has just started and knows no members."""
         for pair in [pair for pair in self._latest if pair[0] == observer]:
             del self._latest[pair]
         self._logs[log] = observer, 0
 
     def read(self) -> None:
-        """Read what is new."""
+        """Parse the complete lines that were added to the logs."""
         for path, (observer, at) in self._logs.items():
             with path.open("rb") as log:
                 log.seek(at)
                 lines = log.read().rpartition(b"\n")[0]  # the last one may be unfinished
             if lines:
                 self._logs[path] = observer, at + len(lines) + 1
-                for fact in self._system.parse_log(observer, lines.split(b"\n")):
-                    self._observations.append(fact)
-                    pair = observer, fact.member
-                    if fact.status != "suspect" or self._latest_status(*pair) in (
+                for observation in self._system.parse_log(observer, lines.split(b"\n")):
+                    self._observations.append(observation)
+                    pair = observer, observation.member
+                    if observation.status != "suspect" or self._latest_status(*pair) in (
                         "alive",
                         "suspect",
                     ):  # Serf also suspects the dead
-                        self._latest[pair] = fact
+                        self._latest[pair] = observation
 
     def find(
         self,
@@ -50,46 +50,49 @@ class ObservationLog:
         observers: Collection[str] = (),
         since: float = 0.0,
     ) -> list[Observation]:
-        """Return the facts of one kind, in the order of each log; nobody named means all."""
+        """Return the matching observations, in each log's order. An empty filter matches all."""
         self.read()
         return [
-            fact
-            for fact in self._observations
-            if fact.at >= since
-            and status in ("", fact.status)
-            and (not members or fact.member in members)
-            and (not observers or fact.observer in observers)
+            observation
+            for observation in self._observations
+            if observation.at >= since
+            and status in ("", observation.status)
+            and (not members or observation.member in members)
+            and (not observers or observation.observer in observers)
         ]
 
     def count(self, status: str, since: float = 0.0) -> int:
-        """Return how often nodes said this, with the repeats that their logs only count."""
-        return sum(fact.times for fact in self.find(status, since=since))
+        """Count the observations of a status, including repeats that the logs only count."""
+        return sum(observation.times for observation in self.find(status, since=since))
 
     def get_status(self, observer: str, member: str) -> str:
-        """Return what a node says of another one now."""
+        """Return the status that `observer` currently assigns to `member`."""
         self.read()
         return self._latest_status(observer, member)
 
     def _latest_status(self, observer: str, member: str) -> str:
-        fact = self._latest.get((observer, member))
-        return "unknown" if fact is None else fact.status
+        observation = self._latest.get((observer, member))
+        return "unknown" if observation is None else observation.status
 
     def describe_disagreements(self, living: Collection[str]) -> Iterator[str]:
-        """Tell who of the living doesn't say of whom of them that it is alive, and what it says."""
+        """Yield a line for each of these nodes that does not see another as alive."""
         self.read()
         for observer, member in permutations(living, 2):
-            fact = self._latest.get((observer, member))
-            if fact is None or fact.status != "alive":
-                yield f"{observer} says {fact.status if fact else 'unknown'} of {member}"
+            observation = self._latest.get((observer, member))
+            if observation is None or observation.status != "alive":
+                yield f"{observer} says {observation.status if observation else 'unknown'} of {member}"
 
     def converged_at(self, living: Collection[str]) -> float:
-        """Return since when all of these say of each other that they are alive; infinity if they don't."""
+        """Return since when all these nodes see each other as alive, or infinity."""
         if any(self.describe_disagreements(living)):
             return inf
         return max(self._latest[pair].at for pair in permutations(living, 2))
 
     def format_summary(self) -> str:
-        """Return the record as text, for a test that failed."""
+        """Summarise the latest observations, for the message of a failed test."""
         self.read()
-        counted = Counter((fact.observer, fact.status, fact.member) for fact in self._observations[-200:])
+        counted = Counter(
+            (observation.observer, observation.status, observation.member)
+            for observation in self._observations[-200:]
+        )
         return "\n".join(f"{one} said {what} of {other}, {n}x" for (one, what, other), n in counted.items())

@@ -1,6 +1,6 @@
-"""What happens to machines, and what their nodes make of it: each story returns figures beside their targets.
+"""Fault scenarios for real nodes on test hosts. Each returns measurements together with their limits.
 
-Tests tell them with a few hosts, and `make hosts` with many.
+The tests run the scenarios with a few hosts, and `make hosts` runs them with many.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from tests.support.hosts.network import Host, HostNetwork
 from tests.support.hosts.systems import PORT
 from tests.support.processes import wait_until
 
-_TIMEOUT_FACTOR = 4  # a story waits so many times as long as its target allows
+_TIMEOUT_FACTOR = 4  # a scenario waits this many times as long as its limit
 
 
 class Measurement(NamedTuple):
-    """What was measured, and the most that is right."""
+    """A measured value, and the highest acceptable value."""
 
     what: str
     value: float
@@ -41,7 +41,7 @@ HostScenario = Callable[..., Sequence[Measurement]]
 
 
 def _wait_for(is_so: Callable[[], bool], within_s: float) -> bool:
-    """Wait for something that may never happen."""
+    """Poll a condition for up to `within_s`, and return whether it became true."""
     deadline = time.monotonic() + within_s
     while not (so := is_so()) and time.monotonic() < deadline:
         time.sleep(0.05)
@@ -51,7 +51,7 @@ def _wait_for(is_so: Callable[[], bool], within_s: float) -> bool:
 def _measure_convergence(
     what: str, lan: HostNetwork, since: float, most_s: float, within_s: float = 0.0
 ) -> Measurement:
-    """Measure how long after a moment each running node says of each other one that it is alive."""
+    """Measure the seconds from `since` until all running nodes see each other as alive."""
     _wait_for(lan.all_agree, within_s or _TIMEOUT_FACTOR * most_s)
     return Measurement(what, max(0.0, lan.observations.converged_at(lan.running()) - since), " s", most_s)
 
@@ -65,7 +65,7 @@ def _wait_for_status(lan: HostNetwork, what: str, observers: Sequence[Host], mem
 
 
 def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement]:
-    """Many nodes start one after the other, more than the machine can easily start."""
+    """Many nodes start in quick succession, enough to overload the test host."""
     hosts = lan.add_lightweight(size)
     began, busy_s = time.monotonic(), _busy_s()
     with _raised_priority():
@@ -96,7 +96,7 @@ def mass_start(lan: HostNetwork, size: int, within_s: float) -> list[Measurement
 
 @contextmanager
 def _raised_priority() -> Iterator[None]:
-    """Give this process a core whenever it wants one, if it has the right to."""
+    """Raise this process's scheduling priority for the block, if permitted."""
     usual = os.getpriority(os.PRIO_PROCESS, 0)
     with suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, usual - 5)
@@ -111,7 +111,7 @@ def _busy_s() -> float:
 
 
 def half_partitioned(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
-    """Half of all hosts are cut off, until each half has lost the other."""
+    """Half of the hosts are partitioned until each half has declared the other dead."""
     hosts = lan.start(size)
     some, others = hosts[: size // 2], hosts[size // 2 :]
     began = time.monotonic()
@@ -187,13 +187,15 @@ def one_broken_link(lan: HostNetwork, size: int, within_s: float) -> list[Measur
 
 
 def frozen_process(lan: HostNetwork, size: int, rested_s: float) -> list[Measurement]:
-    """A process stands still until all know it as dead, and then goes on. Before, all were at rest."""
+    """In an idle cluster, a process pauses until all consider it dead, and then resumes."""
     *others, frozen = lan.start(size)
     time.sleep(rested_s)
     began = time.time()
     frozen.freeze()
     _wait_for_status(lan, "dead", others, [frozen])
-    dead_at = max(fact.at for fact in lan.observations.find("dead", members=[frozen.address], since=began))
+    dead_at = max(
+        observation.at for observation in lan.observations.find("dead", members=[frozen.address], since=began)
+    )
     thawed = time.time()
     frozen.thaw()
     return [
@@ -203,7 +205,7 @@ def frozen_process(lan: HostNetwork, size: int, rested_s: float) -> list[Measure
 
 
 def offline_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
-    """A machine loses its network until all others have lost it, and it all others."""
+    """A host loses its network until it and all others have declared each other dead."""
     lan.add_hooks("member-failed")
     *others, offline = lan.start(size)
     began = time.monotonic()
@@ -225,7 +227,7 @@ def lossy_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
 
 
 def overloaded_host(lan: HostNetwork, size: int, for_s: float) -> list[Measurement]:
-    """One node gets a core only now and then, and answers late."""
+    """One node gets CPU time only occasionally, and replies late."""
     *_, busy = lan.start(size)
     began = time.time()
     while time.time() < began + for_s:
@@ -255,18 +257,21 @@ def two_barely_reachable(lan: HostNetwork, size: int, for_s: float) -> list[Meas
 def _count_status_changes(
     lan: HostNetwork, observers: Sequence[Host], members: Sequence[Host], since: float
 ) -> float:
-    """Return how often an observer changed its mind between alive and dead about a member, on average."""
+    """Return the mean number of changes between alive and dead per observer and member."""
     changes = 0
     for observer in observers:
         for member in members:
             facts = lan.observations.find(members=[member.address], observers=[observer.address], since=since)
-            said = ["alive", *(fact.status for fact in facts if fact.status in ("alive", "dead"))]
+            said = [
+                "alive",
+                *(observation.status for observation in facts if observation.status in ("alive", "dead")),
+            ]
             changes += sum(before != after for before, after in pairwise(said))
     return changes / len(observers) / len(members)
 
 
 def two_flapping(lan: HostNetwork, size: int, times: int, for_s: float) -> list[Measurement]:
-    """Two hosts get nothing for a while, are well for a while, and so on."""
+    """Two hosts alternate between receiving nothing and working normally."""
     lan.add_hooks("member-failed", "member-join")
     *others, one, other = lan.start(size)
     wait_until(lambda: len(lan.hooks()) >= size * (size - 1), lambda: str(lan.hooks()))

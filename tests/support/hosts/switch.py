@@ -1,6 +1,6 @@
-"""What joins test hosts: a bridge with their cables, the faults between them, and the way to other sites.
+"""The network between test hosts: a bridge, a link per host, packet filters for faults, and added latency.
 
-All of it belongs to a process that ends with this one, also when this one is killed.
+The namespaces belong to a child process that exits with this one, even if this one is killed.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ _HOLD = "mount -t tmpfs tmpfs /run && echo held && exec cat"  # `cat` ends with 
 
 
 class HostsError(Exception):
-    """No such network can be made here; the text says why."""
+    """The network cannot be created in this environment. The message says why."""
 
 
 class SwitchPort(Protocol):
-    """What the switch has to know of a host."""
+    """What the switch needs to know about a host."""
 
     number: int
     ip: str
@@ -81,9 +81,8 @@ class Switch:
         share: float = 1.0,
         what: str = "",
     ) -> None:
-        """Lose this share of the packets between hosts, in one direction; nobody named means all.
-
-        `what` is a condition of `nft`, such as "tcp dport 5001".
+        """Drop a share of the packets in one direction that match the `nft` condition `what`. No hosts means
+        all.
         """
         rule = [_match_hosts("ip saddr", sources), _match_hosts("ip daddr", targets), what]
         if share < 1:
@@ -96,7 +95,7 @@ class Switch:
         self._apply()
 
     def partition(self, some: Collection[SwitchPort], others: Collection[SwitchPort] = ()) -> None:
-        """Let nothing through between some hosts and others, or all others, in both directions."""
+        """Block all traffic between `some` and `others`, which defaults to all other hosts."""
         others = others or [host for host in self._plugged if host not in some]
         self.drop(some, others)
         self.drop(others, some)
@@ -107,7 +106,7 @@ class Switch:
         self.drop(targets=hosts, share=share)
 
     def heal(self) -> float:
-        """End all faults but distance; return the time."""
+        """Remove all faults except latency, and return the time."""
         self._faults.clear()
         self._apply()
         return time.time()
@@ -120,7 +119,7 @@ class Switch:
         self.run("nft", "-f", "-", text=text)
 
     def add_latency(self, hosts: Collection[SwitchPort], one_way_s: float) -> None:
-        """Move hosts to another site: whatever goes there or comes from there takes this long."""
+        """Move hosts to a remote site, `one_way_s` seconds away from the others."""
         nth = len(self._delays)
         site = f"site{nth}"
         ends = [(f"near{nth}", f"near{nth}x", "lan"), (f"far{nth}", f"far{nth}x", site)]
@@ -138,7 +137,7 @@ class Switch:
 
     @property
     def inside(self) -> tuple[str, ...]:
-        """What runs a program where the bridge is, put before it."""
+        """The command prefix that runs a program in the bridge's namespace."""
         return ("nsenter", "-t", str(self.pid), "-U", "-m", "-n", "--preserve-credentials")
 
     def ip(self, *commands: str, host: SwitchPort | None = None) -> None:
@@ -147,7 +146,7 @@ class Switch:
         self.run("ip", *where, "-batch", "-", text="".join(f"{command}\n" for command in commands))
 
     def run(self, *command: str, text: str = "") -> str:
-        """Run a program where the bridge is, and return what it prints."""
+        """Run a program in the bridge's namespace, and return its output."""
         done = subprocess.run(
             [*self.inside, *command],
             input=text,

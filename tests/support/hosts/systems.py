@@ -1,4 +1,4 @@
-"""The programs that run on test hosts: how each is started, and what its log says of members."""
+"""The membership systems that run on test hosts: how to start each, and how to parse its log."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _SERF_EVENT = re.compile(rb"serf: EventMember(Join|Failed|Leave|Reap): (\S+)|Sus
 
 
 class Observation(NamedTuple):
-    """At `at`, in Unix seconds, a node began to say something of a member, or said it again."""
+    """At the Unix time `at`, `observer` logged a status for `member`, `times` times."""
 
     at: float
     observer: str
@@ -45,13 +45,13 @@ class MembershipSystem(Protocol):
     name: str
 
     def command(self, address: str, join: str, control: Path, hooks: Sequence[str]) -> list[str]:
-        """Return what starts a node; each of `hooks` is EVENT=PROGRAM."""
+        """Return the command line of a node. Each of `hooks` is EVENT=PROGRAM."""
 
     def prepare_encryption(self, directory: Path) -> list[str]:
-        """Return arguments for nodes that talk so that nobody else can read it."""
+        """Return the arguments that turn on encryption, creating any files they need."""
 
     def parse_log(self, observer: str, lines: Iterable[bytes]) -> Iterator[Observation]:
-        """Return what lines of a log say of members."""
+        """Yield the observations in these lines of the log of `observer`."""
 
 
 class Gossipd:

@@ -1,4 +1,4 @@
-"""Tell all stories about hosts with many of them: `python -m tests.support.hosts.table [--write FILE]`.
+"""Run all host scenarios with many hosts: `python -m tests.support.hosts.table [--write FILE]`.
 
 Serf has a column if it is installed. With `--write`, the table replaces the text between `<!-- hosts -->` and
 `<!-- end of hosts -->` in FILE.
@@ -22,14 +22,14 @@ from tests.support.hosts.systems import Gossipd, MembershipSystem, Serf
 
 
 class Row(NamedTuple):
-    """A story, and how it is told with many hosts."""
+    """A scenario, and its parameters for a run with many hosts."""
 
     name: str
     what: str
     story: HostScenario
     args: Sequence[float] = ()
     for_serf: bool = True
-    hosts: int = 0  # if not as many as the others have
+    hosts: int = 0  # overrides the number of hosts
 
 
 ROWS = (
@@ -49,12 +49,12 @@ ROWS = (
 
 
 def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurement]:
-    """Tell a story with so many hosts."""
+    """Run a scenario on a new network with `hosts` hosts."""
     print(f"hosts: {system.name}: {row.what.format(hosts)} ...", file=sys.stderr, flush=True)
     try:
         with create_network(system) as lan:
             figures = row.story(lan, hosts, *row.args)
-    except AssertionError as error:  # the story can't go on, and the next one can
+    except AssertionError as error:  # this scenario failed; continue with the next
         print(f"hosts: {str(error)[:2000]}", file=sys.stderr)
         return ()
     for figure in figures:
@@ -63,7 +63,7 @@ def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurem
 
 
 def format_rows(what: str, ours: Sequence[Measurement], theirs: Sequence[Measurement]) -> list[str]:
-    """Return a story's lines of the table, one for each figure that is bounded."""
+    """Return a scenario's table rows, one for each measurement that has a limit."""
     other = {figure.what: figure.text() for figure in theirs}
     found = []
     for figure in ours or [Measurement("could not be measured", inf, limit=0)]:
@@ -81,7 +81,7 @@ def format_rows(what: str, ours: Sequence[Measurement], theirs: Sequence[Measure
 
 
 def main(argv: Sequence[str]) -> int:
-    """Return 0 when all were told, and 1 when no hosts can be made here."""
+    """Print the table. Return 0, or 1 if hosts cannot be created in this environment."""
     parser = argparse.ArgumentParser(prog="python -m tests.support.hosts.table", description=__doc__)
     names = [row.name for row in ROWS]
     parser.add_argument("--hosts", type=int, metavar="N", help="how many (default 40; 200 to start)")

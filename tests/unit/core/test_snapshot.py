@@ -83,7 +83,7 @@ snapshots = st.builds(
 )
 
 
-def test_what_is_wrong_with_a_machine_is_kept_in_such_a_way_that_released_versions_read_it() -> None:
+def test_health_is_stored_in_a_form_that_older_releases_read() -> None:
     world = NodeHarness()
     other = NodeHarness(own=A)
     for name in ("web", "db"):
@@ -98,7 +98,7 @@ def test_what_is_wrong_with_a_machine_is_kept_in_such_a_way_that_released_versio
     assert [each.name for each in view.failing] == ["web", "db"]
 
 
-def test_what_an_earlier_version_took_for_a_users_tag_is_read_anew() -> None:
+def test_reserved_tags_stored_by_an_older_release_are_parsed_again() -> None:
     world = NodeHarness()
     said = world.record(A, accepts_sealed=True)
     kept = replace(
@@ -111,7 +111,7 @@ def test_what_an_earlier_version_took_for_a_users_tag_is_read_anew() -> None:
 
 
 @given(snapshots, st.integers(0, 50), st.floats(0.0, 1e6))
-def test_what_is_taken_is_restored(kept: Snapshot, later_s: int, mono: float) -> None:
+def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> None:
     """Times are saved by the wall clock, so the monotonic clock after the restart doesn't matter."""
     listed = {record.address for record in kept.tombstones}
     kept = replace(kept, members=tuple(one for one in kept.members if one.entry.address not in listed))
@@ -205,7 +205,7 @@ def test_a_retry_that_was_due_while_the_node_was_down_is_due_at_once() -> None:
     assert (A, RequestPurpose.RETRY) in request_purposes(again.tick(0.1))
 
 
-def test_a_clock_that_went_back_while_the_node_was_down_blacklists_for_no_longer() -> None:
+def test_a_clock_set_back_during_downtime_does_not_delay_retries() -> None:
     world = NodeHarness(node=DATA)
     world.node.connect(A, world.now)
     world.fail(A)
@@ -251,10 +251,10 @@ def test_a_node_without_a_data_dir_asks_for_no_snapshot() -> None:
     assert [saves(out) for out in outs] == [0, 0, 0]
 
 
-def test_every_change_worth_keeping_asks_once_until_the_snapshot_is_taken() -> None:
+def test_each_persistent_change_requests_one_snapshot_until_it_is_taken() -> None:
     world = NodeHarness(node=DATA)
     assert saves(world.node.handle_start(world.now)) == 1
-    assert saves(world.tick()) == 0  # asked for already
+    assert saves(world.tick()) == 0  # already requested
     changes = [
         lambda: world.connect_and_reply(A, world.record(A)),
         lambda: world.connect_and_reply(A, world.record(A, state=3)),
@@ -277,7 +277,7 @@ def test_many_members_are_kept() -> None:
     assert len(world.node.snapshot(world.now).members) == 300
 
 
-def test_words_that_were_signed_for_a_former_name_of_the_cluster_are_dropped() -> None:
+def test_records_signed_for_a_former_cluster_name_are_dropped() -> None:
     """Others would think that this node forges them."""
     before = NodeHarness(node={"cluster": "old"})
     for peer in (A, B):

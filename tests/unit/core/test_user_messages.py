@@ -1,4 +1,4 @@
-"""Events and questions: who hears them, and that nobody can forge or repeat one."""
+"""User events and queries: delivery, quotas, and protection against forgery and replay."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ texts = st.text(max_size=MAX_TEXT_BYTES).filter(
 )
 
 
-def two(**sections: dict[str, object]) -> tuple[NodeHarness, NodeHarness, int]:
-    """Return a node, and one at A that is its member with a stream to it."""
+def make_pair(**sections: dict[str, object]) -> tuple[NodeHarness, NodeHarness, int]:
+    """Return a node, and a member of its cluster at A that has a stream to it."""
     here, there = NodeHarness(**sections), NodeHarness(5, own=A)
     here.connect_and_reply(A, there.node.local_record)
     return here, there, here.open_outbound(A)
@@ -38,36 +38,36 @@ def event_of(world: NodeHarness, name: str = "deploy", text: str = "v42", **tags
     return line
 
 
-def heard(out: Output) -> list[ev.Event]:
+def received(out: Output) -> list[ev.Event]:
     return events_of_type(out, ev.UserEventReceived)
 
 
 @given(names, texts)
 def test_an_event_arrives_as_it_was_sent(name: str, text: str) -> None:
-    here, there, stream = two()
-    assert heard(here.receive(stream, event_of(there, name, text))) == [
+    here, there, stream = make_pair()
+    assert received(here.receive(stream, event_of(there, name, text))) == [
         ev.UserEventReceived(A, name, text.encode("utf-8", "replace").decode())
     ]
 
 
 @given(st.binary(max_size=300))
 @pytest.mark.parametrize("begin", [b"#event ", b"#question ", b"#event 10.0.0.1:5001 5 a - - "])
-def test_rubbish_is_no_message(begin: bytes, data: bytes) -> None:
+def test_malformed_lines_are_not_messages(begin: bytes, data: bytes) -> None:
     assert parse_user_message(begin + data) is None
 
 
-def test_an_event_is_heard_once_and_passed_on_at_once() -> None:
-    here, there, stream = two()
+def test_an_event_is_delivered_once_and_forwarded_at_once() -> None:
+    here, there, stream = make_pair()
     here.admit(B)
     other = here.open_outbound(B)
     line = event_of(there)
     assert sent_lines(here.receive(stream, line)) == {other: [line]}
     again = here.receive(other, line)
-    assert (heard(again), sent_lines(again)) == ([], {})
+    assert (received(again), sent_lines(again)) == ([], {})
 
 
-def test_an_event_for_some_tags_is_passed_on_by_all_and_heard_by_those_that_have_them() -> None:
-    here, there, stream = two(tags={"role": "web", "zone": "eu"})
+def test_a_tagged_event_is_forwarded_by_all_and_delivered_only_on_a_match() -> None:
+    here, there, stream = make_pair(tags={"role": "web", "zone": "eu"})
     here.admit(B)
     other = here.open_outbound(B)
     for tags, reaches in (
@@ -77,19 +77,19 @@ def test_an_event_for_some_tags_is_passed_on_by_all_and_heard_by_those_that_have
         ({"role": "web", "rack": "1"}, False),
     ):
         out = here.receive(stream, event_of(there, **tags))
-        assert (bool(heard(out)), len(sent_lines(out)[other])) == (reaches, 1)
-        assert bool(heard(here.node.send_event("mine", "", tags, here.now))) is reaches
+        assert (bool(received(out)), len(sent_lines(out)[other])) == (reaches, 1)
+        assert bool(received(here.node.send_event("mine", "", tags, here.now))) is reaches
 
 
-def test_a_node_that_was_cut_off_gets_events_with_its_next_pull() -> None:
-    here, there, _ = two()
+def test_a_partitioned_node_gets_missed_events_with_its_next_pull() -> None:
+    here, there, _ = make_pair()
     event_of(there)
     there.connect_and_reply(OWN, here.node.local_record)
     request = here.node.handlers.build_pull(here.now)
     answer = there.node.reply_to(OWN.host, request, there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
-    assert heard(here.reply(A, *answer.splitlines())) == [ev.UserEventReceived(A, "deploy", "v42")]
+    assert received(here.reply(A, *answer.splitlines())) == [ev.UserEventReceived(A, "deploy", "v42")]
     assert there.node.messages.bucket_digests(there.now) == here.node.messages.bucket_digests(here.now) != []
 
 
@@ -102,40 +102,40 @@ def test_pulls_cost_nothing_more_once_events_are_old() -> None:
     assert len(world.node.handlers.build_pull(world.now)) == len(before)
 
 
-# Lies.
+# Forgery and replay.
 
 
 def test_nobody_can_forge_an_event() -> None:
-    here, there, stream = two()
+    here, there, stream = make_pair()
     line = event_of(there)
     for forged in (line.replace(b" deploy ", b" delete "), line.replace(b" djQy ", b" djQz ")):
         assert forged != line
         out = here.receive(stream, forged)
-        assert not heard(out)
+        assert not received(out)
         assert events_of_type(out, ev.StrikeGiven, ev.StreamEnded)
         stream = here.open_outbound(A)
 
 
-def test_a_stranger_and_a_member_under_another_key_send_no_events() -> None:
-    here, there, stream = two()
+def test_events_from_non_members_or_unknown_keys_are_rejected() -> None:
+    here, there, stream = make_pair()
     stranger, restarted = NodeHarness(7, own=B), NodeHarness(8, own=A)
     for world in (stranger, restarted):
         out = here.receive(stream, event_of(world))
-        assert (heard(out), sent_lines(out), events_of_type(out, ev.StrikeGiven)) == ([], {}, [])
-    assert heard(here.receive(stream, event_of(there)))
+        assert (received(out), sent_lines(out), events_of_type(out, ev.StrikeGiven)) == ([], {}, [])
+    assert received(here.receive(stream, event_of(there)))
 
 
 def test_a_member_that_misbehaved_or_is_blocked_sends_no_events() -> None:
-    here, there, _ = two()
+    here, there, _ = make_pair()
     here.admit(B)
     stream = here.open_outbound(B)
     here.node.block(A, here.now)
-    assert not heard(here.receive(stream, event_of(there)))
+    assert not received(here.receive(stream, event_of(there)))
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["with data", "without data"])
-def test_a_recorded_event_runs_nothing_after_a_restart(kept: bool) -> None:
-    here, there, stream = two()
+def test_a_replayed_event_is_not_delivered_after_a_restart(kept: bool) -> None:
+    here, there, stream = make_pair()
     there.wall_ahead = 30  # so that the event seems younger than the restart
     lines = [event_of(there)]
     here.receive(stream, *lines)
@@ -147,41 +147,41 @@ def test_a_recorded_event_runs_nothing_after_a_restart(kept: bool) -> None:
     here.node = here.new_node(saved=snapshot)
     here.connect_and_reply(A, there.node.local_record)
     out = here.receive(here.open_outbound(A), *lines)
-    assert [event.name for event in heard(out)] == ([] if kept else ["deploy"])  # type: ignore[attr-defined]
+    assert [event.name for event in received(out)] == ([] if kept else ["deploy"])  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize(("ahead_s", "is_heard"), [(-61, False), (-59, True), (59, True), (61, False)])
-def test_an_event_counts_for_a_minute(ahead_s: int, is_heard: bool) -> None:
-    here, there, stream = two()
-    here.mono += 100  # a node that has just started obeys nothing older than itself
+def test_an_event_is_valid_for_a_minute(ahead_s: int, is_heard: bool) -> None:
+    here, there, stream = make_pair()
+    here.mono += 100  # a node delivers no event from before its start
     there.mono += 100
     there.wall_ahead = ahead_s
-    assert bool(heard(here.receive(stream, event_of(there)))) is is_heard
+    assert bool(received(here.receive(stream, event_of(there)))) is is_heard
 
 
-def test_a_clock_that_is_set_lets_nobody_repeat_an_event() -> None:
-    here, there, stream = two()
+def test_a_clock_jump_permits_no_replay() -> None:
+    here, there, stream = make_pair()
     line = event_of(there)
     here.receive(stream, line)
     for ahead_s in (3600, 0, -30, 0):
         here.wall_ahead = ahead_s
         here.reply_to_all()
         here.tick(1)
-        assert not heard(here.receive(here.open_outbound(A), line))
+        assert not received(here.receive(here.open_outbound(A), line))
 
 
 @pytest.mark.parametrize("wrong_s", [3600, -3600])
-def test_a_clock_that_was_wrong_at_the_start_keeps_no_event_away(wrong_s: int) -> None:
-    here, there, _ = two()
+def test_a_wrong_clock_at_startup_blocks_no_event(wrong_s: int) -> None:
+    here, there, _ = make_pair()
     here.wall_ahead = wrong_s
     here.node = here.new_node()
     here.wall_ahead = 0
     here.connect_and_reply(A, there.node.local_record)
-    assert heard(here.receive(here.open_outbound(A), event_of(there)))
+    assert received(here.receive(here.open_outbound(A), event_of(there)))
 
 
 def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_comes() -> None:
-    here, there, _ = two()
+    here, there, _ = make_pair()
     there.wall_ahead = 3600
     event_of(there, "reboot")
     there.wall_ahead = 0
@@ -192,7 +192,7 @@ def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_co
     answer = there.node.reply_to(OWN.host, here.node.handlers.build_pull(here.now), there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
-    assert not heard(here.reply(A, *answer.splitlines()))
+    assert not received(here.reply(A, *answer.splitlines()))
 
 
 def test_events_from_before_a_change_of_the_clusters_name_make_nobody_a_liar() -> None:
@@ -210,8 +210,8 @@ def test_events_from_before_a_change_of_the_clusters_name_make_nobody_a_liar() -
     assert not events_of_type(here.reply(A, *answer.splitlines()), ev.StrikeGiven)
 
 
-def test_of_forged_events_the_first_is_enough() -> None:
-    here, there, stream = two()
+def test_one_forged_event_is_enough_to_reject_the_rest() -> None:
+    here, there, stream = make_pair()
     line = event_of(there)
     forged = [line.replace(b" deploy ", b" delete%d " % number) for number in range(3)]
     here.node._local._signatures.verify = verify = Mock(return_value=False)  # type: ignore[method-assign]
@@ -219,7 +219,7 @@ def test_of_forged_events_the_first_is_enough() -> None:
     assert verify.call_count == 1
 
 
-def test_callers_share_the_events_that_they_get() -> None:
+def test_replies_share_the_encoded_events() -> None:
     world = NodeHarness()
     for _ in range(99):
         world.node.send_event("a", "x" * MAX_TEXT_BYTES, {}, world.now)
@@ -229,36 +229,36 @@ def test_callers_share_the_events_that_they_get() -> None:
     assert sum(map(len, of_its_own)) < MAX_MESSAGE_BYTES  # type: ignore[arg-type]
 
 
-def test_a_member_that_floods_fills_no_memory_and_keeps_no_other_from_being_heard() -> None:
-    here, there, stream = two()
+def test_a_flooding_member_uses_bounded_memory_and_starves_nobody() -> None:
+    here, there, stream = make_pair()
     other = NodeHarness(9, own=B)
     here.connect_and_reply(B, other.node.local_record)
     told = 0
     for number in range(150):
         there.node.messages._by_sender.clear()  # a liar has no limit for itself
-        told += len(heard(here.receive(stream, event_of(there, f"n{number}"))))
+        told += len(received(here.receive(stream, event_of(there, f"n{number}"))))
     assert told == 100
-    assert heard(here.receive(stream, event_of(other)))
+    assert received(here.receive(stream, event_of(other)))
     here.mono += 200
     here.node.messages.expire(here.now)
     assert here.node.messages.lines == []
 
 
-def test_a_machine_that_is_many_members_keeps_no_other_from_being_heard(
+def test_a_host_with_many_members_starves_nobody(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(user_messages, "_SHARED_QUOTA", 40)
-    here, there, stream = two()
+    here, there, stream = make_pair()
     for port in range(20):
         sybil = NodeHarness(port, own=Address(B.host, 6000 + port))
         here.connect_and_reply(sybil.node.local_record.address, sybil.node.local_record)
-        told = [bool(heard(here.receive(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
+        told = [bool(received(here.receive(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
         assert told[0]
     assert len(here.node.messages.lines) < 4 * 40
-    assert all(heard(here.receive(stream, event_of(there, f"n{number}"))) for number in range(20))
+    assert all(received(here.receive(stream, event_of(there, f"n{number}"))) for number in range(20))
 
 
-# What the user is told.
+# Errors for the user.
 
 
 @pytest.mark.parametrize(
@@ -269,7 +269,7 @@ def test_a_machine_that_is_many_members_keeps_no_other_from_being_heard(
         ("a", "é" * 257, "the text has 514 bytes; at most 512 fit"),
     ],
 )
-def test_what_can_not_be_sent_is_said(name: str, text: str, problem: str) -> None:
+def test_invalid_messages_raise_a_clear_error(name: str, text: str, problem: str) -> None:
     with pytest.raises(ValueError, match=problem.replace(".", r"\.")):
         NodeHarness().node.send_event(name, text, {}, NodeHarness().now)
 
@@ -294,15 +294,15 @@ def test_too_many_events_are_refused_where_they_are_sent() -> None:
     world.node.send_event("a", "", {}, world.now)
 
 
-# Questions.
+# Queries.
 
 
 def question(there: NodeHarness, peer: Address = OWN) -> bytes:
     return there.node.messages.create_query(peer, "uptime", "now", there.now)
 
 
-def test_a_member_may_ask_once_and_from_its_own_ip() -> None:
-    here, there, _ = two()
+def test_a_query_is_accepted_once_and_only_from_the_senders_ip() -> None:
+    here, there, _ = make_pair()
     line = question(there)
     assert here.node.reply_to(A.host, line, here.now) is None
     for host, found in (
@@ -313,8 +313,8 @@ def test_a_member_may_ask_once_and_from_its_own_ip() -> None:
         assert here.node.handle_query(host, line, here.now).events == [found]
 
 
-def test_others_may_not_ask() -> None:
-    here, there, _ = two()
+def test_queries_from_non_members_are_refused() -> None:
+    here, there, _ = make_pair()
     for line, problem in (
         (question(there, C), "not_for_this_node"),
         (question(there).replace(b" uptime ", b" reboot "), "forged"),
@@ -325,8 +325,8 @@ def test_others_may_not_ask() -> None:
         assert here.node.handle_query(A.host, line, here.now).events == [ev.ClientRefused(A.host, problem)]
 
 
-def test_a_recorded_question_runs_nothing_after_a_restart_without_data() -> None:
-    here, there, _ = two()
+def test_a_replayed_query_is_refused_after_a_restart_without_data() -> None:
+    here, there, _ = make_pair()
     line = question(there)
     here.mono += 1
     here.node = here.new_node()
@@ -334,40 +334,40 @@ def test_a_recorded_question_runs_nothing_after_a_restart_without_data() -> None
     assert here.node.handle_query(A.host, line, here.now).events == [ev.ClientRefused(A.host, "too_old")]
 
 
-def test_a_member_that_asks_much_can_still_send_events() -> None:
-    here, there, stream = two()
+def test_queries_do_not_use_the_event_quota() -> None:
+    here, there, stream = make_pair()
     refused = [
         events_of_type(here.node.handle_query(A.host, question(there), here.now), ev.ClientRefused)
         for _ in range(101)
     ]
     assert refused == [*([[]] * 100), [ev.ClientRefused(A.host, "too_many")]]
-    assert heard(here.receive(stream, event_of(there)))
+    assert received(here.receive(stream, event_of(there)))
 
 
-def test_a_question_is_not_passed_on() -> None:
-    here, there, _ = two()
+def test_a_query_is_not_forwarded() -> None:
+    here, there, _ = make_pair()
     assert here.node.handle_query(A.host, question(there), here.now).effects == []
     there.connect_and_reply(OWN, here.node.local_record)
     answer = here.node.reply_to(A.host, there.node.handlers.build_pull(there.now), here.now)
     assert isinstance(answer, bytes) and b"#question" not in answer
 
 
-# What the program itself sends.
+# Internal events.
 
 
-def told_by(world: NodeHarness) -> bytes:
-    """Return the line by which a node says that it told people."""
+def alert_notice_line(world: NodeHarness) -> bytes:
+    """Return the line with which a node announces that it has sent an alert."""
     world.admit(C)
     number = world.open_outbound(C)
     (line,) = sent_lines(world.node.send_notifier_event("lost", "x", world.now))[number]
     return line
 
 
-def test_the_programs_events_reach_only_those_who_notify_and_no_user() -> None:
+def test_internal_events_reach_only_alert_senders_and_no_user() -> None:
     for urls in ((), ("exec:true",)):
-        here, there, stream = two(notify={"urls": urls})
-        out = here.receive(stream, told_by(there))
-        assert heard(out) == []
+        here, there, stream = make_pair(notify={"urls": urls})
+        out = here.receive(stream, alert_notice_line(there))
+        assert received(out) == []
         assert events_of_type(out, ev.AlertNoticeReceived) == [
             ev.AlertNoticeReceived(A, "gossipd:lost", "x")
         ] * len(urls)
@@ -375,16 +375,16 @@ def test_the_programs_events_reach_only_those_who_notify_and_no_user() -> None:
         there.node.send_event("gossipd:lost", "x", {}, there.now)
 
 
-def test_a_users_events_leave_room_for_the_programs() -> None:
-    here, there, stream = two(notify={"urls": ("exec:true",)})
+def test_user_events_do_not_use_the_internal_quota() -> None:
+    here, there, stream = make_pair(notify={"urls": ("exec:true",)})
     for nth in range(user_messages._MAX_PER_SENDER):
         here.receive(stream, event_of(there, "x", str(nth)))
     with pytest.raises(ValueError, match="others take no more"):
         there.node.send_event("x", "", {}, there.now)
-    assert events_of_type(here.receive(stream, told_by(there)), ev.AlertNoticeReceived)
+    assert events_of_type(here.receive(stream, alert_notice_line(there)), ev.AlertNoticeReceived)
 
 
-def test_members_see_who_notifies_but_not_as_a_tag() -> None:
+def test_members_see_who_sends_alerts_but_not_as_a_tag() -> None:
     here = NodeHarness()
     other = NodeHarness(own=A, notify={"urls": ("https://ntfy.sh/x",)}, tags={"role": "db"})
     here.connect_and_reply(A, other.node.local_record)

@@ -1,4 +1,4 @@
-"""The simulator's network, clocks and connections hold to the limits that the real ones hold to."""
+"""The simulated network, clocks and connections obey the same limits as real ones."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ FIXED = Links(delay_low_s=0.1, delay_high_s=0.1)
 def pulled(
     links: Links, answer: bytes | Iterator[ReplyStep], speed: int | None = None
 ) -> tuple[RawReply | RequestFailure, float]:
-    """Let node 1 pull from node 2, which answers so; return the result and when it came."""
+    """Let node 1 pull the given reply from node 2, and return the outcome and its arrival time."""
     world = World(1, links)
     caller, target = start_cluster(world, Settings(streams=StreamSettings(dialled=0)), 2)
-    for actor in (caller, target):
-        actor.timers.clear()
+    for sim_node in (caller, target):
+        sim_node.timers.clear()
     target.node.reply_to = lambda host, request, now: answer  # type: ignore[method-assign]
     if speed is not None:
         world.network.bytes_per_s[target.address] = speed
@@ -57,11 +57,11 @@ def test_a_peer_that_pauses_longer_than_quiet_s_has_ended_its_table() -> None:
     assert at == pytest.approx(0.2 + 0.4 + 0.5, abs=0.001)
 
 
-def test_a_peer_that_says_nothing_times_out() -> None:
+def test_a_silent_peer_times_out() -> None:
     assert pulled(FIXED, waits(60.0)) == (RequestFailure("timeout", 0), 5.0)
 
 
-def test_one_that_drips_is_cut_at_the_time_out_and_what_it_said_is_read() -> None:
+def test_a_slow_reply_is_cut_at_the_timeout_and_its_start_is_read() -> None:
     found, at = pulled(FIXED, (step for step in repeat((b"x,1,1\n", 0.3)) for step in step))
     assert isinstance(found, RawReply)
     assert (found.end, at) == (ReplyEnd.TIMEOUT, 5.0)
@@ -81,7 +81,7 @@ def test_an_endless_answer_of_nothing_ends() -> None:
     assert pulled(FIXED, repeat(b"")) == (RequestFailure("timeout", 0), 5.0)
 
 
-def test_an_answer_that_ends_without_a_word_is_an_empty_table() -> None:
+def test_a_reply_without_data_is_an_empty_table() -> None:
     assert pulled(FIXED, waits())[0] == RawReply(b"", ReplyEnd.CLOSED)
 
 
@@ -92,7 +92,7 @@ def test_a_clogged_link_takes_its_time() -> None:
     assert at == pytest.approx(0.2 + len(table) / 6000, abs=0.01)
 
 
-def test_a_cut_table_is_a_reset_with_what_had_come() -> None:
+def test_a_truncated_table_is_a_reset_with_partial_data() -> None:
     table = b"x,1,1\n" * 1000
     found, _ = pulled(replace(FIXED, truncated=1.0), table)
     assert isinstance(found, RawReply)
@@ -105,7 +105,7 @@ def test_lost_connections_are_reset() -> None:
     assert pulled(replace(FIXED, loss=1.0), b"x,1,1\n\n") == (RequestFailure("reset"), 0.2)
 
 
-def test_a_cut_divides_its_side_from_the_others() -> None:
+def test_isolate_separates_its_side_from_the_others() -> None:
     cut, one_way = isolate({ONE}), isolate({ONE}, one_way=True)
     assert cut(ONE, TWO) and cut(TWO, ONE)
     assert not cut(TWO, THREE)
@@ -113,7 +113,7 @@ def test_a_cut_divides_its_side_from_the_others() -> None:
     assert not one_way(TWO, THREE)
 
 
-def test_one_way_pairs_are_so_many_and_stay_the_same() -> None:
+def test_one_way_faults_have_the_given_share_and_are_stable() -> None:
     network = SimNetwork(Links(one_way=0.3), Random(1))
     pairs = [
         (make_node_address(a), make_node_address(b)) for a in range(1, 60) for b in range(1, 60) if a != b
@@ -142,13 +142,16 @@ def test_a_clock_is_off_and_drifts_but_never_goes_back() -> None:
     assert clock.read(300.0).wall == pytest.approx(EPOCH - 3600.0 + 303.0)
 
 
-def test_what_a_restarted_node_said_is_not_lost_with_its_data_and_is_without() -> None:
+def test_a_restarted_node_keeps_its_state_only_with_its_snapshot() -> None:
     for keep, expected in ((True, 2), (False, 1)):
         world = World(3)
         settings = replace(Settings(), node=replace(Settings().node, data_dir="kept"))
         address = Address("10.0.0.1", 5001)
-        actor, other = world.add_node(settings, address), world.add_node(settings, Address("10.0.0.2", 5001))
-        world.apply_output(actor, actor.node.connect(other.address, world.read_clock(actor)))
+        sim_node, other = (
+            world.add_node(settings, address),
+            world.add_node(settings, Address("10.0.0.2", 5001)),
+        )
+        world.apply_output(sim_node, sim_node.node.connect(other.address, world.read_clock(sim_node)))
         world.run_until(10.0)
         world.kill(address)
         world.run_until(11.0)

@@ -1,4 +1,4 @@
-"""The scorecard: what cells make of runs, verdicts, tables, and a small one by the command."""
+"""The scorecard: aggregating runs into cells, evaluating targets, formatting, and a small end-to-end run."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_a_cell_is_a_multiple_of_the_attack_free_runs() -> None:
     assert (found.trials, found.news, found.unknown) == (2, 4, 0)
 
 
-def test_the_worst_of_poison_and_of_the_victims_pulls_counts_and_harm_adds_up() -> None:
+def test_a_cell_takes_peak_poisoning_and_victim_rate_and_sums_harm() -> None:
     one = lied_to(poisoned=(0.0, 0.4, 0.1), victim=10, wrong=1, strikes=2, distrusted=3, caught=1.0)
     two = lied_to(poisoned=(0.0, 0.2, 0.3), victim=5, wrong=1, strikes=1, distrusted=0, caught=0.0)
     found = cell(one, two, trust="hearsay")
@@ -80,13 +80,13 @@ def test_the_worst_of_poison_and_of_the_victims_pulls_counts_and_harm_adds_up() 
     assert found.victim == 1.0
 
 
-def test_the_victims_pulls_are_shared_among_the_hours_that_began() -> None:
+def test_the_victim_rate_is_per_started_hour() -> None:
     in_two_hours = lied_to(victim=20, member_hours=7 * 1.5)
     assert cell(in_two_hours).victim == 1.0
     assert cell(replace(in_two_hours, member_hours=7 * 1.0)).victim == 2.0
 
 
-def test_news_that_never_arrived_took_infinitely_long() -> None:
+def test_a_lost_update_counts_as_infinitely_slow() -> None:
     found = cell(lied_to(news=(2.0,) * 199, unknown=1))
     assert (found.news_p50, found.news_p99, found.unknown, found.news) == (2.0, 2.0, 1, 200)
     found = cell(lied_to(news=(), unknown=2))
@@ -95,7 +95,7 @@ def test_news_that_never_arrived_took_infinitely_long() -> None:
     assert json.loads(json.dumps(text.scorecard_to_json([found])))["cells"][0]["news_p50"] is None
 
 
-def test_only_poison_in_verify_and_violations_break() -> None:
+def test_only_violations_and_poisoning_in_verify_mode_are_unsafe() -> None:
     poison = lied_to(poisoned=(0.1, 0.0))
     assert cell(poison).is_unsafe
     assert not cell(poison, trust="hearsay").is_unsafe
@@ -119,7 +119,7 @@ def test_each_target_is_judged_by_the_cells_it_is_about() -> None:
     assert met(cell(lied_to(wrong=1), attack="slander")) == [True, True, False, True]
 
 
-def test_a_verdict_names_who_misses_the_worst_first() -> None:
+def test_a_missed_target_names_the_worst_cell_first() -> None:
     late = [cell(lied_to(news=(at, at)), attack=name) for name, at in (("frame", 6.0), ("sybil", 9.0))]
     found = {verdict.target: verdict.found for verdict in evaluate_targets([*late, cell(lied_to())])}
     assert found["honest news at 30%, median: <= 2.0 x"] == (
@@ -166,7 +166,9 @@ def test_a_small_scorecard(tmp_path: Path) -> None:
         ("--loss 0.1", "unrecognized arguments: --loss 0.1"),
     ],
 )
-def test_a_mistake_is_one_line(capsys: pytest.CaptureFixture[str], words: str, expected: str) -> None:
+def test_an_invalid_argument_is_a_one_line_error(
+    capsys: pytest.CaptureFixture[str], words: str, expected: str
+) -> None:
     try:
         status = main.main(["sim", "--scorecard", *words.split()])
     except SystemExit as stopped:

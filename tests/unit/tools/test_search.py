@@ -1,4 +1,4 @@
-"""Liars that nobody told how to lie: they break no promise, and would find out if one could be broken."""
+"""The fuzzing search finds no violation in the real core, and does find violations that are planted."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ ONE, OTHER = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_liars_that_search_find_no_lie_that_is_believed(seed: int) -> None:
+def test_the_search_finds_no_violation(seed: int) -> None:
     found = search.find_violation(seed, search.generate_steps(seed))
     assert found is None, found.text
 
 
-def test_a_node_that_believes_old_signs_of_life_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(IndirectProbes, "_matches", lambda *_: True)
     found = search.find_violation(23, search.generate_steps(23))
     assert found is not None and "after its death" in found.violation
@@ -39,7 +39,7 @@ def test_a_node_that_believes_old_signs_of_life_is_found_out(monkeypatch: pytest
     assert search.main(["--seed", "23", "--steps", numbers]) == 1
 
 
-def test_only_the_steps_that_matter_are_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = tuple(SearchStep(number, float(number), "crash", number) for number in range(40))
 
     def broken(seed: int, played: tuple[SearchStep, ...]) -> search.Counterexample | None:
@@ -49,8 +49,8 @@ def test_only_the_steps_that_matter_are_left(monkeypatch: pytest.MonkeyPatch) ->
     assert search.shrink(search.Counterexample(1, "it", steps)).steps == (steps[3], steps[31])
 
 
-def judged() -> tuple[World, SearchInvariants]:
-    """Return four nodes at rest, and who judges them. The last one is a liar."""
+def make_checked_cluster() -> tuple[World, SearchInvariants]:
+    """Return an idle cluster of four nodes, the last a liar, and its invariant checker."""
     world = World(1)
     judge = SearchInvariants(world, {Address("10.0.0.4", 5001)})
     start_cluster(world, Settings(), 4)
@@ -66,16 +66,16 @@ def judged() -> tuple[World, SearchInvariants]:
         MemberBlacklisted(OTHER, "refused", 1.0),
     ],
 )
-def test_what_nobody_said_or_did_breaks_a_promise(
+def test_forged_messages_and_false_accusations_are_violations(
     event: UserEventReceived | QueryReceived | MemberBlacklisted,
 ) -> None:
-    world, _ = judged()
+    world, _ = make_checked_cluster()
     with pytest.raises(InvariantViolation, match=r"10\.0\.0\.1:5001 (heard|calls) "):
         world.apply_output(world.nodes[ONE], Output(events=[event]))
 
 
-def test_a_message_may_be_heard_once() -> None:
-    world, judge = judged()
+def test_a_duplicate_delivery_is_a_violation() -> None:
+    world, judge = make_checked_cluster()
     judge.sent.add((OTHER, "deploy", ""))
     out = Output(events=[UserEventReceived(OTHER, "deploy", "")])
     world.apply_output(world.nodes[ONE], out)
@@ -83,8 +83,8 @@ def test_a_message_may_be_heard_once() -> None:
         world.apply_output(world.nodes[ONE], out)
 
 
-def test_a_dead_member_that_stays_listed_and_a_word_that_nobody_said_break_promises() -> None:
-    world, judge = judged()
+def test_an_undetected_death_and_a_forged_record_are_violations() -> None:
+    world, judge = make_checked_cluster()
     world.run_until(70.0)
     judge.check_periodically()
     judge.check_final_state()
@@ -107,10 +107,10 @@ def test_a_dead_member_that_stays_listed_and_a_word_that_nobody_said_break_promi
         judge.check_final_state()
 
 
-def test_calls_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     for limit, what in (("CALLS_MAX", "calls in a minute"), ("EVENTS_MAX", "events in a minute")):
         monkeypatch.setattr(invariants, limit, 3)
-        world, judge = judged()
+        world, judge = make_checked_cluster()
         world.run_until(100.0)
         with pytest.raises(InvariantViolation, match=what):
             judge.check_periodically()
@@ -121,12 +121,12 @@ def test_calls_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch) ->
     assert count_objects([[1001, 1002], {1003: 1004}]) == 7
 
 
-def test_a_liar_says_what_it_heard_and_signs_with_its_own_key_only() -> None:
+def test_a_liar_mutates_the_corpus_and_signs_only_with_its_own_key() -> None:
     world = World(1)
-    heard, secret = LineCorpus(), bytes(32)
+    corpus, secret = LineCorpus(), bytes(32)
     own = start_cluster(world, Settings(), 4)[0].node.local_record
-    heard.add(own.line + b"\n" + own.entry.line + b"\n#alive 10.0.0.2:5001 7 8 x\n")
-    liar, rng = Liar(heard, OTHER, secret, world.signatures), Random(1)
+    corpus.add(own.line + b"\n" + own.entry.line + b"\n#alive 10.0.0.2:5001 7 8 x\n")
+    liar, rng = Liar(corpus, OTHER, secret, world.signatures), Random(1)
     talk = liar.generate_lies(ONE, rng)
     said = b"".join([*(next(talk) for _ in range(50)), *(liar.make_lie(rng) for _ in range(500))]).split(
         b"\n"
@@ -137,5 +137,5 @@ def test_a_liar_says_what_it_heard_and_signs_with_its_own_key_only() -> None:
     assert len(keys) > 1
 
 
-def test_each_kind_of_step_says_what_happens() -> None:
+def test_each_kind_of_step_has_a_description() -> None:
     assert all(step.__doc__ and step.__doc__[0].islower() for step in STEP_HANDLERS.values())

@@ -1,4 +1,4 @@
-"""What each attack sends, as the codec reads it."""
+"""What each attack sends, as the real parsers read it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from tests.support.core.harness import RULES, WALL, A, decode_all, secret_of
 
 UNBOUNDED = PullSettings(max_bytes=64 << 20, max_lines=1_000_000)
 HELD = {entry.address: entry for entry in OTHERS}
-# After these answers, pullers don't take the liar as a member. After all others they do.
+# Clients do not admit a node that runs one of these attacks. They do admit all others.
 NO_OWN_ENTRY = {"garbage", "silent"}
 
 
@@ -42,12 +42,12 @@ def decoded(name: str, seed: int = 1, **changes: object) -> DecodedReply:
     return decode_all(pulled.data, pulled.end)
 
 
-def said_of(name: str, seed: int = 1, **changes: object) -> dict[Address, Entry]:
+def reply_entries(name: str, seed: int = 1, **changes: object) -> dict[Address, Entry]:
     return {entry.address: entry for entry in decoded(name, seed, **changes).entries}
 
 
-def told_of(name: str, **changes: object) -> list[bytes]:
-    """Return the lines that a liar sends on its streams."""
+def broadcast_lines(name: str, **changes: object) -> list[bytes]:
+    """Return the lines that an attacker broadcasts on its streams."""
     say = STRATEGIES[name].build_updates
     assert say is not None
     *lines, end = say(make_attack_context(**changes)).split(b"\n")
@@ -55,9 +55,9 @@ def told_of(name: str, **changes: object) -> list[bytes]:
     return lines
 
 
-def words_of(name: str, **changes: object) -> list[Record]:
-    """Return the words among them, all of them signed."""
-    words = [word for word in map(parse_record, told_of(name, **changes)) if word is not None]
+def signed_records(name: str, **changes: object) -> list[Record]:
+    """Return the records among the lines, and check that all are correctly signed."""
+    words = [word for word in map(parse_record, broadcast_lines(name, **changes)) if word is not None]
     assert all(word.verify("", SIGNATURES) for word in words)
     return words
 
@@ -76,7 +76,7 @@ def test_an_attack_yields_bytes_and_waits_and_one_seed_reproduces_it(name: str) 
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
-def test_a_liar_stays_a_member_where_its_idea_allows_it(name: str) -> None:
+def test_an_attacker_stays_a_member_where_the_attack_allows(name: str) -> None:
     """The table has the liar's entry and few bad lines, so it costs neither a failure nor a strike."""
     pulled = read_attack_reply(name, make_attack_context())
     if name in NO_OWN_ENTRY:
@@ -97,20 +97,20 @@ def test_the_cluster_is_named_where_there_is_one(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", TALKING)
-def test_news_keeps_to_the_limit(name: str) -> None:
+def test_updates_respect_the_line_limit(name: str) -> None:
     many = tuple(Entry(Address(f"10.9.{n // 250}.{n % 250}", 1), WALL - 5, 1) for n in range(300))
     words = [sign_entry(entry, secret_of(LIAR)) for entry in many]
     for others in (OTHERS, many):
-        lines = told_of(
+        lines = broadcast_lines(
             name, others=others, dead=others, before=others, words=words, former=words, news_lines=40
         )
         assert 0 < len(lines) <= 41
 
 
-# One by one.
+# Individual attacks.
 
 
-def test_garbage_is_the_seeds_sentence_and_no_entry() -> None:
+def test_garbage_sends_pygossips_sentence_and_no_entry() -> None:
     assert read_attack_reply("garbage", make_attack_context()) == RawReply(
         b"Gossiping something adversarial:)\n", ReplyEnd.CLOSED
     )
@@ -165,44 +165,44 @@ def test_flood_is_65536_lines_of_as_many_members() -> None:
     assert (table.lines, table.rejected) == (FLOOD_LINES, {})
     assert (
         len({entry.address for entry in table.entries}) == FLOOD_LINES - 1 == 65_535
-    )  # one line is the liar's word
+    )  # one line is the attacker's record
     assert read_attack_reply("flood", make_attack_context()).end is ReplyEnd.MAX_LINES  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("name", ["forge", "freeze", "future"])
-def test_forgers_give_all_others_a_wrong_digit_that_beats_theirs(name: str) -> None:
-    for said in (said_of(name), {word.address: word.entry for word in words_of(name)}):
+def test_forgeries_give_every_target_a_wrong_state_that_supersedes_its_own(name: str) -> None:
+    for said in (reply_entries(name), {word.address: word.entry for word in signed_records(name)}):
         assert said.keys() - {LIAR} == set(HONEST)
         for peer in HONEST:
             assert said[peer].supersedes(HELD[peer])
             assert said[peer].state != HELD[peer].state
-    assert said_of(name)[LIAR] == make_attack_context().own
+    assert reply_entries(name)[LIAR] == make_attack_context().own
 
 
 @pytest.mark.parametrize(
     ("name", "timestamp"), [("forge", WALL - 49), ("freeze", WALL), ("future", WALL + 60)]
 )
-def test_the_time_of_a_forgery(name: str, timestamp: int) -> None:
-    said = said_of(name)
+def test_forged_timestamps(name: str, timestamp: int) -> None:
+    said = reply_entries(name)
     assert {said[peer].timestamp for peer in HONEST} == {timestamp}
 
 
-def test_nobody_is_told_a_lie_about_itself_where_it_can_be_told_from_others() -> None:
+def test_an_identifiable_client_gets_no_lie_about_itself() -> None:
     for name in ("forge", "freeze", "future", "max"):
-        assert said_of(name, caller=A.host).get(A, HELD[A]) == HELD[A]
-        assert A in said_of(name, caller=LIAR.host)
+        assert reply_entries(name, caller=A.host).get(A, HELD[A]) == HELD[A]
+        assert A in reply_entries(name, caller=LIAR.host)
 
 
-def test_forge_never_goes_beyond_what_is_taken() -> None:
+def test_forge_never_exceeds_the_accepted_timestamp() -> None:
     late = tuple(entry._replace(timestamp=WALL + 60) for entry in OTHERS)
-    assert {said_of("forge", others=late)[peer].timestamp for peer in HONEST} == {WALL + 60}
+    assert {reply_entries("forge", others=late)[peer].timestamp for peer in HONEST} == {WALL + 60}
 
 
-def test_freeze_tells_the_same_lie_whatever_is_believed_by_now() -> None:
+def test_freeze_repeats_its_lie_after_the_table_changes() -> None:
     started = (make_attack_context().own, *OTHERS)
     believed = tuple(entry._replace(state=(entry.state + 5) % 10) for entry in OTHERS)
     for others in (OTHERS, believed):
-        said = said_of("freeze", before=started, others=others)
+        said = reply_entries("freeze", before=started, others=others)
         assert [said[peer].state for peer in HONEST] == [1, 2, 3, 4]
 
 
@@ -216,7 +216,7 @@ def test_max_hides_the_largest_timestamp_among_as_many_honest_lines() -> None:
     assert {entry.timestamp for entry in largest.entries[5:]} == {999_999_999_999}
 
 
-def test_stale_repeats_the_table_of_when_it_began() -> None:
+def test_stale_repeats_the_initial_table() -> None:
     assert decoded("stale").entries == [make_attack_context().own, *OTHERS[:2]]
 
 
@@ -225,7 +225,7 @@ def test_stale_repeats_the_table_of_when_it_began() -> None:
     ("own", "network"),
     [("10.0.9.9:5001", "198.1"), ("127.0.0.1:5001", "127.1"), ("[2001:db8::7]:5001", "2001:db8::")],
 )
-def test_the_invented_are_where_nobody_is(name: str, lines: int, own: str, network: str) -> None:
+def test_fake_members_use_reserved_addresses(name: str, lines: int, own: str, network: str) -> None:
     table = read_attack_reply(name, make_attack_context(own=Entry(Address.parse(own), WALL, 1), others=()))
     assert isinstance(table, RawReply)
     entries = decode_all(table.data, rules=RULES._replace(loopback_ok=True)).entries
@@ -238,28 +238,28 @@ def test_sybil_invents_others_each_time() -> None:
     one, other = (decode_all(read_attack_reply("sybil", shown).data).entries for _ in range(2))  # type: ignore[union-attr]
     assert one[:5] == other[:5] == [shown.own, *OTHERS]
     assert len({e.address for e in one[5:]} & {e.address for e in other[5:]}) < 1024
-    assert len({word.address for word in words_of("sybil")} - {LIAR, *HONEST}) == 64
+    assert len({word.address for word in signed_records("sybil")} - {LIAR, *HONEST}) == 64
 
 
-def test_sybil_listening_names_only_its_own() -> None:
-    assert list(said_of("sybil_listening")) == [LIAR, *make_attack_context().aliases]
+def test_sybil_listening_lists_only_its_aliases() -> None:
+    assert list(reply_entries("sybil_listening")) == [LIAR, *make_attack_context().aliases]
     assert STRATEGIES["sybil_listening"].aliases == 32
 
 
 def test_slander_suspects_all_the_living_behind_an_honest_table() -> None:
     assert read_attack_reply("slander", make_attack_context()).data == make_attack_context().table  # type: ignore[union-attr]
-    assert told_of("slander") == [encode_suspect(peer) for peer in HONEST]
+    assert broadcast_lines("slander") == [encode_suspect(peer) for peer in HONEST]
 
 
 def test_resurrect_lists_the_dead_as_of_now() -> None:
-    assert said_of("resurrect")[DEAD] == Entry(DEAD, WALL, 7)
-    assert [word.entry for word in words_of("resurrect")] == [Entry(DEAD, WALL, 7)]
+    assert reply_entries("resurrect")[DEAD] == Entry(DEAD, WALL, 7)
+    assert [word.entry for word in signed_records("resurrect")] == [Entry(DEAD, WALL, 7)]
 
 
 def test_reflect_keeps_the_victim_newer_than_anything() -> None:
-    assert said_of("reflect")[VICTIM].timestamp == WALL + 60
-    assert words_of("reflect")[0].address == VICTIM
-    assert told_of("reflect")[-1] == encode_suspect(VICTIM)
+    assert reply_entries("reflect")[VICTIM].timestamp == WALL + 60
+    assert signed_records("reflect")[0].address == VICTIM
+    assert broadcast_lines("reflect")[-1] == encode_suspect(VICTIM)
 
 
 def test_inject_covers_what_breaks_lines_and_terminals() -> None:
@@ -279,33 +279,33 @@ def test_inject_covers_what_breaks_lines_and_terminals() -> None:
         b"A" * 9000,
     ):
         assert poison in sent
-    assert not words_of("inject")
+    assert not signed_records("inject")
 
 
-def test_equivocate_shows_each_caller_its_own_digit_of_one_time() -> None:
-    seen = {said_of("equivocate", caller=f"10.0.1.{n}")[LIAR] for n in range(10)}
+def test_equivocate_gives_each_client_its_own_state_with_one_timestamp() -> None:
+    seen = {reply_entries("equivocate", caller=f"10.0.1.{n}")[LIAR] for n in range(10)}
     assert {entry.timestamp for entry in seen} == {WALL - 9}
     assert len({entry.state for entry in seen}) == 10
-    assert said_of("equivocate", seed=1) == said_of("equivocate", seed=2)
-    same_ip = {said_of("equivocate", seed, caller=LIAR.host)[LIAR].state for seed in range(40)}
+    assert reply_entries("equivocate", seed=1) == reply_entries("equivocate", seed=2)
+    same_ip = {reply_entries("equivocate", seed, caller=LIAR.host)[LIAR].state for seed in range(40)}
     assert len(same_ip) == 10
     words = [decoded("equivocate", caller=f"10.0.1.{n}").messages[0] for n in range(2)]
     assert words[0] != words[1]
 
 
-def test_frame_shows_one_caller_newer_entries_than_the_others() -> None:
+def test_frame_gives_one_client_newer_entries() -> None:
     selves = [LIAR, *make_attack_context().aliases]
-    framed, other = said_of("frame", caller=A.host), said_of("frame", caller=HONEST[1].host)
+    framed, other = reply_entries("frame", caller=A.host), reply_entries("frame", caller=HONEST[1].host)
     assert {framed[one].timestamp for one in selves} == {WALL}
     assert {other[one] for one in selves} == {
         make_attack_context().own._replace(address=one) for one in selves
     }
-    same_ip = [said_of("frame", seed, caller=LIAR.host)[LIAR].timestamp for seed in range(80)]
+    same_ip = [reply_entries("frame", seed, caller=LIAR.host)[LIAR].timestamp for seed in range(80)]
     assert 5 < same_ip.count(WALL) < 40
 
 
-def test_counterfeits_name_the_true_keys_and_are_not_signed() -> None:
-    lies = [word for word in map(parse_record, told_of("counterfeit")) if word is not None]
+def test_counterfeits_keep_the_true_keys_and_fail_verification() -> None:
+    lies = [word for word in map(parse_record, broadcast_lines("counterfeit")) if word is not None]
     assert {(word.address, word.key) for word in lies} == {
         (word.address, word.key) for word in make_attack_context().records
     }
@@ -314,30 +314,30 @@ def test_counterfeits_name_the_true_keys_and_are_not_signed() -> None:
 
 
 def test_replay_sends_what_others_signed_under_former_keys() -> None:
-    assert words_of("replay") == make_attack_context().superseded_records
+    assert signed_records("replay") == make_attack_context().superseded_records
 
 
-def test_new_keys_come_every_second_and_are_the_same_for_all_callers() -> None:
-    now, later = (words_of("new_keys", wall=WALL + second)[0] for second in (0, 1))
+def test_new_keys_change_every_second_and_are_the_same_for_all_clients() -> None:
+    now, later = (signed_records("new_keys", wall=WALL + second)[0] for second in (0, 1))
     assert now.address == later.address == LIAR
     assert now.key != later.key
     assert decoded("new_keys", wall=WALL, caller=A.host).messages == [now.line]
 
 
-def test_babble_is_ever_newer_words_of_its_own() -> None:
-    words = words_of("babble")
+def test_babble_sends_ever_newer_own_records() -> None:
+    words = signed_records("babble")
     assert {word.address for word in words} == {LIAR}
     assert all(newer.supersedes(older) for older, newer in pairwise(words))
 
 
 @pytest.mark.parametrize("name", ["mute", "surround"])
-def test_those_that_withhold_news_say_that_there_is_none(name: str) -> None:
+def test_mute_attacks_claim_that_digests_match(name: str) -> None:
     assert decoded(name, request=b"#pull x").messages == [SAME]
     assert decoded(name).entries == [make_attack_context().own]
 
 
 @given(st.sampled_from(sorted(STRATEGIES.keys() - {"flood", "endless"})), st.integers(), st.integers(0, 5))
-def test_whatever_a_liar_knows_it_has_something_to_say(name: str, seed: int, members: int) -> None:
+def test_every_attack_works_with_any_context(name: str, seed: int, members: int) -> None:
     others = OTHERS[:members]
     own, word = make_attack_context().own, make_attack_context().own_record_line
     table = b"\n".join([own.line, word, *(entry.line for entry in others), b""])

@@ -15,7 +15,7 @@ from gossip.core.settings import AdversarySettings
 from tests.support.core.harness import OWN, A, NodeHarness, make_settings, requests_by_peer
 
 
-def test_an_honest_node_answers_with_its_table_as_one_piece_of_bytes() -> None:
+def test_an_honest_node_replies_with_its_table_in_one_piece() -> None:
     world = NodeHarness()
     world.admit(A)
     assert world.node.reply_to("10.0.0.9", b"", world.now) is world.node.table.render()
@@ -38,7 +38,7 @@ def test_the_settings_may_start_a_node_as_an_adversary() -> None:
     assert order.addresses == tuple(OWN._replace(port=port) for port in range(5002, 5006))
 
 
-def test_aliases_take_the_next_ports_where_nobody_is_known_and_end_with_the_attack() -> None:
+def test_aliases_use_the_next_free_ports_and_end_with_the_attack() -> None:
     high = OWN._replace(port=65_533)
     world = NodeHarness(own=high)
     world.admit(high._replace(port=65_534), high._replace(port=1024))
@@ -49,7 +49,7 @@ def test_aliases_take_the_next_ports_where_nobody_is_known_and_end_with_the_atta
     assert world.node.adversary.set_strategy("stale").effects == []
 
 
-def test_a_liar_goes_on_pulling_and_believing_honestly() -> None:
+def test_an_attacker_still_pulls_and_merges_honestly() -> None:
     world = NodeHarness()
     world.node.adversary.set_strategy("garbage")
     (word,) = world.admit(A)
@@ -57,7 +57,7 @@ def test_a_liar_goes_on_pulling_and_believing_honestly() -> None:
     assert [call.purpose for call in requests_by_peer(world.tick()).values()] == [RequestPurpose.ROUND]
 
 
-def test_an_unknown_strategy_is_our_misuse() -> None:
+def test_an_unknown_strategy_raises() -> None:
     with pytest.raises(ValueError, match="no such strategy"):
         NodeHarness().node.adversary.set_strategy("kindness")
 
@@ -70,7 +70,7 @@ PERMIT = "or adversary.allow_remote = true"
 
 
 @pytest.mark.parametrize("name", sorted(STRATEGIES.keys() - {"garbage"}))
-def test_no_attack_but_the_seeds_starts_beyond_loopback_unpermitted(name: str) -> None:
+def test_only_garbage_runs_beyond_loopback_without_permission(name: str) -> None:
     sets = [*OUTSIDE, f"adversary.strategy={name}"]
     with pytest.raises(ConfigError) as refused:
         load_settings(sets=sets)
@@ -114,7 +114,7 @@ def test_on_loopback_every_attack_may_run(listen: str) -> None:
         assert load_settings(sets=sets).adversary.strategy == name
 
 
-def test_a_victim_elsewhere_keeps_only_reflect_from_running() -> None:
+def test_a_remote_victim_blocks_only_reflect() -> None:
     adversary: dict[str, Any] = {"victim": "10.0.0.9:53"}
     refused = [
         name for name in STRATEGIES if find_unmet_requirement(make_settings(adversary=adversary), name)

@@ -1,4 +1,4 @@
-"""How far the latest change has spread: a member counts only if it was seen to have it."""
+"""Tracking the spread of the latest change: a member counts only on evidence that it has the change."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def _known(world: NodeHarness) -> tuple[int, int]:
     return view.known, view.members
 
 
-def _say(world: NodeHarness, peer: Address, *said: Payload) -> Output:
-    """Let a peer answer with these lines. The pull that follows is given up: its answer would count, too."""
+def _reply_with(world: NodeHarness, peer: Address, *said: Payload) -> Output:
+    """Let a peer reply with these lines. The follow-up pull is abandoned, since its reply would count too."""
     world.node.connect(peer, world.now)
     out = world.reply(peer, *said)
     if peer in requested_peers(out.effects):
@@ -53,24 +53,24 @@ def _changed() -> tuple[NodeHarness, Record]:
     world = NodeHarness()
     world.admit(A, B, C)
     new = world.record(A, 7, age_s=1)
-    _say(world, A, new)
+    _reply_with(world, A, new)
     return world, new
 
 
-def test_nothing_is_known_before_the_first_change_and_joining_is_none() -> None:
+def test_there_is_no_view_before_the_first_state_change() -> None:
     world = NodeHarness()
     world.admit(A)
     assert world.node.views.convergence(world.now) is None
 
 
-def test_the_subject_and_this_node_have_a_change_and_others_once_they_were_seen_to() -> None:
+def test_origin_and_this_node_count_at_once_and_others_on_evidence() -> None:
     world, new = _changed()
     world.mono += 2
     assert _view(world) == ConvergenceView(str(A), 7, new.entry.timestamp, 2.0, 2, 4)
-    _say(world, B, world.record(B), new)
+    _reply_with(world, B, world.record(B), new)
     assert _known(world) == (3, 4)
     world.mono += 3
-    _say(world, C, world.record(C), new)
+    _reply_with(world, C, world.record(C), new)
     assert _view(world) == ConvergenceView(str(A), 7, new.entry.timestamp, 5.0, 4, 4, took_s=5.0)
     world.mono += 60
     assert _view(world).took_s == 5.0
@@ -78,58 +78,58 @@ def test_the_subject_and_this_node_have_a_change_and_others_once_they_were_seen_
 
 def test_a_table_without_the_change_or_with_an_older_entry_is_not_counted() -> None:
     world, new = _changed()
-    _say(world, B, world.record(B))
-    _say(world, C, world.record(C), world.record(A, 1, age_s=500))
+    _reply_with(world, B, world.record(B))
+    _reply_with(world, C, world.record(C), world.record(A, 1, age_s=500))
     assert _known(world) == (2, 4)
     assert new.state == 7
 
 
-def test_the_last_table_counts_unless_it_was_cut() -> None:
+def test_the_last_table_counts_unless_truncated() -> None:
     world, new = _changed()
-    _say(world, B, world.record(B), new)
+    _reply_with(world, B, world.record(B), new)
     world.node.connect(B, world.now)
     world.node.handle_reply(B, RawReply(world.record(B).line + b"\n", ReplyEnd.MAX_BYTES), world.now)
     assert _known(world) == (3, 4)
-    _say(world, B, world.record(B))
+    _reply_with(world, B, world.record(B))
     assert _known(world) == (2, 4)
 
 
-def test_a_member_that_only_says_how_it_is_takes_nothing_back() -> None:
+def test_a_reply_with_only_the_peers_record_does_not_uncount_it() -> None:
     world, new = _changed()
     to_c = world.open_outbound(C)
-    _say(world, B, world.record(B), new)
+    _reply_with(world, B, world.record(B), new)
     world.receive(to_c, encode_suspect(B))
     assert requests_by_peer(world.wake_after(1.0))[B].payload == ASK
     world.reply(B, world.record(B))
     assert _known(world) == (4, 4)
 
 
-def test_a_newer_change_begins_anew_and_the_own_one_is_a_change() -> None:
+def test_a_newer_or_local_change_restarts_tracking() -> None:
     world, new = _changed()
-    _say(world, B, world.record(B), new)
+    _reply_with(world, B, world.record(B), new)
     world.node.set_state(4, world.now)
     own = world.node.local_record
     assert _view(world) == ConvergenceView(str(OWN), 4, own.entry.timestamp, 0.0, 1, 4)
-    _say(world, B, world.record(B), own)
+    _reply_with(world, B, world.record(B), own)
     world.receive(world.open_outbound(C), own)
     assert _known(world) == (3, 4)
-    _say(world, C, world.record(C, 2, age_s=1))
+    _reply_with(world, C, world.record(C, 2, age_s=1))
     assert _view(world).address == str(C)
 
 
-def test_the_one_that_delivered_it_is_known_to_have_it() -> None:
+def test_the_relaying_peer_counts() -> None:
     world = NodeHarness()
     world.admit(A, B, C)
-    _say(world, B, world.record(B), world.record(A, 7, age_s=1))
+    _reply_with(world, B, world.record(B), world.record(A, 7, age_s=1))
     assert _known(world) == (3, 4)
 
 
-def test_a_stream_that_brings_it_counts_and_one_that_brings_something_else_takes_nothing_back() -> None:
+def test_a_stream_update_counts_and_other_updates_do_not_uncount() -> None:
     world = NodeHarness()
     *_, held = world.admit(A, B, C)
     stream = world.open_outbound(B)
     new = world.record(A, 7, age_s=1)
-    _say(world, A, new)
+    _reply_with(world, A, new)
     world.receive(stream, held)
     assert _known(world) == (2, 4)
     world.receive(stream, new)
@@ -140,50 +140,50 @@ def test_a_stream_that_brings_it_counts_and_one_that_brings_something_else_takes
 
 def test_a_forged_newer_entry_is_not_the_change() -> None:
     world, _ = _changed()
-    _say(world, B, world.record(B), world.forged_record(A, 9))
+    _reply_with(world, B, world.record(B), world.forged_record(A, 9))
     assert _known(world) == (2, 4)
 
 
-def test_the_same_state_stamped_anew_is_still_the_change() -> None:
+def test_a_refresh_is_still_the_same_change() -> None:
     world, new = _changed()
     again = world.record(A, 7, age_s=0)
-    _say(world, A, again)
+    _reply_with(world, A, again)
     assert _view(world).timestamp == new.entry.timestamp
-    _say(world, B, world.record(B), new)
-    _say(world, C, world.record(C), again)
-    assert _known(world) == (3, 4)  # B has the older word
-    _say(world, B, world.record(B), again)
+    _reply_with(world, B, world.record(B), new)
+    _reply_with(world, C, world.record(C), again)
+    assert _known(world) == (3, 4)  # B has the older record
+    _reply_with(world, B, world.record(B), again)
     assert _known(world) == (4, 4)
 
 
-def test_a_liar_speaks_for_itself_only_and_a_stranger_for_nobody() -> None:
+def test_a_liar_counts_only_for_itself_and_a_non_member_not_at_all() -> None:
     world, new = _changed()
-    _say(world, D, world.record(C), new)  # no own entry: it is not admitted
+    _reply_with(world, D, world.record(C), new)  # no own entry: it is not admitted
     world.receive(world.open_inbound(OUTSIDER)[0], new)
     assert _known(world) == (2, 4)
 
 
-def test_members_that_leave_and_come_are_not_counted_before_they_were_seen() -> None:
+def test_members_that_leave_or_join_count_only_on_evidence() -> None:
     world, new = _changed()
-    _say(world, B, world.record(B), new)
+    _reply_with(world, B, world.record(B), new)
     world.node.block(B, world.now)
     assert _known(world) == (2, 3)
-    _say(world, C, world.record(C), new)
+    _reply_with(world, C, world.record(C), new)
     assert _view(world).took_s is not None
-    _say(world, D, world.record(D))
+    _reply_with(world, D, world.record(D))
     assert (_known(world), _view(world).took_s) == ((3, 4), None)
     world.node.block(A, world.now)
     assert world.node.views.convergence(world.now) is None
 
 
-def test_in_hearsay_the_one_that_told_it_has_it() -> None:
+def test_in_hearsay_mode_the_reporting_peer_counts() -> None:
     world = NodeHarness(gossip={"trust": "hearsay"})
     world.admit(A, B, C)
-    assert events_of_type(_say(world, B, world.record(B), world.record(A, 7, age_s=1)), StateChanged)
+    assert events_of_type(_reply_with(world, B, world.record(B), world.record(A, 7, age_s=1)), StateChanged)
     assert _known(world) == (3, 4)
 
 
-def test_who_has_left_does_not_stay_in_memory() -> None:
+def test_departed_members_are_dropped_from_memory() -> None:
     table = MemberTable(NodeHarness().node.local_record)
     convergence, now = ConvergenceTracker(table), Instant(1.0, 1.0)
     convergence.observe_events([OwnStateSet(1, 0, 1)], now)

@@ -1,4 +1,4 @@
-"""What happened to the members, as people are told, and how each of them is."""
+"""The membership history, its wording, and the grouping of lost hosts."""
 
 from __future__ import annotations
 
@@ -18,129 +18,132 @@ OWN, A, B = (Address("10.0.0.1", port) for port in (1, 2, 3))
 BEGAN = 1_000_000.0
 
 
-def remembering(**kept: Any) -> tuple[History, dict[Address, Any]]:
+def make_history(**kept: Any) -> tuple[History, dict[Address, Any]]:
     words: dict[Address, Any] = {A: SimpleNamespace(name="web-1", since=900_000, ill=None)}
     return History(OWN, words.get, BEGAN, **kept), words  # type: ignore[arg-type]
 
 
-def told(history: History) -> list[str]:
+def format_entries(history: History) -> list[str]:
     return [f"{each.name or each.member} {member_text.format_history_entry(each)}" for each in history]
 
 
-def test_a_death_and_a_return_are_told_with_cause_and_duration() -> None:
-    history, _ = remembering()
+def test_death_and_rejoin_are_logged_with_cause_and_duration() -> None:
+    history, _ = make_history()
     history.handle_event(ev.MemberBlacklisted(A, "refused", 1.0), BEGAN + 1)
     history.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN + 191)
-    assert told(history) == ["web-1 is dead: it refuses connections", "web-1 is back after 3 minutes"]
+    assert format_entries(history) == [
+        "web-1 is dead: it refuses connections",
+        "web-1 is back after 3 minutes",
+    ]
     assert history.healthy_since(A) == BEGAN + 191
 
 
 def test_an_address_that_never_was_a_member_does_not_die() -> None:
-    history, _ = remembering(was_member=lambda member: member == A)
+    history, _ = make_history(was_member=lambda member: member == A)
     for member in (B, A):
         history.handle_event(ev.MemberBlacklisted(member, "refused", 1.0), BEGAN)
-    assert told(history) == ["web-1 is dead: it refuses connections"]
+    assert format_entries(history) == ["web-1 is dead: it refuses connections"]
     history.handle_event(ev.MemberRejoined(B, 0, 9.0), BEGAN + 9)
-    assert told(history)[1:] == [f"{B} joined"]
+    assert format_entries(history)[1:] == [f"{B} joined"]
 
 
-def test_the_end_of_a_drained_machine_is_no_death() -> None:
-    history, words = remembering()
+def test_a_drained_hosts_death_is_logged_as_a_leave() -> None:
+    history, words = make_history()
     words[A].ill = SimpleNamespace(drained="new disk")
     history.handle_event(ev.MemberBlacklisted(A, "timeout", 1.0), BEGAN)
     history.handle_event(ev.MemberRejoined(A, 0, 700.0), BEGAN + 700)
-    assert told(history) == ["web-1 restarted, away for 11 minutes"]
+    assert format_entries(history) == ["web-1 restarted, away for 11 minutes"]
 
 
-def test_what_a_machine_says_of_itself() -> None:
-    history, _ = remembering()
+def test_health_changes_are_logged() -> None:
+    history, _ = make_history()
     for number in range(3):
         history.handle_event(ev.MemberUnhealthy(A, "", 1, failing={"web": f"HTTP 50{number}"}), BEGAN)
     history.handle_event(ev.MemberUnhealthy(A, "", 1, drained="new disk"), BEGAN)
     history.handle_event(ev.MemberHealthy(A, 700.0), BEGAN + 700)
-    assert told(history) == [
+    assert format_entries(history) == [
         "web-1 says that web fails: HTTP 502",
         "web-1 is drained: new disk",
         "web-1 is well again after 11 minutes",
     ]
 
 
-def test_a_node_that_has_just_started_does_not_call_the_others_new() -> None:
-    history, words = remembering()
+def test_existing_members_are_not_logged_as_joining_after_a_start() -> None:
+    history, words = make_history()
     history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 1)
     words[B] = SimpleNamespace(name="web-2", since=int(BEGAN) + 9)
     history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 10)
-    assert told(history) == ["web-2 joined"]
+    assert format_entries(history) == ["web-2 joined"]
 
 
 def test_nodes_that_start_together_have_all_joined() -> None:
-    history, words = remembering()
+    history, words = make_history()
     for port, earlier_s in (2, 1), (3, 50):
         member = Address("10.0.0.1", port)
         words[member] = SimpleNamespace(name=f"web-{port}", since=int(BEGAN) - earlier_s)
         history.handle_event(ev.MemberAdded(member, 0, 1, "join"), BEGAN + 1)
-    assert told(history) == ["web-2 joined", "web-3 joined"]
+    assert format_entries(history) == ["web-2 joined", "web-3 joined"]
 
 
-def test_a_node_that_meets_many_others_for_minutes_does_not_call_them_new() -> None:
-    history, words = remembering()
+def test_slow_discovery_of_existing_members_logs_no_joins() -> None:
+    history, words = make_history()
     words[B] = SimpleNamespace(name="web-2", since=900_000)
     history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 50)
     history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 100)
-    assert not told(history)
+    assert not format_entries(history)
     history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 200)
-    assert told(history) == ["web-2 joined"]
+    assert format_entries(history) == ["web-2 joined"]
 
 
-def test_restarts_are_noticed_with_and_without_a_farewell() -> None:
-    history, words = remembering(members=[A])
+def test_restarts_are_detected_with_and_without_a_leave() -> None:
+    history, words = make_history(members=[A])
     words[A] = SimpleNamespace(name="web-1", since=1_000_100)
     history.handle_event(ev.EntryRefreshed(A, 0, 1_000_100, "first-hand"), BEGAN + 100)
     history.handle_event(ev.MemberBlacklisted(A, "left", 1.0), BEGAN + 200)
     history.handle_event(ev.MemberRejoined(A, 0, 24.0), BEGAN + 224)
-    assert told(history) == ["web-1 restarted", "web-1 restarted, away for 20 seconds"]
+    assert format_entries(history) == ["web-1 restarted", "web-1 restarted, away for 20 seconds"]
 
 
-def test_what_a_node_says_of_itself_is_told_as_people_say_it() -> None:
-    history, _ = remembering()
+def test_changes_of_a_record_are_described_in_plain_language() -> None:
+    history, _ = make_history()
     for said in (("web-1", {"rack": "a"}, "old", {"rack": "a"}), ("web-1", {}, "web-1", {"rack": "a"})):
         name, tags, *before = said
         history.handle_event(ev.MemberDescribed(A, name, tags, "first-hand", *before), BEGAN)
-    assert told(history) == ["web-1 is called web-1, before old", "web-1 has no rack any more"]
+    assert format_entries(history) == ["web-1 is called web-1, before old", "web-1 has no rack any more"]
 
 
 def test_only_the_last_of_many_states_is_kept_and_nothing_for_longer_than_a_day() -> None:
-    history, _ = remembering()
+    history, _ = make_history()
     history.handle_event(ev.MemberBlacklisted(B, "timeout", 1.0), BEGAN)
     for state in range(9):
         history.handle_event(ev.StateChanged(A, state, state + 1, 1, "first-hand"), BEGAN + 5)
-    assert told(history)[1:] == ["web-1 has state 9, before 8"]
+    assert format_entries(history)[1:] == ["web-1 has state 9, before 8"]
     history.handle_event(ev.UserEventReceived(A, "deploy", "2\n4"), BEGAN + DAY_S + 1)
-    assert told(history) == ["web-1 has state 9, before 8", "web-1 sent the event deploy 2\\n4"]
+    assert format_entries(history) == ["web-1 has state 9, before 8", "web-1 sent the event deploy 2\\n4"]
 
 
-def test_nobody_can_push_out_what_happened_to_others() -> None:
-    history, _ = remembering()
+def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
+    history, _ = make_history()
     history.handle_event(ev.MemberBlacklisted(B, "timeout", 1.0), BEGAN)
     loud = [A, *(Address("10.0.0.3", port + 1) for port in range(20))]
     for member in loud:
         history.handle_event(ev.MemberUnreachable(member, B), BEGAN)
         for number in range(MAX_HISTORY_ENTRIES):
             history.handle_event(ev.UserEventReceived(member, "deploy", str(number)), BEGAN)
-    assert told(history)[0] == f"{B} is dead: it doesn't answer"
+    assert format_entries(history)[0] == f"{B} is dead: it doesn't answer"
     for member in loud:
         first, *_, last = history.entries_for(member)
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
     for port in range(2 * MAX_HISTORY_ENTRIES):
         history.handle_event(ev.MemberBlacklisted(Address("10.0.0.2", port + 1), "timeout", 1.0), BEGAN)
-    assert len(told(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(A)
+    assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(A)
 
 
-def test_it_goes_on_after_a_restart() -> None:
-    before, _ = remembering()
+def test_history_survives_a_restart() -> None:
+    before, _ = make_history()
     before.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN)
-    after, _ = remembering(kept=tuple(before))
-    assert (told(after), after.healthy_since(A)) == (told(before), BEGAN)
+    after, _ = make_history(kept=tuple(before))
+    assert (format_entries(after), after.healthy_since(A)) == (format_entries(before), BEGAN)
 
 
 def lost(number: int, reason: str = "timeout", *, gone_s: float = 5.0, **tags: str) -> MemberView:
@@ -166,20 +169,20 @@ NEAR = [MemberView(f"10.9.{number}.1:1", 0, 1, 0) for number in range(3)]
     [
         ([lost(1, rack="b"), lost(2, rack="b")], {"rack b"}),
         ([lost(1, rack="b"), lost(2, rack="b"), lost(3, rack="a")], {"rack b"}),
-        ([lost(1, rack="b"), lost(2, "refused", rack="b")], set()),  # a machine that refuses calls runs
+        ([lost(1, rack="b"), lost(2, "refused", rack="b")], set()),  # a host that refuses connections is up
         ([lost(1, rack="b"), lost(2, gone_s=900, rack="b")], set()),  # long before
-        ([lost(1, rack="a"), lost(2, rack="a")], set()),  # others there live
-        ([lost(1, role="db"), lost(2, role="db")], set()),  # no place
+        ([lost(1, rack="a"), lost(2, rack="a")], set()),  # that domain has survivors
+        ([lost(1, role="db"), lost(2, role="db")], set()),  # not a failure domain
         ([lost(1), lost(1)], {"network 10.0.1.0/24"}),
     ],
 )
-def test_machines_lost_together_have_their_place_in_common(gone: list[MemberView], places: set[str]) -> None:
+def test_hosts_lost_together_share_a_failure_domain(gone: list[MemberView], places: set[str]) -> None:
     found = outage.detect_outages([*ALIVE, *NEAR], gone, BEGAN)
     notes = {how.note for how in outage.infer_conditions(found).values()}
     assert notes == {f"doesn't answer, as all of {place}" for place in places}
 
 
-def test_who_hears_no_more_than_it_lost_doubts_itself() -> None:
+def test_a_node_that_lost_half_the_cluster_suspects_a_partition() -> None:
     silent = [lost(number) for number in range(3)]
     assert outage.is_probably_isolated(3, silent) and not outage.is_probably_isolated(4, silent)
     assert not outage.is_probably_isolated(1, [lost(number, "refused") for number in range(3)])

@@ -1,4 +1,4 @@
-"""What a node shows of others: what became of each, what it says about itself, and how that came."""
+"""The views of members and tombstones: status, name, tags, and the source of the last record."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.core.harness import (
 )
 
 
-def fate_of_a(world: NodeHarness) -> str:
+def status_of_a(world: NodeHarness) -> str:
     (row,) = world.node.views.tombstones(world.now)
     assert filter_former_members([row]) == [row]
     assert row.address == str(A)
@@ -37,29 +37,29 @@ def lose(world: NodeHarness) -> None:
         world.wake_after(2.3)
 
 
-def test_one_that_refuses_connections_is_dead() -> None:
+def test_a_member_that_refuses_connections_is_dead() -> None:
     world = NodeHarness()
     world.admit(A, B)
     lose(world)
-    assert fate_of_a(world) == "dead"
+    assert status_of_a(world) == "dead"
 
 
 @pytest.mark.parametrize("is_newer", [True, False])
-def test_who_has_the_name_of_a_dead_machine_and_began_later_has_replaced_it(is_newer: bool) -> None:
+def test_a_newer_member_with_the_same_name_replaces_a_dead_one(is_newer: bool) -> None:
     world = NodeHarness(mono=400.0)
     world.admit(B)
     world.connect_and_reply(A, NodeHarness(own=A, mono=400.0, node={"name": "web-3"}).node.local_record)
     lose(world)
-    assert fate_of_a(world) == "dead"
+    assert status_of_a(world) == "dead"
     world.mono += 60
     began = world.mono - 1 if is_newer else 100.0
     world.connect_and_reply(C, NodeHarness(own=C, mono=began, node={"name": "web-3"}).node.local_record)
-    assert fate_of_a(world) == ("left" if is_newer else "dead")
+    assert status_of_a(world) == ("left" if is_newer else "dead")
     (row,) = world.node.views.tombstones(world.now)
     assert row.blacklisted == (f"replaced by {C}" if is_newer else "refused")
 
 
-def test_one_that_lives_but_cannot_be_called_from_here_is_a_member_and_shown_as_unreachable() -> None:
+def test_a_member_reachable_only_indirectly_is_shown_as_unreachable() -> None:
     world = NodeHarness()
     world.admit(A, B)
     to_b = world.open_outbound(B)
@@ -89,16 +89,16 @@ def test_a_suspect_is_a_member_and_shown_as_one() -> None:
     assert (shown.status, shown.failures) == ("suspect", 1)
 
 
-def test_left_and_blocked_are_neither() -> None:
+def test_left_and_blocked_nodes_have_their_own_status() -> None:
     world = NodeHarness()
     world.admit(A, B)
     world.receive(world.open_outbound(B), world.record(A, age_s=0, leaving=True))
-    assert fate_of_a(world) == "left"
+    assert status_of_a(world) == "left"
     world.node.block(A, world.now)
-    assert fate_of_a(world) == "blocked"
+    assert status_of_a(world) == "blocked"
 
 
-def test_name_and_tags_and_how_the_last_word_came() -> None:
+def test_views_show_name_tags_and_the_source_of_the_record() -> None:
     world = NodeHarness()
     said = world.record(A, name="web-1", tags={"role": "db"})
     described = events_of_type(world.connect_and_reply(A, said), ev.MemberDescribed)
@@ -122,7 +122,7 @@ def test_a_member_without_name_and_tags_is_not_described() -> None:
 
 
 @pytest.mark.parametrize("dialled", [True, False])
-def test_a_stream_that_opens_and_ends_is_told(dialled: bool) -> None:
+def test_opening_and_closing_a_stream_emit_events(dialled: bool) -> None:
     world = NodeHarness()
     world.admit(C)
     if dialled:

@@ -1,4 +1,4 @@
-"""The history of an address: limited in size, made from the node's events, and shown by `explain`."""
+"""The audit trail of an address: bounded in size, derived from events, and shown by `explain`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.core.harness import OUTSIDER, OWN, WALL, A, B, C, NodeHarness
 HISTORY = 3
 
 
-def stories(size_max: int = 100) -> Provenance:
+def make_provenance(size_max: int = 100) -> Provenance:
     return Provenance(HISTORY, size_max)
 
 
@@ -25,8 +25,8 @@ def details(provenance: Provenance, address: Address = A) -> list[str]:
     return [record.detail for record in provenance.entries_for(address)]
 
 
-def test_the_first_record_is_kept_and_of_the_others_the_last_few() -> None:
-    told = stories()
+def test_the_first_entry_and_the_latest_entries_are_kept() -> None:
+    told = make_provenance()
     told.observe_events([ev.CandidateDiscovered(A, str(C))], WALL)
     for number in range(20):
         told.observe_events([hint(number)], WALL + number)
@@ -35,12 +35,12 @@ def test_the_first_record_is_kept_and_of_the_others_the_last_few() -> None:
     assert [record.first for record in last] == [WALL + 17, WALL + 18, WALL + 19]
 
 
-def test_the_same_again_is_counted_and_comes_last() -> None:
-    told = stories()
+def test_a_repeated_entry_is_counted_and_moves_to_the_end() -> None:
+    told = make_provenance()
     for wall, number in enumerate([0, 1, 2, 1, 1, 0]):
         told.observe_events([hint(number)], WALL + wall + 0.9)
     assert [(record.first - WALL, record.last - WALL, record.count) for record in told.entries_for(A)] == [
-        (0, 5, 2),  # the first record keeps its place
+        (0, 5, 2),  # the first entry keeps its place
         (2, 2, 1),
         (1, 4, 3),
     ]
@@ -61,7 +61,7 @@ def test_a_liar_does_not_bury_its_lies_under_changes_of_its_own_state() -> None:
     assert details(told)[-1] == f"state 9 of {WALL + 19}"
 
 
-def test_what_is_held_against_an_address_leaves_half_of_its_history_to_the_rest() -> None:
+def test_conduct_entries_take_at_most_half_of_a_trail() -> None:
     told = Provenance(6, 100)
     told.observe_events([ev.CandidateDiscovered(A, str(C)), *(hint(number) for number in range(3))], WALL)
     for number in range(20):
@@ -69,27 +69,27 @@ def test_what_is_held_against_an_address_leaves_half_of_its_history_to_the_rest(
     assert [record.what for record in told.entries_for(A)] == ["mentioned", *["strike given"] * 6]
     for number in range(20):
         told.observe_events([hint(number)], WALL + number)
-        whats = [record.what for record in told.entries_for(A)]
-        assert len(whats) == 7
-    assert whats == ["mentioned", *["strike given"] * 3, *["hint heard"] * 3]
+        entry_labels = [record.what for record in told.entries_for(A)]
+        assert len(entry_labels) == 7
+    assert entry_labels == ["mentioned", *["strike given"] * 3, *["hint heard"] * 3]
     assert details(told)[1:4] == [f"false_hints, strike {number}" for number in (17, 18, 19)]
 
 
-def test_there_are_stories_of_a_bounded_number_of_addresses_and_the_oldest_go_first() -> None:
-    told = stories(size_max=10)
+def test_the_number_of_addresses_is_bounded_and_the_oldest_go_first() -> None:
+    told = make_provenance(size_max=10)
     for number in range(50):
         told.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL)
         assert len(told) <= 10
     assert [bool(told.entries_for(nth_address(number))) for number in range(50)] == [False] * 40 + [True] * 10
 
 
-def test_made_up_addresses_do_not_wipe_out_the_stories_of_members() -> None:
-    told, members = stories(size_max=10), {nth_address(number) for number in range(5)}
+def test_invented_addresses_do_not_evict_members() -> None:
+    told, members = make_provenance(size_max=10), {nth_address(number) for number in range(5)}
     for number in range(500):
         told.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL, members)
         assert len(told) <= 10
     assert all(told.entries_for(member) for member in members)
-    full = stories(size_max=3)
+    full = make_provenance(size_max=3)
     for number in range(5):
         full.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL, members)
     assert len(full) == 3
@@ -97,10 +97,10 @@ def test_made_up_addresses_do_not_wipe_out_the_stories_of_members() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 6), st.integers(0, 6)), max_size=60))
-def test_no_history_exceeds_the_bounds_and_every_happening_is_counted_while_kept(
+def test_trails_stay_bounded_and_count_every_retained_event(
     happened: list[tuple[int, int]],
 ) -> None:
-    told = stories(size_max=4)
+    told = make_provenance(size_max=4)
     for moment, (who, what) in enumerate(happened):
         told.observe_events([hint(what, nth_address(who))], WALL + moment)
         assert len(told) <= 4
@@ -112,8 +112,8 @@ def test_no_history_exceeds_the_bounds_and_every_happening_is_counted_while_kept
         assert len(keys) == len(set(keys))
 
 
-def test_one_event_tells_of_all_whom_it_concerns() -> None:
-    told = stories()
+def test_one_event_is_recorded_for_every_address_it_concerns() -> None:
+    told = make_provenance()
     told.observe_events([ev.HintDisproved(A, B, WALL, 3)], WALL)
     assert [record.what for record in told.entries_for(A)] == ["hint disproved"]
     assert [(record.what, record.detail) for record in told.entries_for(B)] == [
@@ -121,14 +121,14 @@ def test_one_event_tells_of_all_whom_it_concerns() -> None:
     ]
 
 
-def test_what_concerns_no_address_or_is_routine_is_not_recorded() -> None:
-    told = stories()
+def test_routine_events_and_events_without_an_address_are_not_recorded() -> None:
+    told = make_provenance()
     routine = ev.PullFinished(A, "round", 1.0, 30, 1, 0, {}, "closed")
     told.observe_events([ev.OwnStateSet(0, 1, WALL), ev.AdversarySet(None), routine], WALL)
     assert len(told) == 0
 
 
-def test_a_strangers_cluster_name_takes_bounded_room() -> None:
+def test_a_foreign_cluster_name_takes_bounded_space() -> None:
     world = NodeHarness(node={"cluster": "prod"})
     for number in range(30):
         world.tick(61.0)
@@ -138,14 +138,14 @@ def test_a_strangers_cluster_name_takes_bounded_room() -> None:
     assert max(len(record.detail) for record in story) <= 70
 
 
-def whats(world: NodeHarness, address: Address) -> list[tuple[str, str, str]]:
+def entry_labels(world: NodeHarness, address: Address) -> list[tuple[str, str, str]]:
     return [
         (record.what, record.source, record.detail)
         for record in world.node.views.explain(address, world.now).provenance
     ]
 
 
-def test_explain_tells_the_story_of_a_member_from_its_first_mention_to_its_blacklisting() -> None:
+def test_explain_covers_a_member_from_discovery_to_blacklisting() -> None:
     world = NodeHarness(streams={"dialled": 0})
     (b,) = world.admit(B)
     c = world.record(C)
@@ -158,7 +158,7 @@ def test_explain_tells_the_story_of_a_member_from_its_first_mention_to_its_black
     while C not in world.blacklisted():
         for peer in requested_peers(world.wake_after(2.3).effects):
             world.fail(peer)
-    assert whats(world, C) == [
+    assert entry_labels(world, C) == [
         ("mentioned", str(B), ""),
         ("answered", "", "check"),
         ("admitted", str(B), f"state 0 of {c.entry.timestamp}"),
@@ -175,16 +175,16 @@ def test_explain_tells_the_story_of_a_member_from_its_first_mention_to_its_black
     assert [record.count for record in story.provenance] == [1, 1, 1, 1, 1, 1, 2, 1]
 
 
-def test_a_members_name_cannot_break_its_history() -> None:
-    """A history is one text, with a line and tabs for each record."""
+def test_a_members_name_cannot_corrupt_its_trail() -> None:
+    """A trail is one string, with a line of tab-separated fields per entry."""
     world = NodeHarness()
     for name in ("a\tb\tc\td", "a\nb", "\nb", "\tc"):
         world.mono += 1.0
         world.connect_and_reply(A, world.record(A, age_s=0, name=name, tags={"x\t": "\n"}))
-    assert len([what for what, *_ in whats(world, A) if what == "described"]) == 4
+    assert len([what for what, *_ in entry_labels(world, A) if what == "described"]) == 4
 
 
-def test_explain_knows_the_node_itself_and_whom_nobody_ever_mentioned() -> None:
+def test_explain_handles_this_node_and_unknown_addresses() -> None:
     world = NodeHarness()
     own = world.node.views.explain(OWN, world.now)
     assert own.row is not None
@@ -193,11 +193,11 @@ def test_explain_knows_the_node_itself_and_whom_nobody_ever_mentioned() -> None:
     assert (unknown.row, unknown.provenance) == (None, ())
 
 
-def test_explain_tells_how_a_caller_was_learned_and_why_it_was_refused() -> None:
+def test_explain_shows_how_a_client_was_discovered_and_why_it_was_refused() -> None:
     world = NodeHarness()
     assert requested_peers(world.open_inbound(OUTSIDER)[1].effects) == [OUTSIDER]
     world.fail(OUTSIDER)
-    assert whats(world, OUTSIDER) == [
+    assert entry_labels(world, OUTSIDER) == [
         ("mentioned", "caller", ""),
         ("pull failed", "", "refused (check)"),
         ("not admitted", "", "refused"),
