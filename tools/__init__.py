@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""Developer tools, such as benchmarks and the fault search. Not installed, and never imported by `gossip`."""

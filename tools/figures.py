@@ -22,7 +22,8 @@ from gossip.sim.world import World
 from gossip.util.terminal import print_lines
 
 _INTERVAL_S = Settings().gossip.interval_s
-_FREEZE_EVERY_S, _FROZEN_S = 60.0, 5.0
+_FREEZE_EVERY_S = 60.0
+_FROZEN_S = 5.0
 _JOINED_WITHIN_S = 60.0
 
 
@@ -42,7 +43,8 @@ def measure_dissemination(
         attack="mute",
         seed=seed,
     )
-    everybody, most = _summarize_in_seconds(result.news), _summarize_in_seconds(result.news_98)
+    everybody = _summarize_in_seconds(result.news)
+    most = _summarize_in_seconds(result.news_98)
     mute_note = f", {mute:.0%} of them pass nothing on" if mute else ""
     return (most if mute else everybody), (
         f"{nodes} nodes{mute_note}, {changes} changes, one every {every_s:g} s: until 98 % of the honest know p99 "
@@ -62,7 +64,8 @@ def measure_failure_detection(
     found = _run_checked(
         nodes=nodes, news=0, rounds=(number + 1) * stop.every_rounds, seed=seed, faults=(stop,)
     )
-    spread, how = _summarize_in_seconds(found.deaths_all), "machines" if silent else "processes"
+    spread = _summarize_in_seconds(found.deaths_all)
+    how = "machines" if silent else "processes"
     return spread, (
         f"{nodes} nodes, {number} {how} die: until all know p50 {spread.p50:.1f} s, max {spread.max:.1f} s; "
         f"{found.missed} never found"
@@ -71,7 +74,8 @@ def measure_failure_detection(
 
 def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float, str]:
     """Measure false deaths per member and hour, with lossy links and nodes that pause."""
-    every, rounds = _FREEZE_EVERY_S / _INTERVAL_S, hours * 3600 / _INTERVAL_S
+    every = _FREEZE_EVERY_S / _INTERVAL_S
+    rounds = hours * 3600 / _INTERVAL_S
     frozen = tuple(
         Freeze(at_round=at * every, count=max(1, nodes // 10), for_s=_FROZEN_S)
         for at in range(int(rounds / every))
@@ -91,7 +95,8 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     world = World(seed)
     starting = Roster(world, Scenario(nodes=nodes, start="joining", seed=seed), Random(seed)).start()
     known = dict.fromkeys([sim_node.address for sim_node in starting], 0)
-    converged, last_s = 0, float("inf")
+    converged = 0
+    last_s = float("inf")
 
     def added(sim_node: SimNode, _: Event, at: float) -> None:
         nonlocal converged, last_s
@@ -102,7 +107,8 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     world.observe(added, MemberAdded)
     while converged < nodes and world.now < _JOINED_WITHIN_S:
         world.run_until(world.now + 0.5)
-    requests, read = world.connections / nodes, world.bytes_read / nodes / 1000
+    requests = world.connections / nodes
+    read = world.bytes_read / nodes / 1000
     return last_s, (
         f"{nodes} nodes start together: all know all after {last_s:.1f} s, with {requests:.0f} calls and "
         f"{read:.0f} kB read by each"
@@ -132,7 +138,8 @@ def _summarize_in_seconds(rounds: Sequence[float]) -> Distribution:
 def main(argv: Sequence[str]) -> int:
     """Print the measurements that `--only` selects, and return the exit status."""
     parser = CommandLineParser(prog="python -m tools.figures", description="Measure the protocol, simulated.")
-    add, share = parser.add_argument, "this share of the nodes and hours (default 1)"
+    add = parser.add_argument
+    share = "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)
     add("--only", default="", metavar="NAME", help="print only the lines that begin with this")
     args = parser.parse_args(argv)

@@ -57,7 +57,9 @@ class Counterexample(NamedTuple):
 
 def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     """Return a seed's steps. Each has its own seed, so removing one leaves the others' draws intact."""
-    rng, at, steps = Random(f"{seed} plan"), 5.0, list[SearchStep]()
+    rng = Random(f"{seed} plan")
+    at = 5.0
+    steps = list[SearchStep]()
     others = [kind for kind in STEP_HANDLERS if kind not in ATTACK_STEPS]
     for number in range(1, _STEPS + 1):
         is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
@@ -82,7 +84,8 @@ def find_violation(seed: int, steps: Sequence[SearchStep]) -> Counterexample | N
 
 def shrink(found: Counterexample) -> Counterexample:
     """Remove ever smaller runs of steps while some invariant still breaks, for at most `_MAX_SHRINK_RUNS`."""
-    left, size = _MAX_SHRINK_RUNS, (len(found.steps) + 1) // 2
+    left = _MAX_SHRINK_RUNS
+    size = (len(found.steps) + 1) // 2
     while size and left > 0:
         start = 0
         while start < len(found.steps) and left > 0:
@@ -101,7 +104,8 @@ def main(argv: Sequence[str]) -> int:
     parser = CommandLineParser(
         prog="python -m tools.search", description="Search for lies that are believed."
     )
-    add, clusters = parser.add_argument, "play random clusters, and search with every second seed only"
+    add = parser.add_argument
+    clusters = "play random clusters, and search with every second seed only"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
     add("--steps", metavar="N,N", help="only these steps of the first seed, as a run prints them")
@@ -116,7 +120,9 @@ def main(argv: Sequence[str]) -> int:
         print_lines([found.text if found is not None else "no promise was broken"])
         return 0 if found is None else 1
     seeds = islice(count(args.seed), args.seeds or None)
-    line, runs, broke = ProgressLine(), 0, 0
+    line = ProgressLine()
+    runs = 0
+    broke = 0
     try:
         with workers.create_executor(args.jobs, args.dask) as pool:
             for problems in _map_seeds(

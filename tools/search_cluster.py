@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Any, NamedTuple
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core.effects import OpenStream, Output, SendLines
@@ -66,13 +65,14 @@ class LineCorpus:
         return [*rng.choice(found)] if found else []
 
 
-class Liar(Struct, eq=False):
+class Liar:
     """Generates lies by mutating the corpus. It can sign with a key of its own, but with no honest node's."""
 
-    _corpus: LineCorpus
-    _own: Address
-    _secret: bytes
-    _signatures: SignatureScheme
+    def __init__(self, corpus: LineCorpus, own: Address, secret: bytes, signatures: SignatureScheme) -> None:
+        self._corpus = corpus
+        self._own = own
+        self._secret = secret
+        self._signatures = signatures
 
     @property
     def _mutations(self) -> Sequence[Callable[[Random], Sequence[bytes]]]:
@@ -82,7 +82,8 @@ class Liar(Struct, eq=False):
     def generate_lies(self, about: Address, rng: Random) -> Iterator[bytes]:
         """Yield chunks of lines without end. Half the time, begin by replaying lines about `about`."""
         if rng.random() < 0.5:
-            lines, size = self._corpus.pick_lines_about(about, rng), rng.choice([1, 1, 3, 10])
+            lines = self._corpus.pick_lines_about(about, rng)
+            size = rng.choice([1, 1, 3, 10])
             for at in range(rng.randrange(len(lines) + 1), len(lines), size):
                 yield _join_lines(lines[at : at + size])
         mutate = rng.choice(self._mutations)
@@ -144,7 +145,8 @@ def _parse_kind_and_subject(line: bytes) -> tuple[bytes, bytes]:
 
 
 _CHECK_EVERY_S = 1.0
-_NODES_MAX, _MIN_HONEST = 14, 3  # at least this many honest nodes stay up
+_NODES_MAX = 14
+_MIN_HONEST = 3  # at least this many honest nodes stay up
 _LEAVING_S = 1.0
 
 
@@ -160,7 +162,7 @@ class SearchStep(NamedTuple):
 class _InertNode:
     """Stands in for the core of an outsider, which only sends. Every handler returns an empty `Output`."""
 
-    own = None
+    local_record = None
 
     def __getattr__(self, name: str) -> Callable[..., Output]:
         return lambda *_: Output()
@@ -177,8 +179,9 @@ class SearchCluster:
         self.world = world = World(seed)
         self._steps = steps
         self._corpus = LineCorpus()
-        clocks, usual = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0])), Settings()
-        # never contacted
+        clocks = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0]))
+        usual = Settings()
+        # A receiver makes the nodes handle alert notices. The simulator never contacts it.
         settings = replace(usual, notify=replace(usual.notify, urls=("http://10.66.0.9/",)))
         scenario = Scenario(
             nodes=rng.randint(5, 10), seed=seed, clocks=clocks, faults=(Stop(keep=True),), settings=settings
@@ -214,24 +217,21 @@ class SearchCluster:
         while self.world.now < until:
             self.world.run_until(min(until, self.world.now + _CHECK_EVERY_S))
             self._invariants.check_periodically()
-            peer = self._reply_rng.choice(
-                self._invariants.honest
-            )  # an outsider collects a reply for the corpus
+            # Request a reply as an outsider, only to add it to the corpus.
+            peer = self._reply_rng.choice(self._invariants.honest)
             peer.build_reply("10.66.0.1", ASK, self.world.read_clock(peer))
 
     def _intercept_replies(self, sim_node: SimNode) -> None:
         """Add a node's replies to the corpus, and corrupt them while that node is lying."""
         is_liar = sim_node.address in self._roster.liars
 
-        def filter_reply(answer: bytes) -> bytes:
-            self._corpus.add(answer)
+        def filter_reply(reply: bytes) -> bytes:
+            self._corpus.add(reply)
             if not is_liar or self._lies_until.get(sim_node.address, 0.0) < self.world.now:
-                return answer
+                return reply
             liar = next(each for other, each in self._liars if other is sim_node)
-            cut = self._reply_rng.choice(
-                [len(answer), len(answer), self._reply_rng.randrange(len(answer) + 1)]
-            )
-            return answer[:cut] + liar.make_lie(self._reply_rng)
+            cut = self._reply_rng.choice([len(reply), len(reply), self._reply_rng.randrange(len(reply) + 1)])
+            return reply[:cut] + liar.make_lie(self._reply_rng)
 
         sim_node.reply_filter = filter_reply
 
@@ -247,7 +247,7 @@ class SearchCluster:
         """a machine is gone"""
         self.crash(rng, silent=True)
 
-    def back(self, rng: Random) -> None:
+    def restart(self, rng: Random) -> None:
         """a dead node starts again, with its data folder or with a new key"""
         if self._invariants.down:
             self._last_affected = address = rng.choice(sorted(self._invariants.down))
@@ -276,19 +276,21 @@ class SearchCluster:
         if len(self.world.nodes) < _NODES_MAX:
             self._roster.add_newcomer()
 
-    def change(self, rng: Random) -> None:
+    def change_record(self, rng: Random) -> None:
         """a node sets its state or a tag"""
         sim_node = rng.choice(self._invariants.honest)
-        now, self._last_affected = self.world.read_clock(sim_node), sim_node.address
+        now = self.world.read_clock(sim_node)
+        self._last_affected = sim_node.address
         if rng.random() < 0.5:
             out = sim_node.node.set_state(rng.randint(0, 9), now)
         else:
             out = sim_node.node.set_tags({"role": rng.choice(["db", "web", ""])}, now)
         self.world.apply_output(sim_node, out)
 
-    def cut(self, rng: Random) -> None:
+    def break_link(self, rng: Random) -> None:
         """the link between two nodes breaks for a while"""
-        cuts, honest = self.world.network.filters, self._invariants.honest
+        cuts = self.world.network.filters
+        honest = self._invariants.honest
         if not cuts and len(honest) > _MIN_HONEST:
             link = block_between(*({sim_node.address} for sim_node in rng.sample(honest, 2)))
             cuts.append(link)
@@ -299,9 +301,10 @@ class SearchCluster:
         """a node stands still for a moment"""
         self.world.freeze(rng.choice(self._invariants.honest).address, rng.uniform(0.1, 2.0))
 
-    def tell(self, rng: Random) -> None:
+    def send_user_event(self, rng: Random) -> None:
         """a user sends an event, or a node says that it told people of an outage"""
-        sim_node, name = rng.choice(self._invariants.honest), f"e{rng.randrange(10**6)}"
+        sim_node = rng.choice(self._invariants.honest)
+        name = f"e{rng.randrange(10**6)}"
         now = self.world.read_clock(sim_node)
         self._invariants.sent |= {
             (sim_node.address, name, "x"),
@@ -310,7 +313,7 @@ class SearchCluster:
         send = sim_node.node.send_event(name, "x", {}, now) if rng.random() < 0.5 else None
         self.world.apply_output(sim_node, send or sim_node.node.send_notifier_event(name, "x", now))
 
-    def ask(self, rng: Random) -> None:
+    def send_query(self, rng: Random) -> None:
         """a user asks a node a question"""
         one, other = rng.sample(self._invariants.honest, 2)
         name = f"q{rng.randrange(10**6)}"
@@ -326,10 +329,11 @@ class SearchCluster:
 
     # Steps that liars take.
 
-    def say(self, rng: Random) -> None:
+    def lie_on_streams(self, rng: Random) -> None:
         """somebody says on its streams what it has heard, whole, cut, mixed or signed anew"""
         sim_node, liar = rng.choice(self._liars)
-        until, every_s = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0]), rng.choice([0.3, 0.5, 2.0])
+        until = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0])
+        every_s = rng.choice([0.3, 0.5, 2.0])
         lies = liar.generate_lies(
             self._last_affected if rng.random() < 0.6 else rng.choice(self._roster.addresses), rng
         )
@@ -343,7 +347,7 @@ class SearchCluster:
 
         send_next()
 
-    def answer(self, rng: Random) -> None:
+    def lie_in_replies(self, rng: Random) -> None:
         """a member lies in its answers for a while, and some stop halfway"""
         self._lies_until[rng.choice(sorted(self._roster.liars))] = self.world.now + rng.choice([5.0, 60.0])
 
@@ -352,16 +356,18 @@ class SearchCluster:
         sim_node, _ = rng.choice(self._liars)
         now = self.world.read_clock(sim_node)
         for peer in rng.sample(self._invariants.honest, rng.randint(1, 3)):
-            secret, time_ms = rng.randbytes(32), int(1000 * now.wall)
+            secret = rng.randbytes(32)
+            time_ms = int(1000 * now.wall)
             first = encode_hello(sim_node.address, peer.address, time_ms, "", secret, self.world.signatures)
             known = self._corpus.pick_lines_about(self._last_affected, rng)
             line = rng.choice(known) if known and rng.random() < 0.3 else first
             self.world.apply_output(sim_node, Output([OpenStream(peer.address, line)]))
 
-    def call(self, rng: Random) -> None:
+    def send_request(self, rng: Random) -> None:
         """somebody calls a node, to have something to say later, or repeats a question"""
         sim_node, _ = rng.choice(self._liars)
-        peer, line = rng.choice(self._invariants.honest), self._corpus.pick_line(rng)
+        peer = rng.choice(self._invariants.honest)
+        line = self._corpus.pick_line(rng)
         if line.startswith(QUERY_PREFIX):
             self._deliver_query(sim_node, peer, line)
         elif not line.startswith(b"#stream "):
@@ -369,8 +375,21 @@ class SearchCluster:
             peer.build_reply(sim_node.address.host, request, self.world.read_clock(peer))
 
 
-ATTACK_STEPS = ("say", "say", "say", "answer", "dial", "call")
-_KINDS = "crash vanish back leave join change cut freeze tell ask say answer dial call"
+ATTACK_STEPS = ("say", "say", "say", "answer", "dial", "call")  # repeated for weight
+# The order matters: `generate_steps` draws from it.
 STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
-    kind: getattr(SearchCluster, kind) for kind in _KINDS.split()
+    "crash": SearchCluster.crash,
+    "vanish": SearchCluster.vanish,
+    "back": SearchCluster.restart,
+    "leave": SearchCluster.leave,
+    "join": SearchCluster.join,
+    "change": SearchCluster.change_record,
+    "cut": SearchCluster.break_link,
+    "freeze": SearchCluster.freeze,
+    "tell": SearchCluster.send_user_event,
+    "ask": SearchCluster.send_query,
+    "say": SearchCluster.lie_on_streams,
+    "answer": SearchCluster.lie_in_replies,
+    "dial": SearchCluster.dial,
+    "call": SearchCluster.send_request,
 }

@@ -22,7 +22,9 @@ from gossip.sim.world import World
 DETECTION_DEADLINE_S = 60.0  # every node must detect a death within this time
 _SETTLED_S = 30.0  # the grace period after a node starts
 _MINUTE_S = 60.0
-REQUESTS_MAX, EVENTS_MAX = 1500, 6000  # per node and minute
+# Per node and minute.
+REQUESTS_MAX = 1500
+EVENTS_MAX = 6000
 OBJECTS_MAX = 60_000  # per node
 MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceived
 
@@ -60,8 +62,10 @@ class SearchInvariants:
         """Check for undetected deaths and excessive rates. Call about once a second."""
         now = self._world.now
         dead = [address for address, since in self.down.items() if now - since > DETECTION_DEADLINE_S]
-        for sim_node in self.honest if dead else ():
-            for address in dead if now - sim_node.up_since > DETECTION_DEADLINE_S else ():
+        for sim_node in self.honest:
+            if now - sim_node.up_since <= DETECTION_DEADLINE_S:
+                continue
+            for address in dead:
                 if sim_node.node.table.entry_of(address) is not None:
                     lasts_s = now - self.down[address]
                     raise InvariantViolation(
@@ -80,7 +84,8 @@ class SearchInvariants:
 
     def check_final_state(self) -> None:
         """Check that all honest tables are genuine, and that memory use is bounded."""
-        liars, genuine = {str(liar).encode("ascii") for liar in self._liars}, self._safety.truth.lines
+        liars = {str(liar).encode("ascii") for liar in self._liars}
+        genuine = self._safety.truth.lines
         for sim_node in self.honest:
             self._safety.audit_table(sim_node)
             records = [
@@ -132,7 +137,8 @@ class SearchInvariants:
 
 def count_objects(thing: object) -> int:
     """Count the objects reachable from `thing` through containers and gossipd's own classes."""
-    seen, waiting = {id(thing)}, deque([thing])
+    seen = {id(thing)}
+    waiting = deque([thing])
     while waiting:
         for part in _get_referents(waiting.popleft()):
             if id(part) not in seen:

@@ -66,13 +66,13 @@ def take_snapshot(
         for tombstone in membership.tombstones
     )
     return Snapshot(
-        local_node.record.address,
-        local_node.identity,
-        tuple(
+        address=local_node.record.address,
+        identity=local_node.identity,
+        members=tuple(
             PersistedMember(each.entry, _to_persisted_record(each.record), each.source) for each in members
         ),
-        tuple(tombstones),
-        tuple(messages.lines),
+        tombstones=tuple(tombstones),
+        messages=tuple(messages.lines),
     )
 
 
@@ -91,9 +91,8 @@ def _to_persisted_record(record: Record | None) -> Record | None:
     """Return a record with its health reduced to the fields that older releases can decode."""
     if record is None or record.health_failure is None:
         return record
-    return record._replace(
-        health_failure=_PersistedHealth(record.health_failure.since, record.health_failure.why)
-    )  # type: ignore[arg-type]
+    health = _PersistedHealth(record.health_failure.since, record.health_failure.why)
+    return record._replace(health_failure=health)  # type: ignore[arg-type]
 
 
 def _from_persisted_record(record: Record | None) -> Record | None:
@@ -112,7 +111,8 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
     back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
     invalid, the members are restored without their records.
     """
-    to_mono, tombstones = now.mono - now.wall, membership.tombstones
+    to_mono = now.mono - now.wall
+    tombstones = membership.tombstones
     for persisted in snapshot.tombstones:
         if persisted.address == local_node.record.address:  # this node now has that address
             continue

@@ -111,9 +111,16 @@ def parse_user_message(line: bytes) -> UserMessage | None:
         text = "" if fields[6] == _EMPTY_TEXT else decode_base64(fields[6]).decode("utf-8")
     except ValueError:
         return None
-    name, to = fields[4].decode("ascii"), fields[5].decode("ascii")
-    is_query = fields[1] == b"question"
-    return UserMessage(is_query, sender, int(fields[3]), name, to, text, decode_base64(fields[7]), line)
+    return UserMessage(
+        is_query=fields[1] == b"question",
+        sender=sender,
+        time_ms=int(fields[3]),
+        name=fields[4].decode("ascii"),
+        to=fields[5].decode("ascii"),
+        text=text,
+        key=decode_base64(fields[7]),
+        line=line,
+    )
 
 
 class _SecondBatch(Struct):
@@ -143,13 +150,13 @@ class UserMessages:
         self,
         settings: LiveSettings,
         local_node: LocalNode,
-        beliefs: RecordMerger,
+        merger: RecordMerger,
         now: Instant,
         restored: Sequence[bytes] = (),
     ) -> None:
         self._settings = settings
         self._local_node = local_node
-        self._beliefs = beliefs
+        self._merger = merger
         self._started = now.mono
         self._latest_ms = 0
         self._batches: dict[int, _SecondBatch] = {}
@@ -165,7 +172,7 @@ class UserMessages:
     @property
     def lines(self) -> list[bytes]:
         """All lines in the replay cache, for the snapshot."""
-        return [line for second in self._batches.values() for line in second.lines]
+        return [line for batch in self._batches.values() for line in batch.lines]
 
     # Sending.
 
@@ -208,7 +215,7 @@ class UserMessages:
             return "too_old"
         if -age_s > self._settings.current.gossip.max_clock_skew_s:
             return "too_new"
-        if not self._beliefs.is_trusted_key(message.sender, message.key):
+        if not self._merger.is_trusted_key(message.sender, message.key):
             return "unknown_key"
         if self._is_over_quota(message):
             return "too_many"
@@ -225,9 +232,8 @@ class UserMessages:
         """
         if message.is_internal:
             return bool(self._settings.current.notify.urls)
-        return matches_tags(self._local_node.record.tags, parse_tags(message.to)) and self._is_since_start(
-            message, now
-        )
+        is_addressed = matches_tags(self._local_node.record.tags, parse_tags(message.to))
+        return is_addressed and self._is_since_start(message, now)
 
     # Anti-entropy.
 
@@ -255,7 +261,9 @@ class UserMessages:
                 self._by_network.subtract(origin.sender.network for origin in batch.lines.values())
                 del self._batches[second]
                 self.version += 1
-        self._by_sender, self._by_network = +self._by_sender, +self._by_network
+        # Unary plus drops the counts that have reached zero.
+        self._by_sender = +self._by_sender
+        self._by_network = +self._by_network
 
     # Helpers.
 
@@ -265,7 +273,11 @@ class UserMessages:
         Both clocks are checked. If the wall clock is set back, old events must not be delivered hours late.
         """
         since = now.wall - _MAX_AGE_S
-        return [each for each in self._batches.items() if each[0] >= since and each[1].expires_at > now.mono]
+        return [
+            (second, batch)
+            for second, batch in self._batches.items()
+            if second >= since and batch.expires_at > now.mono
+        ]
 
     def _is_since_start(self, message: UserMessage, now: Instant) -> bool:
         """Return whether a message was sent after this node started, despite clock changes."""
@@ -277,11 +289,13 @@ class UserMessages:
         With many senders, each gets a fair share of `_SHARED_QUOTA`. That lower limit applies only once the
         sender's network has also used its share, because one host can pose as a thousand members.
         """
-        sent, sent_by_network = self._by_sender[message.quota_key], self._by_network[message.sender.network]
-        senders, networks = len(self._by_sender) + (not sent), len(self._by_network) + (not sent_by_network)
-        return sent >= _MAX_PER_SENDER or (
-            sent >= max(1, _SHARED_QUOTA // senders) and sent_by_network >= _SHARED_QUOTA // networks
-        )
+        sent = self._by_sender[message.quota_key]
+        sent_by_network = self._by_network[message.sender.network]
+        if sent >= _MAX_PER_SENDER:
+            return True
+        senders = len(self._by_sender) + (0 if sent else 1)
+        networks = len(self._by_network) + (0 if sent_by_network else 1)
+        return sent >= max(1, _SHARED_QUOTA // senders) and sent_by_network >= _SHARED_QUOTA // networks
 
     def _sign(self, kind: bytes, name: str, text: str, to: str, now: Instant) -> UserMessage:
         """Build and sign a message with the line prefix `kind` and a timestamp that makes it unique.

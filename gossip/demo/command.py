@@ -12,8 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import cache, partial
-from itertools import count as numbers
-from itertools import cycle
+from itertools import count, cycle
 from random import Random
 from secrets import token_urlsafe
 
@@ -42,7 +41,8 @@ from gossip.web.demo_site import DemoSite, register_demo_commands
 from gossip.web.site import WebSite
 
 MAX_DEMO_NODES = 200
-_WEB_HOST, _PORT_MAX = "127.0.0.1", 65_535
+_WEB_HOST = "127.0.0.1"
+_PORT_MAX = 65_535
 _MAX_JOIN_ROUNDS = 20
 _REPORT_EVERY_ROUNDS = 5
 # Assigned to the nodes in a cycle.
@@ -64,6 +64,9 @@ def run_demo(
         node_settings = _build_node_settings(with_values(given, free), nodes)
         return node_settings if liars else _assign_names_and_tags(node_settings)
 
+    def reread_node_settings(index: int) -> Settings:
+        return all_settings(reread())[index]
+
     node_settings = all_settings(settings)
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
     if refused:
@@ -71,7 +74,8 @@ def run_demo(
 
     cluster: list[DemoNode] = []
     controls = cache(partial(DemoControls, cluster))
-    host, token = parse_listen_address(node_settings[0].http.listen)[0], token_urlsafe(9)
+    host = parse_listen_address(node_settings[0].http.listen)[0]
+    token = token_urlsafe(9)
     allow_controls = Address(host, 1).is_loopback  # a web UI that other hosts can reach is read-only
 
     def spawn(task: Callable[..., None], *arguments: object) -> None:
@@ -81,7 +85,7 @@ def run_demo(
         starting = ProgressLine()
         for i, own in enumerate(node_settings):
             starting.draw(f"starting node {i + 1} of {nodes} …\r")  # the next output overwrites it
-            reread_own = partial(lambda number: all_settings(reread())[number], i)
+            reread_own = partial(reread_node_settings, i)
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
         if change_every_s and nodes > 1:
             spawn(change_states_forever, cluster[0], cluster[1:], change_every_s, Random())
@@ -99,14 +103,13 @@ def run_demo(
 
     def banner(first: Daemon, own: Settings) -> Sequence[str]:
         key = f"#{token}" if allow_controls else ""
-        ring, table = f"{web_ui_url(own)}{key}", f"{web_ui_url(own)}?machines{key}"
+        ring = f"{web_ui_url(own)}{key}"
+        table = f"{web_ui_url(own)}?machines{key}"
         there = " there, or" if allow_controls else ""
         changing = f"; every {change_every_s:g} s one changes its state" if change_every_s else ""
         last = f" to {cluster[-1].address.port}" if nodes > 1 else ""
-        names, strategy = (
-            ", ".join(own.node.listen for own in node_settings[-liars:]),
-            settings.adversary.strategy,
-        )
+        names = ", ".join(own.node.listen for own in node_settings[-liars:])
+        strategy = settings.adversary.strategy
         lying = [
             f"adversarial, once all know them: {names}",
             f"their attack: {strategy}: {STRATEGIES[strategy].summary}",
@@ -126,8 +129,12 @@ def run_demo(
         ]
 
     def open_site() -> WebSite:
-        how = join_command(program_command(), cluster[0].address, node_settings[0])
-        return DemoSite(cluster, controls(), token, how) if allow_controls else WebSite(cluster, how)
+        invitation = join_command(program_command(), cluster[0].address, node_settings[0])
+        return (
+            DemoSite(cluster, controls(), token, invitation)
+            if allow_controls
+            else WebSite(cluster, invitation)
+        )
 
     return process.run_daemons(
         node_settings[0], build, banner, shell=True, narrate=narrate, open_site=open_site
@@ -138,7 +145,8 @@ def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
     """Return (setting, value) pairs with free ports for the listen addresses left at their defaults."""
     chosen = []
     if settings.node.listen == Settings().node.listen:
-        first, consecutive = Address.parse(settings.node.listen), 0
+        first = Address.parse(settings.node.listen)
+        consecutive = 0
         for port in range(first.port, _PORT_MAX + 1):
             try:
                 open_listening_socket(first.host, port, 1).close()
@@ -163,19 +171,19 @@ def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
         where = f"node.listen = {settings.node.listen!r}"
         needs = f"the demo needs an ip:port with {nodes - 1} ports after it"
         raise ConfigError(f"{where}: {needs}: {error}") from None
-    everyone = []
+    node_settings = []
     for i, address in enumerate(addresses):
         join = (addresses[0],) if i else ()
         node = replace(settings.node, listen=address, advertise="", state=(i + 1) % 10, join=join)
-        everyone.append(replace(settings, node=node, adversary=replace(settings.adversary, on=False)))
-    return everyone
+        node_settings.append(replace(settings, node=node, adversary=replace(settings.adversary, on=False)))
+    return node_settings
 
 
-def _assign_names_and_tags(everyone: Sequence[Settings]) -> list[Settings]:
+def _assign_names_and_tags(node_settings: Sequence[Settings]) -> list[Settings]:
     """Give each node a default name, role and rack, and let only the first node send alerts."""
-    of_role = {role: numbers(1) for role, _ in _ROLES_AND_RACKS}
+    of_role = {role: count(1) for role, _ in _ROLES_AND_RACKS}
     named: list[Settings] = []
-    for own, (role, rack) in zip(everyone, cycle(_ROLES_AND_RACKS), strict=False):
+    for own, (role, rack) in zip(node_settings, cycle(_ROLES_AND_RACKS), strict=False):
         node = replace(own.node, name=own.node.name or f"{role}-{next(of_role[role])}")
         notify = replace(own.notify, urls=() if named else own.notify.urls or (_ALERT_RECEIVER,))
         named.append(replace(own, node=node, notify=notify, tags={"role": role, "rack": rack, **own.tags}))

@@ -126,7 +126,8 @@ class DemoControls:
 
     def _set_attack(self, params: ActionParams) -> None:
         """Start the attack in the parameter `strategy` on a node, or stop it if that is empty."""
-        strategy, node = params.get("strategy") or None, self._find_running_node(params)
+        strategy = params.get("strategy") or None
+        node = self._find_running_node(params)
         if strategy is not None and strategy not in node.strategies():
             raise ValueError("no such attack")
         refused = node.set_adversary(strategy)
@@ -139,7 +140,8 @@ class DemoControls:
         With the parameter `rack`, only that rack is affected. Without it, the second half of the nodes is
         partitioned, or all partitions are healed.
         """
-        rack, nodes = params.get("rack"), self._cluster
+        rack = params.get("rack")
+        nodes = self._cluster
         targets = nodes[(len(nodes) + 1) // 2 :]
         if rack is not None:
             targets = [node for node in nodes if node.own_view.tags.get("rack") == rack]

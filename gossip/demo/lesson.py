@@ -19,8 +19,14 @@ import msgspec
 
 from gossip.config.arguments import CommandLineParser
 from gossip.config.loader import ConfigError
-from gossip.core import settings as given
-from gossip.core.settings import NodeSettings, Settings
+from gossip.core.settings import (
+    GossipSettings,
+    NodeSettings,
+    PullSettings,
+    Settings,
+    StreamSettings,
+    SuspicionSettings,
+)
 from gossip.core.wire.address import Address
 from gossip.sim.plot import predict_flood_spread
 from gossip.sim.recorder import Recorder
@@ -32,7 +38,8 @@ from gossip.web import standalone
 from gossip.web.standalone import bundle_page
 
 _PICTURE = program.MANUAL_DIR / "lesson.png"  # made by tests/support/web/screenshots.py
-_WIDTH, _HEIGHT = 2400, 1260
+_WIDTH = 2400
+_HEIGHT = 1260
 _REAL = b"<code>gossipd lesson --real</code>"  # in the page
 
 
@@ -106,14 +113,16 @@ _DIALLED = 2
 _LINKS = Links(delay_low_s=0.2, delay_high_s=0.8)  # slow enough to watch
 _WARM_UP_S = 40.0  # the cluster forms before the recording begins
 CHANGES = ((2.0, "Ann", 7), (10.0, "Ida", 2), (30.0, "Ann", 4))  # seconds, node, new state
-_LIAR, _LIES_FROM_S = "Leo", 20.0
+_LIAR = "Leo"
+_LIES_FROM_S = 20.0
 _ENDS_S = 40.0
 
 
 @cache
 def simulate_lesson(trust: TrustMode) -> bytes:
     """Simulate the lesson's state changes and attack in one trust mode, and return all nodes' log."""
-    world, rng = World(_SEED, _LINKS), Random(_SEED)
+    world = World(_SEED, _LINKS)
+    rng = Random(_SEED)
     addresses = [Address(f"10.0.0.{number}", 5001) for number in range(1, len(NAMES) + 1)]
     for at, (name, address) in enumerate(zip(NAMES, addresses, strict=True)):
         # Join a node far away on the displayed ring, so that records visibly travel.
@@ -143,11 +152,11 @@ def _build_settings(node: NodeSettings, trust: TrustMode) -> Settings:
     """Return settings for a lesson node, with timeouts that suit the very slow links."""
     return Settings(
         node=node,
-        gossip=given.GossipSettings(trust=trust, interval_s=4.0),
-        streams=given.StreamSettings(dialled=_DIALLED, renew_s=600.0),
+        gossip=GossipSettings(trust=trust, interval_s=4.0),
+        streams=StreamSettings(dialled=_DIALLED, renew_s=600.0),
         # These links are so slow that the default timeouts would declare nodes dead.
-        suspicion=given.SuspicionSettings(first_answer_s=10.0, silent_s=60.0),
-        pull=given.PullSettings(quiet_s=5.0, pull_timeout_s=30.0),
+        suspicion=SuspicionSettings(first_answer_s=10.0, silent_s=60.0),
+        pull=PullSettings(quiet_s=5.0, pull_timeout_s=30.0),
     )
 
 

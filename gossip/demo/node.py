@@ -14,7 +14,6 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 
-
 _RETRY_S = 0.1
 
 
@@ -58,15 +57,15 @@ class DemoNode(Daemon):
 
     def break_streams(self) -> None:
         """Close all of the node's streams."""
-        for number in list(self._streams):
-            self._end_stream(number)
+        for stream_id in list(self._streams):
+            self._end_stream(stream_id)
 
     def _execute(self, out: Output) -> Output:
         return Output() if self._is_dead else super()._execute(out)
 
-    def _send_request(self, order: SendRequest) -> RawReply | RequestFailure:
-        if self._wait_for_link(order.peer, order.timeout_s):
-            return super()._send_request(order)
+    def _send_request(self, request: SendRequest) -> RawReply | RequestFailure:
+        if self._wait_for_link(request.peer, request.timeout_s):
+            return super()._send_request(request)
         return RequestFailure("timeout")
 
     def _dial(self, peer: Address, hello: bytes) -> None:

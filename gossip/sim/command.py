@@ -19,9 +19,18 @@ from msgspec.structs import replace
 from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import ConfigError
 from gossip.sim import plot, results, scorecard, workers
-from gossip.sim import scenario as scenarios
 from gossip.sim.recorder import record_scenario
-from gossip.sim.scenario import Links, Scenario
+from gossip.sim.scenario import (
+    Links,
+    Scenario,
+    ScenarioFile,
+    apply_settings,
+    find_scenario_file,
+    list_shipped_scenarios,
+    parse_field,
+    read_scenario_file,
+    validate_scenario,
+)
 from gossip.sim.simulation import run_scenario
 from gossip.sim.student import grading
 from gossip.util import progress
@@ -52,11 +61,9 @@ def main(argv: Sequence[str]) -> int:
     if args.node is not None:
         return _grade_student_node(args)
     if args.list:
-        shipped = scenarios.list_shipped_scenarios().items()
+        shipped = list_shipped_scenarios().items()
         print_lines(
-            align_columns(
-                [(name, scenarios.read_scenario_file(path).scenario.story) for name, path in shipped]
-            )
+            align_columns([(name, read_scenario_file(path).scenario.story) for name, path in shipped])
         )
         return 0
     variants = _build_variants(argv, args)
@@ -83,8 +90,10 @@ def _grade_student_node(args: argparse.Namespace) -> int:
     if args.vary or args.dask or args.plot or (args.record and args.trials > 1):
         raise ConfigError("--node: expected no --vary, --dask and --plot, and --record only with one run")
     args.scenario = args.scenario or grading.DEFAULT_SCENARIO
-    recording, program = args.record and Path(expand_path(args.record)), Path(expand_path(args.node))
-    scenario, paint = _build_scenario(args), progress.make_progress_callback(args.trials)
+    recording = args.record and Path(expand_path(args.record))
+    program = Path(expand_path(args.node))
+    scenario = _build_scenario(args)
+    paint = progress.make_progress_callback(args.trials)
     graders = {}
     for number in range(args.trials):
         seeded = replace(scenario, seed=scenario.seed + number)
@@ -110,7 +119,8 @@ def _grade_student_node(args: argparse.Namespace) -> int:
 
 def format_repeat_command(argv: Sequence[str], seed: int) -> str:
     """Return the command line that repeats one run of `argv` with `seed`, without output options."""
-    arguments, remaining = [], iter(argv)
+    arguments = []
+    remaining = iter(argv)
     for argument in remaining:
         name, equals, _ = argument.partition("=")
         if name in ("--seed", "--trials", "--jobs", "--dask", "--plot", "--record", "--vary"):
@@ -194,17 +204,17 @@ def _build_variants(
 
 def _build_scenario(args: argparse.Namespace) -> Scenario:
     """Load the scenario and apply the command-line overrides. Raise ConfigError if it is invalid."""
-    content = scenarios.ScenarioFile(Scenario(), {})
+    content = ScenarioFile(Scenario(), {})
     if args.scenario is not None:
-        content = scenarios.read_scenario_file(scenarios.find_scenario_file(args.scenario))
-    scenario = scenarios.apply_settings(content, args.config, args.set)
+        content = read_scenario_file(find_scenario_file(args.scenario))
+    scenario = apply_settings(content, args.config, args.set)
     given: dict[Any, dict[str, Any]] = {Scenario: {}, Links: {}}
     for name, _, _, part, _ in _OVERRIDE_OPTIONS:
         key = name.removeprefix("--")
         value = getattr(args, key)
         if value is not None:
-            given[part][key] = scenarios.parse_field(part, key, value, name)
+            given[part][key] = parse_field(part, key, value, name)
     links = replace(scenario.links, **given[Links])
     scenario = replace(scenario, **given[Scenario], links=links)
-    scenarios.validate_scenario(scenario, args.scenario or "sim")
+    validate_scenario(scenario, args.scenario or "sim")
     return scenario

@@ -7,32 +7,51 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.core.wire.address import Address
-from gossip.sim import scenario as faults
 from gossip.sim.meters import DetectionMeter
 from gossip.sim.network import LinkFilter, isolate
 from gossip.sim.roster import Roster
-from gossip.sim.scenario import Fault, Scenario, Stop, Storm, TargetedFault
+from gossip.sim.scenario import (
+    ClockJump,
+    Clog,
+    Fault,
+    Freeze,
+    Newcomers,
+    Partition,
+    Scenario,
+    Slow,
+    Stop,
+    Storm,
+    TargetedFault,
+)
 from gossip.sim.world import World
 
 _LEAVING_S = 1.0  # how long a leaving node has to notify its peers
 
 
-class FaultInjector(Struct, eq=False):
+class FaultInjector:
     """Starts and ends a scenario's faults. Calls `on_node_started` for each new or restarted node."""
 
-    _world: World
-    _roster: Roster
-    _scenario: Scenario
-    _rng: Random
-    _detection: DetectionMeter
-    _on_node_started: Callable[[Address], None]
-    _down: dict[Address, bool] = {}  # nodes that will return, and whether with their data
-    _storms: list[Storm] = []
-    _over: bool = False
+    def __init__(
+        self,
+        world: World,
+        roster: Roster,
+        scenario: Scenario,
+        rng: Random,
+        detection: DetectionMeter,
+        on_node_started: Callable[[Address], None],
+    ) -> None:
+        self._world = world
+        self._roster = roster
+        self._scenario = scenario
+        self._rng = rng
+        self._detection = detection
+        self._on_node_started = on_node_started
+        self._down: dict[Address, bool] = {}  # nodes that will restart, and whether from their snapshots
+        self._storms: list[Storm] = []
+        self._over = False  # whether the fault phase has ended
 
     def schedule_faults(self) -> None:
         """Schedule all faults, counting their `at_round` from now."""
@@ -64,13 +83,13 @@ class FaultInjector(Struct, eq=False):
             case Stop():
                 for at, address in enumerate(self._choose_targets(fault)):
                     self._schedule(at * fault.every_rounds, partial(self._stop, address, fault))
-            case faults.Newcomers():
+            case Newcomers():
                 for at in range(fault.count):
                     self._schedule(
                         at * fault.every_rounds,
                         lambda: self._on_node_started(self._roster.add_newcomer().address),
                     )
-            case faults.Partition():
+            case Partition():
                 link_filter = isolate(frozenset(self._choose_targets(fault)), one_way=fault.one_way)
                 network.filters.append(link_filter)
                 self._schedule(fault.for_rounds, partial(self._end_partition, link_filter))
@@ -78,14 +97,14 @@ class FaultInjector(Struct, eq=False):
                 self._storms.append(fault)
                 self._apply_storms()
                 self._schedule(fault.for_rounds, partial(self._end_storm, fault))
-            case faults.Slow():
+            case Slow():
                 self._degrade_links(network.extra_s, fault.delay_s, fault, fault.for_rounds)
-            case faults.Clog():
+            case Clog():
                 self._degrade_links(network.bytes_per_s, fault.bytes_per_s, fault, fault.for_rounds)
-            case faults.Freeze():
+            case Freeze():
                 for address in self._choose_targets(fault):
                     self._world.freeze(address, fault.for_s)
-            case faults.ClockJump():
+            case ClockJump():
                 for address in self._choose_targets(fault):
                     self._world.nodes[address].clock.offset_s += fault.jump_s
 

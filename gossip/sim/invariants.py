@@ -91,7 +91,8 @@ class SafetyChecker:
 
     def _on_announce(self, sim_node: SimNode) -> None:
         """Check that a node's incarnation increased, and add its record to the ground truth."""
-        own, last = sim_node.node.local_record, self._last_record.get(sim_node.address)
+        own = sim_node.node.local_record
+        last = self._last_record.get(sim_node.address)
         is_restored = sim_node.up_since > 0 and sim_node.snapshot  # the snapshot may predate its last record
         if (
             last is not None
@@ -115,7 +116,8 @@ class SafetyChecker:
 
     def _on_request(self, sim_node: SimNode, request: SendRequest) -> None:
         """Check the limits of one anti-entropy pull per round and of concurrent requests."""
-        address, current = sim_node.address, sim_node.node.views.status().round
+        address = sim_node.address
+        current = sim_node.node.views.status().round
         if request.purpose is RequestPurpose.ROUND:
             if self._last_pull_round.get(address) == current:
                 raise InvariantViolation(f"{address} made two pulls in round {current}")

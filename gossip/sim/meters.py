@@ -52,15 +52,19 @@ class DisseminationMeter:
         """Start timing the record that `origin` has just signed."""
         honest = len(self._world.live_nodes(exclude=self._truth.liars))
         change = TrackedChange(
-            origin.address, origin.node.local_record.incarnation_ms, self._world.now, honest, {origin.address}
+            origin=origin.address,
+            time_ms=origin.node.local_record.incarnation_ms,
+            began=self._world.now,
+            honest=honest,
+            informed={origin.address},
         )
         self.changes.append(change)
         self._pending.setdefault(origin.address, []).append(change)
 
     def complete_pending(self) -> None:
         """Complete the changes that were only missing on nodes that have since died."""
-        for items in list(self._pending.values()):
-            for change in list(items):
+        for changes in list(self._pending.values()):
+            for change in list(changes):
                 self._complete_if_spread(change)
 
     def _on_member_update(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
@@ -82,8 +86,8 @@ class DisseminationMeter:
 
     def _on_start(self, sim_node: SimNode) -> None:
         """Mark a node as uninformed of the pending changes that it lost in a restart."""
-        for items in self._pending.values():
-            for change in items:
+        for changes in self._pending.values():
+            for change in changes:
                 record = sim_node.node.table.record_of(change.origin)
                 if record is None or record.incarnation_ms < change.time_ms:
                     change.informed.discard(sim_node.address)
@@ -91,11 +95,13 @@ class DisseminationMeter:
     def _complete_if_spread(self, change: TrackedChange) -> None:
         """Record a change's total time if all live honest nodes have it."""
         # Fast path: usually the counts alone show that some node lacks the change.
-        actors, knowing, liars = self._world.nodes, change.informed, self._truth.liars
-        if len(knowing) + len(liars) < self._world.alive_count:
+        nodes = self._world.nodes
+        informed = change.informed
+        liars = self._truth.liars
+        if len(informed) + len(liars) < self._world.alive_count:
             return
         if all(
-            address in knowing or address in liars for address, sim_node in actors.items() if sim_node.alive
+            address in informed or address in liars for address, sim_node in nodes.changes() if sim_node.alive
         ):
             change.took_s = self._world.now - change.began
             self._pending[change.origin].remove(change)
@@ -138,8 +144,9 @@ class DetectionMeter:
 
     def finish(self) -> None:
         """End the measurement. Observers that were up since a death without detecting it are missed."""
-        for address, died in list(self._died.items()):
-            found, living = self._detected[address], self._world.live_nodes(exclude=self._liars)
+        for address, died in list(self._died.changes()):
+            found = self._detected[address]
+            living = self._world.live_nodes(exclude=self._liars)
             observers = [sim_node.address for sim_node in living if sim_node.up_since <= died]
             missed = sum(observer not in found for observer in observers)
             self.missed += missed
@@ -170,8 +177,10 @@ class DetectionMeter:
             return  # a node frozen for that long cannot be told from a dead one
         since = max(target.up_since, network.healed_at)
         slow_s = sum(network.extra_s.get(each.address, 0.0) for each in (target, sim_node))
-        if at - since > timeout_s > slow_s:
-            self.false_positives += not network.is_blocked(sim_node.address, target.address)
+        is_settled = at - since > timeout_s
+        is_fast_enough = slow_s < timeout_s
+        if is_settled and is_fast_enough and not network.is_blocked(sim_node.address, target.address):
+            self.false_positives += 1
 
     def _on_penalty(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
         """Count a strike or distrust if both nodes are honest."""

@@ -62,7 +62,7 @@ class SimNetwork:
 
     def is_blocked(self, client: Address, peer: Address) -> bool:
         """Return whether a partition or a permanent one-way fault keeps `client` from `peer`."""
-        if self.filters and any(cut(client, peer) for cut in self.filters):
+        if self.filters and any(blocks(client, peer) for blocks in self.filters):
             return True
         if not self.links.one_way:
             return False
@@ -114,15 +114,14 @@ def start_pull(
 
 
 def _run_pull(
-    scheduler: Scheduler, network: SimNetwork, client: Endpoint, order: SendRequest, target: Endpoint | None
+    scheduler: Scheduler, network: SimNetwork, client: Endpoint, request: SendRequest, target: Endpoint | None
 ) -> Generator[float, None, PullOutcome]:
-    """Simulate one pull as a coroutine: yield each virtual time at which to resume, and return the outcome."""
-    now, deadline = scheduler.now, scheduler.now + order.timeout_s
-    server_address = target.address if target else order.peer
-    outbound_s, back_s = (
-        network.draw_delay_s(client.address, order.peer),
-        network.draw_delay_s(server_address, client.address),
-    )
+    """Simulate one pull as a coroutine: yield each virtual time to resume at, and return the outcome."""
+    now = scheduler.now
+    deadline = scheduler.now + request.timeout_s
+    server_address = target.address if target else request.peer
+    outbound_s = network.draw_delay_s(client.address, request.peer)
+    back_s = network.draw_delay_s(server_address, client.address)
     arrives = now + outbound_s + back_s
     if (
         network.is_blocked(client.address, server_address)
@@ -137,7 +136,8 @@ def _run_pull(
     if target is None or not target.alive:
         yield arrives
         return RequestFailure("refused")
-    generation, wakes_s = target.generation, max(0.0, target.frozen_until - now - outbound_s)
+    generation = target.generation
+    wakes_s = max(0.0, target.frozen_until - now - outbound_s)
     arrives += wakes_s
     if arrives >= deadline:
         yield deadline
@@ -147,22 +147,26 @@ def _run_pull(
         yield arrives
         return RequestFailure("reset")
     target.inbound_requests += 1
-    is_late = bool(order.payload) and network.draw_loss(network.links.late_hello)
-    request = b"" if is_late else order.payload
-    reply = target.build_reply(client.address.host, request, target.clock.read(scheduler.now))
+    is_late = bool(request.payload) and network.draw_loss(network.links.late_hello)
+    first_line = b"" if is_late else request.payload
+    reply = target.build_reply(client.address.host, first_line, target.clock.read(scheduler.now))
     assert reply is not None
-    limits, speed = client.settings.pull, network.get_bandwidth(target.address, client.address)
-    reader = ReplyReader(limits.max_bytes, limits.max_lines, order.stop_prefix)
+    limits = client.settings.pull
+    speed = network.get_bandwidth(target.address, client.address)
+    reader = ReplyReader(limits.max_bytes, limits.max_lines, request.stop_prefix)
     yield arrives
     if network.is_blocked(client.address, server_address):
-        end, at = ReplyEnd.TIMEOUT, deadline
+        end = ReplyEnd.TIMEOUT
+        at = deadline
     elif target.generation != generation:
-        end, at = ReplyEnd.RESET, arrives
+        end = ReplyEnd.RESET
+        at = arrives
     elif isinstance(reply, bytes) and speed is None:
         # An honest table comes in one piece, but the network may cut it.
         is_whole = not network.draw_loss(network.links.truncated)
         data = reply if is_whole else network.truncate_randomly(reply)
-        end, at = reader.feed(data) or (ReplyEnd.CLOSED if is_whole else ReplyEnd.RESET), arrives
+        end = reader.feed(data) or (ReplyEnd.CLOSED if is_whole else ReplyEnd.RESET)
+        at = arrives
     else:
         steps = iter((reply,)) if isinstance(reply, bytes) else reply
         steps = steps if speed is None else _throttle(steps, speed)
@@ -188,12 +192,17 @@ def _read_reply(
     Yield the time at which to resume whenever the server pauses. All times are as the client sees them, so
     they include the return latency.
     """
-    generation, last_data_at, closes = target.generation, at, at + target.settings.listener.answer_timeout_s
+    generation = target.generation
+    last_data_at = at
+    closes = at + target.settings.listener.answer_timeout_s
     for step in chain(steps, [None]):
         at += step if isinstance(step, float) and step > 0 else _STEP_S
-        quiet, end, until = last_data_at + client.settings.pull.quiet_s, ReplyEnd.TIMEOUT, deadline
+        quiet = last_data_at + client.settings.pull.quiet_s
+        end = ReplyEnd.TIMEOUT
+        until = deadline
         if reader.size and quiet < deadline:
-            end, until = ReplyEnd.QUIET, quiet
+            end = ReplyEnd.QUIET
+            until = quiet
         if at >= min(until, closes):
             return (end, until) if until <= closes else (ReplyEnd.CLOSED, closes)
         if isinstance(step, bytes):

@@ -1,4 +1,4 @@
-"""The participants of a simulation: `SimNode` runs the production core, and `Endpoint` is any reachable node."""
+"""The participants of a simulation: `SimNode` runs the real core, and `Endpoint` is any reachable node."""
 
 from __future__ import annotations
 

@@ -141,7 +141,8 @@ def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, RunSummary]]) -
             (simulated, label, {"linestyle": _line_style(at), "linewidth": 2}),
             (expected, f"{label}: theory", {"linestyle": ":", "linewidth": 1.2}),
         ):
-            times, shares = [per_s * when for when, _ in curve], [share for _, share in curve]
+            times = [per_s * when for when, _ in curve]
+            shares = [share for _, share in curve]
             chart.plot(times, shares, color=f"C{at}", label=name, **style)
     chart.set(xlabel=f"{unit} since the change", ylabel="share of nodes that know it", ylim=(0, 1.02))
     if is_far:

@@ -47,7 +47,8 @@ class Recorder:
 
     def _on_start(self, sim_node: SimNode) -> None:
         """Write a `picture` line with the node's current table."""
-        rows, views = [], sim_node.node.views
+        rows = []
+        views = sim_node.node.views
         for view in views.members(self._world.read_clock(sim_node)):
             address, since, state = view.entry
             rows.append((str(address), state, since, view.status, view.name or "", view.tags))

@@ -130,7 +130,9 @@ class RunSummary(Struct, frozen=True):
 
 def summary_to_json(summary: RunSummary) -> dict[str, Any]:
     """Return the object that `sim --json` prints. It is rounded to be identical on every host."""
-    first, total, spread = summary.runs[0], summary.total, summary.distribution
+    first = summary.runs[0]
+    total = summary.total
+    spread = summary.distribution
     fields: dict[str, Any] = {
         "nodes": first.nodes,
         "liars": first.liars,
@@ -180,7 +182,9 @@ _WIDTHS = (26, 10, 10, 10, 10, 9)  # of the table of times
 
 def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     """Return the lines of the report that `sim` prints."""
-    total, missed, outside = summary.total, summary.total("missed"), summary.total("outside")
+    total = summary.total
+    missed = summary.total("missed")
+    outside = summary.total("outside")
     lines = [*([scenario.story] if scenario.story else []), _format_scenario(summary, scenario), ""]
     lines += [*_format_times(summary), ""]
     if unknown := total("unknown"):

@@ -31,7 +31,7 @@ def start_cluster(world: World, settings: Settings, nodes: int) -> list[SimNode]
 
 
 class Roster:
-    """The initial nodes of a scenario, assigned to racks round-robin. `liars` is the subset that will attack."""
+    """A scenario's initial nodes, assigned to racks round-robin. `liars` are those that will attack."""
 
     def __init__(self, world: World, scenario: Scenario, rng: Random) -> None:
         self._world = world
@@ -51,12 +51,14 @@ class Roster:
             return [
                 self._add_node(each, None, clock) for each, clock in zip(self.addresses, clocks, strict=True)
             ]
-        signatures, node = self._world.signatures, scenario.settings.node
+        signatures = self._world.signatures
+        node = scenario.settings.node
         records: list[tuple[Record, Identity]] = []
         for address, clock in zip(self.addresses, clocks, strict=True):
-            secret, time_ms = signatures.new_secret(), int(1000 * clock.read(0.0).wall)
+            secret = signatures.new_secret()
+            time_ms = int(1000 * clock.read(0.0).wall)
             record = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
-            # so that its first record is the one in the peers' tables
+            # One millisecond earlier, so that the node's first record is the one that its peers hold.
             records.append((record, Identity(secret, time_ms - 1)))
         known = tuple(PersistedMember(record.entry, record, "join") for record, _ in records)
         return [
@@ -82,7 +84,8 @@ class Roster:
         # If all its seeds were liars, they could eclipse the node, and no protocol could prevent that.
         if honest != address and self.liars.issuperset(seeds):
             seeds.append(honest)
-        common, data_dir = self._scenario.settings, _DATA_DIR if self._needs_snapshots else ""
+        common = self._scenario.settings
+        data_dir = _DATA_DIR if self._needs_snapshots else ""
         join = tuple(map(str, seeds))
         node = replace(common.node, listen=str(address), advertise="", join=join, data_dir=data_dir)
         # An eclipse attack targets an honest member.

@@ -255,9 +255,10 @@ def apply_settings(content: ScenarioFile, file: str | None, overrides: Sequence[
 
 
 def validate_scenario(scenario: Scenario, origin: str) -> None:
-    """Check the constraints between fields. Raise ConfigError, prefixed with `origin`, if one fails."""
+    """Check the constraints between fields. If one fails, raise ConfigError prefixed with `origin`."""
     if scenario.links.delay_low_s > scenario.links.delay_high_s:
-        low, high = scenario.links.delay_low_s, scenario.links.delay_high_s
+        low = scenario.links.delay_low_s
+        high = scenario.links.delay_high_s
         raise ConfigError(f"{origin}: links.delay_low_s = {low}: expected at most delay_high_s = {high}")
     if scenario.racks > scenario.nodes:
         raise ConfigError(f"{origin}: racks = {scenario.racks}: expected at most nodes = {scenario.nodes}")

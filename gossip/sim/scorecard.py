@@ -75,7 +75,8 @@ def _build_parser() -> CommandLineParser:
         description="Play every attack with 0, 5, 10, 20, 30 and 50 % liars, in both trust modes.",
         allow_abbrev=False,
     )
-    add, some = parser.add_argument, "play only these; repeatable"
+    add = parser.add_argument
+    some = "play only these; repeatable"
     add("--scorecard", action="store_true", help=argparse.SUPPRESS)
     add("--attack", metavar="NAME,...", action="append", default=[], help=some)
     for name, kind, default, what in (
@@ -125,7 +126,8 @@ def build_cell_scenario(key: CellKey, nodes: int, seed: int) -> Scenario:
 
 
 # The dissemination target: with this share of liars, at most this multiple of the baseline's time.
-TARGET_LIAR_SHARE, TARGET_MAX_SLOWDOWN = 0.3, 2.0
+TARGET_LIAR_SHARE = 0.3
+TARGET_MAX_SLOWDOWN = 2.0
 
 
 class Cell(NamedTuple):

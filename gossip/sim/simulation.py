@@ -86,7 +86,12 @@ class _Simulation:
         self._detection = DetectionMeter(world, truth.liars)
         faults_rng = Random(f"{scenario.seed} faults")
         self._faults = FaultInjector(
-            world, self._roster, scenario, faults_rng, self._detection, self._start_attack
+            world=world,
+            roster=self._roster,
+            scenario=scenario,
+            rng=faults_rng,
+            detection=self._detection,
+            on_node_started=self._start_attack,
         )
         self._lying = False
         self._poisoned: list[float] = []
@@ -98,7 +103,8 @@ class _Simulation:
 
     def run(self, on_progress: ProgressCallback) -> None:
         """Run all three phases. Raise InvariantViolation at the first failed check."""
-        scenario, world = self._scenario, self.world
+        scenario = self._scenario
+        world = self.world
         total_rounds = scenario.warm_up_rounds + scenario.rounds
         for at in self._run_rounds(scenario.warm_up_rounds):
             on_progress(at / total_rounds)
@@ -110,10 +116,12 @@ class _Simulation:
                 world.now + at * scenario.news_every_rounds * self.interval_s, self._change_random_state
             )
         self._faults.schedule_faults()
-        before, before_bytes = world.connections, world.bytes_read
+        before = world.connections
+        before_bytes = world.bytes_read
         for at in self._run_rounds(total_rounds):
             on_progress(at / total_rounds)
-        self._connections, self._bytes = world.connections - before, world.bytes_read - before_bytes
+        self._connections = world.connections - before
+        self._bytes = world.bytes_read - before_bytes
         self._faults.heal()
         if self._must_agree:
             self._converge()
@@ -123,13 +131,12 @@ class _Simulation:
 
     def build_result(self, violation: str | None) -> RunResult:
         """Collect the measurements so far, with times converted to rounds."""
-        world, scenario, changes, detection = (
-            self.world,
-            self._scenario,
-            self._dissemination.changes,
-            self._detection,
-        )
-        liars, victim = scenario.liar_count, Address.parse(scenario.victim)
+        world = self.world
+        scenario = self._scenario
+        changes = self._dissemination.changes
+        detection = self._detection
+        liars = scenario.liar_count
+        victim = Address.parse(scenario.victim)
         pairs = (scenario.nodes - liars) * liars
 
         def rounds(times: Iterable[float | None]) -> tuple[float, ...]:
@@ -184,7 +191,8 @@ class _Simulation:
 
     def _change_random_state(self) -> None:
         """Change the state of a random honest node, and time the change's spread."""
-        world, honest = self.world, self.world.live_nodes(exclude=self._liars)
+        world = self.world
+        honest = self.world.live_nodes(exclude=self._liars)
         if honest:
             origin = self._rng.choice(honest)
             # Choose a different state: the same state within the same second would produce no event.
@@ -195,7 +203,8 @@ class _Simulation:
 
     def _converge(self) -> None:
         """Run until all live honest nodes agree. Raise InvariantViolation if that takes too long."""
-        healed, limit = self._round, self._scenario.rounds_to_converge
+        healed = self._round
+        limit = self._scenario.rounds_to_converge
         while missing := self._find_missing_record():
             if self._round - healed >= limit:
                 after = self._round - healed

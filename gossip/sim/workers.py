@@ -18,7 +18,8 @@ from gossip.util.program import install_extra_command
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add `--jobs` and `--dask`, the options for `create_executor`. Neither affects the results."""
-    add, jobs = parser.add_argument, os.cpu_count() or 1
+    add = parser.add_argument
+    jobs = os.cpu_count() or 1
     many = f"how many runs at once (default {jobs})"
     add("--jobs", metavar="N", type=bounded_int(1, 1024), default=jobs, help=many)
     add("--dask", metavar="ADDRESS", help="run on the Dask cluster with this scheduler")

@@ -119,7 +119,9 @@ class World(Scheduler):
         sim_node = self.nodes[address]
         sim_node.snapshot = sim_node.snapshot if keep_snapshot else None
         sim_node.node = self._create_core(sim_node.settings, address, sim_node.clock, sim_node.snapshot)
-        sim_node.alive, sim_node.silent, sim_node.up_since = True, False, self.now
+        sim_node.alive = True
+        sim_node.silent = False
+        sim_node.up_since = self.now
         self._start(sim_node)
         return sim_node
 
@@ -134,8 +136,8 @@ class World(Scheduler):
         """Count a node as running, notify the listeners, and schedule its start handler."""
         self.alive_count += 1
         self._report_new_record(sim_node)
-        for starter in self.on_start:
-            starter(sim_node)
+        for listener in self.on_start:
+            listener(sim_node)
         generation = sim_node.generation
 
         def begin() -> None:
@@ -147,16 +149,18 @@ class World(Scheduler):
     def add_guest(self, guest: Endpoint) -> None:
         """Make an endpoint that is not a gossipd node reachable, and report it to `on_aliases`."""
         self._guests[guest.address] = guest
-        for watcher in self.on_aliases:
-            watcher((guest.address,))
+        for listener in self.on_aliases:
+            listener((guest.address,))
 
     def kill(self, address: Address, *, silent: bool = False) -> None:
         """Stop a node without a leave. Connections to it are refused, or time out if `silent`."""
         sim_node = self.nodes[address]
-        for stopper in self.on_stop:
-            stopper(sim_node)
-        self.alive_count -= sim_node.alive
-        sim_node.alive, sim_node.silent = False, silent
+        for listener in self.on_stop:
+            listener(sim_node)
+        if sim_node.alive:
+            self.alive_count -= 1
+        sim_node.alive = False
+        sim_node.silent = silent
         sim_node.generation += 1
         sim_node.open_requests = 0
         sim_node.save_due = False
@@ -168,7 +172,8 @@ class World(Scheduler):
     def freeze(self, address: Address, for_s: float) -> None:
         """Pause a node for `for_s` seconds, as SIGSTOP would. Its input and timers wait."""
         sim_node = self.nodes[address]
-        sim_node.frozen_until, sim_node.frozen_for_s = self.now + for_s, for_s
+        sim_node.frozen_until = self.now + for_s
+        sim_node.frozen_for_s = for_s
         self.call_at(sim_node.frozen_until, lambda: self._wake(sim_node))
         self.streams.watch_for_silence()
 
@@ -181,7 +186,8 @@ class World(Scheduler):
     def _wake(self, sim_node: SimNode) -> None:
         """Run a node's deferred callbacks, unless it has been frozen again."""
         if sim_node.frozen_until <= self.now:
-            deferred, sim_node.deferred = sim_node.deferred, []
+            deferred = sim_node.deferred
+            sim_node.deferred = []
             for callback in deferred:
                 callback()
 
@@ -248,8 +254,8 @@ class World(Scheduler):
         """Count and send a node's request, and arrange for its core to receive the outcome."""
         self.connections += 1
         sim_node.open_requests += 1
-        for watcher in self.on_request:
-            watcher(sim_node, request)
+        for listener in self.on_request:
+            listener(sim_node, request)
         generation = sim_node.generation
 
         def done(result: RawReply | RequestFailure) -> None:
@@ -282,13 +288,13 @@ class World(Scheduler):
         generation = sim_node.generation
 
         def fire() -> None:
-            if sim_node.timers.get(timer) == number:
+            if sim_node.timers.get(timer) == call_id:
                 self.apply_output(
                     sim_node, sim_node.node.handle_timer(timer, sim_node.clock.read(self.now, mono))
                 )
 
         when = sim_node.clock.to_virtual_time(mono)
-        number = sim_node.timers[timer] = self.call_at(
+        call_id = sim_node.timers[timer] = self.call_at(
             when, lambda: self.when_awake(sim_node, generation, fire)
         )
 
@@ -299,14 +305,15 @@ class World(Scheduler):
         # An address where another node listens is taken.
         sim_node.aliases = tuple(address for address in addresses if address not in self._routes)
         self._routes |= dict.fromkeys(sim_node.aliases, sim_node)
-        for watcher in self.on_aliases:
-            watcher(sim_node.aliases)
+        for listener in self.on_aliases:
+            listener(sim_node.aliases)
 
     def _schedule_snapshot(self, sim_node: SimNode) -> None:
         """Take a node's snapshot after a short delay. A crash before then loses the changes."""
         if sim_node.save_due:
             return
-        sim_node.save_due, generation = True, sim_node.generation
+        sim_node.save_due = True
+        generation = sim_node.generation
 
         def save() -> None:
             if sim_node.save_due and sim_node.generation == generation:
@@ -352,10 +359,13 @@ class SimulatedStreams:
 
     def dial(self, client: SimNode, peer: Address, hello: bytes) -> None:
         """Start opening a stream. The client's core later learns of the stream or of the failure."""
-        world, network, target = self._world, self._network, self._world.find_node(peer)
+        world = self._world
+        network = self._network
+        target = self._world.find_node(peer)
         outbound_s = network.draw_delay_s(client.address, peer)
         back_s = network.draw_delay_s(target.address if target else peer, client.address)
-        generation, links = client.generation, network.links
+        generation = client.generation
+        links = network.links
 
         def fail() -> None:
             if client.generation == generation:
@@ -391,7 +401,8 @@ class SimulatedStreams:
         world = self._world
         server_end = StreamEnd(target, target.generation, next(self._stream_ids))
         client_end = StreamEnd(client, generation, next(self._stream_ids))
-        server_end.other, client_end.other = client_end, server_end
+        server_end.other = client_end
+        client_end.other = server_end
         self._ends |= {server_end.stream_id: server_end, client_end.stream_id: client_end}
         server_end.last_arrival_s = world.now + back_s  # no data arrives before the stream is open
 
@@ -410,15 +421,19 @@ class SimulatedStreams:
 
     def send(self, stream_id: int, data: bytes) -> None:
         """Deliver complete lines after the link's delay, in order. A partition drops them."""
-        end, world, network = self._ends.get(stream_id), self._world, self._network
+        end = self._ends.get(stream_id)
+        world = self._world
+        network = self._network
         if end is None:
             return
-        sender, receiver = end.owner.address, end.other.owner.address
+        sender = end.owner.address
+        receiver = end.other.owner.address
         if network.is_blocked(sender, receiver):
             return
         speed = network.get_bandwidth(sender, receiver)
         arrives = world.now + (network.draw_delay_s(sender, receiver) + (len(data) / speed if speed else 0.0))
-        if end.last_batch and world.now < end.last_arrival_s >= arrives:
+        is_in_flight = bool(end.last_batch) and world.now < end.last_arrival_s
+        if is_in_flight and arrives <= end.last_arrival_s:
             end.last_batch.append(data)  # streams keep their order, so one read gets both
             return
         end.last_arrival_s = max(end.last_arrival_s, arrives)
@@ -429,7 +444,8 @@ class SimulatedStreams:
             if other.is_open and other.owner.generation == other.generation:
                 data = b"".join(arriving)
                 world.bytes_read += len(data)
-                lines, now = data.split(b"\n")[:-1], world.read_clock(other.owner)
+                lines = data.split(b"\n")[:-1]
+                now = world.read_clock(other.owner)
                 world.apply_output(
                     other.owner, other.owner.node.handle_stream_lines(other.stream_id, lines, now)
                 )
@@ -442,7 +458,8 @@ class SimulatedStreams:
 
     def close(self, stream_id: int) -> None:
         """Close one end of a stream. The other end's node is notified after the link's delay."""
-        end, world = self._ends.pop(stream_id, None), self._world
+        end = self._ends.pop(stream_id, None)
+        world = self._world
         if end is None:
             return
         end.is_open = False
@@ -459,11 +476,11 @@ class SimulatedStreams:
 
     def drop_all(self, sim_node: SimNode, *, silent: bool) -> None:
         """Close a stopping node's streams. If `silent`, its peers find out only by timeout."""
-        for number in self.list_ids(sim_node):
+        for stream_id in self.list_ids(sim_node):
             if silent:
-                self._ends.pop(number).is_open = False
+                self._ends.pop(stream_id).is_open = False
             else:
-                self.close(number)
+                self.close(stream_id)
         self.watch_for_silence()
 
     def watch_for_silence(self) -> None:
@@ -475,11 +492,13 @@ class SimulatedStreams:
     def _poll_silence(self) -> None:
         """Report quiet streams, close timed-out ones, and poll again while faults remain."""
         self._is_polling = False
-        world, is_quiet = self._world, False
+        world = self._world
+        is_quiet = False
         for end in list(self._ends.values()):
-            sim_node, other = end.owner, end.other
-            is_cut = self._network.is_blocked(other.owner.address, sim_node.address)
-            is_audible = other.is_open and other.owner.frozen_until <= world.now and not is_cut
+            sim_node = end.owner
+            other = end.other
+            is_blocked = self._network.is_blocked(other.owner.address, sim_node.address)
+            is_audible = other.is_open and other.owner.frozen_until <= world.now and not is_blocked
             if is_audible or sim_node.frozen_until > world.now:
                 end.silent_s = 0.0
                 continue

@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""Adversarial gossip: the attacks that a node can run against its cluster, and the switch that enables them."""

@@ -386,7 +386,8 @@ def resurrect(context: AttackContext) -> Iterator[ReplyStep]:
 
 def _bait_entries(context: AttackContext) -> list[Entry]:
     """Return fresh entries for the victim and 16 random ports of its IP, to make peers probe them."""
-    rng, victim = context.rng, context.victim
+    rng = context.rng
+    victim = context.victim
     addresses = [victim, *(victim._replace(port=rng.randrange(1, 65_536)) for _ in range(16))]
     return [Entry(address, context.max_timestamp, rng.randrange(10)) for address in addresses]
 
@@ -505,10 +506,8 @@ def _generate_fake_entries(context: AttackContext, count: int) -> Iterator[Entry
     own = context.own.address
     start = context.rng.randrange(_HOSTS_PER_NETWORK * _NETWORK_COUNT)
     for index in range(start, start + count):
-        net, last = (
-            _fake_network_prefix(own, index // _HOSTS_PER_NETWORK % _NETWORK_COUNT),
-            _fake_host_suffix(own, index % _HOSTS_PER_NETWORK),
-        )
+        net = _fake_network_prefix(own, index // _HOSTS_PER_NETWORK % _NETWORK_COUNT)
+        last = _fake_host_suffix(own, index % _HOSTS_PER_NETWORK)
         timestamp = context.now - context.rng.randrange(_AGE_MAX_S)
         yield Entry(Address(net + last, own.port), timestamp, context.rng.randrange(10))
 

@@ -13,8 +13,6 @@ from hashlib import blake2b
 from itertools import islice
 from random import Random
 
-from msgspec import Struct
-
 from gossip.core import events as ev
 from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext
 from gossip.core.effects import Effect, Instant, ListenOnAliases, Output, ReplyStep
@@ -29,7 +27,9 @@ from gossip.core.wire.signing import SignatureScheme
 
 HARMLESS_STRATEGY = "garbage"  # Pygossip's own attack, which needs no permission
 _MAX_UPDATE_LINES = 64  # per round; each line costs a signature
-_FIRST_PORT, _PORT_COUNT = 1024, 65_536 - 1024  # the unprivileged ports
+# The unprivileged ports.
+_FIRST_PORT = 1024
+_PORT_COUNT = 65_536 - 1024
 
 
 def find_unmet_requirement(settings: Settings, strategy: str) -> str | None:
@@ -54,7 +54,7 @@ def list_strategies(settings: AdversarySettings) -> Mapping[str, str]:
     return {name: STRATEGIES[name].summary for name in dict.fromkeys([settings.strategy, *STRATEGIES])}
 
 
-class Adversary(Struct, eq=False):
+class Adversary:
     """The attack that this node runs, if any, and the state that attacks need.
 
     Attributes:
@@ -62,23 +62,29 @@ class Adversary(Struct, eq=False):
         aliases: Additional addresses on which the attack wants the node to listen.
     """
 
-    _settings: LiveSettings
-    _membership: Membership
-    _local_node: LocalNode
-    _signatures: SignatureScheme
-    _rng: Random
-    strategy: str | None = None
-    aliases: tuple[Address, ...] = ()
-    _attack: Attack | None = None
-    _initial_entries: tuple[Entry, ...] = ()  # the table when the attack began
-    _others: list[Entry] = []
-    _records: list[Record] = []
-    _seen_records: dict[tuple[Address, bytes], Record] = {}
-    _others_version: int = -1  # the table's version that `_others` was taken from
-
-    def __post_init__(self) -> None:
-        if self._settings.current.adversary.on:
-            self._activate(self._settings.current.adversary.strategy)
+    def __init__(
+        self,
+        settings: LiveSettings,
+        membership: Membership,
+        local_node: LocalNode,
+        signatures: SignatureScheme,
+        rng: Random,
+    ) -> None:
+        self._settings = settings
+        self._membership = membership
+        self._local_node = local_node
+        self._signatures = signatures
+        self._rng = rng
+        self.strategy: str | None = None
+        self.aliases: tuple[Address, ...] = ()
+        self._attack: Attack | None = None
+        self._initial_entries: tuple[Entry, ...] = ()  # the table when the attack began
+        self._others: list[Entry] = []
+        self._records: list[Record] = []
+        self._seen_records: dict[tuple[Address, bytes], Record] = {}  # the latest per member and key
+        self._others_version = -1  # the table version that `_others` and `_records` were taken from
+        if settings.current.adversary.on:
+            self._activate(settings.current.adversary.strategy)
 
     def set_strategy(self, strategy: str | None) -> Output:
         """Switch to an attack, or back to honest behaviour if `strategy` is None.
@@ -92,8 +98,8 @@ class Adversary(Struct, eq=False):
             return Output()
         aliases = self.aliases
         self._activate(strategy)
-        orders: list[Effect] = [ListenOnAliases(self.aliases)] if self.aliases != aliases else []
-        return Output(orders, [ev.AdversarySet(strategy)])
+        effects: list[Effect] = [ListenOnAliases(self.aliases)] if self.aliases != aliases else []
+        return Output(effects, [ev.AdversarySet(strategy)])
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> Iterator[ReplyStep] | None:
         """Return the attack's reply to a request, or None if the node should reply honestly.
@@ -106,8 +112,9 @@ class Adversary(Struct, eq=False):
 
     def build_updates(self, now: Instant) -> bytes:
         """Return the lines that the attack broadcasts on all streams in this round, or b""."""
-        say = self._attack.build_updates if self._attack is not None else None
-        return say(self._build_context("", b"", now)) if say is not None else b""
+        if self._attack is None or self._attack.build_updates is None:
+            return b""
+        return self._attack.build_updates(self._build_context(client_ip="", request=b"", now=now))
 
     def eclipse_target(self) -> Address | None:
         """Return the member that an eclipse attack keeps a stream to, or None for any other strategy.
@@ -150,7 +157,8 @@ class Adversary(Struct, eq=False):
 
     def _build_context(self, client_ip: str, request: bytes, now: Instant) -> AttackContext:
         """Collect the node's knowledge for an attack. Member lists are cached per table version."""
-        table, settings = self._membership.table, self._settings.current
+        table = self._membership.table
+        settings = self._settings.current
         if table.version != self._others_version:
             others = [each for each in table.members.values() if each.entry.address not in self.aliases]
             self._others = [member.entry for member in others]
@@ -168,7 +176,7 @@ class Adversary(Struct, eq=False):
             ],
             table=table.render(),
             initial_entries=self._initial_entries,
-            dead=[record.entry for record in self._membership.tombstones if record.entry is not None],
+            dead=[each.entry for each in self._membership.tombstones if each.entry is not None],
             aliases=self.aliases,
             victim=Address.parse(settings.adversary.victim),
             cluster=settings.node.cluster,
@@ -187,7 +195,8 @@ class Adversary(Struct, eq=False):
 
         The line is signed with this node's key or, if `key` is given, with a key derived from that label.
         """
-        cluster, secret = self._settings.current.node.cluster, self._local_node.secret
+        cluster = self._settings.current.node.cluster
+        secret = self._local_node.secret
         if key:
             secret = blake2b(key.encode("ascii"), key=secret, digest_size=32).digest()
         time_ms = 1000 * max(1, entry.timestamp) + later_ms

@@ -1,1 +1,1 @@
-"""What people see of the members."""
+"""Read-only views of a node for people and programs: members, history, outages, and their wording."""

@@ -60,24 +60,35 @@ class ConvergenceTracker:
         change = self._change
         if change is None or not self._change_lines():
             return None
-        known, members = len(self._confirmed & self._table.members.keys()) + 1, len(self._table) + 1
+        known = len(self._confirmed & self._table.members.keys()) + 1
+        members = len(self._table) + 1
         took_s = round_seconds(self._took_s) if known == members else None
-        address, since, state = change
-        lasts_s = round(now.mono - self._since, 3)
-        return ConvergenceView(str(address), state, since, lasts_s, known, members, took_s)
+        return ConvergenceView(
+            address=str(change.address),
+            state=change.state,
+            timestamp=change.timestamp,
+            since_s=round(now.mono - self._since, 3),
+            known=known,
+            members=members,
+            took_s=took_s,
+        )
 
     def _start_tracking(self, change: Entry, now: Instant) -> None:
         """Track a new change, which so far only its origin is known to have."""
-        self._change, self._since = change, now.mono
-        self._confirmed, self._took_s = {change.address} - {self._table.local_record.address}, None
+        self._change = change
+        self._since = now.mono
+        self._confirmed = {change.address} - {self._table.local_record.address}
+        self._took_s = None
 
     def _confirm(self, peer: Address, now: Instant) -> None:
         """Count a member as informed, and record when all members first had the change."""
         if peer not in self._table:
             return
         self._confirmed.add(peer)
-        is_open, surplus = self._took_s is None, len(self._confirmed) - len(self._table)
+        is_open = self._took_s is None
+        surplus = len(self._confirmed) - len(self._table)
         if surplus > 0 or (is_open and surplus == 0):
+            # The set may be complete, or may only look so because it holds former members.
             self._confirmed &= self._table.members.keys()
             if is_open and len(self._confirmed) == len(self._table):
                 self._took_s = now.mono - self._since
@@ -85,7 +96,8 @@ class ConvergenceTracker:
     def _change_lines(self) -> set[bytes]:
         """Return the current table lines of the member that changed; none if it is gone."""
         assert self._change is not None
-        own, member = self._table.local_record, self._table.get(self._change.address)
+        own = self._table.local_record
+        member = self._table.get(self._change.address)
         if own.address == self._change.address:
             return {own.line, own.entry.line}
         return {member.line, member.gossip_line} if member is not None else set()

@@ -71,11 +71,9 @@ def find_disagreements(survey: LivenessSurvey) -> list[Disagreement]:
 
 def describe_survey(survey: LivenessSurvey) -> list[str]:
     """Return sentences on the disagreements, or on the agreement, and on peers that did not reply."""
-    found, own, number = (
-        find_disagreements(survey),
-        _format_node(survey, survey.own),
-        len(survey.alive_by_peer),
-    )
+    found = find_disagreements(survey)
+    own = _format_node(survey, survey.own)
+    number = len(survey.alive_by_peer)
     lines = [_describe_disagreement(survey, each) for each in found[:_MAX_LISTED_DISAGREEMENTS]]
     if len(found) == 2 and [each.dead for each in found] == [[found[1].subject], [found[0].subject]]:
         both = _format_nodes(survey, [each.subject for each in found])

@@ -152,8 +152,15 @@ class History:
                 if previous_tags is not None:
                     detail = _describe_changes(before or "", name, previous_tags, tags)
                     is_renamed = bool(name) and name != before
-                    called = self._get_name(member)
-                    self._add(HistoryEntry(at, "described", member, called, detail, is_renamed=is_renamed))
+                    entry = HistoryEntry(
+                        at,
+                        "described",
+                        member,
+                        name=self._get_name(member),
+                        detail=detail,
+                        is_renamed=is_renamed,
+                    )
+                    self._add(entry)
             case ev.UserEventReceived(sender, name, text):
                 self.append("event", sender, at, printable(f"{name} {text}".strip(), _DETAIL_MAX))
             case ev.PartitionDetected(lost):
@@ -187,8 +194,17 @@ class History:
             case ev.PeerDistrusted(member) | ev.StrikeGiven(member) | ev.OwnEntryRefuted(member):
                 self.append("false", member, at)
             case ev.MemberUnhealthy(member, why):
-                what = event.failing, event.more_failing, event.drained
-                self._add(HistoryEntry(at, "ill", member, self._get_name(member), why, None, *what))
+                entry = HistoryEntry(
+                    at=at,
+                    kind="ill",
+                    member=member,
+                    name=self._get_name(member),
+                    detail=why,
+                    failing=event.failing,
+                    more_failing=event.more_failing,
+                    drained=event.drained,
+                )
+                self._add(entry)
             case ev.MemberHealthy(member, after_s):
                 self.append("well", member, at, after_s=after_s)
             case ev.MemberBlocked(member):
@@ -197,9 +213,8 @@ class History:
                 departures = [
                     each.kind for each in self.entries_for(member) if each.kind in get_args(_DepartureKind)
                 ]
-                self.append(
-                    "unblocked", member, at, "" if departures[-1:] in ([], ["blocked"]) else "forgotten"
-                )
+                had_other_tombstone = bool(departures) and departures[-1] != "blocked"
+                self.append("unblocked", member, at, "forgotten" if had_other_tombstone else "")
                 self._forget(member)
             case _:
                 pass
@@ -211,7 +226,8 @@ class History:
 
     def _get_name(self, member: Address) -> str:
         """Return a member's name from its record, or else from its last entry, or ""."""
-        record, before = self._get_record(member), self._ids_by_member.get(member)
+        record = self._get_record(member)
+        before = self._ids_by_member.get(member)
         if record is None and before:  # it has just been forgotten
             return self._entries[before[-1]].name
         return record.name if record is not None else ""
@@ -247,12 +263,13 @@ class History:
         return before is not None and record.started_at > before
 
     def _add(self, new: HistoryEntry) -> None:
-        """Store an entry, coalescing it with the member's previous one, and enforce the size and age limits."""
-        for entry_id in self._ids_by_member.get(new.member, ())[-1:]:
+        """Store an entry, merging it with the member's previous one, and enforce the size and age limits."""
+        if member_ids := self._ids_by_member.get(new.member):
+            entry_id = member_ids[-1]
             last = self._entries[entry_id]
             if last.kind == "left" and new.kind == "back":
                 # It left and came back at once, so it was restarted: show one line, not two.
-                new = HistoryEntry(new.at, "restarted", new.member, new.name, "", new.after_s)
+                new = HistoryEntry(new.at, "restarted", new.member, name=new.name, after_s=new.after_s)
                 self._drop(entry_id)
             elif (
                 new.kind == "restarted"
@@ -273,11 +290,11 @@ class History:
             self._healthy_since[new.member] = new.at
         entry_id = next(self._ids)
         self._entries[entry_id] = new
-        own = self._ids_by_member.setdefault(new.member, [])
-        own.append(entry_id)
+        member_ids = self._ids_by_member.setdefault(new.member, [])
+        member_ids.append(entry_id)
         self.version += 1
-        if len(own) > _MAX_ENTRIES_PER_MEMBER:
-            self._drop_most_frequent(own)
+        if len(member_ids) > _MAX_ENTRIES_PER_MEMBER:
+            self._drop_most_frequent(member_ids)
         if len(self._entries) > MAX_HISTORY_ENTRIES:
             self._drop_most_frequent(max(self._ids_by_member.values(), key=len))
         while next(iter(self._entries.values())).at < new.at - DAY_S:

@@ -19,7 +19,8 @@ from gossip.core.wire.health_tags import FailingCheck
 UNNAMED_SERVICE: Final = "a service"  # stands in for check names that did not fit in the record
 TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
 _REASON_MAX = 200
-_MINUTE_S, _HOUR_S = 60, 3600
+_MINUTE_S = 60
+_HOUR_S = 3600
 
 
 class Condition(NamedTuple):
@@ -158,7 +159,10 @@ def get_failure_reasons(view: MemberView) -> dict[str, str]:
 
 def _format_member_failures(view: MemberView) -> str:
     """Describe a member's failing checks, including the unnamed ones, or return ""."""
-    return format_failing_checks(get_failure_reasons(view), max(0, view.more_failing - (not view.failing)))
+    unnamed = view.more_failing
+    if not view.failing:
+        unnamed = max(0, unnamed - 1)  # the placeholder stands for one of them
+    return format_failing_checks(get_failure_reasons(view), unnamed)
 
 
 def format_unhealthy_reason(view: MemberView) -> str:
@@ -177,9 +181,9 @@ def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
     if len(failing) == 1 and not more:
         return "".join(f"{name} fails{why and f': {why}'}" for name, why in failing.items())
     named = [f"{name} ({why})" if why else name for name, why in failing.items()]
-    return (
-        f"{join_with_and([*named, *([format_count(more, 'other service', 'others')] if more else [])])} fail"
-    )
+    if more:
+        named.append(format_count(more, "other service", "others"))
+    return f"{join_with_and(named)} fail"
 
 
 def join_with_and(names: Sequence[str]) -> str:
@@ -225,7 +229,8 @@ def format_member_report(
     view = report.row
     if view is None:
         return []
-    condition, lasts_s = describe_condition(view), view.gone_s
+    condition = describe_condition(view)
+    lasts_s = view.gone_s
     if view.tombstone_status is not None:
         condition = inferred or condition
         if view.state is None and condition.label == "dead":  # a mistyped address, for example
@@ -241,8 +246,11 @@ def format_member_report(
         else f"has been {condition.label} for {format_rough_duration(lasts_s)}"
     )
     kinds = Counter(each.kind for each in report.history)
-    kinds["dead"] -= condition.label in DOWN_LABELS
-    kinds["left"] -= condition.label == "away"
+    # The current condition was just described, so do not count it again.
+    if condition.label in DOWN_LABELS:
+        kinds["dead"] -= 1
+    elif condition.label == "away":
+        kinds["left"] -= 1
     before = [
         f"joined {format_time(each.at, report.wall)}" for each in report.history if each.kind == "joined"
     ][:1]
@@ -255,7 +263,9 @@ def format_member_report(
 
 def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
     """Return an entry as a predicate, to follow a name or, if `plural`, "3 machines"."""
-    kind, detail, grammar = entry.kind, entry.detail, _PLURAL if plural else _SINGULAR
+    kind = entry.kind
+    detail = entry.detail
+    grammar = _PLURAL if plural else _SINGULAR
     lasted = "" if entry.after_s is None else format_rough_duration(entry.after_s)
     if kind == "dead":
         return f"{grammar['is']} dead: {format_failure_cause(detail, plural=plural)}"
@@ -289,7 +299,8 @@ def end_sentence(sentence: str) -> str:
 
 def format_time_with_age(at: float, wall: float) -> str:
     """Format a time of day, adding its age after 12 hours: "14:03 UTC, 20 hours ago"."""
-    return f"{format_utc_clock(at)} UTC{f', {format_rough_duration(wall - at)} ago' if wall - at >= DAY_S / 2 else ''}"
+    age = f", {format_rough_duration(wall - at)} ago" if wall - at >= DAY_S / 2 else ""
+    return f"{format_utc_clock(at)} UTC{age}"
 
 
 def format_utc_clock(at: float) -> str:

@@ -10,8 +10,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
-
 from gossip.core.effects import Instant
 from gossip.core.views.models import (
     ConvergenceView,
@@ -41,23 +39,38 @@ if TYPE_CHECKING:  # programs that only read what nodes show do without the rest
 MAX_DEAD_IN_METRICS = 100  # each dead member named in the metrics is a time series
 
 
-class NodeViews(Struct, eq=False):
+class NodeViews:
     """Read-only queries of a node. The node may keep running while an `iter_*` result is consumed."""
 
-    _settings: LiveSettings
-    _membership: Membership
-    _reputation: Reputation
-    _requests: RequestScheduler
-    _streams: StreamOverlay
-    _self_check: SelfCheck
-    _join_schedule: JoinSchedule
-    _adversary: Adversary
-    _convergence: ConvergenceTracker
-    _provenance: Provenance
+    def __init__(
+        self,
+        settings: LiveSettings,
+        membership: Membership,
+        reputation: Reputation,
+        requests: RequestScheduler,
+        streams: StreamOverlay,
+        self_check: SelfCheck,
+        join_schedule: JoinSchedule,
+        adversary: Adversary,
+        convergence: ConvergenceTracker,
+        provenance: Provenance,
+    ) -> None:
+        self._settings = settings
+        self._membership = membership
+        self._reputation = reputation
+        self._requests = requests
+        self._streams = streams
+        self._self_check = self_check
+        self._join_schedule = join_schedule
+        self._adversary = adversary
+        self._convergence = convergence
+        self._provenance = provenance
 
     def status(self) -> NodeStatus:
         """Return a summary of this node and its view of the cluster."""
-        membership, self_check, own = self._membership, self._self_check, self._membership.table.local_record
+        membership = self._membership
+        self_check = self._self_check
+        own = self._membership.table.local_record
         listed = [
             tombstone
             for tombstone in membership.tombstones
@@ -83,15 +96,15 @@ class NodeViews(Struct, eq=False):
         """Return the counters for monitoring. The caller supplies the listener's connection counts."""
         membership = self._membership
         return NodeStats(
-            len(membership.detector),
-            len(self._requests),
-            len(self._streams),
-            len(membership.probe_queue),
-            membership.table.rendered_bytes,
-            clients,
-            accepted,
-            membership.detector.unreachable_count,
-            membership.flapping.flapping_count,
+            suspects=len(membership.detector),
+            open_pulls=len(self._requests),
+            streams=len(self._streams),
+            pending_probes=len(membership.probe_queue),
+            table_bytes=membership.table.rendered_bytes,
+            clients=clients,
+            accepted=accepted,
+            unreachable=membership.detector.unreachable_count,
+            flapping=membership.flapping.flapping_count,
         )
 
     def members(self, now: Instant) -> list[MemberView]:
@@ -109,7 +122,8 @@ class NodeViews(Struct, eq=False):
     def member(self, address: Address, now: Instant) -> MemberView | None:
         """Return the view of a member, which may be this node, or None if there is no such member."""
         membership = self._membership
-        own, member = membership.table.local_record, membership.table.get(address)
+        own = membership.table.local_record
+        member = membership.table.get(address)
         keep_unhealthy = self._settings.current.health.keep_ill
         if address == own.address:
             usable = own.health_failure is None or keep_unhealthy
@@ -158,9 +172,8 @@ class NodeViews(Struct, eq=False):
 
     def iter_tombstones(self, now: Instant) -> Iterator[MemberView]:
         """Yield what `tombstones` returns, skipping those that are removed in the meantime."""
-        for address in sorted(
-            (record.address for record in self._membership.tombstones), key=lambda a: a.sort_key
-        ):
+        addresses = [tombstone.address for tombstone in self._membership.tombstones]
+        for address in sorted(addresses, key=lambda address: address.sort_key):
             view = self.tombstone(address, now)
             if view is not None:
                 yield view
@@ -171,11 +184,10 @@ class NodeViews(Struct, eq=False):
         if tombstone is None:
             return None
         reason = tombstone.last_failure or tombstone.reason
+        retry_in_s = None if tombstone.retry_at is None else max(0.0, tombstone.retry_at - now.mono)
         fields: dict[str, Any] = {
             "blacklisted": reason if tombstone.successor is None else f"replaced by {tombstone.successor}",
-            "retry_in_s": None
-            if tombstone.retry_at is None
-            else round_seconds(max(0.0, tombstone.retry_at - now.mono)),
+            "retry_in_s": round_seconds(retry_in_s),
             "retries": tombstone.retries,
             "status": tombstone.status,
             "gone_s": _elapsed_s(tombstone.since, now),

@@ -29,10 +29,8 @@ _GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other for
 _PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
 _WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its location
 _FLAP_QUIET_S: Final = 60.0  # after this long without a change, flapping is over
-_FLAP_THRESHOLD, _FLAP_WINDOW_S = (
-    3,
-    300.0,
-)  # failures of a check within the window, as for hosts
+_FLAP_THRESHOLD = 3  # failures of a check within the window, as for hosts
+_FLAP_WINDOW_S = 300.0
 _MAY_RUN: Final = "The machines may still run."
 
 HostViews = Sequence[MemberView]
@@ -113,37 +111,43 @@ def group_outages(
     for each in problems:
         if each.service:
             services.setdefault(each.service, []).append(each)
-        elif found := [group for group in lost if is_isolated or _is_same_outage(group[-1], each)]:
-            found[-1].append(each)
+        elif matching := [other for other in lost if is_isolated or _is_same_outage(other[-1], each)]:
+            matching[-1].append(each)
         else:
             lost.append([each])
     outages = []
     for group in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
-        first, hosts = group[0], [each.host for each in group]
+        first = group[0]
+        hosts = [each.host for each in group]
         hosts.sort(key=lambda view: view.entry.address.sort_key)  # so that all nodes name the same example
         affected = {view.address for view in hosts}
         survivors = [
             view for address, view in known.items() if address not in affected and not view.tombstone_status
         ]
-        is_flapping = all(each.is_flapping for each in group)
         outage = Outage(
-            "dead",
-            hosts,
-            first.since,
-            find_failure_domains(hosts, survivors),
-            survivors,
-            total_hosts,
-            first.service,
+            kind="dead",  # refined below
+            hosts=hosts,
+            since=first.since,
+            failure_domains=find_failure_domains(hosts, survivors),
+            survivors=survivors,
+            total_hosts=total_hosts,
+            service=first.service,
+            ambiguous_names=ambiguous_names,
+            is_flapping=all(each.is_flapping for each in group),
+            wall=wall,
         )
-        outage = outage._replace(ambiguous_names=ambiguous_names, is_flapping=is_flapping, wall=wall)
         reasons = [
             member_text.get_failure_reasons(view).get(first.service) for view in hosts if first.service
         ]
         if len(hosts) == 1 and hosts[0].tombstone_status:
             reasons = [member_text.describe_condition(hosts[0]).note]
-        kind: OutageKind = (
-            "failing" if first.service else "silent" if is_isolated else _classify_outage(outage)
-        )
+        kind: OutageKind
+        if first.service:
+            kind = "failing"
+        elif is_isolated:
+            kind = "silent"
+        else:
+            kind = _classify_outage(outage)
         outages.append(outage._replace(kind=kind, reason=next(filter(None, reasons), "")))
     return outages
 
@@ -198,9 +202,11 @@ def find_problems(
     for view in (*tombstones, *alive):
         if view.drained is not None or view.tombstone_status in ("left", "blocked"):
             continue
-        for each in () if view.tombstone_status else member_text.list_failing_checks(view):
-            began = find_check_flapping_start(get_history(view.entry.address), each.name, wall)
-            found.append(HostProblem(view, began or min(wall, each.since), each.name, began is not None))
+        if not view.tombstone_status:
+            for check in member_text.list_failing_checks(view):
+                began = find_check_flapping_start(get_history(view.entry.address), check.name, wall)
+                since = began or min(wall, check.since)
+                found.append(HostProblem(view, since, service=check.name, is_flapping=began is not None))
         if is_host_flapping(view):
             found.append(HostProblem(view, wall - (view.unsteady_s or 0.0), "", is_flapping=True))
         elif view.tombstone_status:
@@ -213,7 +219,8 @@ def find_check_flapping_start(history: Iterable[HistoryEntry], service: str, wal
 
     A check flaps if it started failing three times in the last five minutes, most recently within a minute.
     """
-    began, before = list[float](), frozenset[str]()
+    began: list[float] = []
+    before: frozenset[str] = frozenset()
     for each in history:
         if each.kind in ("ill", "well"):
             if service in each.failing.keys() - before and each.at > wall - _FLAP_WINDOW_S:
@@ -301,7 +308,9 @@ def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
             known |= dict.fromkeys(
                 (view.entry.address for view in filter_unresponsive(outage.hosts)), condition
             )
-        for domain, in_domain in outage.failure_domains.items() if outage.kind in ("dead", "cut off") else ():
+        if outage.kind not in ("dead", "cut off"):
+            continue
+        for domain, in_domain in outage.failure_domains.items():
             if len(filter_unresponsive(in_domain)) == len(in_domain):
                 advice = f"Nothing in {domain} answers: look at the power and the network there."
                 condition = Condition(

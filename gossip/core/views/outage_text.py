@@ -28,17 +28,22 @@ def format_outage(outage: Outage, escape: Escaper = printable) -> str:
 
 def describe_outage(outage: Outage, escape: Escaper = printable) -> tuple[str, str]:
     """Return a headline (who, what, since when) and details (which hosts or why), which may be ""."""
-    kind, hosts, where = outage.kind, outage.hosts, format_affected(outage, escape)
-    is_one, first = len(hosts) == 1, format_host_name(hosts[0], escape, outage.ambiguous_names)
+    kind = outage.kind
+    hosts = outage.hosts
+    where = format_affected(outage, escape)
+    is_one = len(hosts) == 1
+    first = format_host_name(hosts[0], escape, outage.ambiguous_names)
     since = f"since {member_text.format_time_with_age(outage.since, outage.wall)}"
     is_all = len(hosts) == outage.total_hosts
     counted = (
         f"all {outage.total_hosts} machines" if is_all else f"{len(hosts)} of {outage.total_hosts} machines"
     )
     if kind == "failing":
-        repeatedly, why = " again and again" * outage.is_flapping, escape(outage.reason, MAX_REASON_CHARS)
+        repeatedly = " again and again" if outage.is_flapping else ""
+        why = escape(outage.reason, MAX_REASON_CHARS)
         which = why if is_one or is_all else f"{where}{why and f' ({why})'}"
-        number, fails = sum(view.more_failing for view in hosts), f"{escape(outage.service)} fails"
+        number = sum(view.more_failing for view in hosts)
+        fails = f"{escape(outage.service)} fails"
         if outage.service == member_text.UNNAMED_SERVICE and number:  # the names did not fit in the records
             fails = "A service fails" if number < 2 else f"{number} services fail"
             if any(view.failing for view in hosts):
@@ -73,11 +78,9 @@ def count_unnamed_checks(outages: Collection[Outage]) -> int:
 
 def format_more_services(number: int, singular_verb: str = "fails", plural_verb: str = "fail") -> str:
     """Return "And 2 other services fail.", with the given verb, or "" if `number` is 0."""
-    return (
-        f"And {format_count(number, f'other service {singular_verb}', f'other services {plural_verb}')}."
-        if number
-        else ""
-    )
+    if not number:
+        return ""
+    return f"And {format_count(number, f'other service {singular_verb}', f'other services {plural_verb}')}."
 
 
 def format_reconnection(outage: Outage, escape: Escaper = printable) -> str:
@@ -98,16 +101,14 @@ def _format_survivors(outage: Outage, escape: Escaper) -> str:
         return abbreviate_names(
             [format_host_name(view, escape, outage.ambiguous_names) for view in survivors]
         )
-    return f"{len(survivors)} of {outage.total_hosts} machines, among them {format_host_name(survivors[0], escape, outage.ambiguous_names)},"
+    example = format_host_name(survivors[0], escape, outage.ambiguous_names)
+    return f"{len(survivors)} of {outage.total_hosts} machines, among them {example},"
 
 
 def format_subject(outage: Outage, escape: Escaper = printable) -> str:
     """Return `format_affected` for the start of a sentence: a leading domain is capitalised."""
-    return (
-        capitalize_first(format_affected(outage, escape))
-        if outage.failure_domains
-        else format_affected(outage, escape)
-    )
+    affected = format_affected(outage, escape)
+    return capitalize_first(affected) if outage.failure_domains else affected
 
 
 def format_affected(outage: Outage, escape: Escaper = printable) -> str:
@@ -139,6 +140,7 @@ def format_host_name(
 
 
 def capitalize_first(text: str) -> str:
+    """Capitalise the first character and, unlike `str.capitalize`, leave the rest unchanged."""
     return text[:1].upper() + text[1:]
 
 
@@ -178,7 +180,7 @@ def format_remaining_capacity(
         if working_by_role[role]
     ]
     verb = "works" if [working_by_role[role] for role in roles if working_by_role[role]] == [1] else "work"
-    return [
-        *exhausted[:_ROLES_MAX],
-        *([f"{member_text.join_with_and(remaining[:_ROLES_MAX])} still {verb}."] if remaining else []),
-    ]
+    sentences = exhausted[:_ROLES_MAX]
+    if remaining:
+        sentences.append(f"{member_text.join_with_and(remaining[:_ROLES_MAX])} still {verb}.")
+    return sentences

@@ -74,7 +74,9 @@ class Provenance:
     def _add(self, subject: Address, at: int, fields: str) -> None:
         """Append an entry, given as "what<TAB>source<TAB>detail", merging it with an identical one."""
         trail = self._logs.get(subject, "")
-        first, count, begin = str(at), 1, -1
+        first = str(at)
+        count = 1
+        begin = -1
         found = trail.find(f"\t{fields}\n")  # no field contains a tab, so this matches whole fields
         if found >= 0:
             begin = trail.rfind("\n", 0, found) + 1

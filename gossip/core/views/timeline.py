@@ -62,13 +62,15 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
             groups.append([(number, each)])
     lines = []
     for (number, first), *others in groups:
-        entries, named = [first, *(each for _, each in others)], dict[str, str]()
+        entries = [first, *(each for _, each in others)]
+        named: dict[str, str] = {}  # by address
         for each in entries:
             address = str(each.member)
             named[address] = (
                 f"{each.name} ({address})" if each.name in ambiguous_names else each.name or address
             )
-        is_many, what = len(named) > 1, member_text.format_history_entry(first, plural=len(named) > 1)
+        is_many = len(named) > 1
+        what = member_text.format_history_entry(first, plural=is_many)
         who = (
             member_text.join_with_and([*named.values()])
             if len(named) <= _MAX_NAMED_PER_LINE
@@ -82,11 +84,13 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
             is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
             partitioned = f"is cut off: {len(named)} machines don't answer"
             if domain:
-                who, what = (
-                    capitalize_first(domain),
-                    partitioned if is_silent else member_text.format_history_entry(first),
-                )
-        lines.append(TimelineLine(number, round(first.at), who, what, [*named], first.kind))
+                who = capitalize_first(domain)
+                what = partitioned if is_silent else member_text.format_history_entry(first)
+        lines.append(
+            TimelineLine(
+                number=number, at=round(first.at), who=who, what=what, about=[*named], kind=first.kind
+            )
+        )
     return lines
 
 

@@ -47,7 +47,9 @@ class Remark(NamedTuple):
     text: str
 
 
-_REMARKS_MAX, _LACKS_MAX, _PRINTED_MAX = 8, 4, 20
+_REMARKS_MAX = 8
+_LACKS_MAX = 4
+_PRINTED_MAX = 20
 _LINE_MAX = 200  # characters
 
 
@@ -103,7 +105,8 @@ class Grader:
 
     def finish(self, rounds: int) -> None:
         """Give the node up to `rounds` more rounds to catch up, then record the remaining `gaps`."""
-        world, student = self._world, self._student
+        world = self._world
+        student = self._student
         for _ in range(rounds):
             if not student.alive or not any(self._find_gaps()):
                 break
@@ -114,11 +117,9 @@ class Grader:
     def _find_gaps(self) -> Iterator[str]:
         """Yield a message for each honest node that is missing, outdated, or listed though dead."""
         for address, sim_node in self._world.nodes.items():
-            entry, state, name = (
-                self._student.believed.get(address),
-                sim_node.node.local_record.state,
-                _format_address(address),
-            )
+            entry = self._student.believed.get(address)
+            state = sim_node.node.local_record.state
+            name = _format_address(address)
             if address in self._truth.liars:
                 continue
             if entry is None:
@@ -163,7 +164,8 @@ class Grader:
                     f"{self._describe_false_entry(entries[0])}; {self._describe_source(source)}{more}"
                 )
             )
-        actors, liars = self._world.nodes, self._truth.liars
+        actors = self._world.nodes
+        liars = self._truth.liars
         self.lost += sum(
             each in actors and actors[each].alive and each not in liars for each in report.removed
         )
@@ -179,7 +181,8 @@ class Grader:
     def _describe_false_entry(self, entry: Entry) -> str:
         """Explain to the student why an accepted entry is false."""
         address, since, state = entry
-        name, sim_node = _format_address(address), self._world.nodes.get(address)
+        name = _format_address(address)
+        sim_node = self._world.nodes.get(address)
         if address == self._student.address:
             return f"your node believes of itself that it has state {state}; it never said that"
         if sim_node is None:
@@ -242,7 +245,8 @@ def grade_program(
 
 def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> Iterator[str]:
     """Yield the report for the student. If `is_recorded`, remarks include their time in the recording."""
-    remarks, gaps = grader.remarks, grader.gaps
+    remarks = grader.remarks
+    gaps = grader.gaps
     liars = f"{scenario.liar_count} of them liars ({scenario.attack})"
     yield f"Your node is {STUDENT_ADDRESS.host}, among {scenario.nodes} others, {liars}; seed {scenario.seed}"
     yield ""

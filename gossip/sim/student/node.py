@@ -75,7 +75,8 @@ class StudentProgram:
 
         Raise StudentError if the function fails, hangs, exits or returns an invalid value.
         """
-        requests, replies = self._process.stdin, self._process.stdout
+        requests = self._process.stdin
+        replies = self._process.stdout
         assert requests is not None and replies is not None
         try:
             requests.write(json.dumps([name, *arguments]).encode() + b"\n")
@@ -176,7 +177,8 @@ class StudentNode(Endpoint):
         if not peers:
             self._schedule_pull()
             return
-        began, peer = self._world.now, self._rng.choice(peers)
+        began = self._world.now
+        peer = self._rng.choice(peers)
 
         def done(result: RawReply | RequestFailure) -> None:
             self._run_step(lambda: self._handle_result(peer, result, self._world.now - began))
@@ -199,7 +201,8 @@ class StudentNode(Endpoint):
             entries = decode_reply(result, frozenset(), rules, limits.max_lines).entries
             table = {entry.address: entry for entry in entries}
         argument = {str(address): (since, state) for address, since, state in table.values()}
-        before, self.believed = self.believed, self._program.call_for_table("told", str(peer), argument)
+        before = self.believed
+        self.believed = self._program.call_for_table("told", str(peer), argument)
         for listener in self.listeners:
             listener(PullReport(peer, table, took_s, before, self.believed))
         self._schedule_pull()
@@ -224,7 +227,9 @@ def record_student_node(world: World, recorder: Recorder, student: StudentNode) 
 
 def _to_events(report: PullReport) -> Iterator[ev.Event]:
     """Yield the events that a real node would have logged for this pull."""
-    peer, purpose, took_ms = report.peer, RequestPurpose.ROUND, round(1000 * report.took_s, 3)
+    peer = report.peer
+    purpose = RequestPurpose.ROUND
+    took_ms = round(1000 * report.took_s, 3)
     if report.table:
         yield ev.PullFinished(
             peer, purpose, took_ms, 0, len(report.table), len(report.updates), {}, ReplyEnd.CLOSED

@@ -25,7 +25,9 @@ from types import FrameType, ModuleType, TracebackType
 from typing import Any, NoReturn
 
 FUNCTIONS = ("start", "ask", "told")
-_CALL_S, _LOAD_S = 1.0, 5.0  # CPU seconds
+# CPU seconds.
+_CALL_S = 1.0
+_LOAD_S = 5.0
 _WAIT_S = 10.0  # wall-clock seconds, to catch a program that sleeps
 _MEMORY_BYTES = 2 << 30
 _PRINTED_MAX = 2_000  # characters per call
@@ -66,7 +68,8 @@ class _Worker:
         node: Any = None
         for line in self._requests:
             name, *arguments = json.loads(line)
-            function, self._running = getattr(program, name), name
+            function = getattr(program, name)
+            self._running = name
             self._set_time_limits(_CALL_S)
             if name == "ask":
                 self._reply(result=self._validate_addresses(function(node)))
@@ -123,7 +126,8 @@ class _Worker:
         lines = [each.lineno for each in traceback.extract_tb(trace) if each.filename == self._path]
         text = str(error)
         if isinstance(error, SyntaxError) and error.filename == self._path:
-            lines, text = [error.lineno], error.msg
+            lines = [error.lineno]
+            text = error.msg
         self._abort(f"fails with {kind.__name__}{': ' if text else ''}{text}", lines[-1] if lines else None)
 
     def _on_timeout(self, _: int, frame: FrameType | None) -> None:
@@ -146,7 +150,8 @@ class _Worker:
     def _reply(self, **reply: object) -> None:
         """Disarm the timers, and send a reply with the output captured since the last one."""
         self._set_time_limits(0.0, 0.0)
-        printed, self._printed.text = self._printed.text, ""
+        printed = self._printed.text
+        self._printed.text = ""
         self._replies.write(json.dumps(reply | {"printed": printed}) + "\n")
         self._replies.flush()
 

@@ -15,7 +15,7 @@ from time import monotonic
 from typing import NamedTuple
 
 from gossip.util import doc_tables
-from tests.support.hosts import scenarios as stories
+from tests.support.hosts import scenarios
 from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 from tests.support.hosts.systems import Gossipd, MembershipSystem, Serf
@@ -33,18 +33,18 @@ class Row(NamedTuple):
 
 
 ROWS = (
-    Row("start", "{} nodes start within 50 s", stories.mass_start, (50,), hosts=200),
-    Row("partition", "half of {} hosts is cut off for 4 min", stories.half_partitioned, (240,)),
-    Row("port", "a newcomer's port is opened late", stories.port_opened_late, (10,), for_serf=False),
-    Row("clock", "a newcomer's clock was 1 h ahead", stories.skewed_clock, (10,), for_serf=False),
-    Row("site", "a second site 200 ms away, encrypted", stories.distant_site, (60,)),
-    Row("link", "one link between two hosts is cut", stories.one_broken_link, (30,), for_serf=False),
-    Row("freeze", "a process freezes", stories.frozen_process, (10,)),
-    Row("offline", "a machine is offline for 60 s", stories.offline_host, (60,)),
-    Row("loss", "20 % of packets lost both ways at one host", stories.lossy_host, (120,)),
-    Row("busy", "one machine answers late", stories.overloaded_host, (120,)),
-    Row("weak", "80 % of what two hosts send is lost", stories.two_barely_reachable, (120,)),
-    Row("deaf", "two hosts are deaf every other 20 s", stories.two_flapping, (3, 20)),
+    Row("start", "{} nodes start within 50 s", scenarios.mass_start, (50,), hosts=200),
+    Row("partition", "half of {} hosts is cut off for 4 min", scenarios.half_partitioned, (240,)),
+    Row("port", "a newcomer's port is opened late", scenarios.port_opened_late, (10,), for_serf=False),
+    Row("clock", "a newcomer's clock was 1 h ahead", scenarios.skewed_clock, (10,), for_serf=False),
+    Row("site", "a second site 200 ms away, encrypted", scenarios.distant_site, (60,)),
+    Row("link", "one link between two hosts is cut", scenarios.one_broken_link, (30,), for_serf=False),
+    Row("freeze", "a process freezes", scenarios.frozen_process, (10,)),
+    Row("offline", "a machine is offline for 60 s", scenarios.offline_host, (60,)),
+    Row("loss", "20 % of packets lost both ways at one host", scenarios.lossy_host, (120,)),
+    Row("busy", "one machine answers late", scenarios.overloaded_host, (120,)),
+    Row("weak", "80 % of what two hosts send is lost", scenarios.two_barely_reachable, (120,)),
+    Row("deaf", "two hosts are deaf every other 20 s", scenarios.two_flapping, (3, 20)),
 )
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gossip.cli import main
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.sim import scorecard as text
+from gossip.sim import scorecard
 from gossip.sim.results import RunResult
 from gossip.sim.scorecard import (
     LIAR_SHARES,
@@ -91,8 +91,8 @@ def test_a_lost_update_counts_as_infinitely_slow() -> None:
     assert (found.news_p50, found.news_p99, found.unknown, found.news) == (2.0, 2.0, 1, 200)
     found = cell(lied_to(news=(), unknown=2))
     assert (found.news_p50, found.news_p99) == (math.inf, math.inf)
-    assert "never" in text.format_scorecard([found])[3]
-    assert json.loads(json.dumps(text.scorecard_to_json([found])))["cells"][0]["news_p50"] is None
+    assert "never" in scorecard.format_scorecard([found])[3]
+    assert json.loads(json.dumps(scorecard.scorecard_to_json([found])))["cells"][0]["news_p50"] is None
 
 
 def test_only_violations_and_poisoning_in_verify_mode_are_unsafe() -> None:
@@ -129,7 +129,7 @@ def test_a_missed_target_names_the_worst_cell_first() -> None:
 
 
 def test_a_little_poison_is_not_shown_as_none() -> None:
-    row = text.format_scorecard([cell(lied_to(poisoned=(0.0001,)))])[3].split()
+    row = scorecard.format_scorecard([cell(lied_to(poisoned=(0.0001,)))])[3].split()
     assert row[3:5] == ["0.01", "%"]
 
 
@@ -187,10 +187,10 @@ def test_the_page_has_a_row_for_each_attack_in_order() -> None:
 
 def test_a_row_gets_the_worst_of_its_attack_alone() -> None:
     page = "| attack | worst |\n| `max` | lies | 3.0 x calls |\n| `forge` | more | - |\n"
-    assert text.has_attack_table(page) and not text.has_attack_table("| `max` |\n")
+    assert scorecard.has_attack_table(page) and not scorecard.has_attack_table("| `max` |\n")
 
     def worst(*cells: Cell) -> str:
-        *before, last = text.fill_in_worst_results(page, cells).splitlines()
+        *before, last = scorecard.fill_in_worst_results(page, cells).splitlines()
         assert before == page.splitlines()[:2]
         return last.removeprefix("| `forge` | more | ").removesuffix(" |")
 
