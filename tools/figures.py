@@ -47,7 +47,8 @@ def measure_dissemination(
     most = _summarize_in_seconds(result.news_98)
     mute_note = f", {mute:.0%} of them pass nothing on" if mute else ""
     return (most if mute else everybody), (
-        f"{nodes} nodes{mute_note}, {changes} changes, one every {every_s:g} s: until 98 % of the honest know p99 "
+        f"{nodes} nodes{mute_note}, {changes} changes, one every {every_s:g} s: "
+        f"until 98 % of the honest know p99 "
         f"{most.p99:.3f} s, until all know p50 {everybody.p50:.3f} s, p99 {everybody.p99:.3f} s, "
         f"mean {everybody.mean:.3f} s; {result.unknown} lost"
     )

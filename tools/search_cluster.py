@@ -244,11 +244,11 @@ class SearchCluster:
             self._kill(rng.choice(honest), silent=silent)
 
     def vanish(self, rng: Random) -> None:
-        """a machine is gone"""
+        """a host stops responding"""
         self.crash(rng, silent=True)
 
     def restart(self, rng: Random) -> None:
-        """a dead node starts again, with its data folder or with a new key"""
+        """a dead node restarts, from its snapshot or with a new key"""
         if self._invariants.down:
             self._last_affected = address = rng.choice(sorted(self._invariants.down))
             del self._invariants.down[address]
@@ -298,11 +298,11 @@ class SearchCluster:
             self.world.call_at(self.world.now + rng.choice([20.0, 60.0, 120.0]), lambda: cuts.remove(link))
 
     def freeze(self, rng: Random) -> None:
-        """a node stands still for a moment"""
+        """a node pauses for a moment"""
         self.world.freeze(rng.choice(self._invariants.honest).address, rng.uniform(0.1, 2.0))
 
     def send_user_event(self, rng: Random) -> None:
-        """a user sends an event, or a node says that it told people of an outage"""
+        """a user sends an event, or a node announces that it has sent an alert"""
         sim_node = rng.choice(self._invariants.honest)
         name = f"e{rng.randrange(10**6)}"
         now = self.world.read_clock(sim_node)
@@ -314,7 +314,7 @@ class SearchCluster:
         self.world.apply_output(sim_node, send or sim_node.node.send_notifier_event(name, "x", now))
 
     def send_query(self, rng: Random) -> None:
-        """a user asks a node a question"""
+        """a user sends a query to a node"""
         one, other = rng.sample(self._invariants.honest, 2)
         name = f"q{rng.randrange(10**6)}"
         self._invariants.sent.add((one.address, name, "x"))
@@ -330,7 +330,7 @@ class SearchCluster:
     # Steps that liars take.
 
     def lie_on_streams(self, rng: Random) -> None:
-        """somebody says on its streams what it has heard, whole, cut, mixed or signed anew"""
+        """an attacker sends captured lines on its streams: whole, truncated, spliced or re-signed"""
         sim_node, liar = rng.choice(self._liars)
         until = self.world.now + rng.choice([0.0, 5.0, 30.0, 90.0])
         every_s = rng.choice([0.3, 0.5, 2.0])
@@ -348,11 +348,11 @@ class SearchCluster:
         send_next()
 
     def lie_in_replies(self, rng: Random) -> None:
-        """a member lies in its answers for a while, and some stop halfway"""
+        """a member appends lies to its replies for a while, and truncates some"""
         self._lies_until[rng.choice(sorted(self._roster.liars))] = self.world.now + rng.choice([5.0, 60.0])
 
     def dial(self, rng: Random) -> None:
-        """a stranger or a member dials streams to some nodes, with a first line of its own or of others"""
+        """an attacker opens streams to some nodes, with its own hello or a captured line"""
         sim_node, _ = rng.choice(self._liars)
         now = self.world.read_clock(sim_node)
         for peer in rng.sample(self._invariants.honest, rng.randint(1, 3)):
@@ -364,7 +364,7 @@ class SearchCluster:
             self.world.apply_output(sim_node, Output([OpenStream(peer.address, line)]))
 
     def send_request(self, rng: Random) -> None:
-        """somebody calls a node, to have something to say later, or repeats a question"""
+        """an attacker sends a request to capture the reply, or replays a query"""
         sim_node, _ = rng.choice(self._liars)
         peer = rng.choice(self._invariants.honest)
         line = self._corpus.pick_line(rng)

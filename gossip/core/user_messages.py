@@ -308,7 +308,7 @@ class UserMessages:
         if problem := describe_size_error("the text", payload, MAX_TEXT_BYTES):
             raise ValueError(problem)
         time_ms = int(1000 * now.wall)
-        if 0 <= self._latest_ms - time_ms < 1000:  # otherwise the clock was set back
+        if 0 <= self._latest_ms - time_ms < 1000:  # a larger gap means that the clock was set back
             time_ms = self._latest_ms + 1  # so that no two messages are alike
         self._latest_ms = time_ms
         own = self._local_node.record

@@ -46,14 +46,16 @@ class DemoControls:
         self._first.watch(self._handle_event)
 
     def act(self, name: str, params: ActionParams) -> None:
-        """Do what `name` says; raise ValueError, with a line for the user, if that can't be."""
+        """Run the action `name`. Raise ValueError, with a message for the user, if it is unknown or
+        impossible.
+        """
         if name not in self._actions:
             raise ValueError(f"expected one of {', '.join(self._actions)}")
         self._actions[name](params)
         self.show(str(self._find_node(params).address) if "node" in params else None)
 
     def props(self) -> Mapping[str, Any]:
-        """Return what the pages need for their controls, and what people were told, the latest first."""
+        """Return the state that the web UI needs for its controls, and the alerts sent, the latest first."""
         seen = [node.own_view for node in self._cluster]
         own = seen[0].tags.get("rack")
         racks = sorted({view.tags["rack"] for view in seen if view.tags.get("rack", own) != own})
@@ -162,6 +164,6 @@ class DemoControls:
     def _set_interval(self, params: ActionParams) -> None:
         """Set `gossip.interval_s` on every node to the parameter `interval_s`."""
         for node in self._cluster:
-            tuned = node.config.change(f"gossip.interval_s={params.get('interval_s', '')}")
-            if tuned.problem:
-                raise ValueError(tuned.problem)
+            result = node.config.change(f"gossip.interval_s={params.get('interval_s', '')}")
+            if result.problem:
+                raise ValueError(result.problem)

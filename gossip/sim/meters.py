@@ -101,7 +101,7 @@ class DisseminationMeter:
         if len(informed) + len(liars) < self._world.alive_count:
             return
         if all(
-            address in informed or address in liars for address, sim_node in nodes.changes() if sim_node.alive
+            address in informed or address in liars for address, sim_node in nodes.items() if sim_node.alive
         ):
             change.took_s = self._world.now - change.began
             self._pending[change.origin].remove(change)
@@ -144,7 +144,7 @@ class DetectionMeter:
 
     def finish(self) -> None:
         """End the measurement. Observers that were up since a death without detecting it are missed."""
-        for address, died in list(self._died.changes()):
+        for address, died in list(self._died.items()):
             found = self._detected[address]
             living = self._world.live_nodes(exclude=self._liars)
             observers = [sim_node.address for sim_node in living if sim_node.up_since <= died]

@@ -212,9 +212,8 @@ def find_scenario_file(name: str) -> Path:
         return path
     if name.endswith(".toml") or "/" in name:
         return Path(name)
-    raise ConfigError(
-        f"--scenario {abbreviate(name)}: unknown; expected a file or one of {', '.join(list_shipped_scenarios())}"
-    )
+    names = ", ".join(list_shipped_scenarios())
+    raise ConfigError(f"--scenario {abbreviate(name)}: unknown; expected a file or one of {names}")
 
 
 def read_scenario_file(path: Path) -> ScenarioFile:
@@ -255,7 +254,7 @@ def apply_settings(content: ScenarioFile, file: str | None, overrides: Sequence[
 
 
 def validate_scenario(scenario: Scenario, origin: str) -> None:
-    """Check the constraints between fields. If one fails, raise ConfigError prefixed with `origin`."""
+    """Check the constraints between fields. Raise ConfigError, prefixed with `origin`, on failure."""
     if scenario.links.delay_low_s > scenario.links.delay_high_s:
         low = scenario.links.delay_low_s
         high = scenario.links.delay_high_s

@@ -76,7 +76,7 @@ class _Simulation:
         on_setup(world)
         self._rng = Random(f"{scenario.seed} plot")
         self._roster = Roster(world, scenario, Random(f"{scenario.seed} cast"))
-        # With liars, `hearsay` may be poisoned. How much is one of the results.
+        # With liars and `hearsay`, false entries are expected. They are measured, not treated as violations.
         self._must_agree = scenario.settings.gossip.trust == "verify" or not self._roster.liars
         self._safety = SafetyChecker(world, set(self._roster.liars), strict=self._must_agree)
         truth = self._safety.truth

@@ -23,12 +23,10 @@ from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.net.signatures import Ed25519
-from gossip.sim.clock import EPOCH, NodeClock, Scheduler
+from gossip.sim.clock import NodeClock, Scheduler
 from gossip.sim.network import PullCallback, SimNetwork, start_pull
 from gossip.sim.node import Endpoint, SimNode
 from gossip.sim.scenario import Links
-
-__all__ = ["EPOCH", "SimNode", "World"]
 
 _SAVE_EVERY_S = 1.0  # as the daemon's snapshot writer does
 EventObserver = Callable[[SimNode, Event, float], None]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from random import Random
 
-from gossip.core.adversary.attacks import STRATEGIES, AttackContext, ReplyStep
+from gossip.core.adversary.attacks import STRATEGIES, AttackContext
+from gossip.core.effects import ReplyStep
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -36,24 +37,24 @@ def make_attack_context(seed: int = 1, **changes: object) -> AttackContext:
     """Return the context of an attacker with four honest members. `changes` override its fields."""
     own = changes.get("own", Entry(LIAR, WALL - 9, 3))
     assert isinstance(own, Entry)
-    word = forge(own)
+    record_line = forge(own)
     fields: dict[str, object] = {
         "own": own,
         "others": OTHERS,
-        "words": [sign_entry(entry, secret_of(entry.address)) for entry in OTHERS],
-        "former": [sign_entry(OTHERS[0], secret_of(A, 1), 9000)],
-        "table": b"\n".join([own.line, word, *(entry.line for entry in OTHERS), b""]),
-        "before": (own, *OTHERS[:2]),
+        "records": [sign_entry(entry, secret_of(entry.address)) for entry in OTHERS],
+        "superseded_records": [sign_entry(OTHERS[0], secret_of(A, 1), 9000)],
+        "table": b"\n".join([own.line, record_line, *(entry.line for entry in OTHERS), b""]),
+        "initial_entries": (own, *OTHERS[:2]),
         "dead": (Entry(DEAD, WALL - 500, 7),),
         "aliases": tuple(LIAR._replace(port=LIAR.port + 1 + at) for at in range(3)),
         "victim": VICTIM,
         "cluster": "",
-        "caller": OWN.host,
+        "client_ip": OWN.host,
         "request": b"",
         "wall": WALL + 0.5,
-        "latest": WALL + 60,
-        "news_lines": 64,
-        "word": word,
+        "max_timestamp": WALL + 60,
+        "max_update_lines": 64,
+        "own_record_line": record_line,
         "forge": forge,
         "rng": Random(seed),
     }

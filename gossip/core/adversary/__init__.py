@@ -1,1 +1,1 @@
-"""Adversarial gossip: the attacks that a node can run against its cluster, and the switch that enables them."""
+"""Adversarial gossip: the attacks that a node can run against its cluster, and their controller."""

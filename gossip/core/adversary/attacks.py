@@ -69,13 +69,13 @@ class AttackContext(Struct, frozen=True):
         """The members to lie about. The client is left out, as it would refute lies about itself."""
         if self.is_same_host:
             return self.others
-        caller = self.client_ip
-        return [entry for entry in self.others if entry.address.host != caller]
+        client_ip = self.client_ip
+        return [entry for entry in self.others if entry.address.host != client_ip]
 
     def build_table(self, entries: Iterable[Entry], own: Entry | None = None) -> bytes:
         """Return a table of `entries`, headed by this node's entry and record, or by a forged `own`."""
-        word = self.own_record_line if own is None else self.forge(own)
-        lines = [(own or self.own).line, word, *(entry.line for entry in entries), b""]
+        record_line = self.own_record_line if own is None else self.forge(own)
+        lines = [(own or self.own).line, record_line, *(entry.line for entry in entries), b""]
         return encode_cluster_header(self.cluster) + b"\n".join(lines)
 
     def build_updates(self, entries: Iterable[Entry], suspects: Iterable[Address] = ()) -> bytes:
@@ -289,8 +289,8 @@ def slander(context: AttackContext) -> Iterator[ReplyStep]:
 def _tamper_with_records(context: AttackContext) -> bytes:
     """Return genuine records with changed states and incarnations, and thus invalid signatures."""
     lines = []
-    for word in context.rng.sample(context.records, min(len(context.records), context.max_update_lines)):
-        kind, address, time_ms, state, *rest = word.line.split(b" ")
+    for record in context.rng.sample(context.records, min(len(context.records), context.max_update_lines)):
+        kind, address, time_ms, state, *rest = record.line.split(b" ")
         false = b"%d" % (int(time_ms) + 1), b"%d" % ((int(state) + 1) % 10)
         lines.append(b" ".join([kind, address, *false, *rest]) + b"\n")
     return b"".join(lines)
@@ -308,7 +308,7 @@ def _replay_records(context: AttackContext) -> bytes:
     A node creates a new key when it restarts without its data, or when its clock is corrected backwards.
     Records under the old key still verify, and may have a later incarnation than the current record.
     """
-    return b"".join(word.line + b"\n" for word in context.superseded_records[: context.max_update_lines])
+    return b"".join(record.line + b"\n" for record in context.superseded_records[: context.max_update_lines])
 
 
 @register_attack("replay", "send old words of others again", _replay_records, is_mute=True)
@@ -337,10 +337,10 @@ def new_keys(context: AttackContext) -> Iterator[ReplyStep]:
 def _spam_own_records(context: AttackContext) -> bytes:
     """Return `max_update_lines` records of the attacker, each newer than the one before."""
     own = context.own._replace(timestamp=max(context.now, context.own.timestamp + 1))
-    words = (
+    lines = (
         context.forge(own._replace(state=at % 10), later_ms=at) for at in range(context.max_update_lines)
     )
-    return b"".join(word + b"\n" for word in words)
+    return b"".join(line + b"\n" for line in lines)
 
 
 # This keeps peers busy and competes with honest updates.

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from math import isfinite
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from msgspec import Struct
 
@@ -20,9 +20,6 @@ from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
-
-if TYPE_CHECKING:  # programs that only read what nodes show do without the rest
-    pass
 
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 

@@ -23,7 +23,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
-if TYPE_CHECKING:  # programs that only read what nodes show do without the rest
+if TYPE_CHECKING:
     from gossip.core.adversary.controller import Adversary
     from gossip.core.detection.self_check import SelfCheck
     from gossip.core.dissemination.join import JoinSchedule

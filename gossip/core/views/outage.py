@@ -62,7 +62,7 @@ class Outage(NamedTuple):
         service: The failing health check, or "".
         reason: The cause in a few words, or "".
         ambiguous_names: Names that several hosts have or had.
-        is_flapping: Whether all the problems come and go repeatedly.
+        is_flapping: Whether all the affected hosts or checks are flapping.
         wall: When the outage was computed, in Unix seconds.
     """
 

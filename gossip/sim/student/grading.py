@@ -48,7 +48,7 @@ class Remark(NamedTuple):
 
 
 _REMARKS_MAX = 8
-_LACKS_MAX = 4
+_GAPS_MAX = 4
 _PRINTED_MAX = 20
 _LINE_MAX = 200  # characters
 
@@ -255,10 +255,10 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
         yield f"round {number}{time}: {text}"
     if len(remarks) > _REMARKS_MAX:
         yield f"... and {len(remarks) - _REMARKS_MAX} times more, the last time in round {remarks[-1].round}"
-    for text in gaps[:_LACKS_MAX]:
+    for text in gaps[:_GAPS_MAX]:
         yield f"in the end {text}"
-    if len(gaps) > _LACKS_MAX:
-        yield f"... and {len(gaps) - _LACKS_MAX} more"
+    if len(gaps) > _GAPS_MAX:
+        yield f"... and {len(gaps) - _GAPS_MAX} more"
     if grader.printed:
         yield "What it printed last:"
         yield from (f"round {number}: {line}" for number, _, line in grader.printed)

@@ -15,11 +15,12 @@ from gossip.core.events import Event
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import sign_record
+from gossip.sim.node import SimNode
 from gossip.sim.results import RunResult, summarize_values
 from gossip.sim.roster import Roster, start_cluster
 from gossip.sim.scenario import ClockJump, Scenario, Stop
 from gossip.sim.simulation import run_scenario
-from gossip.sim.world import SimNode, World
+from gossip.sim.world import World
 
 POISONS_HEARSAY = {"forge", "freeze", "future"}
 # The liar signs nothing, so peers cannot tell whether it or an honest relay lied (PROTOCOL.md).

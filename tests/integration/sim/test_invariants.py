@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Literal
 
@@ -79,10 +80,11 @@ def test_a_false_entry_without_an_event_is_caught(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_decreasing_incarnation_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def say_again(address: Address, _: int, *rest: Any, **more: Any) -> Record:
-        return sign_record(address, 1_600_000_000_000, *rest, **more)
+    def sign_with_fixed_incarnation(*args: Any, **kwargs: Any) -> Record:
+        arguments = inspect.signature(sign_record).bind(*args, **kwargs).arguments
+        return sign_record(**{**arguments, "incarnation_ms": 1_600_000_000_000})
 
-    monkeypatch.setattr("gossip.core.membership.local_node.sign_record", say_again)
+    monkeypatch.setattr("gossip.core.membership.local_node.sign_record", sign_with_fixed_incarnation)
     found = run_scenario(replace(FORGING, liars=0.0)).violation or ""
     assert "said a word of 1600000000000 after one of 1600000000000" in found
 

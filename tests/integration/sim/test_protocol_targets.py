@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from gossip.core.events import Event, MemberBlacklisted, StateChanged, UserEventReceived
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
+from gossip.sim.node import SimNode
 from gossip.sim.roster import start_cluster
-from gossip.sim.world import SimNode, World
+from gossip.sim.world import World
 from tests.conftest import ReportFigure
 from tools import figures
 

@@ -12,11 +12,10 @@ from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceiv
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import sign_record
-from gossip.sim import invariants
 from gossip.sim.invariants import InvariantViolation
 from gossip.sim.roster import start_cluster
 from gossip.sim.world import World
-from tools import search
+from tools import search, search_invariants
 from tools.search_cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep
 from tools.search_invariants import SearchInvariants, count_objects
 
@@ -108,14 +107,14 @@ def test_an_undetected_death_and_a_forged_record_are_violations() -> None:
 
 
 def test_requests_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    for limit, what in (("CALLS_MAX", "calls in a minute"), ("EVENTS_MAX", "events in a minute")):
-        monkeypatch.setattr(invariants, limit, 3)
+    for limit, what in (("REQUESTS_MAX", "calls in a minute"), ("EVENTS_MAX", "events in a minute")):
+        monkeypatch.setattr(search_invariants, limit, 3)
         world, judge = make_checked_cluster()
         world.run_until(100.0)
         with pytest.raises(InvariantViolation, match=what):
             judge.check_periodically()
         monkeypatch.undo()
-    monkeypatch.setattr(invariants, "HELD_MAX", 10)
+    monkeypatch.setattr(search_invariants, "OBJECTS_MAX", 10)
     with pytest.raises(InvariantViolation, match="in its memory"):
         judge.check_final_state()
     assert count_objects([[1001, 1002], {1003: 1004}]) == 7

@@ -102,7 +102,13 @@ def test_updates_respect_the_line_limit(name: str) -> None:
     words = [sign_entry(entry, secret_of(LIAR)) for entry in many]
     for others in (OTHERS, many):
         lines = broadcast_lines(
-            name, others=others, dead=others, before=others, words=words, former=words, news_lines=40
+            name,
+            others=others,
+            dead=others,
+            initial_entries=others,
+            records=words,
+            superseded_records=words,
+            max_update_lines=40,
         )
         assert 0 < len(lines) <= 41
 
@@ -189,8 +195,8 @@ def test_forged_timestamps(name: str, timestamp: int) -> None:
 
 def test_an_identifiable_client_gets_no_lie_about_itself() -> None:
     for name in ("forge", "freeze", "future", "max"):
-        assert reply_entries(name, caller=A.host).get(A, HELD[A]) == HELD[A]
-        assert A in reply_entries(name, caller=LIAR.host)
+        assert reply_entries(name, client_ip=A.host).get(A, HELD[A]) == HELD[A]
+        assert A in reply_entries(name, client_ip=LIAR.host)
 
 
 def test_forge_never_exceeds_the_accepted_timestamp() -> None:
@@ -202,7 +208,7 @@ def test_freeze_repeats_its_lie_after_the_table_changes() -> None:
     started = (make_attack_context().own, *OTHERS)
     believed = tuple(entry._replace(state=(entry.state + 5) % 10) for entry in OTHERS)
     for others in (OTHERS, believed):
-        said = reply_entries("freeze", before=started, others=others)
+        said = reply_entries("freeze", initial_entries=started, others=others)
         assert [said[peer].state for peer in HONEST] == [1, 2, 3, 4]
 
 
@@ -283,24 +289,24 @@ def test_inject_covers_what_breaks_lines_and_terminals() -> None:
 
 
 def test_equivocate_gives_each_client_its_own_state_with_one_timestamp() -> None:
-    seen = {reply_entries("equivocate", caller=f"10.0.1.{n}")[LIAR] for n in range(10)}
+    seen = {reply_entries("equivocate", client_ip=f"10.0.1.{n}")[LIAR] for n in range(10)}
     assert {entry.timestamp for entry in seen} == {WALL - 9}
     assert len({entry.state for entry in seen}) == 10
     assert reply_entries("equivocate", seed=1) == reply_entries("equivocate", seed=2)
-    same_ip = {reply_entries("equivocate", seed, caller=LIAR.host)[LIAR].state for seed in range(40)}
+    same_ip = {reply_entries("equivocate", seed, client_ip=LIAR.host)[LIAR].state for seed in range(40)}
     assert len(same_ip) == 10
-    words = [decoded("equivocate", caller=f"10.0.1.{n}").messages[0] for n in range(2)]
+    words = [decoded("equivocate", client_ip=f"10.0.1.{n}").messages[0] for n in range(2)]
     assert words[0] != words[1]
 
 
 def test_frame_gives_one_client_newer_entries() -> None:
     selves = [LIAR, *make_attack_context().aliases]
-    framed, other = reply_entries("frame", caller=A.host), reply_entries("frame", caller=HONEST[1].host)
+    framed, other = reply_entries("frame", client_ip=A.host), reply_entries("frame", client_ip=HONEST[1].host)
     assert {framed[one].timestamp for one in selves} == {WALL}
     assert {other[one] for one in selves} == {
         make_attack_context().own._replace(address=one) for one in selves
     }
-    same_ip = [reply_entries("frame", seed, caller=LIAR.host)[LIAR].timestamp for seed in range(80)]
+    same_ip = [reply_entries("frame", seed, client_ip=LIAR.host)[LIAR].timestamp for seed in range(80)]
     assert 5 < same_ip.count(WALL) < 40
 
 
@@ -321,7 +327,7 @@ def test_new_keys_change_every_second_and_are_the_same_for_all_clients() -> None
     now, later = (signed_records("new_keys", wall=WALL + second)[0] for second in (0, 1))
     assert now.address == later.address == LIAR
     assert now.key != later.key
-    assert decoded("new_keys", wall=WALL, caller=A.host).messages == [now.line]
+    assert decoded("new_keys", wall=WALL, client_ip=A.host).messages == [now.line]
 
 
 def test_babble_sends_ever_newer_own_records() -> None:
@@ -342,7 +348,7 @@ def test_every_attack_works_with_any_context(name: str, seed: int, members: int)
     own, word = make_attack_context().own, make_attack_context().own_record_line
     table = b"\n".join([own.line, word, *(entry.line for entry in others), b""])
     shown = make_attack_context(
-        seed, others=others, table=table, before=(own,), dead=(), aliases=(), news_lines=6
+        seed, others=others, table=table, initial_entries=(own,), dead=(), aliases=(), max_update_lines=6
     )
     assert next(STRATEGIES[name].build_reply(shown)) is not None
     say = STRATEGIES[name].build_updates

@@ -18,9 +18,9 @@ OWN, A, B = (Address("10.0.0.1", port) for port in (1, 2, 3))
 BEGAN = 1_000_000.0
 
 
-def make_history(**kept: Any) -> tuple[History, dict[Address, Any]]:
-    words: dict[Address, Any] = {A: SimpleNamespace(name="web-1", since=900_000, ill=None)}
-    return History(OWN, words.get, BEGAN, **kept), words  # type: ignore[arg-type]
+def make_history(**arguments: Any) -> tuple[History, dict[Address, Any]]:
+    records: dict[Address, Any] = {A: SimpleNamespace(name="web-1", started_at=900_000, health_failure=None)}
+    return History(OWN, records.get, BEGAN, **arguments), records  # type: ignore[arg-type]
 
 
 def format_entries(history: History) -> list[str]:
@@ -48,8 +48,8 @@ def test_an_address_that_never_was_a_member_does_not_die() -> None:
 
 
 def test_a_drained_hosts_death_is_logged_as_a_leave() -> None:
-    history, words = make_history()
-    words[A].ill = SimpleNamespace(drained="new disk")
+    history, records = make_history()
+    records[A].health_failure = SimpleNamespace(drained="new disk")
     history.handle_event(ev.MemberBlacklisted(A, "timeout", 1.0), BEGAN)
     history.handle_event(ev.MemberRejoined(A, 0, 700.0), BEGAN + 700)
     assert format_entries(history) == ["web-1 restarted, away for 11 minutes"]
@@ -69,25 +69,25 @@ def test_health_changes_are_logged() -> None:
 
 
 def test_existing_members_are_not_logged_as_joining_after_a_start() -> None:
-    history, words = make_history()
+    history, records = make_history()
     history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 1)
-    words[B] = SimpleNamespace(name="web-2", since=int(BEGAN) + 9)
+    records[B] = SimpleNamespace(name="web-2", started_at=int(BEGAN) + 9)
     history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 10)
     assert format_entries(history) == ["web-2 joined"]
 
 
 def test_nodes_that_start_together_have_all_joined() -> None:
-    history, words = make_history()
+    history, records = make_history()
     for port, earlier_s in (2, 1), (3, 50):
         member = Address("10.0.0.1", port)
-        words[member] = SimpleNamespace(name=f"web-{port}", since=int(BEGAN) - earlier_s)
+        records[member] = SimpleNamespace(name=f"web-{port}", started_at=int(BEGAN) - earlier_s)
         history.handle_event(ev.MemberAdded(member, 0, 1, "join"), BEGAN + 1)
     assert format_entries(history) == ["web-2 joined", "web-3 joined"]
 
 
 def test_slow_discovery_of_existing_members_logs_no_joins() -> None:
-    history, words = make_history()
-    words[B] = SimpleNamespace(name="web-2", since=900_000)
+    history, records = make_history()
+    records[B] = SimpleNamespace(name="web-2", started_at=900_000)
     history.handle_event(ev.MemberAdded(A, 0, 1, "join"), BEGAN + 50)
     history.handle_event(ev.MemberAdded(B, 0, 1, "join"), BEGAN + 100)
     assert not format_entries(history)
@@ -96,8 +96,8 @@ def test_slow_discovery_of_existing_members_logs_no_joins() -> None:
 
 
 def test_restarts_are_detected_with_and_without_a_leave() -> None:
-    history, words = make_history(members=[A])
-    words[A] = SimpleNamespace(name="web-1", since=1_000_100)
+    history, records = make_history(members=[A])
+    records[A] = SimpleNamespace(name="web-1", started_at=1_000_100)
     history.handle_event(ev.EntryRefreshed(A, 0, 1_000_100, "first-hand"), BEGAN + 100)
     history.handle_event(ev.MemberBlacklisted(A, "left", 1.0), BEGAN + 200)
     history.handle_event(ev.MemberRejoined(A, 0, 24.0), BEGAN + 224)
