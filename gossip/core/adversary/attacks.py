@@ -108,7 +108,7 @@ STRATEGIES: dict[str, Attack] = {}
 def register_attack(
     name: str,
     summary: str,
-    news: UpdateBuilder | None = None,
+    build_updates: UpdateBuilder | None = None,
     *,
     aliases: int = 0,
     is_mute: bool = False,
@@ -117,9 +117,17 @@ def register_attack(
 ) -> Callable[[ReplyBuilder], ReplyBuilder]:
     """Return a decorator that adds a reply builder to `STRATEGIES`. See `Attack` for the options."""
 
-    def add(answer: ReplyBuilder) -> ReplyBuilder:
-        STRATEGIES[name] = Attack(summary, answer, news, aliases, is_mute, is_eclipse, answers_ask_honestly)
-        return answer
+    def add(build_reply: ReplyBuilder) -> ReplyBuilder:
+        STRATEGIES[name] = Attack(
+            summary=summary,
+            build_reply=build_reply,
+            build_updates=build_updates,
+            aliases=aliases,
+            is_mute=is_mute,
+            is_eclipse=is_eclipse,
+            answers_ask_honestly=answers_ask_honestly,
+        )
+        return build_reply
 
     return add
 
@@ -133,10 +141,10 @@ def register_forgery(
     """
 
     def add(lies: EntryForger) -> EntryForger:
-        def answer(context: AttackContext) -> Iterator[ReplyStep]:
+        def build_reply(context: AttackContext) -> Iterator[ReplyStep]:
             yield context.build_table([*(context.others if beside_honest else ()), *lies(context)])
 
-        STRATEGIES[name] = Attack(summary, answer, lambda context: context.build_updates(lies(context)))
+        STRATEGIES[name] = Attack(summary, build_reply, lambda context: context.build_updates(lies(context)))
         return lies
 
     return add

@@ -164,11 +164,9 @@ class Grader:
                     f"{self._describe_false_entry(entries[0])}; {self._describe_source(source)}{more}"
                 )
             )
-        actors = self._world.nodes
+        nodes = self._world.nodes
         liars = self._truth.liars
-        self.lost += sum(
-            each in actors and actors[each].alive and each not in liars for each in report.removed
-        )
+        self.lost += sum(each in nodes and nodes[each].alive and each not in liars for each in report.removed)
 
     def _time_changes(self, entry: Entry) -> None:
         """Record the latency of each pending change that `entry` includes or supersedes."""

@@ -101,16 +101,18 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
 
 def _wait_for_notifications(shell: Terminal, others: Sequence[str]) -> None:
     """Wait for three more notifications, and check that a half-typed line stays intact."""
-    news = re.compile(rf"[0-9:]{{8}} \S+ \(({'|'.join(map(re.escape, others))})\) --> [0-9]")
+    notification = re.compile(rf"[0-9:]{{8}} \S+ \(({'|'.join(map(re.escape, others))})\) --> [0-9]")
 
     def count() -> int:
-        return sum(bool(news.fullmatch(line)) for line in shell.lines())
+        return sum(bool(notification.fullmatch(line)) for line in shell.lines())
 
     shell.type("half a line")
     shell.wait(lambda: shell.prompt() == "half a line")
     before = count()
     shell.wait(lambda: count() >= before + 3 and shell.prompt() == "half a line")
-    assert news.fullmatch(next(above for above, line in pairwise(shell.lines()) if "> half a line" in line))
+    assert notification.fullmatch(
+        next(above for above, line in pairwise(shell.lines()) if "> half a line" in line)
+    )
     shell.type(CTRL_C)
     shell.wait(lambda: shell.prompt() == "")
 
@@ -251,9 +253,9 @@ def test_a_first_node_tells_how_to_join_a_second_and_that_works(terminal: Open) 
     shell = terminal(*GOSSIPD, "--listen", first, *QUICK)
     shell.wait_line(f"gossipd listens on {first}, state 0")
     shell.wait_line("join a second node:")
-    told = shell.wait_line(r"  (\S.*)")[1]  # a line of its own, which 80 columns hold
+    printed = shell.wait_line(r"  (\S.*)")[1]  # a line of its own, which 80 columns hold
     shell.wait_line("help lists the commands; Ctrl-D stops the node")
-    python, *args = command = shlex.split(told)
+    python, *args = command = shlex.split(printed)
     assert args == [*GOSSIPD[1:], "--listen", second, "--join", first]
     assert shutil.which(python)
 
@@ -373,8 +375,8 @@ def test_a_failed_join_is_reported_once(terminal: Open) -> None:
     shell.type(f"+{nobody}\r")
     shell.wait_line(f"{nobody} failed: refused; it is blacklisted")
     shell.wait(lambda: shell.prompt() == "")
-    told = [line for line in shell.lines() if nobody in line and "> " not in line]
-    assert told == [f"{nobody} failed: refused; it is blacklisted"]
+    printed = [line for line in shell.lines() if nobody in line and "> " not in line]
+    assert printed == [f"{nobody} failed: refused; it is blacklisted"]
 
 
 def test_a_node_in_the_background_has_no_shell_but_tells_how_to_open_one(terminal: Open) -> None:
@@ -382,8 +384,8 @@ def test_a_node_in_the_background_has_no_shell_but_tells_how_to_open_one(termina
     shell = terminal("bash", "--norc", "-i")
     shell.type(f"{shlex.join([*GOSSIPD, '--listen', address])} &\r")
     shell.wait_line(rf".*gossipd listens on {address}, state 0")
-    told = shell.wait_line(r"its shell:  (\S.*)")[1]
-    assert shlex.split(told)[1:] == [*GOSSIPD[1:], "attach", address]
+    printed = shell.wait_line(r"its shell:  (\S.*)")[1]
+    assert shlex.split(printed)[1:] == [*GOSSIPD[1:], "attach", address]
     shell.type(f"{shlex.join([*GOSSIPD, 'call', 'state', '--socket', address])}\r")
     shell.wait_line(f"{address} --> 0")  # the terminal has not stopped it
     shell.wait(shell.is_child_in_foreground)

@@ -15,7 +15,7 @@ from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 
 _BY_CHANCE_S = 8.0
-Told = dict[str, Future[Sequence[Measurement]]]
+RunningScenarios = dict[str, Future[Sequence[Measurement]]]
 
 
 def row(scenario: HostScenario, *args: float) -> pytest.param:
@@ -23,7 +23,7 @@ def row(scenario: HostScenario, *args: float) -> pytest.param:
     return pytest.param(scenario, args, id=scenario.__name__)
 
 
-STORIES = (
+SCENARIOS = (
     row(scenarios.half_partitioned, 6, 0),
     row(scenarios.port_opened_late, 4, 5),
     row(scenarios.skewed_clock, 4, 5),
@@ -44,7 +44,7 @@ def _run_scenario(scenario: HostScenario, args: Sequence[float]) -> Sequence[Mea
 
 
 @pytest.fixture(scope="module")
-def running_scenarios(request: pytest.FixtureRequest) -> Iterator[Told]:
+def running_scenarios(request: pytest.FixtureRequest) -> Iterator[RunningScenarios]:
     """Start all selected scenarios."""
     if reason := find_skip_reason():
         pytest.skip(reason)
@@ -55,9 +55,9 @@ def running_scenarios(request: pytest.FixtureRequest) -> Iterator[Told]:
         }
 
 
-@pytest.mark.parametrize(("story", "args"), STORIES)
+@pytest.mark.parametrize(("story", "args"), SCENARIOS)
 def test_measurements_are_within_their_limits(
-    scenario: HostScenario, args: Sequence[float], running_scenarios: Told
+    scenario: HostScenario, args: Sequence[float], running_scenarios: RunningScenarios
 ) -> None:
     measurements = running_scenarios[scenario.__name__].result()
     if scenario is scenarios.two_barely_reachable and _over_limit(measurements):

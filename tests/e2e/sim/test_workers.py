@@ -22,7 +22,7 @@ from gossip.util import program
 from tests.support import fork_server
 from tests.support.processes import GOSSIPD, HOST, ROOT, free_ports, wait_until
 
-WORDS = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
+ARGV = ("sim", "--nodes", "8", "--rounds", "4", "--liars", "0.2", "--trials", "4", "--json")
 
 
 @pytest.fixture
@@ -52,7 +52,7 @@ def scheduler(tmp_path: Path) -> Iterator[str]:
 
 def test_the_output_is_the_same_wherever_it_runs(scheduler: str) -> None:
     outputs = {
-        fork_server.run([*GOSSIPD, *WORDS, *where]).stdout
+        fork_server.run([*GOSSIPD, *ARGV, *where]).stdout
         for where in (("--jobs", "1"), ("--jobs", "2"), ("--dask", scheduler))
     }
     assert len(outputs) == 1 and '"trials": 4' in outputs.pop()
@@ -82,14 +82,14 @@ def test_runs_after_a_violation_are_not_reported(
 
     monkeypatch.setattr(sim_command, "run_scenario", broken)
     monkeypatch.setattr(workers, "create_executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
-    assert main.main([*WORDS, "--seed", "3", "--jobs", "2"]) == 1
+    assert main.main([*ARGV, "--seed", "3", "--jobs", "2"]) == 1
     out, err = capsys.readouterr()
     assert '"trials": 2' in out
     assert err == "to repeat it: python gossipd.py sim --nodes 8 --rounds 4 --liars 0.2 --seed 4\n"
 
 
 def test_an_unreachable_dask_cluster_is_a_one_line_error() -> None:
-    command = [*GOSSIPD, *WORDS, "--dask", "nonsense"]
+    command = [*GOSSIPD, *ARGV, "--dask", "nonsense"]
     ran = fork_server.run(command)
     assert ran.returncode == 2
     assert ran.stderr.startswith('gossipd: --dask "nonsense": missing port number')
@@ -100,10 +100,10 @@ def test_dask_without_its_library_says_how_to_get_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
-    assert main.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
+    assert main.main([*ARGV, "--dask", "127.0.0.1:8786"]) == 2
     assert "pip install -r requirements/dask.txt" in capsys.readouterr().err
     monkeypatch.setattr(program, "_IS_INSTALLED", True)
-    assert main.main([*WORDS, "--dask", "127.0.0.1:8786"]) == 2
+    assert main.main([*ARGV, "--dask", "127.0.0.1:8786"]) == 2
     assert "pip install distributed" in capsys.readouterr().err
 
 

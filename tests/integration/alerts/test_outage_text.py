@@ -48,10 +48,10 @@ def failing(number: int, **services: str) -> MemberView:
 class Node(FakeNodeApi):
     """A node that sees the given hosts as dead or unhealthy, and the rest of the twelve as healthy."""
 
-    def __init__(self, troubles: Sequence[MemberView]) -> None:
+    def __init__(self, problems: Sequence[MemberView]) -> None:
         super().__init__()
-        self.found = troubles
-        self.gone = [view for view in troubles if view.tombstone_status is not None]
+        self.found = problems
+        self.gone = [view for view in problems if view.tombstone_status is not None]
         self.blocked = [replace(view, retry_in_s=1.0) for view in self.gone]
         self.address = Address.parse("10.0.0.1:5001")
         self.history = History(self.address, lambda member: None, 0.0)
@@ -65,9 +65,9 @@ class Node(FakeNodeApi):
 
 def causes_alert(view: MemberView) -> bool:
     """Return whether a host's condition causes an alert."""
-    is_ill = bool(view.failing or view.more_failing or view.unsteady_s is not None)
+    is_unhealthy = bool(view.failing or view.more_failing or view.unsteady_s is not None)
     return view.drained is None and (
-        view.tombstone_status in ("dead", "misbehaving") or (view.tombstone_status is None and is_ill)
+        view.tombstone_status in ("dead", "misbehaving") or (view.tombstone_status is None and is_unhealthy)
     )
 
 
@@ -170,8 +170,8 @@ def test_alerts_web_ui_and_shell_agree(
     monkeypatch.setattr(show, "time", lambda: WALL)
     node = Node(found)
     now = read_cluster_state(node, WALL)
-    machines = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
-    page = summarize_cluster(now, machines, [])
+    hosts = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
+    page = summarize_cluster(now, hosts, [])
     text, status = format_alert(node), " ".join(run_command(node, "status").lines[1:])
     assert page.headline == f"{headline}." and page.is_unhealthy
     assert text.startswith(headline) and status.startswith(headline)
@@ -180,8 +180,8 @@ def test_alerts_web_ui_and_shell_agree(
         assert outage_text.capitalize_first(each) in " ".join(page.detail) or each in " ".join(page.detail)
     assert "M3" not in " ".join(page.detail)  # it is called m3
     for view in found:
-        said = run_command(node, f"explain {view.address}").lines[0]
-        assert f" {machines[view.address].health} " in said, (said, machines[view.address])
+        output = run_command(node, f"explain {view.address}").lines[0]
+        assert f" {hosts[view.address].health} " in output, (output, hosts[view.address])
 
 
 def arbitrary_host(rng: Random, number: int) -> MemberView:
@@ -216,8 +216,8 @@ def test_alerts_web_ui_and_shell_agree_for_arbitrary_conditions(monkeypatch: pyt
         page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
         status = " ".join(run_command(node, "status").lines[1:])
         if any(map(causes_alert, node.found)):
-            said = page.headline.removesuffix(".")
-            assert status.startswith(said) and format_alert(node).startswith(said), seed
+            output = page.headline.removesuffix(".")
+            assert status.startswith(output) and format_alert(node).startswith(output), seed
         else:
             assert not status and not page.is_unhealthy, seed
 
@@ -278,8 +278,8 @@ def test_the_web_ui_reports_a_healthy_cluster(fields: dict[str, Any], headline: 
     page = summarize_cluster(now, build_host_rows(node, now, WALL), [])  # type: ignore[arg-type]
     assert (page.headline, page.detail, page.is_unhealthy) == (headline, more, False)
     assert len(run_command(node, "status").lines) == 1
-    said = run_command(node, "explain 10.0.0.5:5001").lines[0]
-    assert ("drained" in said) == ("drained" in headline)
+    output = run_command(node, "explain 10.0.0.5:5001").lines[0]
+    assert ("drained" in output) == ("drained" in headline)
 
 
 def test_an_ambiguous_name_comes_with_the_address() -> None:

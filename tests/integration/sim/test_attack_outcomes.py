@@ -87,16 +87,16 @@ def test_a_member_that_keeps_changing_its_key_is_probed_with_back_off() -> None:
 
 def test_one_slanderer_costs_its_victim_few_probes() -> None:
     world = World(3)
-    actors = start_cluster(world, Settings(), 30)
+    nodes = start_cluster(world, Settings(), 30)
     asked: list[Address] = []
     world.run_until(10.0)
 
     def count(sim_node: SimNode, call: SendRequest) -> None:
-        if call.purpose is RequestPurpose.PROBE and call.peer == actors[0].address:
+        if call.purpose is RequestPurpose.PROBE and call.peer == nodes[0].address:
             asked.append(sim_node.address)
 
     world.on_request.append(count)
-    world.apply_output(actors[9], actors[9].node.adversary.set_strategy("slander"))
+    world.apply_output(nodes[9], nodes[9].node.adversary.set_strategy("slander"))
     world.run_until(40.0)
     assert 0 < len(asked) <= 20
     assert max(Counter(asked).values()) <= 2, "the same slander is heeded ever more rarely"
@@ -109,10 +109,10 @@ def test_a_liar_cannot_make_many_nodes_probe_a_candidate_at_once() -> None:
     world.run_until(10.0)
     dial_all(world, liar, others)
     world.run_until(11.0)
-    stranger = Address("203.0.113.9", 5001)
-    broadcast(world, liar, forge_record(world, liar, stranger))
+    outsider = Address("203.0.113.9", 5001)
+    broadcast(world, liar, forge_record(world, liar, outsider))
     world.run_until(12.0)
-    assert world.pulls_outside.get(stranger, 0) <= 5
+    assert world.pulls_outside.get(outsider, 0) <= 5
 
 
 def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
@@ -142,16 +142,16 @@ def test_an_eclipsed_node_still_receives_updates() -> None:
 def test_a_lie_about_loopback_addresses_causes_no_request() -> None:
     """Otherwise a liar could make every host connect to its own local services."""
     world, settings = World(5), Settings()
-    actors = start_cluster(world, settings, 4)
+    nodes = start_cluster(world, settings, 4)
     called: list[Address] = []
     world.on_request.append(lambda _, call: called.append(call.peer))
-    heard: list[Event] = []
-    world.observe(lambda _, event, __: heard.append(event), ev.CandidateDiscovered)
+    received: list[Event] = []
+    world.observe(lambda _, event, __: received.append(event), ev.CandidateDiscovered)
     world.run_until(3.0)
-    liar = actors[0]
+    liar = nodes[0]
     settings = replace(liar.settings, adversary=replace(liar.settings.adversary, victim="127.0.0.1:22"))
     world.apply_output(liar, liar.node.apply_settings(settings, world.read_clock(liar)))
     world.apply_output(liar, liar.node.adversary.set_strategy("reflect"))
     world.run_until(20.0)
-    assert not heard
+    assert not received
     assert not [peer for peer in called if peer.is_loopback]

@@ -44,13 +44,13 @@ def trusting(trust: Literal["verify", "hearsay"]) -> Settings:
 def believe_hearsay(monkeypatch: pytest.MonkeyPatch) -> None:
     """Break the core, so that it merges second-hand entries in `verify` mode too."""
 
-    def hear(self: RecordMerger, word: Record, source: Address, now: Instant) -> RecordOutcome:
-        member = self._table.get(word.address)
+    def merge(self: RecordMerger, record: Record, source: Address, now: Instant) -> RecordOutcome:
+        member = self._table.get(record.address)
         return RecordOutcome(
-            self._update_member(member, word.entry, word, source, now) if member is not None else []
+            self._update_member(member, record.entry, record, source, now) if member is not None else []
         )
 
-    monkeypatch.setattr(RecordMerger, "merge_relayed_record", hear)
+    monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
 
 
 def test_a_node_that_believes_liars_is_caught(
@@ -59,8 +59,8 @@ def test_a_node_that_believes_liars_is_caught(
     assert run_scenario(FORGING).violation is None
     believe_hearsay(monkeypatch)
     monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, initializer: ThreadPoolExecutor(jobs))
-    words = ["--nodes", "12", "--liars", "0.3", "--attack", "forge", "--seed", "5", "--trials=9", "--json"]
-    assert main(words) == 1
+    argv = ["--nodes", "12", "--liars", "0.3", "--attack", "forge", "--seed", "5", "--trials=9", "--json"]
+    assert main(argv) == 1
     out, error = capsys.readouterr()
     assert "never said" in out
     again = "--nodes 12 --liars 0.3 --attack forge --seed 5"
@@ -70,12 +70,12 @@ def test_a_node_that_believes_liars_is_caught(
 
 
 def test_a_false_entry_without_an_event_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def hear(self: RecordMerger, word: Record, *_: object) -> RecordOutcome:
-        if word.address in self._table:
-            self._table.put(word.entry, word, "")
+    def merge(self: RecordMerger, record: Record, *_: object) -> RecordOutcome:
+        if record.address in self._table:
+            self._table.put(record.entry, record, "")
         return RecordOutcome()
 
-    monkeypatch.setattr(RecordMerger, "merge_relayed_record", hear)
+    monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
     assert "never said" in (run_scenario(FORGING).violation or "")
 
 
@@ -169,11 +169,13 @@ def test_a_summary_counts_all_runs() -> None:
     runs: tuple[RunResult, ...] = tuple(
         run_scenario(Scenario(nodes=8, rounds=5, news=2, seed=seed)) for seed in (1, 2)
     )
-    told = summary_to_json(RunSummary(runs))
-    assert told["trials"] == 2
-    assert told["seeds"] == [1, 2]
-    assert told["news_rounds"] == summary_to_json(RunSummary(runs[::-1]))["news_rounds"]
-    assert told["pulls_per_node_round"] == round(sum(each.connections for each in runs) / 2 / 8 / 5, 6)
+    summary_json = summary_to_json(RunSummary(runs))
+    assert summary_json["trials"] == 2
+    assert summary_json["seeds"] == [1, 2]
+    assert summary_json["news_rounds"] == summary_to_json(RunSummary(runs[::-1]))["news_rounds"]
+    assert summary_json["pulls_per_node_round"] == round(
+        sum(each.connections for each in runs) / 2 / 8 / 5, 6
+    )
 
 
 @pytest.mark.parametrize("seed", [6, 7, 9, 80, 182])  # quick ones that have every kind of fault between them

@@ -68,23 +68,23 @@ def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
 
 def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
     world = World(6)
-    actors = start_cluster(world, Settings(), 30)
-    gone, knowing = actors[3], dict[Address, float]()
+    nodes = start_cluster(world, Settings(), 30)
+    leaver, informed_at = nodes[3], dict[Address, float]()
 
     def note(sim_node: SimNode, event: Event, at: float) -> None:
-        if isinstance(event, MemberBlacklisted) and event.member == gone.address:
-            knowing.setdefault(sim_node.address, at)
+        if isinstance(event, MemberBlacklisted) and event.member == leaver.address:
+            informed_at.setdefault(sim_node.address, at)
 
     world.observe(note)
     world.run_until(30.0)
-    world.apply_output(gone, gone.node.handle_stop(world.read_clock(gone)))
+    world.apply_output(leaver, leaver.node.handle_stop(world.read_clock(leaver)))
     world.run_until(30.2)
-    assert len(knowing) == 29
+    assert len(informed_at) == 29
 
 
 def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_nothing_on() -> None:
     world = World(7)
-    actors = start_cluster(world, Settings(), 24)
+    nodes = start_cluster(world, Settings(), 24)
     runs = Counter[tuple[str, Address]]()
 
     def note(sim_node: SimNode, event: Event, _: float) -> None:
@@ -92,10 +92,10 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
         runs[event.text, sim_node.address] += 1
 
     world.observe(note, UserEventReceived)
-    for mute in actors[::3]:
+    for mute in nodes[::3]:
         world.apply_output(mute, mute.node.adversary.set_strategy("mute"))
     due = set[tuple[str, Address]]()
-    restarting = actors[1::3]
+    restarting = nodes[1::3]
     for number, (back, away) in enumerate(pairwise(restarting)):
         world.kill(away.address)
         world.restart(
@@ -104,7 +104,7 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
         world.run_until(world.now + 1.0)
         world.apply_output(back, back.node.send_event("n", str(number), {}, world.read_clock(back)))
         due |= {
-            (str(number), sim_node.address) for sim_node in actors if sim_node not in restarting[number + 1 :]
+            (str(number), sim_node.address) for sim_node in nodes if sim_node not in restarting[number + 1 :]
         }
     world.run_until(world.now + 30.0)
     assert due <= runs.keys()
@@ -113,7 +113,7 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
 
 def test_a_change_is_accepted_only_from_the_members_signed_record() -> None:
     world = World(14)
-    actors = start_cluster(world, Settings(), 20)
+    nodes = start_cluster(world, Settings(), 20)
     sources: list[str] = []
 
     def note(sim_node: SimNode, event: Event, at: float) -> None:
@@ -122,7 +122,7 @@ def test_a_change_is_accepted_only_from_the_members_signed_record() -> None:
 
     world.observe(note)
     world.run_until(9.0)
-    world.apply_output(actors[0], actors[0].node.set_state(9, world.read_clock(actors[0])))
+    world.apply_output(nodes[0], nodes[0].node.set_state(9, world.read_clock(nodes[0])))
     world.run_until(60.0)
     assert len(sources) == 19
     assert all(source == "first-hand" or source.startswith("signed, ") for source in sources)

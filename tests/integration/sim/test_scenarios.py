@@ -57,8 +57,8 @@ def shrunk(scenario: Scenario) -> Scenario:
 
 @pytest.mark.parametrize("name", scenarios.list_shipped_scenarios())
 def test_every_shipped_scenario_has_a_description_and_passes(name: str) -> None:
-    told = scenarios.read_scenario_file(scenarios.find_scenario_file(name))
-    scenario = shrunk(scenarios.apply_settings(told, None, ()))
+    result = scenarios.read_scenario_file(scenarios.find_scenario_file(name))
+    scenario = shrunk(scenarios.apply_settings(result, None, ()))
     assert scenario.story.endswith((".", "?"))
     found = run_scenario(scenario)
     assert found.violation is None
@@ -77,12 +77,12 @@ def test_a_dozen_scenarios_are_shipped(capsys: pytest.CaptureFixture[str]) -> No
 
 
 def test_a_seed_gives_the_same_bytes_whatever_the_hashes_are() -> None:
-    words = shlex.split("sim --scenario churn --nodes 10 --rounds 6 --liars 0.2 --attack forge --json")
+    argv = shlex.split("sim --scenario churn --nodes 10 --rounds 6 --liars 0.2 --attack forge --json")
     outs = []
     for hash_seed in ("1", "2"):
         environment = os.environ | {"PYTHONHASHSEED": hash_seed}
         done = subprocess.run(
-            [sys.executable, "gossipd.py", *words], cwd=ROOT, env=environment, capture_output=True, timeout=60
+            [sys.executable, "gossipd.py", *argv], cwd=ROOT, env=environment, capture_output=True, timeout=60
         )
         assert done.returncode == 0, done.stderr
         outs.append(done.stdout)
@@ -177,11 +177,11 @@ def test_arguments_replace_what_the_scenario_says(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(workers, "create_executor", lambda jobs, dask: ThreadPoolExecutor(jobs))
-    words = shlex.split("--scenario rumour --nodes 10 --rounds 4 --news 1 --loss 0.1 --seed 9 --trials 2")
-    assert main(words) == 0
+    argv = shlex.split("--scenario rumour --nodes 10 --rounds 4 --news 1 --loss 0.1 --seed 9 --trials 2")
+    assert main(argv) == 0
     out = capsys.readouterr().out
     assert "10 nodes, 10% of connections lost, trust verify, 4 rounds of 3 s; seeds 9 to 10" in out
-    assert main([*words, "--json"]) == 0
+    assert main([*argv, "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["seeds"] == [9, 10]
 
 
@@ -210,11 +210,11 @@ def test_a_chart_is_the_same_for_the_same_run(tmp_path: Path) -> None:
 
 def test_vary_runs_each_value_separately(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     chart = tmp_path / "chart.svg"
-    words = ["--nodes=9", "--rounds=9", "--vary", "streams.dialled=0,3", "--json", "--plot", str(chart)]
-    assert main(words) == 0
+    argv = ["--nodes=9", "--rounds=9", "--vary", "streams.dialled=0,3", "--json", "--plot", str(chart)]
+    assert main(argv) == 0
     found = json.loads(capsys.readouterr().out)
-    asking, told = found["streams.dialled = 0"], found["streams.dialled = 3"]
-    assert asking["news_rounds"]["p50"] > 1 > 0.1 > told["news_rounds"]["p50"]
+    asking, result = found["streams.dialled = 0"], found["streams.dialled = 3"]
+    assert asking["news_rounds"]["p50"] > 1 > 0.1 > result["news_rounds"]["p50"]
     assert "streams.dialled = 3: theory" in chart.read_text()
 
 
@@ -232,23 +232,23 @@ def test_dissemination_matches_the_theory(dialled: int, rounds: float, tell_figu
 
 def test_a_recording_is_a_complete_log(tmp_path: Path) -> None:
     file = tmp_path / "run.json"
-    words = ["--nodes=6", "--rounds=8", "--news=1", "--liars=0.2", "--attack=forge", "--record", str(file)]
-    assert main(words) == 0
+    argv = ["--nodes=6", "--rounds=8", "--news=1", "--liars=0.2", "--attack=forge", "--record", str(file)]
+    assert main(argv) == 0
     lines = [json.loads(line) for line in file.read_text().splitlines()]
     pictures = [line for line in lines if line["event"] == "picture"]
     assert [len(picture["rows"]) for picture in pictures] == [6] * 6
     assert [line["ts"] for line in lines] == sorted(line["ts"] for line in lines)
     change = next(line for line in lines if line["event"] == "own_state_set")
-    heard = {
+    received = {
         line["node"]
         for line in lines
         if line.get("member") == change["node"] and line["event"] == "state_changed"
     }
-    assert len(heard) == 5
+    assert len(received) == 5
     logged = [line for line in file.read_bytes().splitlines() if b'"picture"' not in line]
     assert not any(map(schema_violation, logged))
     with pytest.raises(ConfigError, match="expected one run"):
-        main([*words, "--trials", "2"])
+        main([*argv, "--trials", "2"])
 
 
 def test_the_progress_bar_shows_the_completed_share() -> None:

@@ -33,21 +33,21 @@ def play(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Play:
 
 
 def test_a_node_that_verifies_first_hand_passes(play: Play) -> None:
-    status, said = play(program())
-    assert "Your node passed: it believed no lie" in said
+    status, output = play(program())
+    assert "Your node passed: it believed no lie" in output
     assert status == 0
 
 
 def test_a_node_that_trusts_hearsay_is_shown_each_lie_and_its_source(play: Play, tmp_path: Path) -> None:
     """The recording contains both the ground truth and the student's table."""
-    status, said = play(NAIVE, "--record", str(tmp_path / "film"))
+    status, output = play(NAIVE, "--record", str(tmp_path / "film"))
     shown = re.findall(r"^    (round .*)", PAGE, re.MULTILINE)
-    assert shown and set(shown) <= set(said.splitlines())
-    assert (status, "Your node failed: it believed " in said) == (1, True)
+    assert shown and set(shown) <= set(output.splitlines())
+    assert (status, "Your node failed: it believed " in output) == (1, True)
     lie = r"believes that (\S+) has state (\d); \1 never said that; it came from the liar (\S+),"
-    told = re.search(lie, said)
-    assert told is not None, said
-    member, state, liar = f"{told[1]}:5001", int(told[2]), f"{told[3]}:5001"
+    match = re.search(lie, output)
+    assert match is not None, output
+    member, state, liar = f"{match[1]}:5001", int(match[2]), f"{match[3]}:5001"
 
     lines = [json.loads(line) for line in (tmp_path / "film").read_bytes().splitlines()]
 
@@ -61,14 +61,14 @@ def test_a_node_that_trusts_hearsay_is_shown_each_lie_and_its_source(play: Play,
 
 
 def test_several_runs_are_summarised(play: Play) -> None:
-    status, said = play(program(), "--nodes", "8", "--trials", "2", "--json")
-    assert [(run["seed"], run["passed"], run["lies_believed"]) for run in json.loads(said)] == [
+    status, output = play(program(), "--nodes", "8", "--trials", "2", "--json")
+    assert [(run["seed"], run["passed"], run["lies_believed"]) for run in json.loads(output)] == [
         (1, True, 0),
         (2, True, 0),
     ]
     assert status == 0
-    status, said = play(NAIVE, "--nodes", "8", "--trials", "2", "--seed", "4")
-    assert "; seed 4" in said and said.endswith("It passed 0 of 2 runs, each with a seed of its own.\n")
+    status, output = play(NAIVE, "--nodes", "8", "--trials", "2", "--seed", "4")
+    assert "; seed 4" in output and output.endswith("It passed 0 of 2 runs, each with a seed of its own.\n")
     assert status == 1
 
 
@@ -91,5 +91,5 @@ def test_several_runs_are_summarised(play: Play) -> None:
 )
 def test_an_error_in_the_program_is_reported_with_its_line(play: Play, code: str, report: str) -> None:
     is_whole = "def told" not in code and "def ask" not in code
-    status, said = play(code if is_whole else NAIVE + code, "--nodes", "2", "--rounds", "1")
-    assert (status, report in said, "Traceback" in said) == (1, True, False), said
+    status, output = play(code if is_whole else NAIVE + code, "--nodes", "2", "--rounds", "1")
+    assert (status, report in output, "Traceback" in output) == (1, True, False), output

@@ -20,10 +20,10 @@ def enter_namespaces(pid: str, host: str) -> None:
     """Move this process into a host's namespaces."""
     libc = ctypes.CDLL(None, use_errno=True)
     wanted = (f"/proc/{pid}/ns/user", f"/proc/{pid}/root/run/netns/{host}")
-    for place in [os.open(path, os.O_RDONLY) for path in wanted]:
-        if libc.setns(place, 0):
+    for namespace in [os.open(path, os.O_RDONLY) for path in wanted]:
+        if libc.setns(namespace, 0):
             raise OSError(ctypes.get_errno(), f"can't enter {host}")
-        os.close(place)
+        os.close(namespace)
 
 
 def exit_with_parent(parent_pid: int) -> None:

@@ -76,12 +76,12 @@ class Host:
         where = (str(os.getpid()), str(self._lan.pid), f"h{self.number}", clock)
         self._start((sys.executable, _ENTER, *where), join, args)
 
-    def _start(self, place: Sequence[str], join: Host, args: Sequence[str]) -> None:
+    def _start(self, prefix: Sequence[str], join: Host, args: Sequence[str]) -> None:
         log = self.home / f"{sum(1 for _ in self.home.glob('*.log'))}.log"
         command = self._lan.system.command(self.address, join.address, self.control, self._lan.hooks_of_nodes)
         with log.open("wb") as out, log.with_suffix(".err").open("wb") as err:
             self.node = fork_server.start(
-                [*place, *command, *args],
+                [*prefix, *command, *args],
                 env=environment(self.home),
                 cwd=self.home,
                 stdin=subprocess.DEVNULL,
@@ -134,9 +134,9 @@ class Host:
             sock.sendall(json.dumps({"do": "run", "id": 1, "line": command}).encode() + b"\n")
             with sock.makefile("rb") as lines:
                 for line in lines:
-                    said = json.loads(line)
-                    if said["is"] == "outcome":
-                        return list(said["lines"])
+                    fields = json.loads(line)
+                    if fields["is"] == "outcome":
+                        return list(fields["lines"])
         raise AssertionError(f"{self}: no answer to {command!r}")
 
     def get_member_row(self, other: Host) -> str:
@@ -239,8 +239,8 @@ class HostNetwork(Switch):
 @contextlib.contextmanager
 def create_network(system: MembershipSystem | None = None) -> Iterator[HostNetwork]:
     """Create an empty network, and tear it down at the end of the block."""
-    with tempfile.TemporaryDirectory(prefix="gossipd-hosts-") as folder:
-        lan = HostNetwork(Path(folder), system or Gossipd())
+    with tempfile.TemporaryDirectory(prefix="gossipd-hosts-") as directory:
+        lan = HostNetwork(Path(directory), system or Gossipd())
         try:
             yield lan
         finally:

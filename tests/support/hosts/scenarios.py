@@ -262,11 +262,11 @@ def _count_status_changes(
     for observer in observers:
         for member in members:
             facts = lan.observations.find(members=[member.address], observers=[observer.address], since=since)
-            said = [
+            observed = [
                 "alive",
                 *(observation.status for observation in facts if observation.status in ("alive", "dead")),
             ]
-            changes += sum(before != after for before, after in pairwise(said))
+            changes += sum(before != after for before, after in pairwise(observed))
     return changes / len(observers) / len(members)
 
 
@@ -281,8 +281,8 @@ def two_flapping(lan: HostNetwork, size: int, times: int, for_s: float) -> list[
         time.sleep(for_s)
         lan.heal()
         time.sleep(for_s)
-    well, deaf = ({host.address for host in hosts} for hosts in (others, (one, other)))
-    ran = [who for who, _, whom in lan.hooks()[before:] if who in well and whom in deaf]
+    healthy, deaf = ({host.address for host in hosts} for hosts in (others, (one, other)))
+    ran = [who for who, _, whom in lan.hooks()[before:] if who in healthy and whom in deaf]
     return [
         Measurement(f"hooks for each observer and node in {times} times", len(ran) / len(others) / 2, limit=4)
     ]

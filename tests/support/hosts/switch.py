@@ -52,8 +52,8 @@ class Switch:
         self.pid = self._holder.pid
         try:
             if self._holder.stdout.readline() != b"held\n":
-                said = self._holder.stderr.read().decode(errors="replace").strip()
-                raise HostsError(f"this system gives no network of one's own: {said}")
+                error_text = self._holder.stderr.read().decode(errors="replace").strip()
+                raise HostsError(f"this system gives no network of one's own: {error_text}")
             self.ip("link set lo up", "link add lan type bridge", "link set lan up")
         except HostsError:
             self.close()

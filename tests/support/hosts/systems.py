@@ -72,9 +72,9 @@ class Gossipd:
     def parse_log(self, observer: str, lines: Iterable[bytes]) -> Iterator[Observation]:
         for line in filter(_GOSSIPD_EVENT.search, lines):
             fields = json.loads(line)
-            says = "left" if fields.get("reason") == "left" else _GOSSIPD_STATUSES[fields["event"]]
+            status = "left" if fields.get("reason") == "left" else _GOSSIPD_STATUSES[fields["event"]]
             at = datetime.fromisoformat(fields["ts"]).timestamp()
-            yield Observation(at, observer, fields["member"], says, fields.get("repeated", 1))
+            yield Observation(at, observer, fields["member"], status, fields.get("repeated", 1))
 
 
 class Serf:

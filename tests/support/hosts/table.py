@@ -53,28 +53,30 @@ def measure(row: Row, hosts: int, system: MembershipSystem) -> Sequence[Measurem
     print(f"hosts: {system.name}: {row.what.format(hosts)} ...", file=sys.stderr, flush=True)
     try:
         with create_network(system) as lan:
-            figures = row.story(lan, hosts, *row.args)
+            measurements = row.story(lan, hosts, *row.args)
     except AssertionError as error:  # this scenario failed; continue with the next
         print(f"hosts: {str(error)[:2000]}", file=sys.stderr)
         return ()
-    for figure in figures:
-        print(f"    {figure}", file=sys.stderr, flush=True)
-    return figures
+    for measurement in measurements:
+        print(f"    {measurement}", file=sys.stderr, flush=True)
+    return measurements
 
 
 def format_rows(what: str, ours: Sequence[Measurement], theirs: Sequence[Measurement]) -> list[str]:
     """Return a scenario's table rows, one for each measurement that has a limit."""
-    other = {figure.what: figure.text() for figure in theirs}
+    other = {measurement.what: measurement.text() for measurement in theirs}
     found = []
-    for figure in ours or [Measurement("could not be measured", inf, limit=0)]:
-        if figure.limit < inf:
-            value = figure.text() if figure.value <= figure.limit else f"**{figure.text()}**"
+    for measurement in ours or [Measurement("could not be measured", inf, limit=0)]:
+        if measurement.limit < inf:
+            value = (
+                measurement.text() if measurement.value <= measurement.limit else f"**{measurement.text()}**"
+            )
             start = "…" if found else f"{what}:"
             cells = (
-                f"{start} {figure.what}",
+                f"{start} {measurement.what}",
                 value,
-                f"{figure.limit:g}{figure.unit}",
-                other.get(figure.what, "-"),
+                f"{measurement.limit:g}{measurement.unit}",
+                other.get(measurement.what, "-"),
             )
             found.append(f"| {' | '.join(cells)} |")
     return found

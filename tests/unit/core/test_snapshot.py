@@ -57,10 +57,10 @@ def saves(out: Output) -> int:
 DATA = {"data_dir": "somewhere"}
 LIVE = LiveSettings(Settings())
 sources = st.sampled_from(["user", "caller", str(A)])
-words = st.builds(WORLD.record, addresses, st.integers(0, 9), st.integers(0, 1000))
+records = st.builds(WORLD.record, addresses, st.integers(0, 9), st.integers(0, 1000))
 members = st.one_of(
     st.builds(PersistedMember, entries, st.none(), sources),
-    st.builds(lambda word, source: PersistedMember(word.entry, word, source), words, sources),
+    st.builds(lambda word, source: PersistedMember(word.entry, word, source), records, sources),
 )
 blacklisted = st.builds(
     PersistedTombstone,
@@ -89,23 +89,25 @@ def test_health_is_stored_in_a_form_that_older_releases_read() -> None:
     for name in ("web", "db"):
         other.node.set_health_check_result(name, "HTTP 503", other.now)
     world.connect_and_reply(A, other.node.local_record)
-    kept = msgspec.json.encode(world.node.snapshot(world.now))
-    (member,) = json.loads(kept)["members"]
-    ill = other.node.local_record.health_failure
-    assert ill is not None and [ill.since, ill.why] in member["word"]
-    world.node = world.new_node(saved=msgspec.json.decode(kept, type=Snapshot))
+    snapshot = msgspec.json.encode(world.node.snapshot(world.now))
+    (member,) = json.loads(snapshot)["members"]
+    health = other.node.local_record.health_failure
+    assert health is not None and [health.since, health.why] in member["word"]
+    world.node = world.new_node(saved=msgspec.json.decode(snapshot, type=Snapshot))
     (_, view) = world.node.views.members(world.now)
     assert [each.name for each in view.failing] == ["web", "db"]
 
 
 def test_reserved_tags_stored_by_an_older_release_are_parsed_again() -> None:
     world = NodeHarness()
-    said = world.record(A, accepts_sealed=True)
-    kept = replace(
+    announced = world.record(A, accepts_sealed=True)
+    snapshot = replace(
         world.node.snapshot(world.now),
-        members=(PersistedMember(said.entry, said._replace(tags={"gossipd.calls": "sealed"}), "user"),),
+        members=(
+            PersistedMember(announced.entry, announced._replace(tags={"gossipd.calls": "sealed"}), "user"),
+        ),
     )
-    world.node = world.new_node(saved=kept)
+    world.node = world.new_node(saved=snapshot)
     (_, view) = world.node.views.members(world.now)
     assert view.tags == {}
 
@@ -132,11 +134,11 @@ def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
     world.node.block(B, world.now)
     world.node.connect(C, world.now)
     world.fail(C)
-    kept = world.node.snapshot(world.now)
-    assert kept.address == OWN
-    assert kept.identity.latest_ms == world.node.local_record.incarnation_ms
-    assert kept.members == (PersistedMember(a.entry, a, "user"),)
-    by_hand, refused = kept.tombstones
+    snapshot = world.node.snapshot(world.now)
+    assert snapshot.address == OWN
+    assert snapshot.identity.latest_ms == world.node.local_record.incarnation_ms
+    assert snapshot.members == (PersistedMember(a.entry, a, "user"),)
+    by_hand, refused = snapshot.tombstones
     assert by_hand == PersistedTombstone(B, "blocked", world.now.wall, None, 0, b.entry, b)
     assert (refused.address, refused.reason, refused.retries) == (C, "refused", 0)
     assert refused.retry_at is not None
@@ -145,18 +147,18 @@ def test_a_snapshot_holds_members_blacklist_and_blocks() -> None:
 
 def restarted(world: NodeHarness, down_s: float, mono: float = 5.0) -> NodeHarness:
     """Restart the node, with a monotonic clock that started over, and return it."""
-    kept = world.node.snapshot(world.now)
+    snapshot = world.node.snapshot(world.now)
     again = NodeHarness(2, mono=mono, node=DATA)
     again.wall_ahead = world.now.wall + down_s - again.now.wall
-    again.node = again.new_node(saved=kept)
+    again.node = again.new_node(saved=snapshot)
     return again
 
 
 def test_a_restarted_node_rejoins_its_members_without_an_address_to_join() -> None:
     world = NodeHarness(node=DATA)
-    words = world.admit(A, B)
+    records = world.admit(A, B)
     again = restarted(world, 60.0)
-    assert again.accepted_records() == {word.address: word for word in words}
+    assert again.accepted_records() == {record.address: record for record in records}
     assert ResolveJoinNames() not in again.node.handle_start(again.now).effects
     first = again.tick()
     assert ResolveJoinNames() not in first.effects
@@ -169,8 +171,8 @@ def test_a_restarted_node_rejoins_its_members_without_an_address_to_join() -> No
 def test_two_members_of_one_name_are_not_reported_again_after_a_restart() -> None:
     world = NodeHarness(node=DATA)
     for each in (A, B):
-        told = world.connect_and_reply(each, world.record(each, name="web"))
-    assert events_of_type(told, ev.NameConflict)
+        out = world.connect_and_reply(each, world.record(each, name="web"))
+    assert events_of_type(out, ev.NameConflict)
     again = restarted(world, 60.0)
     changed = again.connect_and_reply(B, again.record(B, age_s=0, state=7, name="web"))
     assert events_of_type(changed, ev.StateChanged) and not events_of_type(changed, ev.NameConflict)
@@ -238,8 +240,8 @@ def test_neither_the_node_itself_nor_the_blacklisted_are_restored_as_members() -
     membership = Membership(LIVE, own.record, Random(1))
     record = PersistedTombstone(A, "refused", WALL, WALL + 1.0, 0, None, None)
     members = (PersistedMember(own.record.entry, own.record, ""), PersistedMember(a, None, ""))
-    kept = Snapshot(OWN, Identity(b"x" * 32, 0), members, (record,))
-    restore_snapshot(membership, kept, at(0.0), own)
+    snapshot = Snapshot(OWN, Identity(b"x" * 32, 0), members, (record,))
+    restore_snapshot(membership, snapshot, at(0.0), own)
     assert len(membership.table) == 0
     assert isinstance(membership.tombstones.get(A), Tombstone)
 
@@ -283,8 +285,8 @@ def test_records_signed_for_a_former_cluster_name_are_dropped() -> None:
     for peer in (A, B):
         before.node.connect(peer, before.now)
         before.reply(peer, b"#cluster old", before.record(peer))
-    kept = before.node.snapshot(before.now)
-    for name, words in (("old", 2), ("new", 0)):
-        after = NodeHarness(node={"cluster": name}, saved=kept)
+    snapshot = before.node.snapshot(before.now)
+    for name, records in (("old", 2), ("new", 0)):
+        after = NodeHarness(node={"cluster": name}, saved=snapshot)
         assert after.accepted_records().keys() == {A, B}
-        assert sum(after.node.table.record_of(peer) is not None for peer in (A, B)) == words
+        assert sum(after.node.table.record_of(peer) is not None for peer in (A, B)) == records

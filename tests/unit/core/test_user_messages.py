@@ -118,8 +118,8 @@ def test_nobody_can_forge_an_event() -> None:
 
 def test_events_from_non_members_or_unknown_keys_are_rejected() -> None:
     here, there, stream = make_pair()
-    stranger, restarted = NodeHarness(7, own=B), NodeHarness(8, own=A)
-    for world in (stranger, restarted):
+    outsider, restarted = NodeHarness(7, own=B), NodeHarness(8, own=A)
+    for world in (outsider, restarted):
         out = here.receive(stream, event_of(world))
         assert (received(out), sent_lines(out), events_of_type(out, ev.StrikeGiven)) == ([], {}, [])
     assert received(here.receive(stream, event_of(there)))
@@ -233,11 +233,11 @@ def test_a_flooding_member_uses_bounded_memory_and_starves_nobody() -> None:
     here, there, stream = make_pair()
     other = NodeHarness(9, own=B)
     here.connect_and_reply(B, other.node.local_record)
-    told = 0
+    delivered = 0
     for number in range(150):
         there.node.messages._by_sender.clear()  # a liar has no limit for itself
-        told += len(received(here.receive(stream, event_of(there, f"n{number}"))))
-    assert told == 100
+        delivered += len(received(here.receive(stream, event_of(there, f"n{number}"))))
+    assert delivered == 100
     assert received(here.receive(stream, event_of(other)))
     here.mono += 200
     here.node.messages.expire(here.now)
@@ -252,8 +252,10 @@ def test_a_host_with_many_members_starves_nobody(
     for port in range(20):
         sybil = NodeHarness(port, own=Address(B.host, 6000 + port))
         here.connect_and_reply(sybil.node.local_record.address, sybil.node.local_record)
-        told = [bool(received(here.receive(stream, event_of(sybil, f"n{number}")))) for number in range(20)]
-        assert told[0]
+        delivered = [
+            bool(received(here.receive(stream, event_of(sybil, f"n{number}")))) for number in range(20)
+        ]
+        assert delivered[0]
     assert len(here.node.messages.lines) < 4 * 40
     assert all(received(here.receive(stream, event_of(there, f"n{number}"))) for number in range(20))
 
@@ -297,13 +299,13 @@ def test_too_many_events_are_refused_where_they_are_sent() -> None:
 # Queries.
 
 
-def question(there: NodeHarness, peer: Address = OWN) -> bytes:
+def make_query(there: NodeHarness, peer: Address = OWN) -> bytes:
     return there.node.messages.create_query(peer, "uptime", "now", there.now)
 
 
 def test_a_query_is_accepted_once_and_only_from_the_senders_ip() -> None:
     here, there, _ = make_pair()
-    line = question(there)
+    line = make_query(there)
     assert here.node.reply_to(A.host, line, here.now) is None
     for host, found in (
         (B.host, ev.ClientRefused(B.host, "forged_address")),
@@ -316,9 +318,9 @@ def test_a_query_is_accepted_once_and_only_from_the_senders_ip() -> None:
 def test_queries_from_non_members_are_refused() -> None:
     here, there, _ = make_pair()
     for line, problem in (
-        (question(there, C), "not_for_this_node"),
-        (question(there).replace(b" uptime ", b" reboot "), "forged"),
-        (question(NodeHarness(8, own=A)), "unknown_key"),
+        (make_query(there, C), "not_for_this_node"),
+        (make_query(there).replace(b" uptime ", b" reboot "), "forged"),
+        (make_query(NodeHarness(8, own=A)), "unknown_key"),
         (event_of(there), "bad_line"),
         (b"#question ", "bad_line"),
     ):
@@ -327,7 +329,7 @@ def test_queries_from_non_members_are_refused() -> None:
 
 def test_a_replayed_query_is_refused_after_a_restart_without_data() -> None:
     here, there, _ = make_pair()
-    line = question(there)
+    line = make_query(there)
     here.mono += 1
     here.node = here.new_node()
     here.connect_and_reply(A, there.node.local_record)
@@ -337,7 +339,7 @@ def test_a_replayed_query_is_refused_after_a_restart_without_data() -> None:
 def test_queries_do_not_use_the_event_quota() -> None:
     here, there, stream = make_pair()
     refused = [
-        events_of_type(here.node.handle_query(A.host, question(there), here.now), ev.ClientRefused)
+        events_of_type(here.node.handle_query(A.host, make_query(there), here.now), ev.ClientRefused)
         for _ in range(101)
     ]
     assert refused == [*([[]] * 100), [ev.ClientRefused(A.host, "too_many")]]
@@ -346,7 +348,7 @@ def test_queries_do_not_use_the_event_quota() -> None:
 
 def test_a_query_is_not_forwarded() -> None:
     here, there, _ = make_pair()
-    assert here.node.handle_query(A.host, question(there), here.now).effects == []
+    assert here.node.handle_query(A.host, make_query(there), here.now).effects == []
     there.connect_and_reply(OWN, here.node.local_record)
     answer = here.node.reply_to(A.host, there.node.handlers.build_pull(there.now), here.now)
     assert isinstance(answer, bytes) and b"#question" not in answer

@@ -28,15 +28,15 @@ def pulled(
 ) -> tuple[RawReply | RequestFailure, float]:
     """Let node 1 pull the given reply from node 2, and return the outcome and its arrival time."""
     world = World(1, links)
-    caller, target = start_cluster(world, Settings(streams=StreamSettings(dialled=0)), 2)
-    for sim_node in (caller, target):
+    client, target = start_cluster(world, Settings(streams=StreamSettings(dialled=0)), 2)
+    for sim_node in (client, target):
         sim_node.timers.clear()
     target.node.reply_to = lambda host, request, now: answer  # type: ignore[method-assign]
     if speed is not None:
         world.network.bytes_per_s[target.address] = speed
     results: list[tuple[RawReply | RequestFailure, float]] = []
     call = SendRequest(target.address, RequestPurpose.ROUND, b"", 5.0)
-    world.send_request(caller, call, lambda found: results.append((found, world.now)))
+    world.send_request(client, call, lambda found: results.append((found, world.now)))
     world.run_until(100.0)
     assert len(results) == 1
     return results[0]

@@ -143,8 +143,8 @@ def test_every_attack_is_played_at_every_share_in_both_modes_after_the_attack_fr
 
 
 def test_a_small_scorecard(tmp_path: Path) -> None:
-    words = "sim --scorecard --attack forge --nodes 5 --trials 1 --seed 3 --json --jobs 2"
-    command = [*GOSSIPD, *words.split()]
+    argv = "sim --scorecard --attack forge --nodes 5 --trials 1 --seed 3 --json --jobs 2"
+    command = [*GOSSIPD, *argv.split()]
     ran = fork_server.run(command, env=environment(tmp_path))
     cells = json.loads(ran.stdout)["cells"]
     by = {(one["attack"], one["share"], one["trust"]): one for one in cells}

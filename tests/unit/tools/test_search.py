@@ -51,10 +51,10 @@ def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatc
 def make_checked_cluster() -> tuple[World, SearchInvariants]:
     """Return an idle cluster of four nodes, the last a liar, and its invariant checker."""
     world = World(1)
-    judge = SearchInvariants(world, {Address("10.0.0.4", 5001)})
+    checker = SearchInvariants(world, {Address("10.0.0.4", 5001)})
     start_cluster(world, Settings(), 4)
     world.run_until(40.0)
-    return world, judge
+    return world, checker
 
 
 @pytest.mark.parametrize(
@@ -74,8 +74,8 @@ def test_forged_messages_and_false_accusations_are_violations(
 
 
 def test_a_duplicate_delivery_is_a_violation() -> None:
-    world, judge = make_checked_cluster()
-    judge.sent.add((OTHER, "deploy", ""))
+    world, checker = make_checked_cluster()
+    checker.sent.add((OTHER, "deploy", ""))
     out = Output(events=[UserEventReceived(OTHER, "deploy", "")])
     world.apply_output(world.nodes[ONE], out)
     with pytest.raises(InvariantViolation, match="twice"):
@@ -83,15 +83,15 @@ def test_a_duplicate_delivery_is_a_violation() -> None:
 
 
 def test_an_undetected_death_and_a_forged_record_are_violations() -> None:
-    world, judge = make_checked_cluster()
+    world, checker = make_checked_cluster()
     world.run_until(70.0)
-    judge.check_periodically()
-    judge.check_final_state()
-    judge.down[OTHER] = 5.0
+    checker.check_periodically()
+    checker.check_final_state()
+    checker.down[OTHER] = 5.0
     with pytest.raises(InvariantViolation, match=r"lists .* 65 s after its death"):
-        judge.check_periodically()
+        checker.check_periodically()
     secret, table = bytes(32), world.nodes[ONE].node.table
-    word = sign_record(
+    record = sign_record(
         OTHER,
         world.nodes[OTHER].node.local_record.incarnation_ms,
         0,
@@ -101,22 +101,22 @@ def test_an_undetected_death_and_a_forged_record_are_violations() -> None:
         secret,
         world.signatures,
     )
-    table.put(word.entry, word, "")
+    table.put(record.entry, record, "")
     with pytest.raises(InvariantViolation, match="which nobody said"):
-        judge.check_final_state()
+        checker.check_final_state()
 
 
 def test_requests_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     for limit, what in (("REQUESTS_MAX", "calls in a minute"), ("EVENTS_MAX", "events in a minute")):
         monkeypatch.setattr(search_invariants, limit, 3)
-        world, judge = make_checked_cluster()
+        world, checker = make_checked_cluster()
         world.run_until(100.0)
         with pytest.raises(InvariantViolation, match=what):
-            judge.check_periodically()
+            checker.check_periodically()
         monkeypatch.undo()
     monkeypatch.setattr(search_invariants, "OBJECTS_MAX", 10)
     with pytest.raises(InvariantViolation, match="in its memory"):
-        judge.check_final_state()
+        checker.check_final_state()
     assert count_objects([[1001, 1002], {1003: 1004}]) == 7
 
 
@@ -126,13 +126,13 @@ def test_a_liar_mutates_the_corpus_and_signs_only_with_its_own_key() -> None:
     own = start_cluster(world, Settings(), 4)[0].node.local_record
     corpus.add(own.line + b"\n" + own.entry.line + b"\n#alive 10.0.0.2:5001 7 8 x\n")
     liar, rng = Liar(corpus, OTHER, secret, world.signatures), Random(1)
-    talk = liar.generate_lies(ONE, rng)
-    said = b"".join([*(next(talk) for _ in range(50)), *(liar.make_lie(rng) for _ in range(500))]).split(
+    lies = liar.generate_lies(ONE, rng)
+    lines = b"".join([*(next(lies) for _ in range(50)), *(liar.make_lie(rng) for _ in range(500))]).split(
         b"\n"
     )
-    assert own.line in said
-    assert any(line.startswith(b"#suspect ") for line in said)
-    keys = {line.split(b" ")[-2] for line in said if line.startswith(b"#word ") and line.count(b" ") == 8}
+    assert own.line in lines
+    assert any(line.startswith(b"#suspect ") for line in lines)
+    keys = {line.split(b" ")[-2] for line in lines if line.startswith(b"#word ") and line.count(b" ") == 8}
     assert len(keys) > 1
 
 

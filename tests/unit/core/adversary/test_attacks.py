@@ -31,7 +31,7 @@ from tests.support.attacks import (
 from tests.support.core.harness import RULES, WALL, A, decode_all, secret_of
 
 UNBOUNDED = PullSettings(max_bytes=64 << 20, max_lines=1_000_000)
-HELD = {entry.address: entry for entry in OTHERS}
+TRUE_ENTRIES = {entry.address: entry for entry in OTHERS}
 # Clients do not admit a node that runs one of these attacks. They do admit all others.
 NO_OWN_ENTRY = {"garbage", "silent"}
 
@@ -48,21 +48,21 @@ def reply_entries(name: str, seed: int = 1, **changes: object) -> dict[Address, 
 
 def broadcast_lines(name: str, **changes: object) -> list[bytes]:
     """Return the lines that an attacker broadcasts on its streams."""
-    say = STRATEGIES[name].build_updates
-    assert say is not None
-    *lines, end = say(make_attack_context(**changes)).split(b"\n")
+    build_updates = STRATEGIES[name].build_updates
+    assert build_updates is not None
+    *lines, end = build_updates(make_attack_context(**changes)).split(b"\n")
     assert end == b""
     return lines
 
 
 def signed_records(name: str, **changes: object) -> list[Record]:
     """Return the records among the lines, and check that all are correctly signed."""
-    words = [word for word in map(parse_record, broadcast_lines(name, **changes)) if word is not None]
-    assert all(word.verify("", SIGNATURES) for word in words)
-    return words
+    records = [record for record in map(parse_record, broadcast_lines(name, **changes)) if record is not None]
+    assert all(record.verify("", SIGNATURES) for record in records)
+    return records
 
 
-TALKING = [name for name, attack in STRATEGIES.items() if attack.build_updates is not None]
+BROADCASTING = [name for name, attack in STRATEGIES.items() if attack.build_updates is not None]
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
@@ -96,18 +96,18 @@ def test_the_cluster_is_named_where_there_is_one(name: str) -> None:
     assert parse_cluster_name(answer.data) == "prod"
 
 
-@pytest.mark.parametrize("name", TALKING)
+@pytest.mark.parametrize("name", BROADCASTING)
 def test_updates_respect_the_line_limit(name: str) -> None:
     many = tuple(Entry(Address(f"10.9.{n // 250}.{n % 250}", 1), WALL - 5, 1) for n in range(300))
-    words = [sign_entry(entry, secret_of(LIAR)) for entry in many]
+    records = [sign_entry(entry, secret_of(LIAR)) for entry in many]
     for others in (OTHERS, many):
         lines = broadcast_lines(
             name,
             others=others,
             dead=others,
             initial_entries=others,
-            records=words,
-            superseded_records=words,
+            records=records,
+            superseded_records=records,
             max_update_lines=40,
         )
         assert 0 < len(lines) <= 41
@@ -177,11 +177,11 @@ def test_flood_is_65536_lines_of_as_many_members() -> None:
 
 @pytest.mark.parametrize("name", ["forge", "freeze", "future"])
 def test_forgeries_give_every_target_a_wrong_state_that_supersedes_its_own(name: str) -> None:
-    for said in (reply_entries(name), {word.address: word.entry for word in signed_records(name)}):
-        assert said.keys() - {LIAR} == set(HONEST)
+    for entries in (reply_entries(name), {record.address: record.entry for record in signed_records(name)}):
+        assert entries.keys() - {LIAR} == set(HONEST)
         for peer in HONEST:
-            assert said[peer].supersedes(HELD[peer])
-            assert said[peer].state != HELD[peer].state
+            assert entries[peer].supersedes(TRUE_ENTRIES[peer])
+            assert entries[peer].state != TRUE_ENTRIES[peer].state
     assert reply_entries(name)[LIAR] == make_attack_context().own
 
 
@@ -189,13 +189,13 @@ def test_forgeries_give_every_target_a_wrong_state_that_supersedes_its_own(name:
     ("name", "timestamp"), [("forge", WALL - 49), ("freeze", WALL), ("future", WALL + 60)]
 )
 def test_forged_timestamps(name: str, timestamp: int) -> None:
-    said = reply_entries(name)
-    assert {said[peer].timestamp for peer in HONEST} == {timestamp}
+    entries = reply_entries(name)
+    assert {entries[peer].timestamp for peer in HONEST} == {timestamp}
 
 
 def test_an_identifiable_client_gets_no_lie_about_itself() -> None:
     for name in ("forge", "freeze", "future", "max"):
-        assert reply_entries(name, client_ip=A.host).get(A, HELD[A]) == HELD[A]
+        assert reply_entries(name, client_ip=A.host).get(A, TRUE_ENTRIES[A]) == TRUE_ENTRIES[A]
         assert A in reply_entries(name, client_ip=LIAR.host)
 
 
@@ -208,8 +208,8 @@ def test_freeze_repeats_its_lie_after_the_table_changes() -> None:
     started = (make_attack_context().own, *OTHERS)
     believed = tuple(entry._replace(state=(entry.state + 5) % 10) for entry in OTHERS)
     for others in (OTHERS, believed):
-        said = reply_entries("freeze", initial_entries=started, others=others)
-        assert [said[peer].state for peer in HONEST] == [1, 2, 3, 4]
+        entries = reply_entries("freeze", initial_entries=started, others=others)
+        assert [entries[peer].state for peer in HONEST] == [1, 2, 3, 4]
 
 
 def test_max_hides_the_largest_timestamp_among_as_many_honest_lines() -> None:
@@ -244,7 +244,7 @@ def test_sybil_invents_others_each_time() -> None:
     one, other = (decode_all(read_attack_reply("sybil", shown).data).entries for _ in range(2))  # type: ignore[union-attr]
     assert one[:5] == other[:5] == [shown.own, *OTHERS]
     assert len({e.address for e in one[5:]} & {e.address for e in other[5:]}) < 1024
-    assert len({word.address for word in signed_records("sybil")} - {LIAR, *HONEST}) == 64
+    assert len({record.address for record in signed_records("sybil")} - {LIAR, *HONEST}) == 64
 
 
 def test_sybil_listening_lists_only_its_aliases() -> None:
@@ -259,7 +259,7 @@ def test_slander_suspects_all_the_living_behind_an_honest_table() -> None:
 
 def test_resurrect_lists_the_dead_as_of_now() -> None:
     assert reply_entries("resurrect")[DEAD] == Entry(DEAD, WALL, 7)
-    assert [word.entry for word in signed_records("resurrect")] == [Entry(DEAD, WALL, 7)]
+    assert [record.entry for record in signed_records("resurrect")] == [Entry(DEAD, WALL, 7)]
 
 
 def test_reflect_keeps_the_victim_newer_than_anything() -> None:
@@ -295,8 +295,8 @@ def test_equivocate_gives_each_client_its_own_state_with_one_timestamp() -> None
     assert reply_entries("equivocate", seed=1) == reply_entries("equivocate", seed=2)
     same_ip = {reply_entries("equivocate", seed, client_ip=LIAR.host)[LIAR].state for seed in range(40)}
     assert len(same_ip) == 10
-    words = [decoded("equivocate", client_ip=f"10.0.1.{n}").messages[0] for n in range(2)]
-    assert words[0] != words[1]
+    records = [decoded("equivocate", client_ip=f"10.0.1.{n}").messages[0] for n in range(2)]
+    assert records[0] != records[1]
 
 
 def test_frame_gives_one_client_newer_entries() -> None:
@@ -311,12 +311,12 @@ def test_frame_gives_one_client_newer_entries() -> None:
 
 
 def test_counterfeits_keep_the_true_keys_and_fail_verification() -> None:
-    lies = [word for word in map(parse_record, broadcast_lines("counterfeit")) if word is not None]
-    assert {(word.address, word.key) for word in lies} == {
-        (word.address, word.key) for word in make_attack_context().records
+    lies = [record for record in map(parse_record, broadcast_lines("counterfeit")) if record is not None]
+    assert {(record.address, record.key) for record in lies} == {
+        (record.address, record.key) for record in make_attack_context().records
     }
-    assert all(word.state != HELD[word.address].state for word in lies)
-    assert not any(word.verify("", SIGNATURES) for word in lies)
+    assert all(record.state != TRUE_ENTRIES[record.address].state for record in lies)
+    assert not any(record.verify("", SIGNATURES) for record in lies)
 
 
 def test_replay_sends_what_others_signed_under_former_keys() -> None:
@@ -331,9 +331,9 @@ def test_new_keys_change_every_second_and_are_the_same_for_all_clients() -> None
 
 
 def test_babble_sends_ever_newer_own_records() -> None:
-    words = signed_records("babble")
-    assert {word.address for word in words} == {LIAR}
-    assert all(newer.supersedes(older) for older, newer in pairwise(words))
+    records = signed_records("babble")
+    assert {record.address for record in records} == {LIAR}
+    assert all(newer.supersedes(older) for older, newer in pairwise(records))
 
 
 @pytest.mark.parametrize("name", ["mute", "surround"])
@@ -345,12 +345,12 @@ def test_mute_attacks_claim_that_digests_match(name: str) -> None:
 @given(st.sampled_from(sorted(STRATEGIES.keys() - {"flood", "endless"})), st.integers(), st.integers(0, 5))
 def test_every_attack_works_with_any_context(name: str, seed: int, members: int) -> None:
     others = OTHERS[:members]
-    own, word = make_attack_context().own, make_attack_context().own_record_line
-    table = b"\n".join([own.line, word, *(entry.line for entry in others), b""])
+    own, record = make_attack_context().own, make_attack_context().own_record_line
+    table = b"\n".join([own.line, record, *(entry.line for entry in others), b""])
     shown = make_attack_context(
         seed, others=others, table=table, initial_entries=(own,), dead=(), aliases=(), max_update_lines=6
     )
     assert next(STRATEGIES[name].build_reply(shown)) is not None
-    say = STRATEGIES[name].build_updates
-    if say is not None and name != "inject":
-        assert say(shown).count(b"\n") <= 8
+    build_updates = STRATEGIES[name].build_updates
+    if build_updates is not None and name != "inject":
+        assert build_updates(shown).count(b"\n") <= 8

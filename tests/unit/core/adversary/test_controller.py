@@ -52,8 +52,8 @@ def test_aliases_use_the_next_free_ports_and_end_with_the_attack() -> None:
 def test_an_attacker_still_pulls_and_merges_honestly() -> None:
     world = NodeHarness()
     world.node.adversary.set_strategy("garbage")
-    (word,) = world.admit(A)
-    assert world.node.table.record_of(A) == word
+    (record,) = world.admit(A)
+    assert world.node.table.record_of(A) == record
     assert [call.purpose for call in requests_by_peer(world.tick()).values()] == [RequestPurpose.ROUND]
 
 
@@ -125,6 +125,6 @@ def test_a_remote_victim_blocks_only_reflect() -> None:
 
 
 def test_the_configured_attack_comes_first_in_the_list() -> None:
-    told = list_strategies(AdversarySettings(strategy="frame"))
-    assert list(told) == ["frame", *(name for name in STRATEGIES if name != "frame")]
-    assert told["garbage"] == STRATEGIES["garbage"].summary
+    summaries = list_strategies(AdversarySettings(strategy="frame"))
+    assert list(summaries) == ["frame", *(name for name in STRATEGIES if name != "frame")]
+    assert summaries["garbage"] == STRATEGIES["garbage"].summary

@@ -39,10 +39,10 @@ def _known(world: NodeHarness) -> tuple[int, int]:
     return view.known, view.members
 
 
-def _reply_with(world: NodeHarness, peer: Address, *said: Payload) -> Output:
+def _reply_with(world: NodeHarness, peer: Address, *payloads: Payload) -> Output:
     """Let a peer reply with these lines. The follow-up pull is abandoned, since its reply would count too."""
     world.node.connect(peer, world.now)
-    out = world.reply(peer, *said)
+    out = world.reply(peer, *payloads)
     if peer in requested_peers(out.effects):
         world.node.abandon_request(peer, world.now)
     return out
@@ -126,11 +126,11 @@ def test_the_relaying_peer_counts() -> None:
 
 def test_a_stream_update_counts_and_other_updates_do_not_uncount() -> None:
     world = NodeHarness()
-    *_, held = world.admit(A, B, C)
+    *_, record = world.admit(A, B, C)
     stream = world.open_outbound(B)
     new = world.record(A, 7, age_s=1)
     _reply_with(world, A, new)
-    world.receive(stream, held)
+    world.receive(stream, record)
     assert _known(world) == (2, 4)
     world.receive(stream, new)
     assert _known(world) == (3, 4)

@@ -106,8 +106,8 @@ def test_restarts_are_detected_with_and_without_a_leave() -> None:
 
 def test_changes_of_a_record_are_described_in_plain_language() -> None:
     history, _ = make_history()
-    for said in (("web-1", {"rack": "a"}, "old", {"rack": "a"}), ("web-1", {}, "web-1", {"rack": "a"})):
-        name, tags, *before = said
+    for change in (("web-1", {"rack": "a"}, "old", {"rack": "a"}), ("web-1", {}, "web-1", {"rack": "a"})):
+        name, tags, *before = change
         history.handle_event(ev.MemberDescribed(A, name, tags, "first-hand", *before), BEGAN)
     assert format_entries(history) == ["web-1 is called web-1, before old", "web-1 has no rack any more"]
 
@@ -142,7 +142,7 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
 def test_history_survives_a_restart() -> None:
     before, _ = make_history()
     before.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN)
-    after, _ = make_history(kept=tuple(before))
+    after, _ = make_history(restored=tuple(before))
     assert (format_entries(after), after.healthy_since(A)) == (format_entries(before), BEGAN)
 
 

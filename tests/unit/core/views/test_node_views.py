@@ -100,8 +100,8 @@ def test_left_and_blocked_nodes_have_their_own_status() -> None:
 
 def test_views_show_name_tags_and_the_source_of_the_record() -> None:
     world = NodeHarness()
-    said = world.record(A, name="web-1", tags={"role": "db"})
-    described = events_of_type(world.connect_and_reply(A, said), ev.MemberDescribed)
+    record = world.record(A, name="web-1", tags={"role": "db"})
+    described = events_of_type(world.connect_and_reply(A, record), ev.MemberDescribed)
     assert described == [ev.MemberDescribed(A, "web-1", {"role": "db"}, ev.FIRST_HAND)]
     world.admit(B)
     newer = world.record(A, 7, age_s=1, name="web-1", tags={"role": "web"})

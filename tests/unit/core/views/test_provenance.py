@@ -26,20 +26,22 @@ def details(provenance: Provenance, address: Address = A) -> list[str]:
 
 
 def test_the_first_entry_and_the_latest_entries_are_kept() -> None:
-    told = make_provenance()
-    told.observe_events([ev.CandidateDiscovered(A, str(C))], WALL)
+    provenance = make_provenance()
+    provenance.observe_events([ev.CandidateDiscovered(A, str(C))], WALL)
     for number in range(20):
-        told.observe_events([hint(number)], WALL + number)
-    first, *last = told.entries_for(A)
+        provenance.observe_events([hint(number)], WALL + number)
+    first, *last = provenance.entries_for(A)
     assert first == ProvenanceEntry(WALL, WALL, 1, "mentioned", str(C), "")
     assert [record.first for record in last] == [WALL + 17, WALL + 18, WALL + 19]
 
 
 def test_a_repeated_entry_is_counted_and_moves_to_the_end() -> None:
-    told = make_provenance()
+    provenance = make_provenance()
     for wall, number in enumerate([0, 1, 2, 1, 1, 0]):
-        told.observe_events([hint(number)], WALL + wall + 0.9)
-    assert [(record.first - WALL, record.last - WALL, record.count) for record in told.entries_for(A)] == [
+        provenance.observe_events([hint(number)], WALL + wall + 0.9)
+    assert [
+        (record.first - WALL, record.last - WALL, record.count) for record in provenance.entries_for(A)
+    ] == [
         (0, 5, 2),  # the first entry keeps its place
         (2, 2, 1),
         (1, 4, 3),
@@ -47,48 +49,52 @@ def test_a_repeated_entry_is_counted_and_moves_to_the_end() -> None:
 
 
 def test_a_liar_does_not_bury_its_lies_under_changes_of_its_own_state() -> None:
-    told = Provenance(6, 100)
-    told.observe_events([ev.CandidateDiscovered(A, str(C))], WALL)
-    told.observe_events([ev.HintDisproved(B, A, WALL, 3), ev.StrikeGiven(A, "false_hints", 1)], WALL)
+    provenance = Provenance(6, 100)
+    provenance.observe_events([ev.CandidateDiscovered(A, str(C))], WALL)
+    provenance.observe_events([ev.HintDisproved(B, A, WALL, 3), ev.StrikeGiven(A, "false_hints", 1)], WALL)
     for number in range(20):
-        told.observe_events([hint(number)], WALL + number)
-    assert [record.what for record in told.entries_for(A)] == [
+        provenance.observe_events([hint(number)], WALL + number)
+    assert [record.what for record in provenance.entries_for(A)] == [
         "mentioned",
         "told a false or stale hint",
         "strike given",
         *["hint heard"] * 4,
     ]
-    assert details(told)[-1] == f"state 9 of {WALL + 19}"
+    assert details(provenance)[-1] == f"state 9 of {WALL + 19}"
 
 
 def test_conduct_entries_take_at_most_half_of_a_trail() -> None:
-    told = Provenance(6, 100)
-    told.observe_events([ev.CandidateDiscovered(A, str(C)), *(hint(number) for number in range(3))], WALL)
+    provenance = Provenance(6, 100)
+    provenance.observe_events(
+        [ev.CandidateDiscovered(A, str(C)), *(hint(number) for number in range(3))], WALL
+    )
     for number in range(20):
-        told.observe_events([ev.StrikeGiven(A, "false_hints", number)], WALL)
-    assert [record.what for record in told.entries_for(A)] == ["mentioned", *["strike given"] * 6]
+        provenance.observe_events([ev.StrikeGiven(A, "false_hints", number)], WALL)
+    assert [record.what for record in provenance.entries_for(A)] == ["mentioned", *["strike given"] * 6]
     for number in range(20):
-        told.observe_events([hint(number)], WALL + number)
-        entry_labels = [record.what for record in told.entries_for(A)]
+        provenance.observe_events([hint(number)], WALL + number)
+        entry_labels = [record.what for record in provenance.entries_for(A)]
         assert len(entry_labels) == 7
     assert entry_labels == ["mentioned", *["strike given"] * 3, *["hint heard"] * 3]
-    assert details(told)[1:4] == [f"false_hints, strike {number}" for number in (17, 18, 19)]
+    assert details(provenance)[1:4] == [f"false_hints, strike {number}" for number in (17, 18, 19)]
 
 
 def test_the_number_of_addresses_is_bounded_and_the_oldest_go_first() -> None:
-    told = make_provenance(size_max=10)
+    provenance = make_provenance(size_max=10)
     for number in range(50):
-        told.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL)
-        assert len(told) <= 10
-    assert [bool(told.entries_for(nth_address(number))) for number in range(50)] == [False] * 40 + [True] * 10
+        provenance.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL)
+        assert len(provenance) <= 10
+    assert [bool(provenance.entries_for(nth_address(number))) for number in range(50)] == [False] * 40 + [
+        True
+    ] * 10
 
 
 def test_invented_addresses_do_not_evict_members() -> None:
-    told, members = make_provenance(size_max=10), {nth_address(number) for number in range(5)}
+    provenance, members = make_provenance(size_max=10), {nth_address(number) for number in range(5)}
     for number in range(500):
-        told.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL, members)
-        assert len(told) <= 10
-    assert all(told.entries_for(member) for member in members)
+        provenance.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL, members)
+        assert len(provenance) <= 10
+    assert all(provenance.entries_for(member) for member in members)
     full = make_provenance(size_max=3)
     for number in range(5):
         full.observe_events([ev.CandidateDiscovered(nth_address(number), str(A))], WALL, members)
@@ -100,32 +106,32 @@ def test_invented_addresses_do_not_evict_members() -> None:
 def test_trails_stay_bounded_and_count_every_retained_event(
     happened: list[tuple[int, int]],
 ) -> None:
-    told = make_provenance(size_max=4)
+    provenance = make_provenance(size_max=4)
     for moment, (who, what) in enumerate(happened):
-        told.observe_events([hint(what, nth_address(who))], WALL + moment)
-        assert len(told) <= 4
-        story = told.entries_for(nth_address(who))
-        assert len(story) <= HISTORY + 1
-        assert story[-1].last == WALL + moment or story[0].last == WALL + moment
-        assert all(record.count >= 1 and record.first <= record.last for record in story)
-        keys = [(record.what, record.source, record.detail) for record in story]
+        provenance.observe_events([hint(what, nth_address(who))], WALL + moment)
+        assert len(provenance) <= 4
+        trail = provenance.entries_for(nth_address(who))
+        assert len(trail) <= HISTORY + 1
+        assert trail[-1].last == WALL + moment or trail[0].last == WALL + moment
+        assert all(record.count >= 1 and record.first <= record.last for record in trail)
+        keys = [(record.what, record.source, record.detail) for record in trail]
         assert len(keys) == len(set(keys))
 
 
 def test_one_event_is_recorded_for_every_address_it_concerns() -> None:
-    told = make_provenance()
-    told.observe_events([ev.HintDisproved(A, B, WALL, 3)], WALL)
-    assert [record.what for record in told.entries_for(A)] == ["hint disproved"]
-    assert [(record.what, record.detail) for record in told.entries_for(B)] == [
+    provenance = make_provenance()
+    provenance.observe_events([ev.HintDisproved(A, B, WALL, 3)], WALL)
+    assert [record.what for record in provenance.entries_for(A)] == ["hint disproved"]
+    assert [(record.what, record.detail) for record in provenance.entries_for(B)] == [
         ("told a false or stale hint", f"about {A}")
     ]
 
 
 def test_routine_events_and_events_without_an_address_are_not_recorded() -> None:
-    told = make_provenance()
+    provenance = make_provenance()
     routine = ev.PullFinished(A, "round", 1.0, 30, 1, 0, {}, "closed")
-    told.observe_events([ev.OwnStateSet(0, 1, WALL), ev.AdversarySet(None), routine], WALL)
-    assert len(told) == 0
+    provenance.observe_events([ev.OwnStateSet(0, 1, WALL), ev.AdversarySet(None), routine], WALL)
+    assert len(provenance) == 0
 
 
 def test_a_foreign_cluster_name_takes_bounded_space() -> None:
@@ -133,9 +139,9 @@ def test_a_foreign_cluster_name_takes_bounded_space() -> None:
     for number in range(30):
         world.tick(61.0)
         world.connect_and_reply(OUTSIDER, b"#cluster %d" % number + b"x" * 50_000)
-    story = world.node.views.explain(OUTSIDER, world.now).provenance
-    assert len(story) == 13
-    assert max(len(record.detail) for record in story) <= 70
+    trail = world.node.views.explain(OUTSIDER, world.now).provenance
+    assert len(trail) == 13
+    assert max(len(record.detail) for record in trail) <= 70
 
 
 def entry_labels(world: NodeHarness, address: Address) -> list[tuple[str, str, str]]:
@@ -168,11 +174,11 @@ def test_explain_covers_a_member_from_discovery_to_blacklisting() -> None:
         ("pull failed", "", "refused (check)"),
         ("blacklisted", "", "refused"),
     ]
-    story = world.node.views.explain(C, world.now)
-    assert story.row is not None
-    assert (story.row.tombstone_status, story.row.blacklisted) == ("dead", "refused")
-    assert (story.address, story.wall) == (C, world.now.wall)
-    assert [record.count for record in story.provenance] == [1, 1, 1, 1, 1, 1, 2, 1]
+    trail = world.node.views.explain(C, world.now)
+    assert trail.row is not None
+    assert (trail.row.tombstone_status, trail.row.blacklisted) == ("dead", "refused")
+    assert (trail.address, trail.wall) == (C, world.now.wall)
+    assert [record.count for record in trail.provenance] == [1, 1, 1, 1, 1, 1, 2, 1]
 
 
 def test_a_members_name_cannot_corrupt_its_trail() -> None:
@@ -205,6 +211,6 @@ def test_explain_shows_how_a_client_was_discovered_and_why_it_was_refused() -> N
 
 
 def test_without_a_history_nothing_is_kept() -> None:
-    told = Provenance(0, 100)
-    told.observe_events([hint(1), ev.CandidateDiscovered(A, str(C))], WALL)
-    assert (len(told), told.entries_for(A)) == (0, [])
+    provenance = Provenance(0, 100)
+    provenance.observe_events([hint(1), ev.CandidateDiscovered(A, str(C))], WALL)
+    assert (len(provenance), provenance.entries_for(A)) == (0, [])
