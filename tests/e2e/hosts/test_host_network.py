@@ -15,8 +15,8 @@ from tests.support.hosts.network import HostNetwork, HostsError, create_network,
 from tests.support.processes import ROOT, wait_until
 
 _TWO = """
-from tests.support.hosts.network import network
-with network() as lan:
+from tests.support.hosts.network import create_network
+with create_network() as lan:
     one, other = lan.start(2)
     other.freeze()
     print(lan.pid, one.node.pid, other.node.pid, lan.home, flush=True)
