@@ -1,5 +1,9 @@
-"""Machines by ssh: makes them run a node as a service, runs commands in turn, replaces secrets."""
+"""Operations on hosts, over ssh: installation, rolling deploys, secret rotation and the Ansible inventory.
+
+These commands use the operator's own `ssh` and `sudo`; cluster membership grants no access to a host. They
+run on real threads, without gevent.
+"""
 
 
 class DeployError(Exception):
-    """A machine can't be changed, or reached, as asked; the text is one line for the user."""
+    """A host cannot be reached or changed as requested. The message is one line for the user."""

@@ -1,8 +1,18 @@
-"""What `gossipd` runs first on another machine: this text alone, with Python 3.11 or later.
+"""The bootstrap script, which `BootstrapSession` runs as root on the target host.
 
-It says what the machine has. For `roll` and `secret --replace`, it passes questions on to the node there, or
-brings it another secret. For `install`, it takes a program as a tar archive, if the machine lacks that, and
-runs it. Each answer is a line that begins with HELLO; the others are for people.
+The source of this file is sent over ssh and executed on its own, so it may use only the standard library of
+Python 3.11. It reads JSON lines from standard input. Each reply is a line of JSON after `REPLY_PREFIX`; any
+other output is for the user.
+
+1. The script sends the host's facts (see `HostFacts`).
+2. It serves any number of requests, for `roll`, `inventory` and `secret --replace`:
+   `{"node", "request"}` is forwarded to a local node's control socket, and `{"new_secret", "over"}` inspects
+   or replaces the secret file.
+3. For `install` and `uninstall`, `{"program", "size", "is_package"}` names a copy of gossipd on the host, or
+   announces `size` bytes of a tar archive or Debian package. `{"args", "secret"}` then runs that gossipd.
+
+A Debian package may contain another release of gossipd, so its arguments, `REPORT_VARIABLE` and
+`REPLY_PREFIX` must stay compatible across releases.
 """
 
 from __future__ import annotations
@@ -24,14 +34,17 @@ from glob import glob
 from hashlib import sha256
 from typing import Any, BinaryIO
 
-COPY_DIR, PACKAGE_DIR_GLOB = "/opt/gossipd/lib", "/usr/lib/gossipd/lib/python3*/site-packages"
-SETTINGS_FILE, SECRET_FILE = "/etc/gossipd/gossipd.toml", "/etc/gossipd/cluster.secret"
+COPY_DIR = "/opt/gossipd/lib"
+PACKAGE_DIR_GLOB = "/usr/lib/gossipd/lib/python3*/site-packages"
+SETTINGS_FILE = "/etc/gossipd/gossipd.toml"
+SECRET_FILE = "/etc/gossipd/cluster.secret"
 CONTROL_SOCKET = "/run/gossipd/control.sock"
-CREDENTIALS_DIR = "/run/credentials/"  # what systemd has copied there at the start of a service
-SECRET_PREFIX, PEM_BEGIN = "gossipd-secret-", "-----BEGIN CERTIFICATE-----"
-TRANSITION_COMMENT = "# until all members have the secret"  # after `tls.mode`
+CREDENTIALS_DIR = "/run/credentials/"  # systemd's copies, made when a service starts
+SECRET_PREFIX = "gossipd-secret-"
+PEM_BEGIN = "-----BEGIN CERTIFICATE-----"
+TRANSITION_COMMENT = "# until all members have the secret"  # marks a temporary `tls.mode`
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
-REPLY_TIMEOUT_S = 60.0  # a node may make slow checks meanwhile
+REPLY_TIMEOUT_S = 60.0  # a request may run slow health checks
 STAGING_DIRS = (
     "/var/tmp",
     "/opt",
@@ -39,22 +52,24 @@ STAGING_DIRS = (
     "/var/lib",
     "/root",
     "/tmp",
-)  # where programs may be, for a while
+)  # for the uploaded program
 REPLY_PREFIX = "gossipd-machine "
-REPORT_VARIABLE = "GOSSIPD_REPORTS"  # a variable: with it, `gossipd install` says in such a line how it ended
+REPORT_VARIABLE = "GOSSIPD_REPORTS"  # if set, `gossipd install` reports its outcome in a reply line
 SHUTDOWN_PROPERTY = "PreparingForShutdown"
-# Everybody on the machine can read a command line, and the arguments may have keys, such as a chat's.
+# Arguments are passed on stdin: they may contain tokens, and every local user can read a command line.
 LAUNCHER = """import json, runpy, sys
 program, *sys.argv = json.load(sys.stdin)
 sys.path.insert(0, program)
 runpy.run_path(sys.argv[0], run_name="__main__")"""
 
 
-def send_reply(what: dict[str, Any]) -> None:
-    print(REPLY_PREFIX + json.dumps(what), flush=True)
+def send_reply(reply: dict[str, Any]) -> None:
+    """Write one protocol reply to standard output."""
+    print(REPLY_PREFIX + json.dumps(reply), flush=True)
 
 
 def read_or_empty(path: str) -> str:
+    """Return the text of a file, or "" if it cannot be read as UTF-8."""
     try:
         with open(path, encoding="utf-8") as file:
             return file.read()
@@ -63,7 +78,7 @@ def read_or_empty(path: str) -> str:
 
 
 def command_output(*command: str) -> str:
-    """Return what a program prints, or nothing if it fails."""
+    """Run a command and return its standard output, or "" if it is missing or fails."""
     try:
         return subprocess.check_output(command, stderr=subprocess.DEVNULL, text=True)
     except (OSError, subprocess.CalledProcessError):
@@ -71,62 +86,74 @@ def command_output(*command: str) -> str:
 
 
 def choose_staging_dir() -> str:
-    """Return a folder in which programs may run, and with more room than others of this kind."""
-    found = {}
-    for folder in STAGING_DIRS:
+    """Return the usable directory in `STAGING_DIRS` with the most free space. Exits if there is none."""
+    free_bytes = {}
+    for directory in STAGING_DIRS:
         with suppress(OSError):
-            here = os.statvfs(folder)
-            if not here.f_flag & (os.ST_RDONLY | getattr(os, "ST_NOEXEC", 0)) and os.access(folder, os.W_OK):
-                found[folder] = here.f_bavail * here.f_frsize
-    if not found:
+            stats = os.statvfs(directory)
+            if not stats.f_flag & (os.ST_RDONLY | getattr(os, "ST_NOEXEC", 0)) and os.access(
+                directory, os.W_OK
+            ):
+                free_bytes[directory] = stats.f_bavail * stats.f_frsize
+    if not free_bytes:
         sys.exit(
             f"gossipd: programs can run in none of {', '.join(STAGING_DIRS)}: they are read-only, or noexec"
         )
-    return max(found, key=lambda folder: found[folder])
+    return max(free_bytes, key=lambda directory: free_bytes[directory])
 
 
 def reachable_ip(connection: str) -> str:
-    """Return the IP where ssh reached this machine; through a tunnel, that from which it calls others."""
+    """Return the server IP from `connection`, the value of `$SSH_CONNECTION`, or "" if it has none.
+
+    A loopback address means that ssh came through a tunnel. The source IP of the host's default route is
+    returned then, if there is one.
+    """
     ip = (connection.split() + [""] * 3)[2]
     if ip.startswith("127.") or ip == "::1":
         with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            sock.connect(("192.0.2.1", 9))  # nobody's; nothing is sent
+            sock.connect(("192.0.2.1", 9))  # a documentation address; only selects a route and sends nothing
             return str(sock.getsockname()[0])
     return ip
 
 
-def gather_facts(connection: str, space: str) -> dict[str, Any]:
-    """Return what this machine has; `connection` is ssh's own description of how it was reached."""
-    text, settings = read_or_empty(SETTINGS_FILE), dict[str, Any]()
+def gather_facts(connection: str, staging_dir: str) -> dict[str, Any]:
+    """Describe this host as the JSON form of `HostFacts`. `connection` is the value of `$SSH_CONNECTION`."""
+    text = read_or_empty(SETTINGS_FILE)
+    settings = dict[str, Any]()
     with suppress(ValueError):
         settings = tomllib.loads(text)
-    node, tls = settings.get("node", {}), settings.get("tls", {})
-    is_open = TRANSITION_COMMENT in text or not (tls.get("secret") or tls.get("mode", "off") != "off")
+    node = settings.get("node", {})
+    tls = settings.get("tls", {})
+    is_unsecured = TRANSITION_COMMENT in text or not (tls.get("secret") or tls.get("mode", "off") != "off")
     return {
         "suffix": importlib.machinery.EXTENSION_SUFFIXES[0],
         "libc": os.confstr("CS_GNU_LIBC_VERSION") if "CS_GNU_LIBC_VERSION" in os.confstr_names else "",
         "ip": reachable_ip(connection),
         "known_as": node.get("advertise") or node.get("listen") or "",
         "programs": {
-            folder: read_or_empty(f"{folder}/gossipd.version")
-            for folder in (COPY_DIR, *glob(PACKAGE_DIR_GLOB))
+            directory: read_or_empty(f"{directory}/gossipd.version")
+            for directory in (COPY_DIR, *glob(PACKAGE_DIR_GLOB))
         },
         "package": command_output("dpkg-query", "--show", "--showformat=${Version}", "gossipd"),
         "runs": os.path.exists(CONTROL_SOCKET),
-        "is_open": is_open and os.path.exists(CONTROL_SOCKET),
+        "is_open": is_unsecured and os.path.exists(CONTROL_SOCKET),
         "boot_id": read_or_empty(BOOT_ID_FILE),
-        "free": min(shutil.disk_usage(folder).free for folder in (space, "/opt") if os.path.isdir(folder)),
+        "free": min(
+            shutil.disk_usage(directory).free
+            for directory in (staging_dir, "/opt")
+            if os.path.isdir(directory)
+        ),
     }
 
 
 def is_shutting_down() -> bool:
-    """Return whether the machine is about to stop or to boot again."""
+    """Return whether a shutdown or reboot of this host is scheduled or in progress."""
     login = "org.freedesktop.login1"
-    waits = command_output(
+    preparing = command_output(
         "busctl", "get-property", login, "/org/freedesktop/login1", f"{login}.Manager", SHUTDOWN_PROPERTY
     )
     state = command_output("systemctl", "show", "--property=SystemState", "--value")
-    return "stopping" in state or "true" in waits or os.path.exists("/run/systemd/shutdown/scheduled")
+    return "stopping" in state or "true" in preparing or os.path.exists("/run/systemd/shutdown/scheduled")
 
 
 def control_sockets() -> list[str]:
@@ -137,24 +164,28 @@ def control_sockets() -> list[str]:
 
 
 def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
-    """Pass a request on to the node here that has this address, or to any, and return its answer."""
+    """Send a control request to the local node with the address `node` ("" for any) and return its reply.
+
+    The reply gains `leaves`, which is true if the host is shutting down. If no such node responds, the result
+    has `problem` and the systemd `state` of the service instead.
+    """
     problem = "no node answers there"
     for path in control_sockets():
         with suppress(OSError, ValueError, KeyError), socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(REPLY_TIMEOUT_S)
             sock.connect(path)
             lines = sock.makefile("rw", encoding="utf-8")
-            found = json.loads(lines.readline())["node"]
-            if node in ("", found):
+            address = json.loads(lines.readline())["node"]
+            if node in ("", address):
                 print(json.dumps({"id": 1, **request}), file=lines, flush=True)
                 return {"leaves": is_shutting_down(), **json.loads(lines.readline())}
-            problem = f"another node is there: {found}"
+            problem = f"another node is there: {address}"
     state = command_output("systemctl", "show", "--property=ActiveState", "--value", "gossipd").strip()
     return {"problem": problem, "state": state}
 
 
 def replace_file(path: str, text: str) -> None:
-    """Write a file anew, whole or not at all, for the same users as before."""
+    """Atomically replace the content of an existing file, keeping its owner and mode. Raises OSError."""
     before = os.stat(path)
     with tempfile.TemporaryDirectory(prefix=".gossipd-", dir=os.path.dirname(path)) as private:
         with open(f"{private}/new", "w", encoding="utf-8") as file:
@@ -167,28 +198,35 @@ def replace_file(path: str, text: str) -> None:
 
 
 def find_secret_file() -> str:
-    """Return where the node here has its secret or, if none runs, where its service would."""
-    answer = forward_request("", {"do": "run", "line": "set tls.secret --json"})
-    found = [*json.loads(answer["lines"][0])[0]["value"]] if answer.get("ok") else []
-    named = tomllib.loads(read_or_empty(SETTINGS_FILE)).get("tls", {}).get("secret") or []
-    found += [named] if isinstance(named, str) else named
-    own = [path for path in found if not path.startswith(CREDENTIALS_DIR)]
+    """Return the real path of this host's secret file, which need not exist.
+
+    The running node's `tls.secret` is preferred, then the settings file's, then the default. systemd's
+    credential copies are skipped. Raises ValueError if the settings file is not valid TOML.
+    """
+    reply = forward_request("", {"do": "run", "line": "set tls.secret --json"})
+    paths = [*json.loads(reply["lines"][0])[0]["value"]] if reply.get("ok") else []
+    configured = tomllib.loads(read_or_empty(SETTINGS_FILE)).get("tls", {}).get("secret") or []
+    paths += [configured] if isinstance(configured, str) else configured
+    originals = [path for path in paths if not path.startswith(CREDENTIALS_DIR)]
     return os.path.realpath(
-        os.path.join(os.path.dirname(SETTINGS_FILE), os.path.expanduser([*own, SECRET_FILE][0]))
+        os.path.join(os.path.dirname(SETTINGS_FILE), os.path.expanduser([*originals, SECRET_FILE][0]))
     )
 
 
 def hash_secret(text: str) -> str:
-    """Return a hash of a secret or a pass, without its comments."""
+    """Return the SHA-256 of a secret or a pass, ignoring comments, blank lines and surrounding whitespace."""
     lines = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
     return sha256("\n".join(lines).encode()).hexdigest()
 
 
-def update_secret(new_secret: str, over: str) -> dict[str, Any]:
-    """Replace the secret here, unless the new text is empty; return what there is then.
+def update_secret(new_secret: str, expected_hash: str) -> dict[str, Any]:
+    """Replace the secret file with `new_secret`, unless that is empty, and describe the file's content.
 
-    `over` is the hash of what it may replace: somebody else may have done it. No key leaves the machine: a
-    secret is told by a hash, with its number, and a pass without its key.
+    This is a compare-and-swap: the file is replaced only if its hash is `expected_hash`. Otherwise another
+    rotation is running, and the result has `is_changed`. Every failure is returned as `problem`.
+
+    No key leaves the host. The result has `secrets` (the hash and number of each), `certificates` (a pass
+    without its key) and `hash` (of the whole file).
     """
     try:
         path = find_secret_file()
@@ -196,11 +234,11 @@ def update_secret(new_secret: str, over: str) -> dict[str, Any]:
         return {"problem": f"{SETTINGS_FILE} can't be read"}
     try:
         with open(path, "rb") as file:
-            is_wide = file.read(2) in (b"\xff\xfe", b"\xfe\xff")  # UTF-16, as PowerShell's `>` writes it
-        with open(path, encoding="utf-16" if is_wide else "utf-8-sig") as file:
+            is_utf16 = file.read(2) in (b"\xff\xfe", b"\xfe\xff")  # UTF-16, as PowerShell's `>` writes it
+        with open(path, encoding="utf-16" if is_utf16 else "utf-8-sig") as file:
             text = file.read()
         if new_secret and hash_secret(text) != hash_secret(new_secret):
-            if hash_secret(text) != over:
+            if hash_secret(text) != expected_hash:
                 return {"problem": "somebody else is replacing its secret, too", "is_changed": True}
             replace_file(path, new_secret)
             text = new_secret
@@ -219,72 +257,81 @@ def update_secret(new_secret: str, over: str) -> dict[str, Any]:
 
 
 def serve_requests(source: BinaryIO) -> dict[str, Any]:
-    """Do what is asked of the node here, or of its secret; return the first line that is something else."""
+    """Serve node and secret requests from `source`. Return the first other message, or {} at end of input."""
     while True:
-        order: dict[str, Any] = json.loads(source.readline() or "{}")  # nothing: the other side has given up
-        if "node" in order:
-            send_reply(forward_request(order["node"], order["request"]))
-        elif "new_secret" in order:
-            send_reply(update_secret(order["new_secret"], order["over"]))
+        message: dict[str, Any] = json.loads(source.readline() or "{}")  # {} at EOF: the client has gone
+        if "node" in message:
+            send_reply(forward_request(message["node"], message["request"]))
+        elif "new_secret" in message:
+            send_reply(update_secret(message["new_secret"], message["over"]))
         else:
-            return order
+            return message
 
 
-def receive_program(source: BinaryIO, private: str, size: int, is_package: bool) -> None:
-    """Take a program: a Debian package as it is, or an archive, which is unpacked."""
-    path = f"{private}/gossipd.deb"
+def receive_program(source: BinaryIO, work_dir: str, size: int, is_package: bool) -> None:
+    """Read `size` bytes into `work_dir`: a Debian package as `gossipd.deb`, or an archive as `lib/`."""
+    path = f"{work_dir}/gossipd.deb"
     with open(path, "wb") as file:
         while size and (data := source.read(min(size, 1 << 16))):
             size -= file.write(data)
     if not is_package:
         with tarfile.open(path) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", lambda member, path: member)
-            archive.extractall(f"{private}/lib")
+            archive.extractall(f"{work_dir}/lib")
         os.unlink(path)
 
 
 def install_package(package: str) -> str:
-    """Install a Debian package without an index, and return the folder of its program, or why it failed."""
+    """Install a Debian package file with apt-get and return the directory of its Python modules.
+
+    The package index is not updated. On failure the script exits with apt's reason.
+    """
     command = ["apt-get", "install", "--yes", "--quiet", "--allow-downgrades", package]
-    # Another one may be at work, as on each new machine. In the usual folder for downloads, none would wait.
+    # New hosts often run apt already, so wait for its lock. apt does not wait for the lock of the default
+    # download directory, so use a private one.
     command += ["-o", "DPkg::Lock::Timeout=600", "-o", f"Dir::Cache::Archives={os.path.dirname(package)}/"]
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C"}
     if shutil.which(command[0]) is None:
         sys.exit("gossipd: there is no apt-get for a Debian package; leave out --package")
-    said = []
+    output = []
     apt = subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment
     )
     for data in apt.stdout or ():
-        said.append(data.decode(errors="replace").strip())
-        if "lock" in said[-1]:
+        output.append(data.decode(errors="replace").strip())
+        if "lock" in output[-1]:
             print("waits for another apt", flush=True)
     if apt.wait():
-        why = [line for line in said if " Depends: " in line] or [line for line in said if line[:2] == "E:"]
-        sys.exit(f"gossipd: the Debian package can't be installed: {[*why, *said][0]}")
+        reasons = [line for line in output if " Depends: " in line] or [
+            line for line in output if line[:2] == "E:"
+        ]
+        sys.exit(f"gossipd: the Debian package can't be installed: {[*reasons, *output][0]}")
     return glob(PACKAGE_DIR_GLOB)[0]
 
 
-def run_gossipd(private: str, brought: dict[str, Any]) -> int:
-    """Take a program and its arguments from standard input, run it, and return its exit status."""
+def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:
+    """Receive the program that `header` announces, then its arguments; run it and return its exit status.
+
+    Both come from standard input. `work_dir` must be private, because the cluster secret is written there.
+    """
     source = sys.stdin.buffer
-    if brought.get("size"):
-        receive_program(source, private, brought["size"], brought["is_package"])
-    wanted = json.loads(source.readline() or "{}")
-    if not wanted:
+    if header.get("size"):
+        receive_program(source, work_dir, header["size"], header["is_package"])
+    invocation = json.loads(source.readline() or "{}")
+    if not invocation:
         return 1
-    if wanted["secret"]:
-        with open(f"{private}/secret", "w", encoding="utf-8") as file:  # the folder is for this user only
-            file.write(wanted["secret"])
-        wanted["args"] += ["--secret", f"{private}/secret"]
-    program = brought["program"] or f"{private}/lib"
-    if brought["is_package"]:
-        program = install_package(f"{private}/gossipd.deb")
-    told = json.dumps([program, f"{program}/gossipd.py", *wanted["args"]]).encode()
-    send_reply({"has_begun": True})  # older versions don't say whether they have changed anything
+    if invocation["secret"]:
+        with open(f"{work_dir}/secret", "w", encoding="utf-8") as file:  # the directory has mode 0700
+            file.write(invocation["secret"])
+        invocation["args"] += ["--secret", f"{work_dir}/secret"]
+    program = header["program"] or f"{work_dir}/lib"
+    if header["is_package"]:
+        program = install_package(f"{work_dir}/gossipd.deb")
+    launcher_input = json.dumps([program, f"{program}/gossipd.py", *invocation["args"]]).encode()
+    send_reply({"has_begun": True})  # older releases do not report whether they changed anything
     os.environ[REPORT_VARIABLE] = "yes"
     command = [sys.executable, "-I", "-c", LAUNCHER]
-    return subprocess.run(command, input=told, stderr=subprocess.STDOUT).returncode
+    return subprocess.run(command, input=launcher_input, stderr=subprocess.STDOUT).returncode
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Work on several machines at once by ssh: for `install`, `roll`, `secret --replace` and `inventory`.
+"""Parallel ssh sessions, shared by `install`, `roll`, `secret --replace` and `inventory`.
 
-Each machine has a line: at a terminal what happens there now, and everywhere how it ended. What `ssh` and
-`sudo` ask comes one question after the other, for all machines together.
+Worker threads do the work on each host. Each host has one line of output: its progress (at a terminal only),
+then its result. Prompts from `ssh` and `sudo` are forwarded to the main thread, which shows one at a time.
 """
 
 from __future__ import annotations
@@ -23,40 +23,44 @@ from gossip.deploy.ssh import BootstrapSession, LoginPrompt, SshSession, Unanswe
 from gossip.util.terminal import print_lines, print_note
 
 _WORKERS_MAX: Final = 32
-_CONNECTING_MAX: Final = (
-    8  # sshd drops callers from the tenth on that haven't logged in, and a jump host is one
-)
-_CURSOR_UP_AND_CLEAR: Final = "\x1b[{}F\x1b[J"  # and clears what is below
-_CURSOR_UP_ONE: Final = "\x1b[F"  # before the end of a line that has nothing
+_CONNECTING_MAX: Final = 8  # sshd, as on a jump host, drops unauthenticated connections from the tenth on
+_CURSOR_UP_AND_CLEAR: Final = "\x1b[{}F\x1b[J"
+_CURSOR_UP_ONE: Final = "\x1b[F"  # cancels the newline after an empty redraw
 _SessionT = TypeVar("_SessionT", bound=SshSession)
 _Item = TypeVar("_Item")
 
 
 class ProgressBoard:
-    """Shows what machines do. Threads may call it."""
+    """A status line per host, redrawn in place at a terminal. Elsewhere only results are printed.
+
+    Thread-safe. Prints nothing unless `is_visible`.
+    """
 
     def __init__(self, *, is_visible: bool) -> None:
         self._column = 0
         self._size = shutil.get_terminal_size()
-        self._is_visible, self._is_terminal = is_visible, sys.stdout.isatty()
-        self._in_progress: dict[str, str] = {}  # what those do that haven't ended
-        self._drawn_lines = 0  # how many lines have that at the terminal
-        self._finished_lines: list[str] = []  # lines that are still to be shown
+        self._is_visible = is_visible
+        self._is_terminal = sys.stdout.isatty()
+        self._in_progress: dict[str, str] = {}  # status text by host
+        self._drawn_lines = 0  # progress lines now on the terminal
+        self._finished_lines: list[str] = []  # results not printed yet
         self._lock = Lock()
 
     def add_hosts(self, names: Sequence[str]) -> None:
+        """Add a progress line for each host. `names` must not be empty."""
         with self._lock:
             self._in_progress |= dict.fromkeys(names, "connects")
             self._column = max(self._column, *(len(name) + 2 for name in names))
             self._draw()
 
     def update(self, name: str, text: str) -> None:
+        """Replace a host's progress text."""
         with self._lock:
             self._in_progress[name] = text
             self._draw()
 
     def finish(self, name: str, text: str, details: Sequence[str] = ()) -> None:
-        """Show how it ended at a machine, with these lines below; nothing without a text."""
+        """Replace a host's progress line with its result and indented `details`; print nothing if no `text`."""
         with self._lock:
             del self._in_progress[name]
             if text:
@@ -65,51 +69,53 @@ class ProgressBoard:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Draw nothing before the end, because the user is asked something."""
+        """Suspend drawing for the `with` block, so that a prompt or notice is not overwritten."""
         with self._lock:
-            was_shown, self._is_visible = self._is_visible, False
+            was_visible = self._is_visible
+            self._is_visible = False
         try:
             yield
         finally:
             with self._lock:
-                self._is_visible, self._drawn_lines = was_shown, 0
+                self._is_visible = was_visible
+                self._drawn_lines = 0
                 self._draw()
 
     def _draw(self) -> None:
+        """Print new results, then redraw the progress lines if they fit the terminal. Needs the lock."""
         if not self._is_visible:
             return
-        is_live = self._is_terminal and len(self._in_progress) < self._size.lines
-        now = (
-            [self._format_line(*row)[: self._size.columns - 1] for row in self._in_progress.items()]
-            if is_live
-            else []
-        )
-        lines, self._finished_lines = [*self._finished_lines, *now], []
+        progress = []
+        if self._is_terminal and len(self._in_progress) < self._size.lines:
+            width = self._size.columns - 1
+            progress = [self._format_line(name, text)[:width] for name, text in self._in_progress.items()]
+        lines = [*self._finished_lines, *progress]
+        self._finished_lines = []
         if lines or self._drawn_lines:
             up = _CURSOR_UP_AND_CLEAR.format(self._drawn_lines) if self._drawn_lines else ""
             first, *others = lines or [_CURSOR_UP_ONE]
             print_lines([up + first, *others])
-            self._drawn_lines = len(now)
+            self._drawn_lines = len(progress)
 
     def _format_line(self, name: str, text: str) -> str:
         return f"{name.ljust(self._column)}{text}"
 
 
 class Fleet:
-    """The connections to several machines, and what people are asked and shown meanwhile.
+    """The ssh sessions of one command, with their progress display and their prompts.
 
-    The main thread asks, because Ctrl-C reaches only that one. The others wait for their answers, which are
-    remembered as long as the command runs.
+    Only the main thread prompts the user, because only it receives Ctrl-C. A worker blocks until its prompt
+    is answered. Answers are cached in memory until the command ends. `stopped` is set by `abort`.
     """
 
     def __init__(self, *, show_progress: bool = True) -> None:
         self.board = ProgressBoard(is_visible=show_progress)
-        self.prompted_hosts: set[str] = set()  # those on whose way somebody was asked something
+        self.prompted_hosts: set[str] = set()  # hosts that have caused a prompt
         self.stopped = Event()
         self._connecting = BoundedSemaphore(_CONNECTING_MAX)
         self._sessions_lock = Lock()
         self._sessions: list[SshSession] = []
-        self._main_thread_calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()  # for answers
+        self._main_thread_calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()  # None only wakes it
         self._cached_answers: dict[str, str] = {}
         self._may_prompt = sys.stdin.isatty()
 
@@ -119,29 +125,34 @@ class Fleet:
         items: Sequence[_Item],
         on_interrupt: Callable[[], object] | None = None,
     ) -> None:
-        """Do this work on all items at once.
+        """Call `work` for each item in a thread pool, and serve prompts until all calls have returned.
 
-        Each Ctrl-C calls `stop`, or else ends all connections. KeyboardInterrupt is raised at the end.
+        Must be called from the main thread. Each Ctrl-C calls `on_interrupt` (default: `abort`), and
+        KeyboardInterrupt is raised once the workers have finished. An exception from `work` is re-raised
+        then, too.
         """
-        was_stopped = False
+        was_interrupted = False
         with ThreadPoolExecutor(_WORKERS_MAX) as pool:
             jobs = [pool.submit(work, item) for item in items]
             for job in jobs:
                 job.add_done_callback(lambda _: self._main_thread_calls.put(None))
             while not all(job.done() for job in jobs):
                 try:
-                    if answer := self._main_thread_calls.get():
-                        answer()
+                    if serve_prompt := self._main_thread_calls.get():
+                        serve_prompt()
                 except KeyboardInterrupt:
-                    self._may_prompt, was_stopped = False, True
+                    self._may_prompt = False
+                    was_interrupted = True
                     (on_interrupt or self.abort)()
         for job in jobs:
-            job.result()  # raises what is a fault of ours
-        if was_stopped:
+            job.result()  # re-raises an exception from the worker
+        if was_interrupted:
             raise KeyboardInterrupt
 
     def capture_error(self, work: Callable[[], object]) -> str:
-        """Do something to a machine, and return why it failed, or nothing."""
+        """Call `work` and return the message of its DeployError ("interrupted" after `abort`), or "" on
+        success.
+        """
         try:
             work()
         except DeployError as error:
@@ -149,74 +160,87 @@ class Fleet:
         return ""
 
     def connect(self, name: str, destination: str) -> BootstrapSession:
-        """Connect to a machine; do it again if the connection has ended because the user was asked."""
+        """Open a root session to `destination` ("" for this host) and complete the handshake.
+
+        `name` labels the host's prompts. Reconnects if ssh timed out while the user was answering a prompt.
+        Call it only from a worker of `run_parallel`. Raises DeployError.
+        """
+        new_session = partial(BootstrapSession, destination, partial(self._prompt, name))
         with self._connecting:
-            remote = self._open_session(partial(BootstrapSession, destination, partial(self._prompt, name)))
+            remote = self._open_session(new_session)
             while not remote.handshake():
-                remote = self._open_session(
-                    partial(BootstrapSession, destination, partial(self._prompt, name), use_long_timeout=True)
-                )
+                remote = self._open_session(partial(new_session, use_long_timeout=True))
         return remote
 
     def run_command(self, name: str, destination: str, line: str, on_output: Callable[[str], None]) -> int:
-        """Run a line of shell on a machine, and return its exit status; `tell` gets what it prints."""
-        return self._open_session(
-            partial(start_command, destination, partial(self._prompt, name), line, on_output)
-        ).wait()
+        """Run a shell command on a host as the login user, and return its exit status.
+
+        `on_output` receives each line that it prints. Raises DeployError if ssh cannot start or a prompt is
+        not answered.
+        """
+        on_prompt = partial(self._prompt, name)
+        session = self._open_session(partial(start_command, destination, on_prompt, line, on_output))
+        return session.wait()
 
     def abort(self) -> None:
-        """End all connections, so that all work ends."""
+        """Kill all sessions and refuse new ones, so that all workers finish."""
         with self._sessions_lock:
             self.stopped.set()
-            for each in self._sessions:
-                each.kill()
+            for session in self._sessions:
+                session.kill()
 
     def _open_session(self, connect: Callable[[], _SessionT]) -> _SessionT:
+        """Call `connect` and register the session for `abort`. Raises DeployError if already aborted."""
         with self._sessions_lock:
             if self.stopped.is_set():
                 raise DeployError("interrupted")
             self._sessions.append(opened := connect())
         return opened
 
-    # Questions.
+    # Prompts.
 
-    def _prompt(self, name: str, question: LoginPrompt, tried: Iterable[str]) -> str:
-        """Return the answer for a machine, other than those that it has refused; raise Unanswered."""
+    def _prompt(self, name: str, prompt: LoginPrompt, tried: Iterable[str]) -> str:
+        """Pass a prompt to the main thread and block until it is answered. Raises UnansweredPromptError.
+
+        `tried` has the answers that this host has already rejected.
+        """
         self.prompted_hosts.add(name)
         answer: Future[str] = Future()
-        self._main_thread_calls.put(partial(self._resolve_prompt, name, question, tried, answer))
+        self._main_thread_calls.put(partial(self._resolve_prompt, name, prompt, tried, answer))
         return answer.result()
 
     def _resolve_prompt(
-        self, name: str, question: LoginPrompt, tried: Iterable[str], answer: Future[str]
+        self, name: str, prompt: LoginPrompt, tried: Iterable[str], answer: Future[str]
     ) -> None:
-        known = self._cached_answers.get(question.cache_key)
+        """Complete `answer` from the cache or, if that has no untried answer, by prompting the user."""
+        text = self._cached_answers.get(prompt.cache_key)
         try:
-            if known is None or known in tried:
-                known = self._read_answer(name, question)
+            if text is None or text in tried:
+                text = self._read_answer(name, prompt)
         except UnansweredPromptError as error:
             answer.set_exception(error)
         except BaseException:
             answer.set_exception(UnansweredPromptError("interrupted"))
             raise
         else:
-            if question.cache_key:
-                self._cached_answers[question.cache_key] = known
-            answer.set_result(known)
+            if prompt.cache_key:
+                self._cached_answers[prompt.cache_key] = text
+            answer.set_result(text)
 
-    def _read_answer(self, name: str, question: LoginPrompt) -> str:
-        if not question.is_pending():
+    def _read_answer(self, name: str, prompt: LoginPrompt) -> str:
+        """Show a prompt and return what the user types. Raises UnansweredPromptError if nobody can answer."""
+        if not prompt.is_pending():
             raise UnansweredPromptError("nobody waits for the answer any more")
         if not self._may_prompt:
-            raise UnansweredPromptError(f"{question.remedy}, or type the same command at a terminal")
-        *before, last = [printable(line) for line in question.text.splitlines() if line.strip()]
+            raise UnansweredPromptError(f"{prompt.remedy}, or type the same command at a terminal")
+        *before, last = [printable(line) for line in prompt.text.splitlines() if line.strip()]
         with self.board.paused():
             for line in before:
                 print_note(line)
             try:
-                if question.is_hidden:
+                if prompt.is_hidden:
                     return getpass(f"{name}: {last.strip()} ")
                 print_note(f"{name}: {last}")
                 return input()
             except EOFError:
-                raise UnansweredPromptError(question.remedy) from None
+                raise UnansweredPromptError(prompt.remedy) from None

@@ -1,4 +1,9 @@
-"""TODO: split from gossip/deploy/install_command.py."""
+"""Parse the hosts named on the command line or in a `--machines` file.
+
+Each line has an ssh destination, optionally followed by the node's name, tags and settings:
+
+    root@10.0.0.7  web-7  role=web  "room=2nd floor"  log.level=debug  # a comment
+"""
 
 from __future__ import annotations
 
@@ -20,76 +25,80 @@ _INVALID_HOST: Final = re.compile(r"-.*|.*[=,;|<>()].*|\W*")
 _SECTIONS: Final = {key.partition(".")[0] for key in SETTINGS}
 
 
-# The machines that people name.
-
-
 class HostSpec(NamedTuple):
-    """A machine, and the arguments for its own `gossipd install`."""
+    """An ssh destination, and the extra `gossipd install` arguments for that host alone."""
 
     destination: str
     args: tuple[str, ...] = ()
 
 
 def hosts_from_args(args: argparse.Namespace) -> list[HostSpec]:
-    """Return the machines that the arguments `host` and `machines` name; raise ConfigError."""
+    """Return the hosts in the file `args.machines`, then the others in `args.host`. Raises ConfigError."""
     try:
-        found = parse_host_list(read_text(args.machines, SETTINGS_MAX).splitlines()) if args.machines else []
-        if args.machines and not found:  # without any, it would be this machine
+        listed = parse_host_list(read_text(args.machines, SETTINGS_MAX).splitlines()) if args.machines else []
+        if args.machines and not listed:  # an empty list would mean the local host
             raise ValueError("no machine is in it")
     except (UnreadableError, ValueError) as error:
         raise ConfigError(f"{abbreviate(args.machines)}: {error}") from None
-    known = {machine.destination for machine in found}
+    known = {spec.destination for spec in listed}
     try:
         others = [_parse_host_line(host) for host in dict.fromkeys(args.host) if host not in known]
-        return [*found, *filter(None, others)]
+        return [*listed, *filter(None, others)]
     except ValueError as error:
         raise ConfigError(str(error)) from None
 
 
 def parse_host_list(lines: Iterable[str]) -> list[HostSpec]:
-    """Return the machines of a table; raise ValueError, which names the line."""
-    found: dict[str, HostSpec] = {}
+    """Parse the lines of a host list.
+
+    Raises ValueError, with the line number, for an error or a duplicate.
+    """
+    hosts: dict[str, HostSpec] = {}
     for number, line in enumerate(lines, 1):
         try:
-            if machine := _parse_host_line(line):
-                if machine.destination in found:
-                    raise ValueError(f"{abbreviate(machine.destination)} is there twice")
-                found[machine.destination] = machine
+            if host := _parse_host_line(line):
+                if host.destination in hosts:
+                    raise ValueError(f"{abbreviate(host.destination)} is there twice")
+                hosts[host.destination] = host
         except (ValueError, ConfigError) as error:
             raise ValueError(f"line {number}: {error}") from None
-    return list(found.values())
+    return list(hosts.values())
 
 
 def _parse_host_line(line: str) -> HostSpec | None:
-    """Return the machine of a line, or None if it has at most a comment; raise ValueError or ConfigError."""
-    words = list(_tokenize(normalize_text(line)))
-    if not words:
+    """Parse one line; return None if it is blank or a comment. Raises ValueError or ConfigError."""
+    tokens = list(_tokenize(normalize_text(line)))
+    if not tokens:
         return None
-    where, *pairs = words
-    name = [pairs.pop(0)] if pairs and "=" not in pairs[0] else []
-    if _INVALID_HOST.fullmatch(where) or not all("=" in pair for pair in pairs):
+    destination, *pairs = tokens
+    name_args = ["--name", pairs.pop(0)] if pairs and "=" not in pairs[0] else []
+    if _INVALID_HOST.fullmatch(destination) or not all("=" in pair for pair in pairs):
         raise ValueError(_EXPECTED)
-    return HostSpec(where, (*(part for each in name for part in ("--name", each)), *_pairs_to_options(pairs)))
+    return HostSpec(destination, (*name_args, *_pairs_to_options(pairs)))
 
 
 def _tokenize(line: str) -> Iterator[str]:
-    """Yield the words of a line up to its comment, without their quotes."""
-    at = 0
-    while at < len(line) and line[at] != "#":
-        word = _TOKEN.match(line, at)
-        if word is None:
-            raise ValueError(f"{abbreviate(line[at:])}: the other quote is missing")
-        yield normalize_text(_QUOTED.sub(lambda quoted: "".join(quoted.groups("")), word[0]))
-        at = word.end()
+    """Yield the unquoted tokens of a line, up to its comment. Raises ValueError for an unclosed quote."""
+    position = 0
+    while position < len(line) and line[position] != "#":
+        token = _TOKEN.match(line, position)
+        if token is None:
+            raise ValueError(f"{abbreviate(line[position:])}: the other quote is missing")
+        yield normalize_text(_QUOTED.sub(lambda quoted: "".join(quoted.groups("")), token[0]))
+        position = token.end()
 
 
 def _pairs_to_options(pairs: Iterable[str]) -> Iterator[str]:
+    """Yield `--set PAIR` for each KEY=VALUE that names a setting, and `--tag PAIR` for any other.
+
+    Raises ValueError for a likely typo and ConfigError for an invalid setting.
+    """
     for pair in pairs:
         key, _, value = pair.partition("=")
-        if slip := find_quote_typo(key) or find_quote_typo(value):
-            raise ValueError(f"{abbreviate(pair)}: {slip}")
+        if typo := find_quote_typo(key) or find_quote_typo(value):
+            raise ValueError(f"{abbreviate(pair)}: {typo}")
         section, dot, _ = key.partition(".")
         is_setting = find_setting_type(key) is not None or bool(dot and section in _SECTIONS)
         if is_setting:
-            parse_setting(pair)  # so a mistake is found before any machine is touched
+            parse_setting(pair)  # validate before any host is changed
         yield from ("--set" if is_setting else "--tag", pair)

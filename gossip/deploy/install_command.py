@@ -1,9 +1,7 @@
-"""`gossipd install` makes machines run a node as a service; `gossipd uninstall` takes that away.
+"""The `gossipd install` and `gossipd uninstall` subcommands.
 
-Without a machine among the arguments, it is this one. The others are reached by ssh, all at once. A table may
-list them. A line says where ssh finds a machine, and the node's name, tags and settings may follow:
-
-    root@10.0.0.7  web-7  role=web  "room=2nd floor"  log.level=debug  # a comment
+Without hosts they act on this host, through `local_install`. With hosts they connect to all of them in
+parallel, upload gossipd where needed, and run the same subcommand there.
 """
 
 from __future__ import annotations
@@ -37,18 +35,21 @@ from gossip.util.formatting import abbreviate
 from gossip.util.paths import expand_path
 from gossip.util.terminal import print_error, print_lines, print_note
 
-_DONE, _FAILED = 0, 1
-_LOCAL_OPTIONS: Final = ("machines", "package", "secret")  # files of this machine, whose content is sent
+_DONE = 0
+_FAILED = 1
+_LOCAL_OPTIONS: Final = ("machines", "package", "secret")  # local files: never forwarded as options
 _PACKAGE_NAME: Final = re.compile(r"(.*/)?gossipd_[^_/]+_\w+\.deb")
-# What people read of a machine for each end that `here.py` reports. Others say it by their last line.
+# The result line for each outcome of `local_install`. Without an outcome, the host's last line is shown.
 _OUTCOME_TEXTS: Final = {
     local_install.MEMBER: "a member",
     local_install.ALONE: "runs, and knows no other member yet; --join leads to one",
-    local_install.NO_SYSTEMD: "systemd isn't running there; `gossipd install` says there how to start the node",
+    local_install.NO_SYSTEMD: (
+        "systemd isn't running there; `gossipd install` says there how to start the node"
+    ),
     local_install.REMOVED: "removed",
     local_install.PACKAGE_STAYS: "removed, but the Debian package stays; `apt remove gossipd` removes it",
 }
-_SEED_WAIT_S: Final = 5.0  # how long machines wait for slower ones that they could join through
+_SEED_WAIT_S: Final = 5.0  # how long to wait for slower hosts that could serve as seeds
 _POLL_INTERVAL_S: Final = 0.1
 _SEEDS_MAX: Final = 3
 _REQUIRED_BYTES: Final = 100 << 20  # unpacked, copied and compiled
@@ -56,6 +57,7 @@ _WILDCARD_PREFIXES: Final = ("0.0.0.0:", "[::]:")
 
 
 def install(argv: Sequence[str]) -> int:
+    """Run `gossipd install` and return the exit status. Raises ConfigError for invalid input."""
     parser = CommandLineParser(
         prog="gossipd.py install",
         description="Run a node as a service, on this machine or by ssh. Run again, it changes what differs.",
@@ -70,20 +72,22 @@ def install(argv: Sequence[str]) -> int:
     add("--name", metavar="NAME", help="what people call this node")
     add("--tag", metavar="KEY=VALUE", action="append", default=[], help="what else it says about itself")
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="a setting; repeatable")
-    add("--at-first", action="append", default=[], help=argparse.SUPPRESS)  # as --set, in a new file only
-    add("--close", choices=[*TLS_MODE_BY_PHASE], help=argparse.SUPPRESS)  # half of an open cluster
+    add("--at-first", action="append", default=[], help=argparse.SUPPRESS)  # --set, for a new file only
+    # The phase of securing a running cluster; see `_install_remotely`.
+    add("--close", choices=[*TLS_MODE_BY_PHASE], help=argparse.SUPPRESS)
     args = parser.parse_args(argv)
-    machines = hosts_from_args(args)
-    if args.package and not (machines and _PACKAGE_NAME.fullmatch(args.package)):
+    hosts = hosts_from_args(args)
+    if args.package and not (hosts and _PACKAGE_NAME.fullmatch(args.package)):
         parser.error("--package is a file such as gossipd_VERSION_amd64.deb, for machines that are named")
-    if not machines:
+    if not hosts:
         return _run_locally(local_install.install, args)
-    if (args.listen or args.name) and len(machines) > 1:
+    if (args.listen or args.name) and len(hosts) > 1:
         parser.error("--listen and --name are for one machine; a file for --machines has a line for each")
-    return _install_remotely(machines, args, _forwarded_options(parser, args))
+    return _install_remotely(hosts, args, _forwarded_options(parser, args))
 
 
 def uninstall(argv: Sequence[str]) -> int:
+    """Run `gossipd uninstall` and return the exit status. Raises ConfigError for an invalid host list."""
     parser = CommandLineParser(
         prog="gossipd.py uninstall",
         description="Stop the service and remove it. Settings, members and the node's key stay.",
@@ -91,14 +95,15 @@ def uninstall(argv: Sequence[str]) -> int:
     _add_common_arguments(parser)
     parser.add_argument("--purge", action="store_true", help="remove these, too, with the user gossipd")
     args = parser.parse_args(argv)
-    machines = hosts_from_args(args)
-    if not machines:
+    hosts = hosts_from_args(args)
+    if not hosts:
         return _run_locally(local_install.uninstall, args)
-    words = ["uninstall", *_forwarded_options(parser, args)]
-    return RemoteInstaller(machines, lambda *_: words, is_dry_run=args.dry_run).run()
+    remote_args = ["uninstall", *_forwarded_options(parser, args)]
+    return RemoteInstaller(hosts, lambda *_: remote_args, is_dry_run=args.dry_run).run()
 
 
 def _add_common_arguments(parser: CommandLineParser) -> None:
+    """Add the arguments that `install` and `uninstall` share."""
     add = parser.add_argument
     add("host", nargs="*", metavar="HOST", help="a machine, as ssh takes it, such as root@10.0.0.5")
     add("--machines", metavar="FILE", help="a file with a line for each: root@10.0.0.7 web-7 role=web")
@@ -109,24 +114,30 @@ def _add_common_arguments(parser: CommandLineParser) -> None:
 def _run_locally(
     command: Callable[[argparse.Namespace, InstallTarget], str], args: argparse.Namespace
 ) -> int:
-    system, end = InstallTarget(args.root), ""
+    """Run an install or uninstall function on this host, print any DeployError, and return the exit status.
+
+    When started by the bootstrap script, also print the outcome as a protocol reply.
+    """
+    target = InstallTarget(args.root)
+    outcome = ""
     try:
-        if system.is_live_system and not (system.is_superuser or args.dry_run):
+        if target.is_live_system and not (target.is_superuser or args.dry_run):
             raise DeployError("only root can do that: try sudo")
-        end = command(args, system)
+        outcome = command(args, target)
     except DeployError as error:
-        # On another machine, this program's name is that of a copy that is soon gone.
-        (print_note if REPORT_VARIABLE in os.environ else print_error)(f"{error}")
+        # In a remote run, omit the program name: it is that of a temporary copy.
+        report = print_note if REPORT_VARIABLE in os.environ else print_error
+        report(str(error))
         return _FAILED
     finally:
         if REPORT_VARIABLE in os.environ:
-            print_lines([REPLY_PREFIX + json.dumps({"has_begun": system.has_begun, "end": end})])
+            print_lines([REPLY_PREFIX + json.dumps({"has_begun": target.has_begun, "end": outcome})])
     return _DONE
 
 
 def _forwarded_options(parser: CommandLineParser, args: argparse.Namespace) -> list[str]:
-    """Return the options for the machines themselves: all that were given, without those for this one."""
-    words: list[str] = []
+    """Return the non-default options in `args` as remote arguments, except those naming local files."""
+    options: list[str] = []
     for action in parser._actions:
         given = getattr(args, action.dest, None)
         if (
@@ -136,45 +147,53 @@ def _forwarded_options(parser: CommandLineParser, args: argparse.Namespace) -> l
         ):
             (option,) = action.option_strings
             values = given if isinstance(given, list) else [given]
-            words += [option if value is True else f"{option}={value}" for value in values]
-    return words
+            options += [option if value is True else f"{option}={value}" for value in values]
+    return options
 
 
-def _install_remotely(machines: Sequence[HostSpec], args: argparse.Namespace, passed: Sequence[str]) -> int:
-    """Install the service on other machines, which join each other, and return the exit status.
+def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, options: Sequence[str]) -> int:
+    """Install the service on `hosts`, seeded with each other's addresses, and return the exit status.
 
-    An open cluster gets a secret in two halves: first all nodes speak both plain text and TLS, then only TLS.
+    A running cluster without a secret is secured in two phases, so that it never partitions. First every node
+    gets the secret and accepts both plain text and TLS. Once all have succeeded, every node requires TLS.
     """
     both, only_tls = TLS_MODE_BY_PHASE
 
-    def words(machine: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
-        own = [f"node.listen={Address(facts.ip, DEFAULT_PORT)}"]
+    def build_args(host: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
+        initial = [f"node.listen={Address(facts.ip, DEFAULT_PORT)}"]
         if seeds and not args.join:
-            own.append(f"node.join={','.join(seeds)}")
-        is_closed = facts.is_running and not facts.is_unsecured  # and stays so, whatever the others are
-        how = [f"--close={half}"] if may_close and crew.has_unsecured_node and not is_closed else []
-        return ["install", *passed, *machine.args, *how, *(f"--at-first={value}" for value in own)]
+            initial.append(f"node.join={','.join(seeds)}")
+        is_secured = facts.is_running and not facts.is_unsecured  # never downgrade such a node
+        phase_args = (
+            [f"--close={phase}"] if may_secure and installer.has_unsecured_node and not is_secured else []
+        )
+        return ["install", *options, *host.args, *phase_args, *(f"--at-first={value}" for value in initial)]
 
     package = Path(expand_path(args.package)) if args.package else None
     if package is not None and not os.path.isfile(package):
         raise ConfigError(f"{abbreviate(args.package)}: there is no such file")
-    secret, half = read_secret_text(args.secret) or "", both
-    given = (*args.set, *(word for machine in machines for word in machine.args))
-    may_close = bool(secret) and args.root == "/" and not any(word.startswith("tls.mode") for word in given)
-    crew = RemoteInstaller(machines, words, secret, package, is_dry_run=args.dry_run)
-    failed = crew.run()
-    if may_close and crew.has_unsecured_node and not (failed or args.dry_run):
+    secret = read_secret_text(args.secret) or ""
+    phase = both
+    given = (*args.set, *(arg for host in hosts for arg in host.args))
+    may_secure = bool(secret) and args.root == "/" and not any(arg.startswith("tls.mode") for arg in given)
+    installer = RemoteInstaller(hosts, build_args, secret, package, is_dry_run=args.dry_run)
+    failed = installer.run()
+    if may_secure and installer.has_unsecured_node and not (failed or args.dry_run):
         print_lines(["All that run have the secret, and still speak plain text, too. That ends now:"])
-        half = only_tls
-        failed = crew.run()
+        phase = only_tls
+        failed = installer.run()
     return failed
 
 
 class RemoteInstaller:
-    """Machines that install or remove their service. One that fails holds up no other.
+    """Runs `gossipd install` or `uninstall` on many hosts in parallel.
 
-    `words` returns the arguments for a machine, by its facts and some members to join. People read all that a
-    machine says of a plan, and else how it ended.
+    Hosts with a running node take turns. If one of those fails after making changes, the remaining running
+    nodes are left alone; other failures affect no other host.
+
+    `build_args` returns a host's command line from its spec, its facts and seed addresses. `secret` is the
+    text of the cluster secret, and `package` a Debian package to install instead of this program. A dry run
+    prints each host's whole output, and a real run only its result.
     """
 
     def __init__(
@@ -186,104 +205,128 @@ class RemoteInstaller:
         *,
         is_dry_run: bool = False,
     ) -> None:
-        self._hosts, self._build_args, self._is_dry_run = hosts, build_args, is_dry_run
-        self._secret, self._package = secret, package
+        self._hosts = hosts
+        self._build_args = build_args
+        self._is_dry_run = is_dry_run
+        self._secret = secret
+        self._package = package
         self._fleet = Fleet()
-        self._restart_lock = Lock()  # of running nodes, which restart one after the other
-        self._broken_host = ""  # the one that didn't get ready again; no other restarts after it
+        self._restart_lock = Lock()  # running nodes restart one at a time
+        self._broken_host = ""  # the host whose restart failed; it blocks all further restarts
         self._facts: dict[str, HostFacts] = {}
         self._failed: set[str] = set()
         self._first_connected_at = 0.0
 
     @property
     def has_unsecured_node(self) -> bool:
-        """Whether an open node runs on one of those machines that have been reached."""
+        """Whether any host reached so far runs a node that anybody can join."""
         return any(facts.is_unsecured for facts in self._facts.values())
 
     def run(self) -> int:
-        with tempfile.TemporaryDirectory(prefix="gossipd-") as folder:
-            self._fleet.board.add_hosts([machine.destination for machine in self._hosts])
-            self._fleet.run_parallel(partial(self._process_host, Path(folder)), self._hosts)
+        """Process all hosts and print their results. Return exit status 0 if all succeeded, otherwise 1."""
+        with tempfile.TemporaryDirectory(prefix="gossipd-") as archive_dir:
+            self._fleet.board.add_hosts([host.destination for host in self._hosts])
+            self._fleet.run_parallel(partial(self._process_host, Path(archive_dir)), self._hosts)
         if not self._failed:
             return _DONE
         failed = f"{len(self._failed)} of {len(self._hosts)} failed"
         print_lines([f"{failed}: mend that, then run the same command again"])
         return _FAILED
 
-    def _process_host(self, folder: Path, machine: HostSpec) -> None:
-        said: list[str] = []
+    def _process_host(self, archive_dir: Path, host: HostSpec) -> None:
+        """Connect to one host, provide the program, run it and print the result. Runs in a worker thread."""
+        output: list[str] = []
 
-        def tell(line: str) -> None:
-            said.append(line)
-            self._fleet.board.update(machine.destination, line)
+        def on_output(line: str) -> None:
+            output.append(line)
+            self._fleet.board.update(host.destination, line)
 
         def work() -> None:
-            with closing(self._fleet.connect(machine.destination, machine.destination)) as remote:
+            with closing(self._fleet.connect(host.destination, host.destination)) as remote:
                 self._first_connected_at = self._first_connected_at or time.monotonic()
-                self._facts[machine.destination] = remote.facts
-                self._provide_program(remote, folder, partial(self._fleet.board.update, machine.destination))
-                self._run_on_host(machine, remote, tell)
-                if end := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
-                    said.append(end)
+                self._facts[host.destination] = remote.facts
+                self._provide_program(
+                    remote, archive_dir, partial(self._fleet.board.update, host.destination)
+                )
+                self._run_on_host(host, remote, on_output)
+                if outcome := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
+                    output.append(outcome)
 
         if problem := self._fleet.capture_error(work):
-            self._failed.add(machine.destination)
-            said = [problem]
-        first, *others = (said or ["nothing to do"])[0 if self._is_dry_run else -1 :]
-        self._fleet.board.finish(machine.destination, first, others)
+            self._failed.add(host.destination)
+            output = [problem]
+        lines = output or ["nothing to do"]
+        if self._is_dry_run:
+            self._fleet.board.finish(host.destination, lines[0], lines[1:])
+        else:
+            self._fleet.board.finish(host.destination, lines[-1])
 
-    def _provide_program(self, remote: BootstrapSession, folder: Path, tell: Callable[[str], None]) -> None:
-        """Let a machine use the right program: one that it has, or else this one."""
-        package, facts = self._package, remote.facts
+    def _provide_program(
+        self, remote: BootstrapSession, archive_dir: Path, on_progress: Callable[[str], None]
+    ) -> None:
+        """Select an identical copy of gossipd on the host, or else upload one. Raises DeployError."""
+        package = self._package
+        facts = remote.facts
         if package is None:
-            fit = [
-                there for there, found in facts.programs.items() if found == program_fingerprint(facts.suffix)
+            matching = [
+                path
+                for path, fingerprint in facts.programs.items()
+                if fingerprint == program_fingerprint(facts.suffix)
             ]
         else:
-            has_it = package.name.split("_")[1] == facts.package_version
-            fit = [there for there in facts.programs if has_it and there != COPY_DIR]
-        if fit:
-            remote.use_program(fit[0])
+            has_package = package.name.split("_")[1] == facts.package_version
+            matching = [path for path in facts.programs if has_package and path != COPY_DIR]
+        if matching:
+            remote.use_program(matching[0])
             return
         if facts.free_bytes < _REQUIRED_BYTES:
-            free, needs = facts.free_bytes >> 20, _REQUIRED_BYTES >> 20
+            free = facts.free_bytes >> 20
+            needs = _REQUIRED_BYTES >> 20
             raise DeployError(f"the disk is full: {free} MiB are free, and gossipd needs {needs}")
-        tell("gets the program")
-        remote.upload_program(package or build_archive(facts.suffix, facts.libc, folder))
+        on_progress("gets the program")
+        remote.upload_program(package or build_archive(facts.suffix, facts.libc, archive_dir))
 
-    def _run_on_host(self, machine: HostSpec, remote: BootstrapSession, tell: Callable[[str], None]) -> None:
-        words = self._build_args(machine, remote.facts, self._choose_seeds(machine.destination))
-        runs = remote.facts.is_running
-        if runs:
-            self._fleet.board.update(machine.destination, "waits for its turn")
-        with self._restart_lock if runs else nullcontext():
-            if runs and self._broken_host:
+    def _run_on_host(
+        self, host: HostSpec, remote: BootstrapSession, on_output: Callable[[str], None]
+    ) -> None:
+        """Run gossipd on a connected host, holding the restart lock if its node is running. Raises
+        DeployError.
+        """
+        args = self._build_args(host, remote.facts, self._choose_seeds(host.destination))
+        is_running = remote.facts.is_running
+        if is_running:
+            self._fleet.board.update(host.destination, "waits for its turn")
+        with self._restart_lock if is_running else nullcontext():
+            if is_running and self._broken_host:
                 raise DeployError(f"runs as before, because {self._broken_host} isn't ready")
             try:
-                remote.run_program(words, self._secret, tell)
+                remote.run_program(args, self._secret, on_output)
             except DeployError:
-                if runs and remote.report.get("has_begun"):  # and not only refused
-                    self._broken_host = machine.destination
+                if is_running and remote.report.get("has_begun"):  # it failed after making changes
+                    self._broken_host = host.destination
                 raise
 
-    def _choose_seeds(self, own: str) -> list[str]:
-        """Return the addresses of some machines that a new one can join through, first those that run.
+    def _choose_seeds(self, destination: str) -> list[str]:
+        """Return up to three addresses of other hosts for `destination` to join, running nodes first.
 
-        Machines that answer late aren't waited for, unless ssh asks the user something.
+        Waits for hosts that are still connecting until `_SEED_WAIT_S` after the first connection, or for
+        longer if one of them has prompted the user.
         """
-        while others := {machine.destination for machine in self._hosts} - self._facts.keys() - self._failed:
+        while connecting := {host.destination for host in self._hosts} - self._facts.keys() - self._failed:
             is_late = time.monotonic() > self._first_connected_at + _SEED_WAIT_S
-            if (is_late and not self._fleet.prompted_hosts & others) or self._fleet.stopped.wait(
-                _POLL_INTERVAL_S
-            ):
+            if is_late and not self._fleet.prompted_hosts & connecting:
                 break
-        met = [machine.destination for machine in self._hosts if machine.destination in self._facts]
-        fit = [self._facts[where] for where in met if where not in {own, *self._failed}]
-        return [
-            _node_address(facts) for facts in sorted(fit, key=lambda facts: not facts.is_running)[:_SEEDS_MAX]
-        ]
+            if self._fleet.stopped.wait(_POLL_INTERVAL_S):
+                break
+        connected = [host.destination for host in self._hosts if host.destination in self._facts]
+        candidates = [self._facts[other] for other in connected if other not in {destination, *self._failed}]
+        candidates.sort(key=lambda facts: not facts.is_running)
+        return [_node_address(facts) for facts in candidates[:_SEEDS_MAX]]
 
 
 def _node_address(facts: HostFacts) -> str:
+    """Return the host's configured node address or, if it has none or a wildcard, its IP with the default
+    port.
+    """
     is_usable = facts.node_address and not facts.node_address.startswith(_WILDCARD_PREFIXES)
     return facts.node_address if is_usable else str(Address(facts.ip, DEFAULT_PORT))

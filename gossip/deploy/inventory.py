@@ -1,4 +1,4 @@
-"""The machines as a running node knows them: for `roll`, and by `gossipd inventory` for Ansible."""
+"""The `gossipd inventory` subcommand for Ansible, and the member lookup that it shares with `roll`."""
 
 from __future__ import annotations
 
@@ -22,23 +22,29 @@ from gossip.deploy.fleet import Fleet
 from gossip.discovery.members import Member, members_from_view
 from gossip.util.terminal import print_error, print_lines
 
-USAGE, NO_NODE = 2, 3
-_UNCONFIGURED_HOST: Final = "gossipd-no-machine"  # a host that nobody's settings for ssh name
-_HOSTNAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*", re.ASCII)  # no option, and nothing for a shell
+USAGE = 2
+NO_NODE = 3
+_UNCONFIGURED_HOST: Final = "gossipd-no-machine"  # matches only the defaults of an ssh config
+_HOSTNAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*", re.ASCII)  # safe as an ssh argument
 
 
 def add_node_arguments(parser: CommandLineParser) -> None:
+    """Add `--at` and `--socket`, which select the node that supplies the member list."""
     parser.add_argument("--at", metavar="HOST", default="", help="ask the node there by ssh, not one here")
     parser.add_argument("--socket", metavar="NODE", help="a node of this machine, if several run here")
 
 
-def connect_local_node(where: str | None, *, may_change: bool) -> ControlClient | None:
-    """Connect to a node of this machine, or return None if the user needs `sudo` for that."""
+def connect_local_node(selector: str | None, *, may_change: bool) -> ControlClient | None:
+    """Connect to the control socket of a node on this host, or return None if that requires `sudo`.
+
+    `selector` is a `--socket` value. With `may_change`, read-only access is not enough. Raises SocketError if
+    no node or several nodes match.
+    """
     try:
-        sock = connect_to_node(where)
+        sock = connect_to_node(selector)
     except SocketError as error:
-        is_closed = sockets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
-        if is_closed and not isinstance(error, AmbiguousNodeError):
+        needs_sudo = sockets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
+        if needs_sudo and not isinstance(error, AmbiguousNodeError):
             return None
         raise
     if may_change and os.geteuid() and not credentials.has_write_access(sock):
@@ -48,45 +54,52 @@ def connect_local_node(where: str | None, *, may_change: bool) -> ControlClient 
 
 
 def fetch_cluster_view(at: str, socket: str | None, fleet: Fleet) -> dict[str, Any]:
-    """Return what a node knows, on this machine or `at` another; raise SocketError or InstallError."""
+    """Return a node's view of the cluster: the `picture` in its reply to the control request `look`.
+
+    The node is on the ssh destination `at` or, if that is empty, on this host, where `socket` selects it and
+    `sudo` is used if necessary. Raises SocketError or DeployError.
+    """
     if not at and (node := connect_local_node(socket, may_change=False)):
         with closing(node):
             return dict(node.request(do="look")["picture"])
-    found: dict[str, Any] = {}
+    reply: dict[str, Any] = {}
     name = at or "this machine"
 
-    def look(where: str) -> None:
-        with closing(fleet.connect(name, where)) as remote:
-            found.update(remote.request(node="", request={"do": "look"}))
+    def fetch(destination: str) -> None:
+        with closing(fleet.connect(name, destination)) as remote:
+            reply.update(remote.request(node="", request={"do": "look"}))
 
-    fleet.run_parallel(look, [at])
-    if "picture" not in found:
-        raise DeployError(f"{name}: {found['problem']}")
-    return dict(found["picture"])
+    fleet.run_parallel(fetch, [at])
+    if "picture" not in reply:
+        raise DeployError(f"{name}: {reply['problem']}")
+    return dict(reply["picture"])
 
 
 def ssh_destination(member: Member, at: str) -> str:
-    """Return how ssh gets to a member.
+    """Return the ssh destination of a member.
 
-    That is its name if the user's settings for ssh say something of it, such as a jump host, or else its IP.
-    A user name in `at` counts for all machines.
+    This is the member's name if the user's ssh config has settings for that name, such as a jump host, and
+    otherwise its IP. A `USER@` prefix in `at` is applied to the result.
     """
-    is_known = _HOSTNAME.fullmatch(member.name) and _ssh_config_for(member.name) != _ssh_config_for(
+    user, separator, _ = at.rpartition("@")
+    if _HOSTNAME.fullmatch(member.name) and _ssh_config_for(member.name) != _ssh_config_for(
         _UNCONFIGURED_HOST
-    )
-    return "".join([*at.rpartition("@")[:2], member.name if is_known else member.host])
+    ):
+        return f"{user}{separator}{member.name}"
+    return f"{user}{separator}{member.host}"
 
 
 @cache
 def _ssh_config_for(host: str) -> list[str]:
-    """Return what the user's settings for ssh say of a host, without its name."""
-    # A path for shared connections names the host, or a hash of it.
+    """Return the effective ssh config for a host (`ssh -G`), without lines whose value is the host's name."""
+    # ControlPath would differ for every host, because it contains the host's name or a hash of it.
     command = [shutil.which("ssh") or "true", "-G", "-oControlPath=none", "--", host]
-    said = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
-    return [line for line in said.splitlines() if line.partition(" ")[2].lower() != host.lower()]
+    output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
+    return [line for line in output.splitlines() if line.partition(" ")[2].lower() != host.lower()]
 
 
 def inventory(argv: Sequence[str]) -> int:
+    """Run `gossipd inventory`: print the live members as JSON, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py inventory",
         description="Print the live members as an inventory for Ansible, with a group for each tag.",
@@ -101,26 +114,32 @@ def inventory(argv: Sequence[str]) -> int:
     except (SocketError, DeployError) as error:
         print_error(error)
         return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
-    listed = build_inventory(live, {member.id: ssh_destination(member, args.at) for member in live})
-    print_lines([json.dumps(listed if args.host is None else listed["_meta"]["hostvars"].get(args.host, {}))])
+    document = build_inventory(live, {member.id: ssh_destination(member, args.at) for member in live})
+    if args.host is not None:
+        document = document["_meta"]["hostvars"].get(args.host, {})
+    print_lines([json.dumps(document)])
     return 0
 
 
 def build_inventory(members: Sequence[Member], destinations: Mapping[str, str]) -> dict[str, Any]:
-    """Return the members as Ansible reads them.
+    """Return an Ansible dynamic inventory with a group for each tag. `destinations` is keyed by `Member.id`.
 
-    Ansible runs what stands in double braces, and members choose their tags: none with a brace is passed on.
-    No tag is a variable of its own, as some variables name programs, too.
+    Members choose their own tags, so tags are untrusted. A tag containing `{` is dropped, because Ansible
+    evaluates templates. No tag becomes a top-level variable, because some variables name programs to run.
     """
-    uses = Counter(member.name.lower() for member in members)
+    name_counts = Counter(member.name.lower() for member in members)
     groups: dict[str, Any] = {"all": {"hosts": []}}
     variables = {}
     for member in members:
-        is_dotted = "." in member.name and _HOSTNAME.fullmatch(member.name) and uses[member.name.lower()] == 1
-        called = member.name if is_dotted or member.name.lower() == member.hostname else member.hostname
+        is_dotted = (
+            "." in member.name and _HOSTNAME.fullmatch(member.name) and name_counts[member.name.lower()] == 1
+        )
+        inventory_name = (
+            member.name if is_dotted or member.name.lower() == member.hostname else member.hostname
+        )
         tags = {name: value for name, value in member.tags.items() if "{" not in name + value}
         user, _, host = destinations[member.id].rpartition("@")
-        variables[called] = {
+        variables[inventory_name] = {
             "ansible_host": host,
             **({"ansible_user": user} if user else {}),
             "gossipd_address": member.id,
@@ -128,5 +147,5 @@ def build_inventory(members: Sequence[Member], destinations: Mapping[str, str]) 
             "gossipd_tags": tags,
         }
         for group in ("all", *(re.sub(r"\W", "_", f"{name}_{value}") for name, value in tags.items())):
-            groups.setdefault(group, {"hosts": []})["hosts"].append(called)
+            groups.setdefault(group, {"hosts": []})["hosts"].append(inventory_name)
     return {**groups, "_meta": {"hostvars": variables}}

@@ -1,4 +1,8 @@
-"""Installs the service on this machine, or below a folder, and removes it."""
+"""Install or uninstall the service on this host, or in a directory tree such as an image.
+
+Installation is declarative and idempotent: `layout` lists the desired resources, only those that differ are
+changed, and the service is restarted only if a change requires it.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +25,12 @@ from gossip.deploy.target import InstallTarget, run_tool
 from gossip.util.program import MANUAL_DIR, ROOT, python_executable, render_systemd_unit
 from gossip.util.terminal import print_lines
 
-# How an installation or a removal can end, for `install_command.py` on the machine that has ordered it.
-MEMBER, ALONE, NO_SYSTEMD = "member", "alone", "no systemd"
-REMOVED, PACKAGE_STAYS = "removed", "package stays"
+# Outcomes. They are sent to the `install_command` that drives this host over ssh, so the strings must stay.
+MEMBER = "member"
+ALONE = "alone"
+NO_SYSTEMD = "no systemd"
+REMOVED = "removed"
+PACKAGE_STAYS = "package stays"
 # What the unit's ProtectHome and PrivateTmp hide.
 _HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 _SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
@@ -39,59 +46,64 @@ if __name__ == "__main__":  # and not in processes that it starts
 """
 
 
-def install(args: argparse.Namespace, system: InstallTarget) -> str:
-    """Make what is missing, and start it. Return how it ended, unless the last line says that."""
-    os.umask(0o022)  # another user runs the program, and nobody else may write there
+def install(args: argparse.Namespace, target: InstallTarget) -> str:
+    """Bring `target` to the state that `args` describe, start the service and wait until it is ready.
+
+    Prints each change; `--dry-run` only prints. Returns MEMBER, ALONE or NO_SYSTEMD, or "" if the last line
+    printed is the outcome. Raises DeployError or ConfigError.
+    """
+    os.umask(0o022)  # the service user must read the files, and nobody else may write them
     if TLS_MODE_BY_PHASE.get(args.close) == "require":
         service.wait_for_tls_peers(_print_line)
-    text, settings, new = prepare_settings(args, system)
-    where = choose_location(system)
-    wanted, older = layout.base_resources(text, read_secret_text(args.secret)), list[str]()
-    if not (
-        system.is_superuser or system.is_live_system
-    ):  # an ordinary user makes no users, even in a folder
+    text, settings, new_settings = prepare_settings(args, target)
+    location = choose_location(target)
+    wanted = layout.base_resources(text, read_secret_text(args.secret))
+    shadowing: list[str] = []
+    if not (target.is_superuser or target.is_live_system):  # only root can create the user
         del wanted[0]
-    if where.directory.is_relative_to(layout.PACKAGE_DIR):
+    if location.directory.is_relative_to(layout.PACKAGE_DIR):
         wanted += layout.package_resources()
-        older = [path for path in layout.SHADOWING_PATHS if system.exists(path)]
+        shadowing = [path for path in layout.SHADOWING_PATHS if target.exists(path)]
     else:
         wanted += layout.program_resources(
-            program_fingerprint() if where.is_copy else "", where.launcher_text(), where.unit_text()
+            program_fingerprint() if location.is_copy else "", location.launcher_text(), location.unit_text()
         )
-    todo = [item for item in wanted if not system.is_up_to_date(item)]
-    changed = {*older, *(item.path for item in todo)}
-    has_systemd = system.is_live_system and service.has_systemd()
-    system.has_begun = not args.dry_run
+    todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
+    changed = {*shadowing, *(resource.path for resource in todo)}
+    has_systemd = target.is_live_system and service.has_systemd()
+    target.has_begun = not args.dry_run
     if has_systemd:
-        changed |= _track_pending_changes(system, changed, args.dry_run)
-    _remove(older, args, system)
-    for item in todo:
-        is_new = not system.exists(item.path)
+        changed |= _track_pending_changes(target, changed, args.dry_run)
+    _remove(shadowing, args, target)
+    for resource in todo:
+        is_new = not target.exists(resource.path)
         if args.dry_run:
-            _print_line(f"would {'make' if is_new else 'change'} {_describe_path(item.path)}")
+            _print_line(f"would {'make' if is_new else 'change'} {_describe_path(resource.path)}")
         else:
-            system.apply(item)
-            _print_line(f"{'made' if is_new else 'changed'} {_describe_path(item.path)}")
-        if args.dry_run and item.path == layout.SETTINGS_FILE:
-            print_lines(f"    {line}" for line in new)
-    if not (args.dry_run or where.is_copy):  # the service's user may not write there
-        compileall.compile_dir(where.directory / "gossip", quiet=2)
+            target.apply(resource)
+            _print_line(f"{'made' if is_new else 'changed'} {_describe_path(resource.path)}")
+        if args.dry_run and resource.path == layout.SETTINGS_FILE:
+            print_lines(f"    {line}" for line in new_settings)
+    if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
+        compileall.compile_dir(location.directory / "gossip", quiet=2)
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
-        closes = "--set tls.mode=require" if settings.tls.secret else "--secret"
-        _print_line(f"careful: anybody who can reach this node can join; {closes} closes the cluster")
+        option = "--set tls.mode=require" if settings.tls.secret else "--secret"
+        _print_line(f"careful: anybody who can reach this node can join; {option} closes the cluster")
     if not has_systemd:
-        return _print_manual_start(where, args) if system.is_live_system else ""
-    act = layout.service_action(changed, _is_service_running())
+        return _print_manual_start(location, args) if target.is_live_system else ""
+    action = layout.service_action(changed, _is_service_running())
     if args.dry_run:
-        _print_line(f"would {act} the service" if act else "nothing to do")
+        _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
-    if act:
+    if action:
         run_tool("systemctl", "daemon-reload")
-        service.control_service(act)
-        system.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
-        _print_line(f"{act}ed the service")
-    others = service.wait_ready(settings, _print_line)
-    return "" if others is None else MEMBER if others else ALONE
+        service.control_service(action)
+        target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
+        _print_line(f"{action}ed the service")
+    peer_count = service.wait_ready(settings, _print_line)
+    if peer_count is None:
+        return ""
+    return MEMBER if peer_count else ALONE
 
 
 def _is_service_running() -> bool:
@@ -102,75 +114,90 @@ def _print_line(line: str) -> None:
     print_lines([line])
 
 
-def _track_pending_changes(system: InstallTarget, changed: Collection[str], is_dry: bool) -> set[str]:
-    """Return what an installation that was interrupted has changed; note for the next one what this does."""
-    before = (system.read_text(layout.PENDING_CHANGES_FILE) or "").split()
-    if changed and not is_dry:
-        system.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
+def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_dry_run: bool) -> set[str]:
+    """Record `changed` as not yet applied to the service, and return what earlier runs left unapplied.
+
+    The record lets the next run restart the service if this one is interrupted. A dry run records nothing.
+    """
+    before = (target.read_text(layout.PENDING_CHANGES_FILE) or "").split()
+    if changed and not is_dry_run:
+        target.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
     return {*before}
 
 
-def _print_manual_start(where: ProgramLocation, args: argparse.Namespace) -> str:
+def _print_manual_start(location: ProgramLocation, args: argparse.Namespace) -> str:
+    """Print the commands that start the node without systemd, and return NO_SYSTEMD."""
     this = "After the installation, this" if args.dry_run else "This"
     _print_line(f"systemd isn't running here. {this} starts the node:")
-    print_lines(f"    {line}" for line in service.manual_start_commands(where.unit_text()))
+    print_lines(f"    {line}" for line in service.manual_start_commands(location.unit_text()))
     return NO_SYSTEMD
 
 
-def _remove(paths: Iterable[str], args: argparse.Namespace, system: InstallTarget) -> None:
+def _remove(paths: Iterable[str], args: argparse.Namespace, target: InstallTarget) -> None:
+    """Remove each path (or the service user) and print a line for it. `--dry-run` only prints."""
     for path in paths:
         if not args.dry_run:
-            system.remove(path)
+            target.remove(path)
         _print_line(f"{'would remove' if args.dry_run else 'removed'} {_describe_path(path)}")
 
 
 def _describe_path(path: str) -> str:
+    """Return a resource's path for a message, or "the user gossipd" for the service user."""
     return f"the user {path}" if path == layout.USER else path
 
 
-def uninstall(args: argparse.Namespace, system: InstallTarget) -> str:
-    """Stop the service and remove what belongs to it; return how it ended, or raise InstallError."""
+def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
+    """Stop the service and remove its program and unit; with `--purge`, also its settings, data and user.
+
+    Returns REMOVED or PACKAGE_STAYS, or "" for a dry run or if nothing is installed. Raises DeployError.
+    """
     parts = (*layout.UNINSTALL_PATHS, *(layout.PURGE_PATHS if args.purge else ()))
-    found = [*_manually_copied_paths(system), *filter(system.exists, parts)]
+    found = [*_manually_copied_paths(target), *filter(target.exists, parts)]
     if not found:
         _print_line("gossipd isn't installed here")
         return ""
-    system.has_begun = not args.dry_run
-    has_service = system.is_live_system and service.has_systemd() and not args.dry_run
+    target.has_begun = not args.dry_run
+    has_service = target.is_live_system and service.has_systemd() and not args.dry_run
     if has_service and _is_service_running():
         service.control_service("stop")
         _print_line("stopped the service")
-    if has_service and args.purge:  # programs of the node may still run, and then its user can't be removed
-        with suppress(DeployError):  # systemd has forgotten the service, as nothing of it runs
+    if has_service and args.purge:  # leftover child processes would prevent removing the user
+        with suppress(DeployError):  # the unit is unloaded if it has no processes
             run_tool("systemctl", "kill", "--signal=KILL", "gossipd")
-    _remove(found, args, system)
+    _remove(found, args, target)
     if has_service:
         run_tool("systemctl", "daemon-reload")
-    has_package = system.locate(layout.PACKAGE_DIR).exists()
+    has_package = target.locate(layout.PACKAGE_DIR).exists()
     if has_package:
         _print_line("the Debian package stays; `apt remove gossipd` removes it")
-    if not args.purge and system.exists(layout.DATA_DIR):
+    if not args.purge and target.exists(layout.DATA_DIR):
         _print_line(f"kept {layout.CONFIG_DIR} and {layout.DATA_DIR}; --purge removes them, too")
-    return "" if args.dry_run else PACKAGE_STAYS if has_package else REMOVED
+    if args.dry_run:
+        return ""
+    return PACKAGE_STAYS if has_package else REMOVED
 
 
-def _manually_copied_paths(system: InstallTarget) -> list[str]:
-    """Return what somebody has copied to the program's folder, but nothing of a clone or of this program."""
-    folder = system.locate(layout.MANUAL_INSTALL_DIR)
-    if folder == ROOT or (folder / ".git").exists() or not (folder / "gossipd.py").exists():
+def _manually_copied_paths(target: InstallTarget) -> list[str]:
+    """Return the paths of a manual installation in /opt/gossipd, unless it is a clone or this program."""
+    directory = target.locate(layout.MANUAL_INSTALL_DIR)
+    if directory == ROOT or (directory / ".git").exists() or not (directory / "gossipd.py").exists():
         return []
     return [
         f"{layout.MANUAL_INSTALL_DIR}/{path.name}"
         for name in layout.MANUAL_INSTALL_GLOBS
-        for path in folder.glob(name)
+        for path in directory.glob(name)
     ]
 
 
-# The program that a service would run, and whether a service could read it there.
+# Choosing the copy of gossipd that the service runs.
 
 
 class ProgramLocation(NamedTuple):
-    """A program with the Python that runs it. It is a copy if the one that runs now can't be used."""
+    """Where the service finds its interpreter, gossipd and the manual.
+
+    `is_copy` is true if gossipd must be copied to `directory`, and false if the running program is used in
+    place.
+    """
 
     python: Path
     directory: Path
@@ -178,50 +205,61 @@ class ProgramLocation(NamedTuple):
     is_copy: bool
 
     def unit_text(self) -> str:
+        """Return the systemd unit that runs gossipd from this location."""
         return render_systemd_unit(self.python, self.directory, self.manual)
 
     def launcher_text(self) -> str:
+        """Return the script that is installed as the `gossipd` command."""
         return _LAUNCHER_TEMPLATE.format(python=self.python, folder=str(self.directory))
 
 
-def choose_location(system: InstallTarget) -> ProgramLocation:
-    """Return what a service on this machine runs: this program where it is, or a copy; raise InstallError."""
-    used, folder = python_executable(), Path(COPY_DIR)
-    if system.is_live_system and folder != ROOT:
-        read = [
-            used,
-            used.resolve(),
+def choose_location(target: InstallTarget) -> ProgramLocation:
+    """Choose what the service runs: this program in place if the service can read it, otherwise a copy.
+
+    Raises DeployError if a copy is needed and the target has no matching Python.
+    """
+    interpreter = python_executable()
+    copy_dir = Path(COPY_DIR)
+    if target.is_live_system and copy_dir != ROOT:
+        needed_paths = [
+            interpreter,
+            interpreter.resolve(),
             Path(sys.base_prefix),
             *source_files().values(),
             *dependency_files().values(),
         ]
-        if not any(map(_is_hidden, read)):
-            return ProgramLocation(used, ROOT, MANUAL_DIR, False)
-    return ProgramLocation(_system_python(system), folder, folder / "gossip" / "manual", True)
+        if not any(map(_is_hidden, needed_paths)):
+            return ProgramLocation(python=interpreter, directory=ROOT, manual=MANUAL_DIR, is_copy=False)
+    manual = copy_dir / "gossip" / "manual"
+    return ProgramLocation(python=_system_python(target), directory=copy_dir, manual=manual, is_copy=True)
 
 
 def _is_hidden(path: Path) -> bool:
-    """Return whether a service can't read a file or folder, as it runs as another user and without homes."""
+    """Return whether the service, a separate user without home or /tmp access, is unable to read `path`."""
     path = path.absolute()
     return not path.stat().st_mode & stat.S_IROTH or _is_inaccessible(path.parent)
 
 
 @cache
-def _is_inaccessible(folder: Path) -> bool:
-    if folder in _HIDDEN_DIRS or not folder.stat().st_mode & stat.S_IXOTH:
+def _is_inaccessible(directory: Path) -> bool:
+    """Return whether a directory or an ancestor is hidden by the unit, or not searchable by other users."""
+    if directory in _HIDDEN_DIRS or not directory.stat().st_mode & stat.S_IXOTH:
         return True
-    return folder != folder.parent and _is_inaccessible(folder.parent)
+    return directory != directory.parent and _is_inaccessible(directory.parent)
 
 
-def _system_python(system: InstallTarget) -> Path:
-    """Return a Python of the machine that can load what was built for this one."""
+def _system_python(target: InstallTarget) -> Path:
+    """Return the target's system Python with this interpreter's minor version. Raises DeployError.
+
+    The version must match because compiled extension modules are copied.
+    """
     name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
-    for folder in _SYSTEM_BIN_DIRS:
-        if os.path.lexists(system.locate(f"{folder}/{name}")):
-            return Path(folder, name)
-    here = (
+    for directory in _SYSTEM_BIN_DIRS:
+        if os.path.lexists(target.locate(f"{directory}/{name}")):
+            return Path(directory, name)
+    detail = (
         f"a service can't use the one in {sys.base_prefix}"
-        if system.is_live_system
-        else f"not in {system.root}"
+        if target.is_live_system
+        else f"not in {target.root}"
     )
-    raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {here}")
+    raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {detail}")

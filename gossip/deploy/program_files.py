@@ -1,4 +1,8 @@
-"""The files of this program and of the packages that it needs, and both as an archive for another machine."""
+"""Collect the files of gossipd and its dependencies, to copy them locally or pack them for another host.
+
+A copy is one directory for `sys.path`, with its fingerprint in `VERSION_FILE`. Dependencies come from this
+environment if the target has the same Python ABI. Otherwise pip downloads wheels of the same versions.
+"""
 
 from __future__ import annotations
 
@@ -22,23 +26,23 @@ from gossip.core.text import printable
 from gossip.deploy import DeployError
 from gossip.util.program import EXTRAS, MANUAL_DIR, ROOT, SHIPPED_DIR
 
-VERSION_FILE: Final = "gossipd.version"  # in a folder that has a copy, and nothing else: which one it is
+VERSION_FILE: Final = "gossipd.version"  # marks a directory as a copy, and holds its fingerprint
 _SOURCE_DIR: Final = ROOT / "gossip"
-_EXTRAS: Final = ("dns", "templates")  # what a node can use, if it is installed here
+_EXTRAS: Final = ("dns", "templates")  # included if installed here
 _REQUIREMENT_NAME: Final = re.compile(r"[\w.-]+")
 _SKIPPED_DIRS: Final = {"__pycache__", "tests"}
-_SKIPPED_FILES: Final = {"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"}  # they tell of this machine
+_SKIPPED_FILES: Final = {"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"}  # specific to this host
 _SUFFIX: Final = re.compile(r"\.cpython-3(\d+)-(\w+)-linux-gnu\.so")
 _GLIBC: Final = re.compile(r"glibc 2\.(\d+)")
-_GLIBC_MINOR_MIN: Final = 17  # its second number, in the oldest wheels
-_archive_locks: Final = defaultdict[str, Lock](Lock)  # one kind of machine doesn't wait for another
+_GLIBC_MINOR_MIN: Final = 17  # glibc 2.17, as in manylinux2014
+_archive_locks: Final = defaultdict[str, Lock](Lock)  # one lock per ABI suffix
 
 
 @cache
 def source_files() -> dict[str, Path]:
-    """Return this program's own files, by their names in a copy."""
+    """Return gossipd's own files, including samples and the manual, keyed by relative path in a copy."""
     files = {"gossipd.py": ROOT / "gossipd.py", **dict(_walk_files(_SOURCE_DIR, "gossip/"))}
-    if SHIPPED_DIR.parent != _SOURCE_DIR:  # a clone
+    if SHIPPED_DIR.parent != _SOURCE_DIR:  # running from a source checkout
         files |= {
             **dict(_walk_files(SHIPPED_DIR, "gossip/shipped/")),
             **dict(_walk_files(MANUAL_DIR, "gossip/manual/")),
@@ -47,7 +51,7 @@ def source_files() -> dict[str, Path]:
 
 
 def dependency_files() -> dict[str, Path]:
-    """Return the files of the packages that the program needs, by their names in a copy."""
+    """Return the files of the installed dependencies, keyed by relative path in a copy."""
     files: dict[str, Path] = {}
     for package in _dependencies().values():
         if package.files is None:  # this program is a copy
@@ -62,26 +66,28 @@ def dependency_files() -> dict[str, Path]:
 
 
 def _should_copy(name: str) -> bool:
+    """Return whether a package's file belongs in a copy: no tests, bytecode, scripts or pip records."""
     path = PurePath(name)
     return not {"..", *_SKIPPED_DIRS} & {*path.parts} and path.name not in _SKIPPED_FILES
 
 
 def pinned_requirements() -> list[str]:
+    """Return `name==version` for each installed dependency, sorted."""
     return sorted({f"{package.name}=={package.version}" for package in _dependencies().values()})
 
 
 @cache
 def program_fingerprint(suffix: str = EXTENSION_SUFFIXES[0]) -> str:
-    """Return a text that is the same only for copies that do the same on machines of one kind."""
-    whole = sha256("\n".join([suffix, *pinned_requirements(), ""]).encode())
+    """Return a hash of gossipd's files, its dependency versions and the extension suffix (the Python ABI)."""
+    digest = sha256("\n".join([suffix, *pinned_requirements(), ""]).encode())
     for name, path in sorted(source_files().items()):
-        whole.update(f"{name}\0{sha256(path.read_bytes()).hexdigest()}\n".encode())
-    return whole.hexdigest()
+        digest.update(f"{name}\0{sha256(path.read_bytes()).hexdigest()}\n".encode())
+    return digest.hexdigest()
 
 
 @cache
 def _dependencies() -> dict[str, Distribution]:
-    """Return the installed packages that the program needs, directly or not."""
+    """Return the installed direct and transitive dependencies by name, including those of `_EXTRAS`."""
     if (ROOT / VERSION_FILE).is_file():
         return {each.name: each for each in distributions(path=[str(ROOT)])}
     found: dict[str, Distribution] = {}
@@ -96,7 +102,7 @@ def _dependencies() -> dict[str, Distribution]:
         if name not in found:
             try:
                 found[name] = distribution(name)
-            except PackageNotFoundError:  # for other systems, or an extra that isn't here
+            except PackageNotFoundError:  # for another platform, or an extra that is not installed
                 continue
             waiting += _requirement_names(found[name].requires or ())
     return found
@@ -108,71 +114,84 @@ def _requirement_names(requirements: Iterable[str]) -> list[str]:
     return [each[0] for each in found if each]
 
 
-def _walk_files(folder: Path, prefix: str) -> Iterator[tuple[str, Path]]:
-    for path in folder.rglob("*"):
-        name = path.relative_to(folder)
+def _walk_files(directory: Path, prefix: str) -> Iterator[tuple[str, Path]]:
+    """Yield (`prefix` + relative path, path) for each file under a directory, except tests and bytecode."""
+    for path in directory.rglob("*"):
+        name = path.relative_to(directory)
         if path.is_file() and not _SKIPPED_DIRS & {*name.parts}:
             yield f"{prefix}{name}", path
 
 
-# For another machine.
+# Archives for other hosts.
 
 
 def build_archive(suffix: str, libc: str, directory: Path) -> Path:
-    """Return the program as an archive for such a Python, made once in this folder; raise InstallError."""
+    """Return a tar archive of gossipd for a host with this extension suffix and C library.
+
+    Each archive is built once, under `directory`. Thread-safe. Raises DeployError.
+    """
     with _archive_locks[suffix]:
-        made = _build_archive_once(suffix, libc, directory / suffix.strip("."))
-    if isinstance(made, str):
-        raise DeployError(made)
-    return made
+        result = _build_archive_once(suffix, libc, directory / suffix.strip("."))
+    if isinstance(result, str):
+        raise DeployError(result)
+    return result
 
 
 @cache
-def _build_archive_once(suffix: str, libc: str, folder: Path) -> Path | str:
-    """Return the archive, or why there can be none."""
-    folder.mkdir()
+def _build_archive_once(suffix: str, libc: str, directory: Path) -> Path | str:
+    """Build the archive in a new directory. Return its path or an error message, so that both are cached."""
+    directory.mkdir()
     try:
         packages = (
             dependency_files()
             if suffix == EXTENSION_SUFFIXES[0]
-            else _download_dependencies(suffix, libc, folder)
+            else _download_dependencies(suffix, libc, directory)
         )
     except DeployError as error:
         return str(error)
-    mark, packed = folder / VERSION_FILE, folder / "program.tar.gz"
-    mark.write_text(program_fingerprint(suffix), "utf-8")
-    with tarfile.open(packed, "w:gz", compresslevel=3) as archive:
-        for name, path in {**packages, **source_files(), VERSION_FILE: mark}.items():
+    version_file = directory / VERSION_FILE
+    archive_path = directory / "program.tar.gz"
+    version_file.write_text(program_fingerprint(suffix), "utf-8")
+    with tarfile.open(archive_path, "w:gz", compresslevel=3) as archive:
+        for name, path in {**packages, **source_files(), VERSION_FILE: version_file}.items():
             archive.add(path.resolve(), name, recursive=False)
-    return packed
+    return archive_path
 
 
-def _download_dependencies(suffix: str, libc: str, folder: Path) -> dict[str, Path]:
-    """Fetch the packages for another kind of machine, and return their files; raise InstallError."""
-    unlike = f"packages for its Python ({suffix.strip('.').removesuffix('.so')}) can't be fetched here"
+def _download_dependencies(suffix: str, libc: str, directory: Path) -> dict[str, Path]:
+    """Download and unpack wheels for another platform; return the files by relative path.
+
+    Raises DeployError.
+    """
+    failure = f"packages for its Python ({suffix.strip('.').removesuffix('.so')}) can't be fetched here"
     if find_spec("pip") is None:
-        raise DeployError(f"{unlike}: there is no pip")
+        raise DeployError(f"{failure}: there is no pip")
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]
     command += [
-        f"--dest={folder}",
+        f"--dest={directory}",
         "--retries=1",
         "--only-binary=:all:",
         *_pip_platform_options(suffix, libc),
         *pinned_requirements(),
     ]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
-    if done.returncode:
-        said = next((line for line in done.stderr.splitlines() if line.startswith("ERROR: ")), "pip failed")
-        raise DeployError(f"{unlike}: {printable(said.removeprefix('ERROR: '), 150)}")
-    lib = folder / "lib"
-    for wheel in folder.glob("*.whl"):
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if result.returncode:
+        reason = next(
+            (line for line in result.stderr.splitlines() if line.startswith("ERROR: ")), "pip failed"
+        )
+        raise DeployError(f"{failure}: {printable(reason.removeprefix('ERROR: '), 150)}")
+    lib = directory / "lib"
+    for wheel in directory.glob("*.whl"):
         with zipfile.ZipFile(wheel) as packed:
             packed.extractall(lib, [name for name in packed.namelist() if _should_copy(name)])
     return dict(_walk_files(lib, ""))
 
 
 def _pip_platform_options(suffix: str, libc: str) -> list[str]:
-    """Return what tells pip of a machine with another Python, processor or C library; raise InstallError."""
+    """Return the `pip download` options for a host's Python version, CPU and glibc.
+
+    Raises DeployError unless `suffix` is that of CPython on GNU/Linux.
+    """
     found = _SUFFIX.fullmatch(suffix)
     if found is None:
         raise DeployError(f"there are no packages for a Python like {printable(suffix, 60)}")

@@ -1,6 +1,13 @@
-"""`gossipd roll` runs a command on one machine after the other. Each is out of use meanwhile.
+"""The `gossipd roll` subcommand: a rolling deploy that runs a command on one batch of hosts at a time.
 
-It stops at the first machine that doesn't get well, and leaves that one drained.
+After checking that every host is reachable, it does the following for each host:
+
+1. Drain the node, wait until the other members have seen that, and let open requests finish.
+2. Run the command, which may restart the node or reboot the host.
+3. Wait until the health checks pass and keep passing.
+4. Undrain the node, wait until the members have seen that, and check its health once more under load.
+
+It stops at the first batch with a failure and leaves the failed host drained.
 """
 
 from __future__ import annotations
@@ -44,48 +51,49 @@ from gossip.util.tables import align_columns
 from gossip.util.terminal import print_error, print_lines, print_note
 from gossip.util.typos import find_tag_typo
 
-DRAIN_REASON: Final = (
-    "gossipd roll"  # why a machine is drained: another `roll` may end that, but no other reason
-)
-_RACK_TAG: Final = "rack"  # the tag that says who are neighbours
-_DONE, _STOPPED, _INTERRUPTED = 0, 1, 130
-_REBOOT_TIMEOUT_S: Final = 600.0  # how long a machine may take to start again
+DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
+_RACK_TAG: Final = "rack"  # the tag that names a failure domain
+_DONE = 0
+_STOPPED = 1
+_INTERRUPTED = 130
+_REBOOT_TIMEOUT_S: Final = 600.0
 _PROPAGATION_TIMEOUT_S: Final = 30.0
 _DAY_S: Final = 86_400
-_POLL_INTERVAL_S, _RECHECK_S = 0.5, 1.0
-_SAMPLE_MAX: Final = 50  # members that are asked whether they know something
+_POLL_INTERVAL_S = 0.5
+_RECHECK_S = 1.0
+_SAMPLE_MAX: Final = 50  # members queried per poll to confirm that a drain has propagated
 
 
-# Whose turn it is, and what speaks against it.
+# Selecting and ordering the hosts.
 
 
 def select_members(members: Iterable[Member], selectors: Sequence[str]) -> list[Member]:
-    """Return the members with all these tags and, if there are names or addresses, with one of those.
+    """Return the members that have every KEY=VALUE selector as a tag and match any of the other selectors.
 
-    Those that share a name are called by their addresses.
+    Those are glob patterns for the name, address or IP. Members that share a name are renamed to their
+    address.
     """
-    tags = dict(word.split("=", 1) for word in selectors if "=" in word)
-    named = [
-        normalize_text(word).replace("[", "[[]") for word in selectors if "=" not in word
-    ]  # [ is for IPv6
+    tags = dict(selector.split("=", 1) for selector in selectors if "=" in selector)
+    # A bracket is literal, as in an IPv6 address.
+    patterns = [normalize_text(selector).replace("[", "[[]") for selector in selectors if "=" not in selector]
 
     def is_wanted(member: Member) -> bool:
-        names = product((member.name, member.id, member.host), named or "*")
-        return matches_tags(member.tags, tags) and any(fnmatchcase(*both) for both in names)
+        pairs = product((member.name, member.id, member.host), patterns or ["*"])
+        return matches_tags(member.tags, tags) and any(fnmatchcase(name, pattern) for name, pattern in pairs)
 
     found = list(filter(is_wanted, members))
-    uses = Counter(member.name for member in found)
-    return [member if uses[member.name] == 1 else replace(member, name=member.id) for member in found]
+    name_counts = Counter(member.name for member in found)
+    return [member if name_counts[member.name] == 1 else replace(member, name=member.id) for member in found]
 
 
 def order_by_rack(members: Iterable[Member]) -> list[Member]:
-    """Return members by name, but neighbours as far from each other as possible."""
+    """Return the members in natural name order within each rack, alternating between racks where possible."""
     racks: dict[str, list[Member]] = {}
     for member in sorted(members, key=lambda member: (_natural_key(member.name), _natural_key(member.id))):
         racks.setdefault(member.tags.get(_RACK_TAG, ""), []).append(member)
     order: list[Member] = []
     last = ""
-    while racks:  # those whose turn is longest ago are first
+    while racks:  # ordered by least recent use, which breaks ties
         last = max([rack for rack in racks if rack != last] or racks, key=lambda rack: len(racks[rack]))
         first, *rest = racks.pop(last)
         order.append(first)
@@ -95,17 +103,21 @@ def order_by_rack(members: Iterable[Member]) -> list[Member]:
 
 
 def _natural_key(text: str) -> list[str | int]:
-    """Return what sorts web-2 before web-10."""
+    """Return a sort key that compares digits as numbers, so that web-2 sorts before web-10."""
     return [int(part) if at % 2 else part for at, part in enumerate(re.split("([0-9]+)", text))]
 
 
 def is_manually_drained(member: Member) -> bool:
-    """Tell whether somebody keeps a machine out of use, who alone may end that."""
+    """Return whether a member was drained by anything other than `roll`, which must then leave it drained."""
     return member.drained not in (None, DRAIN_REASON)
 
 
 def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
-    """Return why some machines of a group shouldn't be taken out of use now, or nothing."""
+    """Return why it is unsafe to drain `batch` now, or "" if it is safe.
+
+    It is unsafe if another member of `group` is down or unhealthy (a manual drain is tolerated), or if no
+    member of a group of several would remain in service.
+    """
     ids = {member.id for member in batch}
     others = [member for member in group if member.id not in ids]
     for member in others:
@@ -118,66 +130,88 @@ def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
     return ""
 
 
-# What happens to a machine.
+# Updating one host.
 
 
 class _UnavailableError(DeployError):
-    """A machine or its node doesn't answer now."""
+    """A host or its node is not responding, possibly because it is restarting. The request may be retried."""
 
 
 class _HostUpdate:
-    """What is done to a machine. Its node is reached again after it, or the machine, has started anew."""
+    """The update of one host, and its progress. Reconnects after the node restarts or the host reboots.
 
-    def __init__(self, args: argparse.Namespace, fleet: Fleet, member: Member, where: str) -> None:
-        self.member, self.destination = member, where
+    An empty `destination` means this host.
+    """
+
+    def __init__(self, args: argparse.Namespace, fleet: Fleet, member: Member, destination: str) -> None:
+        self.member = member
+        self.destination = destination
         self.steps_done: list[str] = []
         self.problem = ""
         self.is_drained = False  # by this command
-        self._args, self._fleet = args, fleet
+        self._args = args
+        self._fleet = fleet
         self._output: list[str] = []
         self._status: int | None = None
         self._remote: BootstrapSession | None = None
         self._has_checks = False
-        self._boot_id = ""  # of the machine when it was reached
+        self._boot_id = ""  # as of the last connection
         self._is_down = False
-        self._connected_at = 0.0  # when it was reached
+        self._connected_at = 0.0
 
     @property
     def has_begun(self) -> bool:
+        """Whether this run has left the host drained or has run the command there."""
         return self.is_drained or self._status is not None
 
-    def run(self, do: Callable[[], None]) -> None:
-        self.problem = self._fleet.capture_error(do)
+    def run(self, step: Callable[[], None]) -> None:
+        """Call `step`, store its error in `problem`, disconnect, and print the host's result, if any."""
+        self.problem = self._fleet.capture_error(step)
         if self._remote is not None:
             self._remote.close()
             self._remote = None
-        told = ": ".join(filter(None, [", ".join(self.steps_done), self.problem]))
-        self._fleet.board.finish(self.member.name, told, self._output)
-        if told:
+        summary = ": ".join(filter(None, [", ".join(self.steps_done), self.problem]))
+        self._fleet.board.finish(self.member.name, summary, self._output)
+        if summary:
             self.print_json()
 
     def print_json(self) -> None:
+        """Print the host's result as one line of JSON, if `--json` was given."""
         if self._args.json:
-            fields = {"done": self.steps_done, "problem": self.problem, "is_drained": self.is_drained}
-            fields |= {"status": self._status, "output": self._output}
-            print_lines([json.dumps({"name": self.member.name, "address": self.member.id, **fields})])
+            result = {
+                "name": self.member.name,
+                "address": self.member.id,
+                "done": self.steps_done,
+                "problem": self.problem,
+                "is_drained": self.is_drained,
+                "status": self._status,
+                "output": self._output,
+            }
+            print_lines([json.dumps(result)])
 
     def preflight(self) -> None:
-        """Find out whether the machine can be reached, and whether its node can do what is needed."""
+        """Check that the host is reachable and its node supports health checks. Raises DeployError."""
         self._run_node_command("checks", "--json")
 
-    def update(self, group: Sequence[Member], turn: Sequence[Member]) -> None:
-        """Take the machine out of use, run the command there, and use it again once it is well."""
-        live, gone = members_from_view(self._request(do="look")["picture"])
-        now = {each.id: each for each in (*live, *gone)}
-        if not self._args.force and (why := find_blocker([now.get(each.id, each) for each in group], turn)):
+    def update(self, group: Sequence[Member], batch: Sequence[Member]) -> None:
+        """Drain the host, run the command, wait until the host is healthy, and undrain it. Raises
+        DeployError.
+
+        `batch` has the members of `group` that are updated at the same time. A manually drained host stays
+        drained.
+        """
+        live, tombstones = members_from_view(self._request(do="look")["picture"])
+        current = {each.id: each for each in (*live, *tombstones)}
+        current_group = [current.get(member.id, member) for member in group]
+        if not self._args.force and (why := find_blocker(current_group, batch)):
             raise DeployError(f"not begun, as {why}; --force begins all the same")
-        is_by_hand = is_manually_drained(now[self.member.id])
-        if not is_by_hand:
+        is_manual = is_manually_drained(current[self.member.id])
+        if not is_manual:
             self._change_drain("drain", DRAIN_REASON)
             self._show_progress("waits for open requests")
             self._fleet.stopped.wait(self._args.settle_s)
-        began, boot_id = time.monotonic(), self._boot_id
+        began = time.monotonic()
+        boot_id = self._boot_id
         try:
             self._run_user_command()
             self._fleet.stopped.wait(_RECHECK_S)
@@ -187,17 +221,17 @@ class _HostUpdate:
                 self.steps_done[-1] = "rebooted"
         took = f"after {time.monotonic() - began:.0f} s"
         self.steps_done.append(f"well {took}" if self._has_checks else f"back {took}, without [checks]")
-        if is_by_hand:
+        if is_manual:
             self.steps_done.append("stays drained as before")
             return
         self._change_drain("undrain")
-        if why := self._why_unhealthy():  # with the first requests
+        if why := self._why_unhealthy():  # check again, now that it receives traffic
             with suppress(DeployError):
                 self._change_drain("drain", DRAIN_REASON)
             raise DeployError(why)
 
     def _change_drain(self, *line: str) -> None:
-        """Drain the machine, or end that, and wait until all know it."""
+        """Run the node command `drain` or `undrain`, and wait until the change has propagated."""
         self._run_node_command(*line)
         self.is_drained = line[0] == "drain"
         self.steps_done = self.steps_done or ["drained"]
@@ -205,37 +239,45 @@ class _HostUpdate:
             partial(self._why_not_propagated, set(), is_back=not self.is_drained), _PROPAGATION_TIMEOUT_S
         )
 
-    def _why_not_propagated(self, known: set[str], *, is_back: bool) -> str:
-        """Return who doesn't know yet what the node has said last, or nothing; `known` keeps who does.
+    def _why_not_propagated(self, confirmed: set[str], *, is_back: bool) -> str:
+        """Return why the node's latest record may not have reached all members, or "" if it has.
 
-        A member that doesn't list the node sends nobody there, which is fine unless it `is_back`.
+        Queries a random sample of members, skipping and extending `confirmed`. Unreachable members are
+        ignored. A member that does not list the node sends it no traffic, which is enough unless the node
+        `is_back` in service.
         """
-        looked = self._request(do="look")
-        if looked["incomplete"]:
-            return str(looked["incomplete"])
+        reply = self._request(do="look")
+        if reply["incomplete"]:
+            return str(reply["incomplete"])
         rows = [
-            row for row in looked["picture"]["rows"] if row["status"] in LIVE_STATUSES and not row["is_own"]
+            row for row in reply["picture"]["rows"] if row["status"] in LIVE_STATUSES and not row["is_own"]
         ]
         for row in sample(rows, min(_SAMPLE_MAX, len(rows))):
-            if row["address"] not in known:
-                told = json.loads(self._run_node_command("pull", row["address"], "--all", "--json"))
-                said = [line["verdict"] for line in told.get("table", ()) if line["about"] == "this node"]
-                if not (told["failure"] or "known" in said or not (said or is_back)):
+            if row["address"] not in confirmed:
+                pulled = json.loads(self._run_node_command("pull", row["address"], "--all", "--json"))
+                verdicts = [
+                    line["verdict"] for line in pulled.get("table", ()) if line["about"] == "this node"
+                ]
+                is_harmlessly_absent = not verdicts and not is_back
+                if not (pulled["failure"] or "known" in verdicts or is_harmlessly_absent):
                     return f"{row['name'] or row['address']} doesn't know it yet"
-                known.add(row["address"])
+                confirmed.add(row["address"])
         return ""
 
     def _run_user_command(self) -> None:
-        """Run the command on the machine; raise InstallError if it fails, unless the machine starts again."""
+        """Run the user's command on the host.
 
-        def take(line: str) -> None:
+        Raises DeployError if it fails, unless the host has rebooted.
+        """
+
+        def on_output(line: str) -> None:
             if line:
                 self._output.append(line)
                 self._show_progress(line)
 
         self._show_progress("runs the command")
         boot_id = self._boot_id
-        self._status = self._fleet.run_command(self.member.name, self.destination, self._args.line, take)
+        self._status = self._fleet.run_command(self.member.name, self.destination, self._args.line, on_output)
         if self._status:
             with suppress(DeployError):
                 self._wait_until_clear(lambda: self._request(do="look").get("problem", ""), self._args.well_s)
@@ -249,20 +291,27 @@ class _HostUpdate:
         self.steps_done.append("restarted" if "restart" in self._args.line else "command done")
 
     def _why_unhealthy(self) -> str:
-        """Return which checks fail, or nothing once none has for a while: it may be about to start again."""
-        until = time.monotonic() + self._args.settle_s
+        """Return the failing health checks, or "" once all have kept passing for `--settle-s`.
+
+        One success is not enough, because the service may be about to restart.
+        """
+        deadline = time.monotonic() + self._args.settle_s
         while True:
-            found = json.loads(self._run_node_command("checks", "--json"))
-            self._has_checks = bool(found)
-            failing = [f"{name} fails: {why}" for name, why in found.items() if why is not None]
-            if failing or time.monotonic() >= until:
+            results = json.loads(self._run_node_command("checks", "--json"))
+            self._has_checks = bool(results)
+            failing = [f"{name} fails: {why}" for name, why in results.items() if why is not None]
+            if failing or time.monotonic() >= deadline:
                 return "; ".join(failing)
             self._show_progress("is well so far")
             if self._fleet.stopped.wait(_RECHECK_S):
                 raise DeployError("interrupted")
 
     def _wait_until_clear(self, why_not: Callable[[], str], within_s: float) -> None:
-        """Wait until there is no reason any more. The time begins anew when the machine has started again."""
+        """Poll `why_not` until it returns "". Raises DeployError with its last reason on a timeout or abort.
+
+        The timeout is `within_s`, or `_REBOOT_TIMEOUT_S` while the host is down, and restarts on each
+        reconnection.
+        """
         began = time.monotonic()
         while True:
             try:
@@ -277,42 +326,55 @@ class _HostUpdate:
             self._show_progress(f"waits: {why}")
             self._fleet.stopped.wait(_POLL_INTERVAL_S)
 
-    def _show_progress(self, what: str) -> None:
-        self._fleet.board.update(self.member.name, ", ".join([*self.steps_done, what]))
+    def _show_progress(self, activity: str) -> None:
+        """Show the completed steps and the current `activity` on the host's progress line."""
+        self._fleet.board.update(self.member.name, ", ".join([*self.steps_done, activity]))
 
     def _run_node_command(self, *line: str) -> str:
-        """Run a command at the node, and return its first line; raise InstallError if it is refused."""
-        answer = self._request(do="run", line=line)
-        said = str(answer["lines"][0])
-        if answer["ok"] or said.startswith("{"):
-            return said
-        older = "its gossipd is too old, and `gossipd install` upgrades it: " if answer["is_misuse"] else ""
-        raise DeployError(f"{older}{said}")
+        """Run a gossipd shell command on the node and return its first line of output.
+
+        Raises DeployError if the command fails without printing a JSON object.
+        """
+        reply = self._request(do="run", line=line)
+        first_line = str(reply["lines"][0])
+        if reply["ok"] or first_line.startswith("{"):
+            return first_line
+        upgrade_hint = (
+            "its gossipd is too old, and `gossipd install` upgrades it: " if reply["is_misuse"] else ""
+        )
+        raise DeployError(f"{upgrade_hint}{first_line}")
 
     def _request(self, **request: Any) -> dict[str, Any]:
-        """Return what the node answers; raise _Away, or InstallError if it can't be reached at first."""
+        """Send a control request to the node, connecting if necessary, and return the reply.
+
+        Raises _UnavailableError if the node or host is down, or DeployError if the host has never been
+        reached.
+        """
         try:
             if not self.destination and (node := connect_local_node(self.member.id, may_change=True)):
                 with closing(node):
                     return node.request(**request)
             if self._remote is None:
                 self._remote = self._fleet.connect(self.member.name, self.destination)
-                self._boot_id, self._connected_at = self._remote.facts.boot_id, time.monotonic()
-            answer = self._remote.request(node=self.member.id, request=request)
+                self._boot_id = self._remote.facts.boot_id
+                self._connected_at = time.monotonic()
+            reply = self._remote.request(node=self.member.id, request=request)
         except SocketError as error:
-            answer = {"problem": str(error)}
+            reply = {"problem": str(error)}
         except DeployError as error:
-            self._remote, self._is_down = None, True
+            self._remote = None
+            self._is_down = True
             if self._boot_id:
                 raise _UnavailableError(str(error)) from None
             raise
-        self._is_down = answer.get("leaves", False)
-        if "problem" in answer or self._is_down:
-            raise _UnavailableError(answer.get("problem", "it is going down"))
-        return answer
+        self._is_down = reply.get("leaves", False)
+        if "problem" in reply or self._is_down:
+            raise _UnavailableError(reply.get("problem", "it is going down"))
+        return reply
 
 
 def _parse_arguments(argv: Sequence[str]) -> tuple[CommandLineParser, argparse.Namespace]:
+    """Parse and validate the arguments. `args.line` is the shell command that follows `--`."""
     parser = CommandLineParser(
         prog="gossipd.py roll",
         usage="gossipd.py roll KEY=VALUE|NAME... [options] -- COMMAND...",
@@ -329,107 +391,130 @@ def _parse_arguments(argv: Sequence[str]) -> tuple[CommandLineParser, argparse.N
     add("--dry-run", action="store_true", help="only say whose turn it would be, and whether ssh gets there")
     add("--json", action="store_true", help="a line of JSON for each machine, for scripts")
     add_node_arguments(parser)
-    cut = argv.index("--") if "--" in argv else len(argv)
-    args = parser.parse_args(argv[:cut])
-    words = argv[cut + 1 :]
-    if not "".join(words).strip():
+    separator = argv.index("--") if "--" in argv else len(argv)
+    args = parser.parse_args(argv[:separator])
+    command = argv[separator + 1 :]
+    if not "".join(command).strip():
         parser.error("expected -- and a command, as in: roll role=web -- sudo systemctl restart shop")
     if args.at_once < 1:
         parser.error(f"--at-once is 1 or more, found {args.at_once}")
     if not (0 <= args.settle_s <= _DAY_S and 0 <= args.well_s <= _DAY_S):
         parser.error(f"--settle-s and --well-s are from 0 to {_DAY_S} seconds")
-    args.line = words[0] if len(words) == 1 else shlex.join(words)
+    args.line = command[0] if len(command) == 1 else shlex.join(command)
     return parser, args
 
 
 def roll(argv: Sequence[str]) -> int:
+    """Run `gossipd roll` and return the exit status.
+
+    The status is 0 on success, 1 if stopped by a failure, 2 for a usage error, 3 if no node supplies the
+    member list, and 130 if interrupted.
+    """
     parser, args = _parse_arguments(argv)
     fleet = Fleet(show_progress=not args.json)
     try:
-        picture = fetch_cluster_view(args.at, args.socket, fleet)
+        view = fetch_cluster_view(args.at, args.socket, fleet)
     except (SocketError, DeployError) as error:
         print_error(error)
         return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
-    here = "" if args.at else Address.parse(picture["address"]).host
-    live, gone = members_from_view(picture)
-    known = [*live, *(member for member in gone if member.health != "left")]
+    local_ip = "" if args.at else Address.parse(view["address"]).host
+    live, tombstones = members_from_view(view)
+    known = [*live, *(member for member in tombstones if member.health != "left")]
     group = order_by_rack(select_members(known, args.group))
-    group.sort(key=lambda member: member.host == here)  # last, as it may start again and end this
-    before = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
-    if group and before == group:
+    group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
+    skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
+    if group and skipped == group:
         parser.error(
             f"--from is one of {join_with_and([member.name for member in group])}, found {args.first}"
         )
-    todo = [member for member in group[len(before) :] if member.health in LIVE_STATUSES]
+    todo = [member for member in group[len(skipped) :] if member.health in LIVE_STATUSES]
     if not todo:
-        slip = next(filter(None, map(find_tag_typo, args.group)), "`gossipd members` lists all")
-        parser.error(f"no live member is {' '.join(args.group)}: {slip}")
-    if unknown := [word for word in args.group if not select_members(known, [word])]:
+        hint = next(filter(None, map(find_tag_typo, args.group)), "`gossipd members` lists all")
+        parser.error(f"no live member is {' '.join(args.group)}: {hint}")
+    if unknown := [selector for selector in args.group if not select_members(known, [selector])]:
         print_note(f"no member is {' or '.join(unknown)}")
     if args.first and (others := [member.name for member in group if member not in todo]):
         print_note(f"left out: {join_with_and(others)}")
     if not args.force and (why := find_blocker(group, todo[: args.at_once])):
         print_error(f"not begun, as {why}; --force begins all the same")
         return _STOPPED
-    ways = ("" if member.host == here else ssh_destination(member, args.at) for member in todo)
-    visits = [_HostUpdate(args, fleet, member, way) for member, way in zip(todo, ways, strict=True)]
+    destinations = ("" if member.host == local_ip else ssh_destination(member, args.at) for member in todo)
+    updates = [
+        _HostUpdate(args, fleet, member, destination)
+        for member, destination in zip(todo, destinations, strict=True)
+    ]
     fleet.board.add_hosts([member.name for member in todo])
-    fleet.run_parallel(lambda visit: visit.run(visit.preflight), visits)
-    if any(each.problem for each in visits):
+    fleet.run_parallel(lambda update: update.run(update.preflight), updates)
+    if any(each.problem for each in updates):
         print_error("nothing has been done: mend that first")
         return _STOPPED
     if args.dry_run:
-        places = ((at // args.at_once + 1, each) for at, each in enumerate(visits))
-        rows = [(str(turn), each.member.name, each.destination or "(this machine)") for turn, each in places]
-        print_lines(
-            [json.dumps(rows)] if args.json else align_columns([("turn", "machine", "by ssh to"), *rows])
-        )
+        _print_plan(updates, args)
         return _DONE
-    turns = [visits[at : at + args.at_once] for at in range(0, len(todo), args.at_once)]
-    status = _run_batches(fleet, group, turns)
+    batches = [updates[at : at + args.at_once] for at in range(0, len(todo), args.at_once)]
+    status = _run_batches(fleet, group, batches)
     if status and not args.json:
-        print_lines([_describe_stop(visits)])
-    for each in visits:
+        print_lines([_describe_stop(updates)])
+    for each in updates:
         if not (each.has_begun or each.problem):
             each.print_json()
     return status
 
 
-def _run_batches(fleet: Fleet, group: Sequence[Member], turns: Sequence[Sequence[_HostUpdate]]) -> int:
-    """Take these turns until something goes wrong, and return the exit status."""
-    stops = 0
+def _print_plan(updates: Sequence[_HostUpdate], args: argparse.Namespace) -> None:
+    """Print each host's batch number, name and ssh destination, for `--dry-run`."""
+    rows = [
+        (str(index // args.at_once + 1), update.member.name, update.destination or "(this machine)")
+        for index, update in enumerate(updates)
+    ]
+    print_lines([json.dumps(rows)] if args.json else align_columns([("turn", "machine", "by ssh to"), *rows]))
+
+
+def _run_batches(fleet: Fleet, group: Sequence[Member], batches: Sequence[Sequence[_HostUpdate]]) -> int:
+    """Update the batches in order, each in parallel, until one fails or is interrupted.
+
+    Returns the exit status.
+    """
+    interrupts = 0
 
     def stop() -> None:
-        """Finish what has begun, or at the second Ctrl-C end it."""
-        nonlocal stops
-        stops += 1
-        if stops > 1:
+        """Let the current batch finish on the first Ctrl-C, and abort it on the second."""
+        nonlocal interrupts
+        interrupts += 1
+        if interrupts > 1:
             fleet.abort()
             return
         with fleet.board.paused():
             print_note("\rNo other machine is begun after this; Ctrl-C again stops at once")  # over the ^C
 
-    for turn in turns:
-        members = [each.member for each in turn]
-        work = [partial(each.run, partial(each.update, group, members)) for each in turn]
+    for batch in batches:
+        members = [update.member for update in batch]
+        work = [partial(update.run, partial(update.update, group, members)) for update in batch]
         fleet.board.add_hosts([member.name for member in members])
         try:
             fleet.run_parallel(call, work, stop)
         except KeyboardInterrupt:
             return _INTERRUPTED
-        if any(each.problem for each in turn):
+        if any(update.problem for update in batch):
             return _STOPPED
     return _DONE
 
 
-def _describe_stop(visits: Sequence[_HostUpdate]) -> str:
-    """Say how the machines are after a stop, and how to go on."""
-    drained = [each.member.name for each in visits if each.is_drained]
-    rest = [each.member.name for each in visits if not (each.has_begun or each.problem)]
-    states = (
-        [f"{join_with_and(drained)} {'stays' if len(drained) == 1 else 'stay'} drained"] if drained else []
-    )
-    states += [f"{join_with_and(rest)} still {'runs' if len(rest) == 1 else 'run'} as before"] if rest else []
-    onward = [each.member.name for each in visits if each.problem or not each.has_begun]
-    go_on = [f"Go on with --from {shlex.quote(onward[0])}"] if onward else []
-    return " ".join(f"{each}." for each in filter(None, ["Stopped", "; ".join(states), *go_on]))
+def _describe_stop(updates: Sequence[_HostUpdate]) -> str:
+    """Summarise a stopped roll: the hosts that are drained or untouched, and how to resume."""
+    drained = [each.member.name for each in updates if each.is_drained]
+    untouched = [each.member.name for each in updates if not (each.has_begun or each.problem)]
+    remaining = [each.member.name for each in updates if each.problem or not each.has_begun]
+    states = []
+    if drained:
+        states.append(f"{join_with_and(drained)} {'stays' if len(drained) == 1 else 'stay'} drained")
+    if untouched:
+        states.append(
+            f"{join_with_and(untouched)} still {'runs' if len(untouched) == 1 else 'run'} as before"
+        )
+    sentences = ["Stopped."]
+    if states:
+        sentences.append(f"{'; '.join(states)}.")
+    if remaining:
+        sentences.append(f"Go on with --from {shlex.quote(remaining[0])}.")
+    return " ".join(sentences)

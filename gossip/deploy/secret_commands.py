@@ -1,10 +1,7 @@
-"""`gossipd secret` makes a cluster's secret or replaces it, and `gossipd pass` makes a pass from it.
+"""The `gossipd secret` and `gossipd pass` subcommands.
 
-`--replace` gives a cluster another secret by ssh, while all nodes run. It takes the three steps of `--next`.
-None begins before all machines have the one before, so all nodes understand each other all the time. The file
-of the secret says which step it is. Until the end a comment says that it isn't done, so that the same command
-goes on where it stopped. A pass is made anew in each step, with that comment, too. Without it, as after
-`gossipd pass`, a node gives the old secret up as soon as it sees the new one.
+`secret` creates a cluster secret or rotates it, either by hand (`--next`) or over ssh (`--replace`, see
+`secret_rotation`). `pass` issues a node certificate from the secret.
 """
 
 from __future__ import annotations
@@ -26,7 +23,7 @@ from gossip.core.text import normalize_text
 from gossip.core.wire.address import split_host_port
 from gossip.deploy.host_list import hosts_from_args
 from gossip.deploy.secret_rotation import SecretRotation, load_secrets, matches_host, save_secrets
-from gossip.net.tls.secret import issue_pass as pass_for
+from gossip.net.tls.secret import issue_pass as issue_node_certificate
 from gossip.util.formatting import abbreviate
 from gossip.util.terminal import print_lines
 
@@ -38,6 +35,7 @@ _STEPS: Final = {
 
 
 def secret(argv: Sequence[str]) -> int:
+    """Run `gossipd secret` and return the exit status. Raises ConfigError for an unusable file."""
     parser = CommandLineParser(
         prog="gossipd.py secret",
         description="Print a new secret, which closes a cluster: `gossipd.py secret > cluster.secret`.",
@@ -57,12 +55,10 @@ def secret(argv: Sequence[str]) -> int:
     if args.replace:
         if args.next:
             parser.error("give either --replace or --next")
-        machines = [
-            each for each in hosts_from_args(args) if not matches_host(args.without, each.destination)
-        ]
-        if not machines:
+        hosts = [each for each in hosts_from_args(args) if not matches_host(args.without, each.destination)]
+        if not hosts:
             parser.error("expected the machines: `gossipd.py secret --replace cluster.secret web-1 web-2`")
-        return SecretRotation(args.replace).run(machines, args.without)
+        return SecretRotation(args.replace).run(hosts, args.without)
     if args.host or args.machines or args.without:
         parser.error("machines are for --replace FILE")
     if args.next is None:
@@ -72,15 +68,13 @@ def secret(argv: Sequence[str]) -> int:
     save_secrets(args.next, format_secrets(secrets))
     step = rotation_step_number(secrets)
     again = "; then do this again" if step < 3 else ", and it is replaced"
-    print_lines(
-        [
-            f"step {step} of 3: {_STEPS[step]}. Copy {abbreviate(args.next)} to all nodes and `reload` them{again}."
-        ]
-    )
+    advice = f"Copy {abbreviate(args.next)} to all nodes and `reload` them{again}."
+    print_lines([f"step {step} of 3: {_STEPS[step]}. {advice}"])
     return 0
 
 
 def issue_pass(argv: Sequence[str]) -> int:
+    """Run `gossipd pass`: print a node certificate with its key, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py pass",
         description="Print a pass, with which a node at these addresses can join, but admit nobody.",
@@ -93,12 +87,12 @@ def issue_pass(argv: Sequence[str]) -> int:
     path = args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     if not path:
         parser.error("expected --secret with the file of the cluster's secret")
-    _print_privately(pass_for(hosts, load_secrets(path)))
+    _print_privately(issue_node_certificate(hosts, load_secrets(path)))
     return 0
 
 
 def _parse_host(text: str) -> str:
-    """Return the host in an address, which may have a port; raise ConfigError."""
+    """Return the IP or ASCII host name in an address, without port or brackets. Raises ConfigError."""
     text = normalize_text(text)
     with suppress(ValueError):
         text = f"[{IPv6Address(text)}]"
@@ -111,8 +105,11 @@ def _parse_host(text: str) -> str:
 
 
 def _print_privately(text: str) -> None:
-    """Print a text; if a file takes it, only its owner may read that."""
-    with suppress(OSError, ValueError, AttributeError):  # closed, or another user's
+    """Print `text`.
+
+    If standard output is a regular file, first try to remove group and other access to it.
+    """
+    with suppress(OSError, ValueError, AttributeError):  # stdout is closed, or is another user's file
         output = sys.stdout.fileno()
         mode = os.fstat(output).st_mode
         if stat.S_ISREG(mode):

@@ -1,4 +1,18 @@
-"""TODO: split from gossip/deploy/secret_commands.py."""
+"""Rotate the cluster secret over ssh without downtime (`gossipd secret --replace`).
+
+Key rotation has three steps, the same as with `--next`:
+
+1. Nodes present the old secret and also accept the new one.
+2. Nodes present the new secret and still accept the old one.
+3. Nodes accept only the new secret.
+
+No step begins until every host has the previous one, so any two nodes can always communicate. The operator's
+secret file is the write-ahead record: it is updated before any host, and carries an "unfinished" comment
+until the end, so that the same command resumes an interrupted rotation.
+
+A host with a pass (a node certificate) gets a new pass at each step, with the same comment. Without the
+comment, as after `gossipd pass`, a node drops the old secret as soon as it sees the new one.
+"""
 
 from __future__ import annotations
 
@@ -37,12 +51,13 @@ from gossip.util.paths import expand_path
 from gossip.util.terminal import print_lines
 from gossip.util.text_file import SECRET_MAX, UnreadableError, read_text
 
-LOCALHOST: Final = "localhost"  # this machine, which needs no ssh
+LOCALHOST: Final = "localhost"  # this host, reached without ssh
 _OR_WITHOUT: Final = "or lock a machine out by --without HOST"
 _HALF_DONE: Final = "Half done, and the old secret still counts"
 
 
 def load_secrets(file: str) -> Sequence[Secret]:
+    """Return the secrets in a file. Raises ConfigError if it is unreadable, invalid or a pass."""
     try:
         text = read_text(file, SECRET_MAX)
         if secret_file.PASS_PREFIX in text:
@@ -53,38 +68,40 @@ def load_secrets(file: str) -> Sequence[Secret]:
 
 
 def save_secrets(file: str, text: str) -> None:
+    """Atomically replace the content of an existing secret file. Raises ConfigError."""
     try:
         replace_file(str(Path(expand_path(file)).resolve()), text)
     except OSError as error:
         raise ConfigError(f"{abbreviate(file)}: cannot be replaced ({error.strerror})") from None
 
 
-# To replace a secret everywhere.
-
-
 @cache
 def identify_secret(secret: Secret) -> SecretName:
+    """Return a secret's public identifier, as it appears in certificates."""
     found = parse_secret_name(parse_certificate(derive_ca(secret).cert).subject)
     assert found is not None
     return found
 
 
 class _RotationHost:
-    """A machine of the cluster, with an open connection, and what its file has: the secrets, or a pass."""
+    """One host in a rotation: its session, and what its secret file (secrets or a pass) contains.
+
+    A step is given as its list of secrets, with the one that nodes present first.
+    """
 
     remote: BootstrapSession
 
-    def __init__(self, where: str) -> None:
-        self.destination = where
-        self.address = ""  # of its node, if that runs
+    def __init__(self, destination: str) -> None:
+        self.destination = destination
+        self.address = ""  # of its node; "" if none is running
         self.problem = ""
-        self.has_conflict = False  # by somebody else who replaces its secret, too
-        self._hash = ""  # of its file
-        self._accepted: Sequence[SecretName] = ()  # the secrets that count there, its own first
+        self.has_conflict = False  # another rotation has changed its file
+        self._hash = ""  # of its secret file
+        self._accepted: Sequence[SecretName] = ()  # the secrets it accepts; it presents the first
         self._certificate: Certificate | None = None
 
     def connect(self, fleet: Fleet, secrets: Sequence[Secret]) -> None:
-        """Connect, and find out what it has; raise InstallError if it can't take part."""
+        """Connect and inspect the host's secret file and node. Raises DeployError if it cannot take part."""
         self.remote = fleet.connect(
             self.destination, "" if self.destination == LOCALHOST else self.destination
         )
@@ -97,62 +114,73 @@ class _RotationHost:
             self.address = status["address"]
 
     def is_at_step(self, secrets: Sequence[Secret]) -> bool:
-        """Return whether its file is of this very step."""
+        """Return whether the host's file presents and accepts exactly the secrets of this step."""
         wanted = [*map(identify_secret, secrets)]
         return self._accepted[:1] == wanted[:1] and {*self._accepted} == {*wanted}
 
     def apply_step(self, secrets: Sequence[Secret]) -> None:
-        """Bring it what it lacks of a step; raise InstallError if its node doesn't take that."""
+        """Update the host's file and reload its node, as needed. Raises DeployError if the step has no
+        effect.
+        """
         if text := self._text_for_step(secrets):
             self._sync_file(text, secrets)
         if self._needs_reload(secrets):
-            answer = self.request(do="run", line="reload")
-            if answer is not None and not answer["ok"]:
-                raise DeployError(f"its node can't `reload`: {answer['lines'][0]}")
+            reply = self.request(do="run", line="reload")
+            if reply is not None and not reply["ok"]:
+                raise DeployError(f"its node can't `reload`: {reply['lines'][0]}")
             if self._needs_reload(secrets):
                 start = "its node reads the secret only at its start: `systemctl restart gossipd`"
                 raise DeployError(f"{start}; or tls.secret has another file, too, which has to go for now")
 
     def request(self, **request: Any) -> dict[str, Any] | None:
-        """Return what the node answers, or None if none runs."""
-        answer = self.remote.request(node="", request=request)
-        if "problem" not in answer:
-            return answer
-        if answer["state"] in ("active", "activating", "reloading"):
-            raise DeployError(f"its service is {answer['state']}, but {answer['problem']}")
+        """Send a control request to the host's node and return the reply, or None if no node is running.
+
+        Raises DeployError if the service is active but does not respond.
+        """
+        reply = self.remote.request(node="", request=request)
+        if "problem" not in reply:
+            return reply
+        if reply["state"] in ("active", "activating", "reloading"):
+            raise DeployError(f"its service is {reply['state']}, but {reply['problem']}")
         return None
 
     def _sync_file(self, text: str, secrets: Sequence[Secret]) -> None:
-        """Replace what its file has unless the text is empty, and look what is there."""
-        found = self.remote.request(new_secret=text, over=self._hash)
-        if "problem" in found:
-            self.has_conflict = "is_changed" in found
-            raise DeployError(found["problem"])
-        self._hash = found["hash"]
-        known = {hash_secret(format_secrets([each])): identify_secret(each) for each in secrets}
+        """Write `text`, unless empty, to the host's secret file, and record what the file contains.
+
+        `secrets` identifies the hashes that the host reports. Raises DeployError.
+        """
+        reply = self.remote.request(new_secret=text, over=self._hash)
+        if "problem" in reply:
+            self.has_conflict = "is_changed" in reply
+            raise DeployError(reply["problem"])
+        self._hash = reply["hash"]
+        known = {hash_secret(format_secrets([secret])): identify_secret(secret) for secret in secrets}
         self._accepted = [
-            known.get(each, SecretName("", number)) for each, number in found["secrets"].items()
+            known.get(digest, SecretName("", number)) for digest, number in reply["secrets"].items()
         ]
-        if shown := [parse_certificate(ssl.PEM_cert_to_DER_cert(each)) for each in found["certificates"]]:
-            self._certificate = shown[0]
-            self._accepted = [*filter(None, (parse_secret_name(each.issuer) for each in shown))]
+        certificates = [parse_certificate(ssl.PEM_cert_to_DER_cert(pem)) for pem in reply["certificates"]]
+        if certificates:
+            self._certificate = certificates[0]
+            self._accepted = [*filter(None, (parse_secret_name(each.issuer) for each in certificates))]
 
     def _why_incompatible(self, secrets: Sequence[Secret]) -> str:
-        """Return why a machine can't take the next step after these secrets, or nothing."""
-        others, newest = (
-            {*self._accepted} - {*map(identify_secret, secrets)},
-            max(each.number for each in secrets),
-        )
-        is_known = len(others) < len({*self._accepted})
-        if any(each.number >= newest + (not is_known) for each in others):
+        """Return why the host cannot continue from `secrets` (its secret is newer or unrelated), if so."""
+        others = {*self._accepted} - {*map(identify_secret, secrets)}
+        newest = max(each.number for each in secrets)
+        shares_secret = len(others) < len({*self._accepted})
+        # A secret with our newest number is a rival of ours if the host shares a secret with us. Otherwise it
+        # is just another cluster's, and only a higher number counts as newer.
+        first_newer = newest if shares_secret else newest + 1
+        if any(other.number >= first_newer for other in others):
             return "it has a newer secret; go on with the file that has that one"
-        if not is_known:
-            new = "a new pass" if self._certificate else "this one"  # who has a pass shall not admit others
+        if not shares_secret:
+            # A host with a pass must not get the secret.
+            new = "a new pass" if self._certificate else "this one"
             return f"it has another secret; `gossipd install --secret` brings it {new}"
         return ""
 
     def _text_for_step(self, secrets: Sequence[Secret]) -> str:
-        """Return the text that the file should have at this step, or nothing if it is as it should be."""
+        """Return the secrets or the new pass to write for this step, or "" if the file is up to date."""
         if self.is_at_step(secrets):
             return ""
         if self._certificate is None:
@@ -161,35 +189,47 @@ class _RotationHost:
         return ROTATION_UNFINISHED_COMMENT + new if len(secrets) > 1 else new
 
     def _status(self) -> dict[str, Any] | None:
+        """Return the node's `status --json`, or None if no node is running."""
         answer = self.request(do="run", line="status --json")
         return None if answer is None else dict(json.loads(answer["lines"][0]))
 
     def _needs_reload(self, secrets: Sequence[Secret]) -> bool:
-        """Return whether a node runs that doesn't accept what its file says."""
-        status, wanted = self._status(), [identify_secret(each).text for each in secrets]
+        """Return whether a node is running whose loaded secrets are not those of this step."""
+        status = self._status()
+        wanted = [identify_secret(each).text for each in secrets]
         if status is None:
-            return False  # it reads the file at its start
+            return False  # the node will read the file when it starts
         if self._certificate and rotation_step_number(secrets) == 2 and status["secrets"] == wanted[:1]:
-            return False  # it has given the old one up by itself
+            return False  # the node has dropped the old secret by itself
         return list(status["secrets"]) != wanted
 
 
 class SecretRotation:
+    """One run of `gossipd secret --replace`, which starts or resumes the rotation recorded in `file`.
+
+    The constructor raises ConfigError unless the file contains a cluster secret.
+    """
+
     def __init__(self, file: str) -> None:
-        self._file, self._secrets = file, load_secrets(file)
+        self._file = file
+        self._secrets = load_secrets(file)
         self._is_in_progress = (
             ROTATION_UNFINISHED_COMMENT in read_text(file, SECRET_MAX) or len(self._secrets) > 1
         )
         self._fleet = Fleet()
         self._hosts: list[_RotationHost] = []
-        self._offline_members: list[str] = []  # members that are off, and that nobody has named
-        self._was_complete = False  # all machines had the new secret before
+        self._offline_members: list[str] = []  # dead members that the operator did not list
+        self._was_complete = False  # all hosts had the new secret before this run
 
     def run(self, hosts: Sequence[HostSpec], without: Sequence[str]) -> int:
-        """Go on until the old secret is worth nothing, or something is missing; return the exit status."""
-        self._hosts = [_RotationHost(machine.destination) for machine in hosts]
+        """Rotate the secret on `hosts` as far as possible and print the results. Return 0 if complete, else
+        1.
+
+        `without` has patterns for the members that are locked out on purpose.
+        """
+        self._hosts = [_RotationHost(spec.destination) for spec in hosts]
         try:
-            missing = self._advance(without)
+            blocker = self._advance(without)
         except (KeyboardInterrupt, ConfigError):
             if self._is_in_progress:
                 print_lines([f"{_HALF_DONE}. The same command goes on with it."])
@@ -197,73 +237,83 @@ class SecretRotation:
         finally:
             self._fleet.abort()
         new = f"secret {identify_secret(self._secrets[0]).text}"
-        for each in self._hosts:
+        for host in self._hosts:
             self._fleet.board.finish(
-                each.destination, each.problem or ("" if missing else f"accepts only {new}")
+                host.destination, host.problem or ("" if blocker else f"accepts only {new}")
             )
-        print_lines([missing or "The old secret is worth nothing any more."])
-        if self._was_complete and not missing:
+        print_lines([blocker or "The old secret is worth nothing any more."])
+        if self._was_complete and not blocker:
             print_lines([f"All machines had the new one before. To replace {new} itself, run this again."])
-        if (out := ", ".join([*without, *self._offline_members])) and not missing:
+        if (locked_out := ", ".join([*without, *self._offline_members])) and not blocker:
             install = f"gossipd install --secret {shlex.quote(self._file)} HOST"
-            print_lines([f"Locked out until they have the new one or a new pass, as by `{install}`: {out}"])
-        return int(bool(missing))
+            print_lines(
+                [f"Locked out until they have the new one or a new pass, as by `{install}`: {locked_out}"]
+            )
+        return int(bool(blocker))
 
     def _advance(self, without: Sequence[str]) -> str:
-        """Take all steps that can be taken, and return what is missing for others, or nothing."""
+        """Perform every step that is possible. Return a message about what blocks the rest, or "" when
+        complete.
+        """
         self._fleet.board.add_hosts([each.destination for each in self._hosts])
-        self._run_on_hosts(self._hosts, lambda there: there.connect(self._fleet, self._secrets))
+        self._run_on_hosts(self._hosts, lambda host: host.connect(self._fleet, self._secrets))
         step = self._secrets
-        while len(step) > 1:  # the file may be a copy, and the replacement have gone on with another one
+        while len(step) > 1:  # the rotation may have continued from another copy of the file
             step = next_rotation_step(step)
-            if any(there.is_at_step(step) for there in self._hosts):
+            if any(host.is_at_step(step) for host in self._hosts):
                 self._save_step(step)
         is_last = self._is_in_progress and len(self._secrets) == 1
-        unnamed = "" if self._failed_hosts else self._check_unlisted_members(without, is_last=is_last)
-        # One that is given up may have the new secret already, which is replaced, too, then.
-        is_known = self._is_in_progress and bool(without or self._offline_members)
+        unlisted = "" if self._failed_hosts else self._check_unlisted_members(without, is_last=is_last)
+        # An excluded host may already have the new secret. If so, that secret is rotated as well.
+        is_exposed = self._is_in_progress and bool(without or self._offline_members)
         self._was_complete = (
-            is_last and not is_known and all(there.is_at_step(self._secrets) for there in self._hosts)
+            is_last and not is_exposed and all(host.is_at_step(self._secrets) for host in self._hosts)
         )
         if not self._is_in_progress:
-            if self._failed_hosts or unnamed:
-                return unnamed or f"Nothing has been changed. Mend that, {_OR_WITHOUT}."
+            if self._failed_hosts or unlisted:
+                return unlisted or f"Nothing has been changed. Mend that, {_OR_WITHOUT}."
             before = self._secrets
             self._save_step(next_rotation_step(before))
-            # If two people do this at once, both begin at the same machine, and one of them ends there.
-            first = min(self._hosts, key=lambda there: (there.address, there.destination))
-            self._run_on_hosts([first], lambda there: there.apply_step(self._secrets))
+            # Concurrent rotations start at the same host, where the compare-and-swap stops all but one.
+            first = min(self._hosts, key=lambda host: (host.address, host.destination))
+            self._run_on_hosts([first], lambda host: host.apply_step(self._secrets))
             if first.has_conflict:
                 self._save_step(before, comment="")
                 return "Nothing has been changed. Go on with the file that has the new secret."
         while True:
-            self._run_on_hosts(self._hosts, lambda there: there.apply_step(self._secrets))
+            self._run_on_hosts(self._hosts, lambda host: host.apply_step(self._secrets))
             if self._failed_hosts:
-                self._save_step(self._secrets)  # this machine's node may have just written the very file
-                lacks = f"step {rotation_step_number(self._secrets)} of 3 is missing on {', '.join(self._failed_hosts)}"
-                return f"{_HALF_DONE}: {lacks}. Mend that and run this again, {_OR_WITHOUT}."
-            if unnamed:
-                return unnamed
-            if len(self._secrets) == 1 and not is_known:
+                self._save_step(self._secrets)  # the step for this host may have overwritten the same file
+                number = rotation_step_number(self._secrets)
+                detail = f"step {number} of 3 is missing on {', '.join(self._failed_hosts)}"
+                return f"{_HALF_DONE}: {detail}. Mend that and run this again, {_OR_WITHOUT}."
+            if unlisted:
+                return unlisted
+            if len(self._secrets) == 1 and not is_exposed:
                 self._save_step(self._secrets, comment="")
                 return ""
-            is_known = is_known and len(self._secrets) > 1
+            is_exposed = is_exposed and len(self._secrets) > 1
             self._save_step(next_rotation_step(self._secrets))
 
     def _save_step(self, secrets: Sequence[Secret], comment: str = ROTATION_UNFINISHED_COMMENT) -> None:
-        """Write a step into the file, before any machine has it."""
+        """Record a step in the operator's file, before any host gets it. An empty `comment` ends the
+        rotation.
+
+        Raises ConfigError if another process has changed the file.
+        """
         if load_secrets(self._file) != self._secrets:
             raise ConfigError(f"{abbreviate(self._file)}: somebody else has changed it meanwhile")
         save_secrets(self._file, format_secrets(secrets) + comment)
-        self._secrets, self._is_in_progress = secrets, bool(comment)
+        self._secrets = secrets
+        self._is_in_progress = bool(comment)
 
     def _run_on_hosts(self, group: Sequence[_RotationHost], work: Callable[[_RotationHost], None]) -> None:
-        """Do something on those of these machines that have no problem so far."""
+        """Call `work` in parallel for the hosts in `group` that have not failed, and record new errors."""
 
-        def attempt(there: _RotationHost) -> None:
-            there.problem = self._fleet.capture_error(lambda: work(there))
+        def attempt(host: _RotationHost) -> None:
+            host.problem = self._fleet.capture_error(lambda: work(host))
             self._fleet.board.update(
-                there.destination, there.problem or f"has step {rotation_step_number(self._secrets)} of 3"
+                host.destination, host.problem or f"has step {rotation_step_number(self._secrets)} of 3"
             )
 
         self._fleet.run_parallel(attempt, [each for each in group if not each.problem])
@@ -273,36 +323,52 @@ class SecretRotation:
         return [each.destination for each in self._hosts if each.problem]
 
     def _check_unlisted_members(self, without: Sequence[str], *, is_last: bool) -> str:
-        """Say which members nobody has named, if any: they would be locked out, or let the old secret in."""
-        ours = {each.address for each in self._hosts}
-        looked: list[dict[str, Any]] = []
-        running = [each for each in self._hosts if each.address]
-        self._run_on_hosts(running[:1], lambda there: looked.extend(filter(None, [there.request(do="look")])))
-        live, gone = members_from_view(looked[0]["picture"] if looked else {"rows": []})
-        # A machine whose node is off just now, or had another IP before, has been named, too.
-        where, known = (
-            [each.destination for each in self._hosts],
-            {each.name for each in live if each.id in ours},
-        )
-        unnamed = [each for each in (*live, *gone) if each.id not in ours]
-        others = [each for each in unnamed if not matches_host(without, each.name, each.id, each.host)]
-        dead = [each for each in others if each.health == "dead"]
-        away = [each for each in dead if not matches_host(where, each.name, each.host)]
-        self._offline_members = [each.name for each in away if each.name not in known]
-        lost = [each for each in others if each.health in (*LIVE_STATUSES, "unreachable")]
+        """Return a message naming the live members that are neither listed nor excluded, or "" if there are
+        none.
+
+        Such members would be locked out or, at the last step, might still accept the old secret. Also records
+        unlisted dead members in `_offline_members`.
+        """
+        listed_addresses = {host.address for host in self._hosts}
+        replies: list[dict[str, Any]] = []
+        running = [host for host in self._hosts if host.address]
+        self._run_on_hosts(running[:1], lambda host: replies.extend(filter(None, [host.request(do="look")])))
+        live, tombstones = members_from_view(replies[0]["picture"] if replies else {"rows": []})
+        unlisted = [
+            member
+            for member in (*live, *tombstones)
+            if member.id not in listed_addresses
+            and not matches_host(without, member.name, member.id, member.host)
+        ]
+        # A dead member counts as listed if it matches a listed host (whose node is stopped), or has the name
+        # of a listed live node (whose IP has changed).
+        destinations = [host.destination for host in self._hosts]
+        listed_names = {member.name for member in live if member.id in listed_addresses}
+        self._offline_members = [
+            member.name
+            for member in unlisted
+            if member.health == "dead"
+            and not matches_host(destinations, member.name, member.host)
+            and member.name not in listed_names
+        ]
+        lost = [member for member in unlisted if member.health in (*LIVE_STATUSES, "unreachable")]
         if not lost:
             return ""
-        names = ", ".join(dict.fromkeys(word for each in lost for word in (each.name, each.id)))
-        what = "may still accept the old secret" if is_last else "would be locked out"
+        names = ", ".join(dict.fromkeys(label for member in lost for label in (member.name, member.id)))
+        consequence = "may still accept the old secret" if is_last else "would be locked out"
         return (
-            f"{format_count(len(lost), 'member', 'members')} {what}: {names}. "
+            f"{format_count(len(lost), 'member', 'members')} {consequence}: {names}. "
             f"Name all machines, and this one as {LOCALHOST}, {_OR_WITHOUT}."
         )
 
 
 def matches_host(patterns: Sequence[str], *names: str) -> bool:
-    """Return whether a word such as root@web-3 or 10.0.0.* means a machine that has these names."""
-    hosts, wanted = (
-        [each.rpartition("@")[2].strip("[]").lower() for each in group] for group in (names, patterns)
-    )
-    return any(fnmatchcase(host, each) for host in hosts for each in wanted)
+    """Return whether a glob such as `root@web-3` or `10.0.0.*` matches any of `names`, ignoring user and
+    case.
+    """
+    return any(fnmatchcase(_bare_host(name), _bare_host(pattern)) for name in names for pattern in patterns)
+
+
+def _bare_host(destination: str) -> str:
+    """Return an ssh destination in lower case, without its `USER@` prefix and enclosing brackets."""
+    return destination.rpartition("@")[2].strip("[]").lower()

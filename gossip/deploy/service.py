@@ -1,4 +1,4 @@
-"""The service of this machine: systemd starts it, and its node says how it is and which others it knows."""
+"""Control the local systemd service, wait for its node to become ready, and guard changes of its secret."""
 
 from __future__ import annotations
 
@@ -22,54 +22,62 @@ from gossip.deploy.target import run_tool
 
 _UNIT_NAME: Final = "gossipd"
 _SYSTEMD_RUNTIME_DIR: Final = Path("/run/systemd/system")  # as sd_booted(3) says
-# What the journal has besides reasons: events, hints, and how it goes on.
+# Journal lines that never explain a failure: events, hints and systemd's progress messages.
 _JOURNAL_NOISE: Final = re.compile(
     r"\{|\s|$|-- |gossipd: careful: |(Start|Stopp|Fail)ed |(Start|Stopp)ing |"
     r"gossipd\.service: (Main process|Failed with|Scheduled|Consumed|Deactivated)"
 )
-_READY_TIMEOUT_S, _POLL_INTERVAL_S, _HTTP_TIMEOUT_S = 30.0, 0.1, 5.0
-_TLS_TIMEOUT_S, _TLS_POLL_INTERVAL_S = 5.0, 0.5
+_READY_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 0.1
+_HTTP_TIMEOUT_S = 5.0
+_TLS_TIMEOUT_S = 5.0
+_TLS_POLL_INTERVAL_S = 0.5
 _NAMES_SHOWN: Final = 3
 
 
 def has_systemd() -> bool:
+    """Return whether this host was booted with systemd."""
     return _SYSTEMD_RUNTIME_DIR.is_dir()
 
 
 def active_state() -> str:
-    """Return how the service is, such as active, activating or failed."""
+    """Return the unit's ActiveState, such as "active", "activating" or "failed"."""
     return _unit_property("ActiveState")
 
 
 def _unit_property(name: str) -> str:
+    """Return one property of the gossipd unit from `systemctl show`. Raises DeployError."""
     return run_tool("systemctl", "show", f"--property={name}", "--value", _UNIT_NAME).strip()
 
 
-def control_service(what: str) -> None:
-    """Start, restart, reload or stop the service; raise InstallError with the reason of the node."""
+def control_service(verb: str) -> None:
+    """Run `systemctl VERB gossipd`. Raises DeployError, with the reason from the journal if there is one."""
     try:
-        run_tool("systemctl", what, _UNIT_NAME)
+        run_tool("systemctl", verb, _UNIT_NAME)
     except DeployError as error:
-        edited = _unit_property("DropInPaths")
-        where = f" (the unit has changes in {edited})" if edited else ""
-        raise DeployError(f"{_last_journal_error() or error}{where}") from None
+        drop_ins = _unit_property("DropInPaths")
+        detail = f" (the unit has changes in {drop_ins})" if drop_ins else ""
+        raise DeployError(f"{_last_journal_error() or error}{detail}") from None
 
 
 def _last_journal_error() -> str:
-    """Return what the node, or systemd for it, has complained of last since its start, or nothing."""
-    start = _unit_property("InvocationID")
-    of_start = [f"_SYSTEMD_INVOCATION_ID={start}", "+", f"INVOCATION_ID={start}"]
+    """Return the last error in the journal of the service's current invocation, or "".
+
+    Lines from gossipd are preferred to those from systemd.
+    """
+    invocation = _unit_property("InvocationID")
+    matches = [f"_SYSTEMD_INVOCATION_ID={invocation}", "+", f"INVOCATION_ID={invocation}"]
     try:
-        said = run_tool("journalctl", "--output=cat", "--lines=50", *of_start)
+        journal = run_tool("journalctl", "--output=cat", "--lines=50", *matches)
     except DeployError:  # there is no journal
         return ""
-    lines = [line for line in said.splitlines() if not _JOURNAL_NOISE.match(line)]
+    lines = [line for line in journal.splitlines() if not _JOURNAL_NOISE.match(line)]
     found = [line for line in lines if line.startswith("gossipd: ")] or lines
     return printable(found[-1].removeprefix("gossipd: "), 300) if found else ""
 
 
 def manual_start_commands(unit: str) -> list[str]:
-    """Return the commands that start a node as the unit would, for a machine without systemd."""
+    """Return the shell commands that start the node as the unit text would, for a host without systemd."""
     command = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)[0]
     return [
         f"install -d -o {USER} -g {USER} -m 0750 /run/gossipd",
@@ -77,30 +85,32 @@ def manual_start_commands(unit: str) -> list[str]:
     ]
 
 
-# What the node says by HTTP.
+# Readiness, over HTTP.
 
 
 def wait_ready(
     settings: Settings, on_progress: Callable[[str], None], get_state: Callable[[], str] = active_state
 ) -> int | None:
-    """Wait until the node has joined, and return how many others it knows; raise InstallError.
+    """Poll the node's /readyz until it succeeds, and return the number of other live members.
 
-    It is None if the node serves no HTTP. `tell` gets what it waits for, and what it is now.
+    Returns None at once if `http.listen` is not set. `on_progress` receives status lines. Raises DeployError
+    if the service fails or is not ready within `_READY_TIMEOUT_S`.
     """
     if not settings.http.listen:
         on_progress("runs; without http.listen, `gossipd doctor` says whether it is a member")
         return None
-    until, why = time.monotonic() + _READY_TIMEOUT_S, ""
-    while time.monotonic() < until:
-        status, said = _http_get(settings.http.listen, "/readyz")
+    deadline = time.monotonic() + _READY_TIMEOUT_S
+    why = ""
+    while time.monotonic() < deadline:
+        status, body = _http_get(settings.http.listen, "/readyz")
         if status == 200:
             listed = json.loads(_http_get(settings.http.listen, "/members")[1])
             own, *others = [member for member in listed if member["status"] in LIVE_STATUSES]
-            now = "is a member" if others else "runs, and knows no other member yet"
-            on_progress(f"{own['name'] or own['address']} {now}")
+            summary = "is a member" if others else "runs, and knows no other member yet"
+            on_progress(f"{own['name'] or own['address']} {summary}")
             return len(others)
-        if said != why:
-            why = said
+        if body != why:
+            why = body
             on_progress(f"waits: {why}" if why else "starts")
         if not status and get_state() == "failed":
             raise DeployError(
@@ -110,31 +120,39 @@ def wait_ready(
     raise DeployError(f"not ready: {why or _last_journal_error() or 'it does not answer at http.listen'}")
 
 
-def _http_get(where: str, page: str) -> tuple[int, str]:
-    """Return a page of the node with its status; 0 if nobody answers."""
-    host, port = split_host_port(f"127.0.0.1{where}" if where.startswith(":") else where)
+def _http_get(listen: str, path: str) -> tuple[int, str]:
+    """GET `path` from the node at an `http.listen` address.
+
+    Return the status and body, or (0, "") on error.
+    """
+    host, port = split_host_port(f"127.0.0.1{listen}" if listen.startswith(":") else listen)
     connection = HTTPConnection(host.strip("[]"), port, timeout=_HTTP_TIMEOUT_S)
     with suppress(OSError, HTTPException), closing(connection):
-        connection.request("GET", page)
-        answer = connection.getresponse()
-        return answer.status, printable(answer.read().decode("utf-8", "replace").strip())
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, printable(response.read().decode("utf-8", "replace").strip())
     return 0, ""
 
 
-# The others, when a secret comes to this machine. With that alone, it would lose those that have none yet.
+# Guards against partitioning the node from peers that lack its new secret.
 
 
 def require_no_live_peers(*, was_unsecured: bool) -> None:
-    """Raise InstallError if the node would lose others by a secret that they don't have."""
+    """Raise DeployError if the service's node is running and has live peers, which a new secret would cut
+    off.
+
+    `was_unsecured` selects the advice in the message.
+    """
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
             others = [row for row in _run_json_command(node, "members --json") if not row["is_own"]]
-    except SocketError:  # it doesn't run
+    except SocketError:  # the node is not running
         return
     lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
     if lost and was_unsecured:
         raise DeployError(
-            f"this cluster is open, and this node would lose {_abbreviate_names(lost)} if it alone had a secret. "
+            f"this cluster is open, and this node would lose {_abbreviate_names(lost)} "
+            "if it alone had a secret. "
             "`gossipd install --secret FILE HOST...` closes all machines together. By hand, add "
             "--set tls.mode=prefer on each of them, and then --set tls.mode=require"
         )
@@ -147,28 +165,33 @@ def require_no_live_peers(*, was_unsecured: bool) -> None:
 
 
 def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
-    """Wait until all members speak TLS with the node; raise InstallError if some don't."""
-    until = time.monotonic() + _TLS_TIMEOUT_S
+    """Wait until no member uses plain text with the service's node, pulling from those that still do.
+
+    Returns at once if the node is not running. Raises DeployError after `_TLS_TIMEOUT_S`.
+    """
+    deadline = time.monotonic() + _TLS_TIMEOUT_S
     try:
         with closing(ControlClient(connect(SERVICE_SOCKET))) as node:
             while plain := _run_json_command(node, "status --json").get("in_plain_text"):
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     raise DeployError(
-                        f"has the secret, but is still open to all: {_abbreviate_names(plain)} can't speak TLS "
-                        "with it; install it there, too"
+                        f"has the secret, but is still open to all: {_abbreviate_names(plain)} "
+                        "can't speak TLS with it; install it there, too"
                     )
                 on_progress(f"waits for {_abbreviate_names(plain)}")
                 for address in plain:
                     node.request(do="run", line=f"pull {address}")
                 time.sleep(_TLS_POLL_INTERVAL_S)
-    except SocketError:  # it doesn't run
+    except SocketError:  # the node is not running
         return
 
 
 def _run_json_command(node: ControlClient, line: str) -> Any:
+    """Run a gossipd shell command on the node and parse its first line of output as JSON."""
     return json.loads(node.request(do="run", line=line)["lines"][0])
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:
+    """Join the first few names with commas, adding "and N more" for the rest."""
     more = len(names) - _NAMES_SHOWN
     return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

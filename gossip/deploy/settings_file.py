@@ -1,6 +1,7 @@
-"""The service's settings file and its secret, as the arguments of `gossipd install` want them.
+"""Compute the service's settings file and check its secret, from the arguments of `gossipd install`.
 
-A change to the file keeps its comments, its order and all else.
+The TOML is edited line by line to preserve comments and order. The result is parsed again to verify that
+exactly the intended values changed.
 """
 
 from __future__ import annotations
@@ -35,69 +36,76 @@ from gossip.util.program import SHIPPED_DIR
 from gossip.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.util.toml_file import parse_toml
 
-# An open cluster gets a secret in two halves: `--close` names one, and this is its `tls.mode`.
+# A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
 _INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished")  # in a new settings file
 _PREFER: Final = re.compile(r"""^\s*mode\s*=\s*(["'])prefer\1""", re.MULTILINE)
 _SECTION: Final = re.compile(r"\s*\[\s*([\w-]+)\s*\]\s*(#.*)?")
-_MULTILINE_ENDS: Final = ("]", '"""', "'''")  # of values with several lines
+_MULTILINE_ENDS: Final = ("]", '"""', "'''")
 
 
-def prepare_settings(args: argparse.Namespace, system: InstallTarget) -> tuple[str, Settings, list[str]]:
-    """Return the settings file with what was given, what it means, and what is new; raise ConfigError."""
-    path = system.locate(layout.SETTINGS_FILE)
+def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[str, Settings, list[str]]:
+    """Apply `args` to the target's settings file, or to the sample if it has none. Nothing is written.
+
+    Returns the new text, the Settings that it yields, and lines that describe the changes. Raises ConfigError
+    for invalid settings, and DeployError if a new secret would cut the running node off from its peers.
+    """
+    path = target.locate(layout.SETTINGS_FILE)
     is_new = not path.exists()
-    is_decided = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
+    has_explicit_mode = bool(args.close) or any(each.startswith("tls.mode") for each in args.set)
     try:
         text = read_text(SHIPPED_DIR / path.name if is_new else path, SETTINGS_MAX)
         text = text.replace("gossipd.py", "gossipd") if is_new else text
         before = _parse_flat(text)
-        text = set_toml_values(
-            text, {**(_initial_values(args, system) if is_new else {}), **_values_from_args(args, before)}
-        )
-        if is_decided:  # the file says whether its `tls.mode` is only for now
+        initial = _initial_values(args, target) if is_new else {}
+        text = set_toml_values(text, {**initial, **_values_from_args(args, before)})
+        if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
             text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
         if TLS_MODE_BY_PHASE.get(args.close) == "prefer":
             text = _PREFER.sub(rf"\g<0>  {TRANSITION_COMMENT}", text, count=1)
     except UnreadableError as error:
         raise ConfigError(f"{path}: {error}") from None
-    found = _parse_flat(text)
+    after = _parse_flat(text)
     settings = load_settings(
-        os.devnull, (), {key: (layout.SETTINGS_FILE, value) for key, value in found.items()}
+        os.devnull, (), {key: (layout.SETTINGS_FILE, value) for key, value in after.items()}
     )
-    if not (found.get("node.listen") or settings.tls.secret):
+    if not (after.get("node.listen") or settings.tls.secret):
         example = f"--listen {detect_own_ip()}:5001"
         raise ConfigError(f"expected {example}, or another address at which others reach this machine")
-    was_open = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
-    is_other = not args.join and is_foreign_secret(
-        read_secret_text(args.secret), system.read_text(layout.SECRET_FILE)
+    was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
+    is_other_cluster = not args.join and is_foreign_secret(
+        read_secret_text(args.secret), target.read_text(layout.SECRET_FILE)
     )
-    if system.is_live_system and args.secret and ((was_open and not is_decided) or is_other):
-        service.require_no_live_peers(was_unsecured=was_open)
-    new = [format_setting(key, value) for key, value in found.items() if value != before.get(key)]
-    if args.dry_run and system.is_live_system and not found.get("node.listen"):
+    could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
+    if target.is_live_system and args.secret and could_lose_peers:
+        service.require_no_live_peers(was_unsecured=was_unsecured)
+    changes = [format_setting(key, value) for key, value in after.items() if value != before.get(key)]
+    if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]
-        new.append(f"the node chooses its address at each start; now it would be {address}")
-    return text, settings, new
+        changes.append(f"the node chooses its address at each start; now it would be {address}")
+    return text, settings, changes
 
 
-def _initial_values(args: argparse.Namespace, system: InstallTarget) -> dict[str, Any]:
-    """Return what a new settings file gets unless the arguments say otherwise."""
+def _initial_values(args: argparse.Namespace, target: InstallTarget) -> dict[str, Any]:
+    """Return the defaults for a new settings file: the hostname, `_INITIAL_SETTINGS` and `--at-first`."""
     values = dict(map(parse_setting, (*_INITIAL_SETTINGS, *args.at_first)))
-    name = socket.gethostname().partition(".")[0] if system.is_live_system else ""  # an image has none yet
+    name = socket.gethostname().partition(".")[0] if target.is_live_system else ""  # an image has no hostname
     return values if name in ("", "localhost") else {"node.name": name, **values}
 
 
 def _parse_flat(text: str) -> dict[str, Any]:
-    """Return what a settings file sets, by `section.name`; raise Unreadable."""
+    """Parse the text of a settings file into values keyed by `section.name`."""
     return {key: value for key, (_, value) in flatten_tables(parse_toml(text), layout.SETTINGS_FILE).items()}
 
 
 def _values_from_args(args: argparse.Namespace, before: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings that the arguments have; raise ConfigError."""
+    """Return the settings that the options request, keyed by `section.name`. Raises ConfigError.
+
+    `before` has the file's current values.
+    """
     values: dict[str, Any] = {}
     if args.listen and not WILDCARD.match(args.listen) and WILDCARD.match(before.get("node.listen", "")):
-        values["node.advertise"] = ""  # it went with a listener on all interfaces
+        values["node.advertise"] = ""  # it belonged to the wildcard listener
     values |= map(parse_setting, args.set)
     if args.join:
         values["node.join"] = validate_setting("node.join", args.join)
@@ -124,7 +132,10 @@ def _values_from_args(args: argparse.Namespace, before: Mapping[str, Any]) -> di
 
 
 def read_secret_text(file: str | None) -> str | None:
-    """Return the text of a secret or a pass; raise ConfigError."""
+    """Return the text of a secret or pass file, or None without a file. Raises ConfigError.
+
+    A secret is validated; a pass is only recognised.
+    """
     if file is None:
         return None
     try:
@@ -137,31 +148,35 @@ def read_secret_text(file: str | None) -> str | None:
 
 
 def is_foreign_secret(text: str | None, before: str | None) -> bool:
-    """Return whether a file of secrets is another cluster's, and not a later one of the same.
+    """Return whether the secret `text` is from another cluster than `before`, rather than a rotation of it.
 
-    Each secret has a higher number than the one that it replaces. A pass doesn't tell.
+    Each rotation increments the secret's number. Returns False if either is missing, damaged or a pass.
     """
     if text is None or before is None or secret_file.PASS_PREFIX in text + before:
         return False
     try:
-        secrets, former = secret_file.parse_secrets(text), secret_file.parse_secrets(before)
-    except ValueError:  # a damaged file lets nobody in
+        secrets = secret_file.parse_secrets(text)
+        former = secret_file.parse_secrets(before)
+    except ValueError:  # a damaged file may be replaced
         return False
     newest = max(former)
     return newest not in secrets and max(secrets).number <= newest.number
 
 
-# The text of the file.
+# Editing TOML.
 
 
 def set_toml_values(text: str, values: Mapping[str, object]) -> str:
-    """Return a settings file with these values, where they or their comments stood; raise Unreadable."""
+    """Return TOML `text` with each `section.name` in `values` set, preserving everything else.
+
+    Raises UnreadableError if the text is invalid, or if its layout cannot be edited safely.
+    """
     wanted = parse_toml(text)
     lines = text.splitlines()
     for key, value in values.items():
         section, _, name = key.partition(".")
         table = wanted.setdefault(section, {})
-        plain = json.loads(json.dumps(value))  # a list for a tuple, as TOML has it
+        plain = json.loads(json.dumps(value))  # tuples become lists, as in parsed TOML
         if isinstance(table, dict) and table.get(name) != plain:
             table[name] = plain
             _set_value(lines, section, name, json.dumps(value, ensure_ascii=False))
@@ -172,6 +187,7 @@ def set_toml_values(text: str, values: Mapping[str, object]) -> str:
 
 
 def _try_parse(text: str) -> dict[str, Any] | None:
+    """Parse TOML, or return None if it is invalid."""
     try:
         return parse_toml(text)
     except UnreadableError:
@@ -179,29 +195,32 @@ def _try_parse(text: str) -> dict[str, Any] | None:
 
 
 def _set_value(lines: list[str], section: str, name: str, value: str) -> None:
-    """Set a value where it stands, where a comment has it, or at the end of its section."""
+    """Edit `lines` in place to set one key to the TOML literal `value`.
+
+    Replaces the existing assignment, or else a commented-out one, or else appends to the section.
+    """
     key = name if re.fullmatch(r"[\w-]+", name, re.ASCII) else json.dumps(name, ensure_ascii=False)
     new = f"{key} = {value}"
-    begins = {at: found[1] for at, line in enumerate(lines) if (found := _SECTION.fullmatch(line))}
-    start = next((at for at, begun in begins.items() if begun == section), None)
+    headers = {index: found[1] for index, line in enumerate(lines) if (found := _SECTION.fullmatch(line))}
+    start = next((index for index, header in headers.items() if header == section), None)
     if start is None:
         lines += ["", f"[{section}]", new]
         return
-    end = next((at for at in begins if at > start), len(lines))
-    written = re.escape(name)
-    for pattern in (rf"""\s*(?:{written}|"{written}"|'{written}')\s*=""", rf"#\s*{written}\s*="):
-        for at in range(start + 1, end):
-            if found := re.match(pattern, lines[at]):
-                length, comment = _value_extent(lines[at:end], found.end())
-                column = len(lines[at]) - len(comment)
-                lines[at : at + length] = [f"{new.ljust(column - 1)} {comment}" if comment else new]
+    end = next((index for index in headers if index > start), len(lines))
+    escaped = re.escape(name)
+    for pattern in (rf"""\s*(?:{escaped}|"{escaped}"|'{escaped}')\s*=""", rf"#\s*{escaped}\s*="):
+        for index in range(start + 1, end):
+            if found := re.match(pattern, lines[index]):
+                length, comment = _value_extent(lines[index:end], found.end())
+                column = len(lines[index]) - len(comment)
+                lines[index : index + length] = [f"{new.ljust(column - 1)} {comment}" if comment else new]
                 return
-    last = max(at for at in range(start, end) if lines[at].strip())
+    last = max(index for index in range(start, end) if lines[index].strip())
     lines.insert(last + 1, new)
 
 
 def _value_extent(lines: Sequence[str], begin: int) -> tuple[int, str]:
-    """Return how many lines a value has that begins in the first one, and the comment behind it."""
+    """Return the line count and trailing comment of the TOML value that starts at `lines[0][begin]`."""
     first = lines[0][begin:]
     for end in [*(found.start() for found in re.finditer("#", first)), len(first)]:
         if _try_parse(f"x = {first[:end]}"):

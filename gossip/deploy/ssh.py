@@ -1,7 +1,8 @@
-"""A machine that the user's own `ssh` leads to, and `sudo` there to the rights of root.
+"""Sessions with a host through the user's own `ssh`, and `sudo` where root is needed.
 
-What they ask goes to `ask`, not to the user's terminal, where a dozen would ask at once: each `ssh` has a
-terminal of its own, which it shares with the `ssh` that it starts for a jump host.
+Many sessions run in parallel, so they cannot share the user's terminal. Each `ssh` gets its own
+pseudo-terminal, which the `ssh` for a jump host inherits. A thread watches that terminal, treats an
+unterminated line followed by silence as a prompt, and passes the prompt to a `PromptHandler`.
 """
 
 from __future__ import annotations
@@ -30,20 +31,19 @@ from gossip.deploy import DeployError, bootstrap
 from gossip.deploy.bootstrap import REPLY_PREFIX
 
 _SSH_OPTIONS: Final = ("-oServerAliveInterval=5", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
-_CONNECT_TIMEOUT_S, _LONG_CONNECT_TIMEOUT_S = (
-    10,
-    120,
-)  # how long a machine may take to answer; a jump host may ask meanwhile
+_CONNECT_TIMEOUT_S: Final = 10
+_LONG_CONNECT_TIMEOUT_S: Final = 120  # allows for prompts from a jump host
 _DESTINATION: Final = re.compile(r"(.*@)?(?:\[([^]]+)\]|([^:]+))(?::(\d+))?")
-# The first terminal that a new session opens is its /dev/tty, where ssh asks.
+# The first terminal that a session leader opens becomes its /dev/tty, where ssh prompts.
 _ACQUIRE_TERMINAL: Final = ': <"$0"; exec "$@"'
 _TERMINAL_SIZE: Final = (24, 250)  # rows and columns, so that programs don't cut their lines
-_PROMPT_PAUSE_S: Final = 0.1  # a question is a line without an end, and with nothing after it
-_HUMAN_DELAY_S: Final = 1.0  # nobody answers by hand in less
-_FINAL_OUTPUT_S: Final = 1.0  # a connection that ssh keeps for others may hold the terminal open
-_SUDO_MARKER, _READY_MARKER = "gossipd-sudo", "gossipd-ready"
-# The login shell may be any. So these become one line each, and have none of \ ' ! in them, which csh or fish
-# read in their own way. Keys and programs come by standard input, as anybody there can read a command line.
+_PROMPT_PAUSE_S: Final = 0.1  # silence that makes an unterminated line a prompt
+_HUMAN_DELAY_S: Final = 1.0  # a slower answer was typed, not cached
+_FINAL_OUTPUT_S: Final = 1.0  # a ControlMaster process may hold the terminal open
+_SUDO_MARKER = "gossipd-sudo"
+_READY_MARKER = "gossipd-ready"
+# These scripts must pass through any login shell. Each is joined into one line and avoids \ ' and !, which
+# csh and fish treat differently. Keys and programs go by stdin, because command lines are public.
 _BECOME_ROOT: Final = f"""
     echo; exec 2>&1; export LC_ALL=C;
     set -- -c "$1" sh "$SSH_CONNECTION" {_READY_MARKER} "$2";
@@ -64,20 +64,16 @@ _RUN_COMMAND: Final = f"""
     eval "$(echo "$0" | base64 -d)" </dev/null
 """
 _PROMPT: Final = re.compile(r"(?i)(pass(word|phrase|code)|\b(code|otp|pin)\b).*:\s*$|[(\[]y(es)?/n.*$")
-_PROTOCOL_PREFIXES: Final = (
-    _SUDO_MARKER,
-    _READY_MARKER,
-    REPLY_PREFIX,
-)  # what begins the lines that are for this program
-SSH_ERROR_STATUS: Final = 255  # the status if ssh itself has failed
+_PROTOCOL_PREFIXES: Final = (_SUDO_MARKER, _READY_MARKER, REPLY_PREFIX)
+SSH_ERROR_STATUS: Final = 255  # ssh itself failed, not the remote command
 _UNKNOWN_KEY: Final = "its host key is unknown here; log in by ssh once, and compare it"
 _NO_PASSWORD: Final = "sudo asks for a password there; log in as root, allow sudo without one (NOPASSWD)"
 _SHARED_PASSWORD_NOTE: Final = "This password is tried on each machine whose sudo asks for it."
-# The questions that say what they are about. Others have the same answer only by accident.
+# Prompts that name their host or key, so that the same prompt always has the same answer.
 _CACHEABLE_PROMPT: Final = re.compile(
     r"(?is)The authenticity of .*|Enter passphrase for .*|\S+@\S+(?:'s|\)) password:.*"
 )
-# What ssh, sudo and login shells say, and what people can do about it.
+# Error patterns of ssh, sudo and login shells, and the advice shown for each.
 _REMEDIES: Final = {
     r"ost key for (\S+) has changed": "its host key has changed, as after a new installation; "
     "if you know why, `ssh-keygen -R '{}'` forgets the old one",
@@ -92,43 +88,43 @@ _REMEDIES: Final = {
 
 
 class HostFacts(msgspec.Struct, frozen=True):
-    """What a machine says of itself."""
+    """What the bootstrap script reports about its host. The encoded names are the keys of `gather_facts`."""
 
-    suffix: str  # of the modules that its Python loads
+    suffix: str  # of its Python's extension modules; identifies the ABI
     libc: str
-    ip: str  # where ssh reached it
-    node_address: str = msgspec.field(name="known_as")  # the address of its node, or nothing
-    programs: dict[str, str]  # the versions of this program that it has, by their folders
-    package_version: str = msgspec.field(name="package")  # the version of its Debian package, or nothing
+    ip: str  # the address at which ssh reached the host
+    node_address: str = msgspec.field(name="known_as")  # configured address, or ""
+    programs: dict[str, str]  # fingerprints of the installed copies of gossipd, by directory
+    package_version: str = msgspec.field(name="package")  # "" without the Debian package
     is_running: bool = msgspec.field(name="runs")
-    is_unsecured: bool = msgspec.field(name="is_open")  # anybody can join, or could before it got a secret
-    boot_id: str  # another one after each start
+    is_unsecured: bool = msgspec.field(name="is_open")  # running, and does not require TLS yet
+    boot_id: str  # changes with each boot
     free_bytes: int = msgspec.field(name="free")
 
 
 class LoginPrompt(NamedTuple):
-    """What a machine, or the way to it, wants to know."""
+    """A prompt from ssh or sudo, such as for a password or to confirm a host key."""
 
-    text: str  # the last line is where the user types
-    is_hidden: bool  # the answer isn't shown
-    remedy: str  # what to do where nobody can answer
-    cache_key: str = ""  # all questions with the same one have the same answer, if it is right
-    is_pending: Callable[[], bool] = lambda: True  # whether somebody still waits for the answer
+    text: str  # the user types after the last line
+    is_hidden: bool  # do not echo the answer
+    remedy: str  # advice for when nobody can answer
+    cache_key: str = ""  # prompts with the same key share an answer; "" disables caching
+    is_pending: Callable[[], bool] = lambda: True  # whether the session still needs the answer
 
 
 class UnansweredPromptError(DeployError):
-    """Nobody can answer, or the answer came too late."""
+    """A prompt could not be answered: there is no terminal, the user gave up, or the session has ended."""
 
 
-PromptHandler = Callable[
-    [LoginPrompt, Sequence[str]], str
-]  # takes what was answered already, and raises Unanswered
+PromptHandler = Callable[[LoginPrompt, Sequence[str]], str]  # also receives the rejected answers
 
 
 class SshSession:
-    """What runs on a machine: by `ssh`, or without it on this one, where `where` is empty.
+    """A command running on a host through `ssh`, or in a local shell if `destination` is empty.
 
-    With `tell`, that gets the lines of a command, which has the terminal. Others have a pipe.
+    The constructor starts the process and raises DeployError if it cannot. With `on_output`, the command runs
+    on the pseudo-terminal and the callback receives each line, from another thread. Without it, standard
+    input and output are pipes.
     """
 
     def __init__(
@@ -143,20 +139,19 @@ class SshSession:
         program = shutil.which("ssh")
         if program is None and destination:
             raise DeployError("there is no ssh here; install OpenSSH's client")
-        self._on_prompt, self._on_output = on_prompt, on_output
+        self._on_prompt = on_prompt
+        self._on_output = on_output
         self._answers: list[tuple[str, str]] = []
         self._unanswered: UnansweredPromptError | None = None
-        self._longest_prompt_s = 0.0  # for the slowest answer
-        self._transcript = [""]  # by ssh and by the machine, and for people
+        self._longest_prompt_s = 0.0
+        self._transcript = [""]  # non-protocol output, for error messages
         try:
-            self._terminal, theirs = pty.openpty()
+            self._terminal, child_fd = pty.openpty()
         except OSError as error:
             raise DeployError(f"there is no terminal for ssh here: {error.strerror}") from None
-        termios.tcsetwinsize(theirs, _TERMINAL_SIZE)
-        self._child_terminal = os.fdopen(
-            theirs, "wb", buffering=0
-        )  # a terminal that nobody has open would hang up
-        by_ssh = [
+        termios.tcsetwinsize(child_fd, _TERMINAL_SIZE)
+        self._child_terminal = os.fdopen(child_fd, "wb", buffering=0)  # held open to prevent a hangup
+        ssh_command = [
             str(program),
             *_SSH_OPTIONS,
             *options,
@@ -164,37 +159,36 @@ class SshSession:
             *_destination_args(destination),
             remote_command,
         ]
+        command = ssh_command if destination else ["sh", "-c", remote_command]
         self._ssh = subprocess.Popen(
-            [
-                "sh",
-                "-c",
-                _ACQUIRE_TERMINAL,
-                os.ttyname(theirs),
-                *(by_ssh if destination else ["sh", "-c", remote_command]),
-            ],
-            stdin=theirs if on_output else subprocess.PIPE,
-            stdout=theirs if on_output else subprocess.PIPE,
-            stderr=theirs,
+            ["sh", "-c", _ACQUIRE_TERMINAL, os.ttyname(child_fd), *command],
+            stdin=child_fd if on_output else subprocess.PIPE,
+            stdout=child_fd if on_output else subprocess.PIPE,
+            stderr=child_fd,
             start_new_session=True,
         )
         self._terminal_reader = Thread(target=self._watch_terminal, daemon=True)
         self._terminal_reader.start()
 
     def kill(self) -> None:
-        """End the connection; another thread may be waiting for what comes."""
+        """Kill the process. Safe to call while another thread is reading from the session."""
         self._ssh.kill()
 
     def close(self) -> None:
+        """Kill the process if it is still running, and release its pipes and terminal."""
         self.kill()
         for pipe in filter(None, (self._ssh.stdin, self._ssh.stdout)):
-            with suppress(BrokenPipeError):  # what was to be sent
+            with suppress(BrokenPipeError):  # unsent data is discarded
                 pipe.close()
         self._ssh.wait()
         self._child_terminal.close()
         self._terminal_reader.join(_FINAL_OUTPUT_S)
 
     def wait(self) -> int:
-        """Return the exit status, or 255 if the connection has broken; raise Unanswered."""
+        """Wait for the command, close the session and return the exit status (255 if ssh failed).
+
+        Raises UnansweredPromptError if a prompt was not answered.
+        """
         status = self._ssh.wait()
         self.close()
         if self._unanswered is not None:
@@ -202,78 +196,87 @@ class SshSession:
         return status
 
     def _watch_terminal(self) -> None:
-        """Answer what is asked at the terminal, and keep or pass on what else is said there."""
+        """Read the pseudo-terminal until it closes: answer prompts, and record and forward other output."""
         decode = getincrementaldecoder("utf-8")("replace").decode
-        before, rest, answer, has_begun = list[str](), "", "", False
+        preamble: list[str] = []  # the lines since the last prompt
+        rest = ""  # the unterminated last line
+        answer = ""
+        is_logged_in = False
         while data := _read_terminal(self._terminal):
             *lines, rest = (rest + decode(data)).split("\n")
             for line in lines:
-                shown = line.rstrip("\r").rpartition("\r")[2]  # the end of a progress bar
-                self._record_line(shown)
-                if has_begun and self._on_output:
-                    self._on_output(printable(shown))
-                elif shown != answer:  # which the terminal shows, too
-                    before.append(shown)
-                has_begun = has_begun or shown == _READY_MARKER
-            is_asked = _PROMPT.search(rest) if self._on_output else rest
-            if is_asked and self._is_silent(self._terminal):
+                visible = line.rstrip("\r").rpartition("\r")[2]  # keep the last state of a progress bar
+                self._record_line(visible)
+                if is_logged_in and self._on_output:
+                    self._on_output(printable(visible))
+                elif visible != answer:  # skip the echo of the answer
+                    preamble.append(visible)
+                is_logged_in = is_logged_in or visible == _READY_MARKER
+            is_prompt = _PROMPT.search(rest) if self._on_output else rest
+            if is_prompt and self._is_silent(self._terminal):
                 is_hidden = not termios.tcgetattr(self._terminal)[3] & termios.ECHO
-                asked = "\n".join([*before, rest])
+                prompt_text = "\n".join([*preamble, rest])
                 answer = self._get_answer(
-                    self._sudo_prompt(rest) if has_begun else _ssh_prompt(asked, is_hidden)
+                    self._sudo_prompt(rest) if is_logged_in else _ssh_prompt(prompt_text, is_hidden)
                 )
-                with suppress(OSError):  # it came too late
+                with suppress(OSError):  # ssh has already exited
                     os.write(self._terminal, f"{answer}\n".encode())
-                before, rest = [], ""
+                preamble = []
+                rest = ""
         self._record_line(rest)
-        if rest.strip() and has_begun and self._on_output:
+        if rest.strip() and is_logged_in and self._on_output:
             self._on_output(printable(rest))
         os.close(self._terminal)
 
     @staticmethod
     def _is_silent(stream: int) -> bool:
+        """Return whether a file descriptor stays unreadable for `_PROMPT_PAUSE_S`."""
         return not select.select([stream], [], [], _PROMPT_PAUSE_S)[0]
 
     def _record_line(self, line: str) -> None:
+        """Add a non-blank line to the transcript, sanitised and truncated."""
         if line.strip():
             self._transcript.append(printable(line.strip(), 300))
 
-    def _get_answer(self, question: LoginPrompt) -> str:
-        """Return the user's answer. Without one, end the connection if that needs it."""
-        question = question._replace(is_pending=lambda: self._ssh.poll() is None)
-        answer, began = "", time.monotonic()
+    def _get_answer(self, prompt: LoginPrompt) -> str:
+        """Return the prompt handler's answer. If it has none, return "" and kill the session.
+
+        An unanswered key passphrase does not kill the session.
+        """
+        prompt = prompt._replace(is_pending=lambda: self._ssh.poll() is None)
+        answer = ""
+        began = time.monotonic()
         try:
-            answer = self._on_prompt(question, self._previous_answers(question.cache_key))
+            answer = self._on_prompt(prompt, self._previous_answers(prompt.cache_key))
         except UnansweredPromptError as error:
             self._unanswered = self._unanswered or error
-            if "passphrase" not in question.text:  # without one, ssh tries the next key
+            if "passphrase" not in prompt.text:  # without a passphrase, ssh tries the next key
                 self.kill()
         self._longest_prompt_s = max(self._longest_prompt_s, time.monotonic() - began)
-        self._answers.append((question.cache_key, answer))
+        self._answers.append((prompt.cache_key, answer))
         return answer
 
-    def _previous_answers(self, subject: str) -> list[str]:
-        return [answer for about, answer in self._answers if about == subject]
+    def _previous_answers(self, cache_key: str) -> list[str]:
+        """Return the answers that this session has already given to prompts with this key."""
+        return [answer for key, answer in self._answers if key == cache_key]
 
-    def _sudo_prompt(self, asked: str) -> LoginPrompt:
-        """Return what sudo asks. Most people have one password for all machines, but a code is for one."""
-        subject = asked if "assword" in asked else ""
-        before = (
-            self._transcript[-1]
-            if self._previous_answers(subject)
-            else _SHARED_PASSWORD_NOTE
-            if subject
-            else ""
-        )
-        return LoginPrompt(f"{before}\n{asked}", True, _NO_PASSWORD, subject)
+    def _sudo_prompt(self, text: str) -> LoginPrompt:
+        """Build the prompt for sudo's `text`. A password is cached for all hosts; a one-time code is not."""
+        cache_key = text if "assword" in text else ""
+        if self._previous_answers(cache_key):
+            preamble = self._transcript[-1]  # sudo's message about the rejected answer
+        else:
+            preamble = _SHARED_PASSWORD_NOTE if cache_key else ""
+        return LoginPrompt(f"{preamble}\n{text}", is_hidden=True, remedy=_NO_PASSWORD, cache_key=cache_key)
 
     def _exit_error(self) -> DeployError:
+        """Wait for the process, close the session, and return the error that best explains its exit."""
         status = self._ssh.wait()
         self.close()
         if self._unanswered is not None:
             return self._unanswered
-        for complaint, remedy in _REMEDIES.items():
-            if found := re.search(complaint, "\n".join(self._transcript)):
+        for pattern, remedy in _REMEDIES.items():
+            if found := re.search(pattern, "\n".join(self._transcript)):
                 return DeployError(remedy.format(*found.groups()))
         return DeployError(
             self._transcript[-1].removeprefix("gossipd: ") or f"ssh ended with status {status}"
@@ -281,9 +284,11 @@ class SshSession:
 
 
 class BootstrapSession(SshSession):
-    """A connection to a machine, with the rights of root. `boot.py` runs at its other end.
+    """A root session with a host that runs the `bootstrap` script, whose docstring describes the protocol.
 
-    `facts` are there after `hello`. `report` is what a program that `run` has started says of its work.
+    Call `handshake` first; it sets `facts`. Then call `request` any number of times, or `use_program` or
+    `upload_program` followed by `run_program`. `report` collects the `has_begun` and `end` that the program
+    reports.
     """
 
     facts: HostFacts
@@ -291,21 +296,24 @@ class BootstrapSession(SshSession):
     def __init__(self, destination: str, on_prompt: PromptHandler, *, use_long_timeout: bool = False) -> None:
         self._script = Path(bootstrap.__file__).read_bytes()
         self._buffer = b""
-        self._is_in_sudo = False  # what comes is by sudo, which may ask
+        self._is_in_sudo = False  # sudo is starting and may prompt
         self.report: dict[str, Any] = {}
-        there = f"sh -c '{_one_line(_BECOME_ROOT)}' sh '{_one_line(_START_BOOTSTRAP)}' {len(self._script)}"
-        reach_s = _LONG_CONNECT_TIMEOUT_S if use_long_timeout else _CONNECT_TIMEOUT_S
-        super().__init__(destination, on_prompt, there, "-T", connect_timeout_s=reach_s)
+        remote_command = (
+            f"sh -c '{_one_line(_BECOME_ROOT)}' sh '{_one_line(_START_BOOTSTRAP)}' {len(self._script)}"
+        )
+        timeout_s = _LONG_CONNECT_TIMEOUT_S if use_long_timeout else _CONNECT_TIMEOUT_S
+        super().__init__(destination, on_prompt, remote_command, "-T", connect_timeout_s=timeout_s)
 
     def handshake(self) -> bool:
-        """Find out what the machine is like; raise InstallError if it can't be reached.
+        """Log in, become root, start the bootstrap script and read `facts`. Return True on success.
 
-        Return False if the connection may have ended because the user took long to answer. Another one has
-        the answers at once.
+        Return False if ssh may have timed out while the user was answering a prompt; a new session will find
+        the answer cached. Raises DeployError for any other failure.
         """
         for line in self._read_lines():
             if line in (_SUDO_MARKER, _READY_MARKER):
-                self._is_in_sudo, self._unanswered = line == _SUDO_MARKER, None
+                self._is_in_sudo = line == _SUDO_MARKER
+                self._unanswered = None
             if line == _READY_MARKER:
                 self._send(self._script)
             elif line.startswith(REPLY_PREFIX):
@@ -321,30 +329,38 @@ class BootstrapSession(SshSession):
             return False
         raise problem
 
-    def request(self, **order: object) -> dict[str, Any]:
-        """Return what the machine answers; raise InstallError if it can't be reached any more.
+    def request(self, **message: object) -> dict[str, Any]:
+        """Send one message to the bootstrap script and return its reply. Raises DeployError if the session
+        ends.
 
-        An order is a `request` for the `node` with this address, or for any if that is empty, or a
-        `new_secret` for the service, or "" to see what it has. An answer may be a `problem`.
+        Pass `node` and `request` for `bootstrap.forward_request`, or `new_secret` and `over` for
+        `bootstrap.update_secret`. A failure on the host is returned under the key `problem`.
         """
-        self._send_json(**order)
+        self._send_json(**message)
         for line in self._read_lines():
             if line.startswith(REPLY_PREFIX):
                 return dict(json.loads(line.removeprefix(REPLY_PREFIX)))
         raise self._exit_error()
 
     def use_program(self, program: str) -> None:
-        """Let the machine use a program that it has, in this folder."""
+        """Select the copy of gossipd that the host already has in the directory `program`."""
         self._send_json(program=program, size=0, is_package=False)
 
     def upload_program(self, archive: Path) -> None:
+        """Send a tar archive or a Debian package for `run_program`.
+
+        Raises DeployError if the session ends.
+        """
         self._send_json(program="", size=archive.stat().st_size, is_package=archive.suffix == ".deb")
         with archive.open("rb") as file:
             while chunk := file.read(1 << 16):
                 self._send(chunk)
 
     def run_program(self, args: Sequence[str], secret: str, on_output: Callable[[str], None]) -> None:
-        """Run the program with these arguments; raise InstallError if it fails. `tell` gets its lines."""
+        """Run the selected gossipd with `args`, plus `--secret` if the text `secret` is not empty.
+
+        `on_output` receives each line that it prints. Raises DeployError if it fails.
+        """
         self._send_json(args=args, secret=secret)
         for line in self._read_lines():
             if line.startswith(REPLY_PREFIX):
@@ -354,23 +370,24 @@ class BootstrapSession(SshSession):
         if self._ssh.wait():
             raise self._exit_error()
 
-    def _send_json(self, **what: object) -> None:
-        self._send(json.dumps(what).encode() + b"\n")
+    def _send_json(self, **message: object) -> None:
+        self._send(json.dumps(message).encode() + b"\n")
 
     def _send(self, data: bytes) -> None:
+        """Write to the remote standard input. Raises DeployError if the session has ended."""
         assert self._ssh.stdin is not None
         try:
             self._ssh.stdin.write(data)
             self._ssh.stdin.flush()
         except BrokenPipeError:
-            for _ in self._read_lines():  # the last one says why
+            for _ in self._read_lines():  # record the remaining output, which has the reason
                 pass
             raise self._exit_error() from None
 
     def _read_lines(self) -> Iterator[str]:
-        """Yield the lines that the machine says, and answer what its sudo asks."""
+        """Yield the remote output line by line until it ends, answering sudo's prompts on the way."""
         assert self._ssh.stdout is not None
-        said = self._ssh.stdout.fileno()
+        stdout_fd = self._ssh.stdout.fileno()
         while True:
             data, end, rest = self._buffer.partition(b"\n")
             if end:
@@ -380,12 +397,11 @@ class BootstrapSession(SshSession):
                     line = printable(line, 300)
                     self._record_line(line)
                 yield line
-            elif data and self._is_in_sudo and self._is_silent(said):
+            elif data and self._is_in_sudo and self._is_silent(stdout_fd):
                 self._buffer = b""
-                self._send(
-                    self._get_answer(self._sudo_prompt(data.decode("utf-8", "replace"))).encode() + b"\n"
-                )
-            elif more := os.read(said, 1 << 16):
+                answer = self._get_answer(self._sudo_prompt(data.decode("utf-8", "replace")))
+                self._send(answer.encode() + b"\n")
+            elif more := os.read(stdout_fd, 1 << 16):
                 self._buffer += more
             elif data:
                 self._buffer += b"\n"
@@ -396,33 +412,40 @@ class BootstrapSession(SshSession):
 def start_command(
     destination: str, on_prompt: PromptHandler, line: str, on_output: Callable[[str], None]
 ) -> SshSession:
-    """Run a line of shell on a machine, without any input, as the user who logs in."""
-    there = f"sh -c '{_one_line(_RUN_COMMAND)}' {b64encode(line.encode('utf-8', 'surrogateescape')).decode()}"
-    return SshSession(destination, on_prompt, there, "-t", "-enone", "-oLogLevel=ERROR", on_output=on_output)
+    """Start the shell command `line` on a host, as the login user and with /dev/null as its input."""
+    remote_command = (
+        f"sh -c '{_one_line(_RUN_COMMAND)}' {b64encode(line.encode('utf-8', 'surrogateescape')).decode()}"
+    )
+    return SshSession(
+        destination, on_prompt, remote_command, "-t", "-enone", "-oLogLevel=ERROR", on_output=on_output
+    )
 
 
 def _one_line(script: str) -> str:
+    """Collapse all whitespace in a script, including newlines, to single spaces."""
     return " ".join(script.split())
 
 
-def _destination_args(where: str) -> list[str]:
-    """Return a machine as ssh takes it, which wants a port by itself and IPv6 without brackets."""
-    found = _DESTINATION.fullmatch(where)
-    if found is None or where.startswith("ssh://"):
-        return ["--", where]
+def _destination_args(destination: str) -> list[str]:
+    """Convert `[USER@]HOST[:PORT]` to ssh arguments: the port as `-p`, and IPv6 without brackets."""
+    found = _DESTINATION.fullmatch(destination)
+    if found is None or destination.startswith("ssh://"):
+        return ["--", destination]
     user, ip, name, port = found.groups("")
     return [*(["-p", port] if port else []), "--", f"{user}{ip or name}"]
 
 
 def _ssh_prompt(text: str, is_hidden: bool) -> LoginPrompt:
-    asked = printable(text.splitlines()[-1].strip(), 100)
-    remedy = _UNKNOWN_KEY if "yes/no" in asked else f"ssh asks: {asked} Use a key and ssh-agent"
-    named = _CACHEABLE_PROMPT.search(text)
-    return LoginPrompt(text, is_hidden, remedy, named[0] if named else "")
+    """Build the prompt for ssh's `text`, with a cache key if the text names its host or key."""
+    last_line = printable(text.splitlines()[-1].strip(), 100)
+    remedy = _UNKNOWN_KEY if "yes/no" in last_line else f"ssh asks: {last_line} Use a key and ssh-agent"
+    cacheable = _CACHEABLE_PROMPT.search(text)
+    return LoginPrompt(text, is_hidden, remedy, cacheable[0] if cacheable else "")
 
 
 def _read_terminal(terminal: int) -> bytes:
+    """Block until a pseudo-terminal has output and return it, or return b"" once it is closed."""
     try:
         return os.read(terminal, 1 << 12)
-    except OSError:  # so Linux says that nobody has it open any more
+    except OSError:  # Linux reports a closed pseudo-terminal as EIO
         return b""

@@ -1,5 +1,8 @@
-"""How other programs follow the members: hooks, DNS and files."""
+"""Service discovery: how other programs learn the members, through DNS, hooks and generated files."""
 
 
 class FollowError(Exception):
-    """`follow` can't write its file now, or the command after that failed; the text is one line."""
+    """`gossipd follow` cannot update its file now, or its `--exec` command failed.
+
+    The message is one line.
+    """

@@ -1,12 +1,13 @@
-"""A DNS server for the live members, by their tags, names and addresses.
+"""An authoritative DNS server that resolves tags, names and addresses to live members.
 
     web.role.gossip.             A and AAAA of the members with the tag role=web
     _http._tcp.web.role.gossip.  SRV: the same members, with the port in their tag `http`
     web-03.node.gossip.          A or AAAA of the member with this name
-    10-0-0-5-5001.addr.gossip.   A or AAAA of the member at this address; SRV names its targets so
+    10-0-0-5-5001.addr.gossip.   A or AAAA of the member at this address; the form of SRV targets
 
-dnspython reads what strangers send. The records of an answer are ready-made, because that is many times as
-fast.
+Queries are untrusted and are parsed by dnspython. Responses are assembled from pre-encoded resource records,
+which is many times faster than encoding them with dnspython. All records have a TTL of 0. UDP responses are
+rate-limited per network, to prevent amplification attacks.
 """
 
 from __future__ import annotations
@@ -43,28 +44,29 @@ from gossip.util.slices import enable_time_slicing, in_slices
 
 _HEADER_BYTES = 12
 QUERY_MAX = 512  # a name has at most 255 bytes; the rest is for EDNS
-_DATAGRAM_MAX = 1232  # what gets through every network in one piece
-_PLAIN_DATAGRAM_MAX = 512  # for callers without EDNS
+_DATAGRAM_MAX = 1232  # avoids IP fragmentation
+_PLAIN_DATAGRAM_MAX = 512  # for clients without EDNS
 _STREAM_MAX = 65_535
-_BYTES_PER_SECOND = 65_536  # in datagrams to one network
+_BYTES_PER_SECOND = 65_536  # UDP rate limit for each client network
 _DATAGRAMS_PER_WAKEUP = 4
 _CLIENTS_MAX = 64
 _IDLE_S = 10.0
 _BACKLOG = 64
-_REBUILD_TIME_SHARE = 0.1  # of the time, at most, goes into putting the members in order
-_INLINE_REBUILD_MAX = 500  # members: putting them in order takes some milliseconds
+_REBUILD_TIME_SHARE = 0.1  # the largest fraction of time spent on rebuilding the index
+_INLINE_REBUILD_MAX = 500  # members; a larger index takes milliseconds and is built in the background
 _PROTOCOLS = ("_tcp", "_udp")
-_QNAME_POINTER = b"\xc0\x0c"  # stands for the name in the question
-_NAME_TAG, _ADDRESS_TAG = "node", "addr"
+_QNAME_POINTER = b"\xc0\x0c"  # compression pointer to the question's name
+_NAME_TAG = "node"
+_ADDRESS_TAG = "addr"
 
 
 class IndexedMember(NamedTuple):
-    """A live member.
+    """A live member, prepared for DNS lookups.
 
-    tags: in lower case, with its name as `node` and its address as `addr`.
-    kind, record: its A or AAAA record, without the owner.
-    host: its name in `addr`, as DNS writes it.
-    is_usable: whether this node can call it, and it is steady and well.
+    tags: lower-cased, plus the member's name as `node` and its address label as `addr`.
+    record_type, record: its A or AAAA record, encoded without the owner name.
+    target_name: its name under `addr`, in wire format.
+    is_usable: whether it is reachable from this node, healthy and not flapping.
     """
 
     tags: Mapping[str, str]
@@ -75,21 +77,25 @@ class IndexedMember(NamedTuple):
 
 
 class NameIndex:
-    """What each name stands for, without the domain and in lower case."""
+    """An immutable index of members by tag and value. `domain` is the zone's name in wire format.
+
+    Lookups take lower-case labels without the domain.
+    """
 
     def __init__(self, members: Iterable[MemberView], domain: bytes) -> None:
         suffix = _encode_label(_ADDRESS_TAG) + domain
         self._by_tag: dict[str, dict[str, list[IndexedMember]]] = defaultdict(dict)  # by tag and value
         for view in in_slices(members):
-            live = _index_member(view, suffix)
-            for tag, value in live.tags.items():
-                self._by_tag[tag].setdefault(value, []).append(live)
+            member = _index_member(view, suffix)
+            for tag, value in member.tags.items():
+                self._by_tag[tag].setdefault(value, []).append(member)
 
     def find(self, labels: Sequence[str]) -> tuple[dict[int, list[bytes]], list[bytes]] | None:
-        """Return a name's records by their type, and those of its targets. None: there is no such name."""
+        """Return a name's encoded records by type and its additional records, or None for NXDOMAIN."""
         service = None
         if len(labels) > 1 and labels[0].startswith("_") and labels[1] in _PROTOCOLS:
-            service, labels = labels[0][1:], labels[2:]
+            service = labels[0][1:]
+            labels = labels[2:]
         elif labels and labels[0] in _PROTOCOLS:
             return ({}, []) if self._select(labels[1:]) else None
         members = self._select(labels)
@@ -98,31 +104,37 @@ class NameIndex:
         if not members and not self._has_descendants(labels):
             return None
         records: dict[int, list[bytes]] = defaultdict(list)
-        for live in members:
-            records[live.record_type].append(_QNAME_POINTER + live.record)
+        for member in members:
+            records[member.record_type].append(_QNAME_POINTER + member.record)
         return records, []
 
     def _select(self, labels: Sequence[str]) -> list[IndexedMember]:
-        """Return the members that have this tag: `web.role`. The value may have dots."""
+        """Return the usable members for labels such as `web.role`, or all that match if none is usable.
+
+        The last label is the tag. The others form its value, which may contain dots.
+        """
         *values, tag = labels or ("",)
         found = self._by_tag.get(tag, {}).get(".".join(values), []) if values else []
-        return [live for live in found if live.is_usable] or found
+        return [member for member in found if member.is_usable] or found
 
     def _has_descendants(self, labels: Sequence[str]) -> bool:
-        """Tell whether there is a longer name that ends so. Then this one exists, too, and has no records."""
+        """Return whether a longer name ends in `labels`, which makes this name an empty non-terminal."""
         *values, tag = labels or ("",)
         end = ".".join(["", *values])
         return not labels or any(value.endswith(end) for value in self._by_tag.get(tag, ()))
 
 
 def _index_member(view: MemberView, suffix: bytes) -> IndexedMember:
+    """Pre-encode a member's address record and its target name, which ends in the wire-format `suffix`."""
     address = view.entry.address
     label = address_label(address)
     tags = {tag.lower(): value.lower() for tag, value in view.tags.items()}
     tags |= {_NAME_TAG: (view.name or "").lower(), _ADDRESS_TAG: label}
-    kind, family = (RdataType.A, socket.AF_INET)
+    kind = RdataType.A
+    family = socket.AF_INET
     if address.is_ipv6:
-        kind, family = (RdataType.AAAA, socket.AF_INET6)
+        kind = RdataType.AAAA
+        family = socket.AF_INET6
     record = _encode_record(kind, socket.inet_pton(family, address.host))
     return IndexedMember(tags, kind, record, _encode_label(label) + suffix, view.usable)
 
@@ -130,21 +142,24 @@ def _index_member(view: MemberView, suffix: bytes) -> IndexedMember:
 def _srv_records(
     members: Sequence[IndexedMember], service: str
 ) -> tuple[dict[int, list[bytes]], list[bytes]] | None:
-    """Return where members serve something, by SRV: on the port in the tag of that name."""
-    found, targets = [], []
-    for live in members:
-        port = parse_port(live.tags.get(service, ""))
+    """Return SRV records and their address records for members with a port in the tag `service`, or None."""
+    found = []
+    targets = []
+    for member in members:
+        port = parse_port(member.tags.get(service, ""))
         if port is not None:
-            data = struct.pack("!HHH", 0, 1, port) + live.target_name
+            data = struct.pack("!HHH", 0, 1, port) + member.target_name
             found.append(_QNAME_POINTER + _encode_record(RdataType.SRV, data))
-            targets.append(live.target_name + live.record)
+            targets.append(member.target_name + member.record)
     return ({RdataType.SRV: found}, targets) if found else None
 
 
 class DnsZone:
-    """Answers questions about a domain. `why_untold` says why nobody should be told of them yet.
+    """Answers DNS queries for one domain from a node's members. Does no network I/O.
 
-    It puts many members in order by `later`, because nobody should wait for that.
+    Queries get SERVFAIL while `why_not_discoverable` returns a reason. The index of a large cluster is
+    rebuilt through `run_in_background`, and queries use the old index meanwhile. By default that call is
+    synchronous.
     """
 
     def __init__(
@@ -154,129 +169,143 @@ class DnsZone:
         self._owner = self._domain.to_wire() or b""
         self._node = node
         self._why_not_discoverable = why_not_discoverable
-        self.run_in_background: Callable[[Callable[[], None]], object] = lambda renew: renew()
+        self.run_in_background: Callable[[Callable[[], None]], object] = lambda rebuild: rebuild()
         self._is_rebuilding = False
         self._version = -1
         self._next_rebuild_at = 0.0
         own = f"{address_label(node.status().own.address)}.{_ADDRESS_TAG}.{self._domain}"
         soa = f"{own} hostmaster.{self._domain} 1 3600 600 86400 0"
-        self._soa, self._ns = (
-            self._owner + _encode_record(kind, dns.rdata.from_text("IN", kind, text).to_wire() or b"")
-            for kind, text in ((RdataType.SOA, soa), (RdataType.NS, own))
-        )
+        self._soa = self._encode_apex_record(RdataType.SOA, soa)
+        self._ns = self._encode_apex_record(RdataType.NS, own)
         self._index = NameIndex((), self._owner)
 
-    def answer(self, query: bytes, max_bytes: int | None = None) -> bytes:
-        """Return the answer to a message, or b"" if it isn't a question.
+    def _encode_apex_record(self, kind: RdataType, text: str) -> bytes:
+        """Encode a record of the domain itself, from its data in zone-file syntax."""
+        return self._owner + _encode_record(kind, dns.rdata.from_text("IN", kind, text).to_wire() or b"")
 
-        `room`: how long a datagram may get; None: it goes over TCP.
+    def answer(self, query: bytes, max_bytes: int | None = None) -> bytes:
+        """Return the wire-format response to `query`, or b"" if it is too short or is itself a response.
+
+        `max_bytes` limits a UDP response; None means TCP. A malformed query gets an error response.
         """
-        if len(query) < _HEADER_BYTES or query[2] & 0x80:  # an answer: two servers could go on for ever
+        if len(query) < _HEADER_BYTES or query[2] & 0x80:  # a response: replying could start a loop
             return b""
-        if query[2] & 0x78:
+        if query[2] & 0x78:  # an opcode other than QUERY
             return _header_only_response(query, Rcode.NOTIMP)
         try:
-            asked = dns.message.from_wire(query[: QUERY_MAX + 1])
-            (question,) = asked.question
+            request = dns.message.from_wire(query[: QUERY_MAX + 1])
+            (question,) = request.question
         except (dns.exception.DNSException, ValueError):
             return _header_only_response(query, Rcode.FORMERR)
         max_bytes = (
-            _STREAM_MAX if max_bytes is None else min(max_bytes, max(asked.payload, _PLAIN_DATAGRAM_MAX))
+            _STREAM_MAX if max_bytes is None else min(max_bytes, max(request.payload, _PLAIN_DATAGRAM_MAX))
         )
-        name, kind = question.name, question.rdtype
-        if asked.edns > 0:
-            return _encode_response(asked, max_bytes, Rcode.BADVERS)
-        is_ours = question.rdclass == dns.rdataclass.IN and name.is_subdomain(self._domain)
-        if not is_ours or kind in (RdataType.AXFR, RdataType.IXFR):
-            return _encode_response(asked, max_bytes, Rcode.REFUSED)
+        name = question.name
+        kind = question.rdtype
+        if request.edns > 0:
+            return _encode_response(request, max_bytes, Rcode.BADVERS)
+        is_in_zone = question.rdclass == dns.rdataclass.IN and name.is_subdomain(self._domain)
+        if not is_in_zone or kind in (RdataType.AXFR, RdataType.IXFR):
+            return _encode_response(request, max_bytes, Rcode.REFUSED)
         self._refresh_index()
         if self._why_not_discoverable() is not None:
-            return _encode_response(asked, max_bytes, Rcode.SERVFAIL)
+            return _encode_response(request, max_bytes, Rcode.SERVFAIL)
         labels = [_decode_label(label) for label in name.labels[: -len(self._domain.labels)]]
         found = self._index.find(labels)
         if found is None:
-            return _encode_response(asked, max_bytes, Rcode.NXDOMAIN, authority=[self._soa])
+            return _encode_response(request, max_bytes, Rcode.NXDOMAIN, authority=[self._soa])
         records, targets = found
         if not labels:
             records = {RdataType.SOA: [self._soa], RdataType.NS: [self._ns]}
         if kind == RdataType.ANY:  # one type is enough (RFC 8482)
             records = {RdataType.ANY: next(iter(records.values()), [])}
         if not records.get(kind):
-            return _encode_response(asked, max_bytes, Rcode.NOERROR, authority=[self._soa])
-        return _encode_response(asked, max_bytes, Rcode.NOERROR, answer=records[kind], additional=targets)
+            return _encode_response(request, max_bytes, Rcode.NOERROR, authority=[self._soa])
+        return _encode_response(request, max_bytes, Rcode.NOERROR, answer=records[kind], additional=targets)
 
     def _refresh_index(self) -> None:
-        """Put the members in order anew after a change, but not all the time."""
-        now = self._node.status()
-        if now.version == self._version or self._is_rebuilding or monotonic() < self._next_rebuild_at:
+        """Rebuild the index if the membership has changed, unless a rebuild is running or was too recent."""
+        status = self._node.status()
+        if status.version == self._version or self._is_rebuilding or monotonic() < self._next_rebuild_at:
             return
         self._is_rebuilding = True
-        if now.members > _INLINE_REBUILD_MAX:
+        if status.members > _INLINE_REBUILD_MAX:
             self.run_in_background(self.rebuild_index)
         else:
             self.rebuild_index()
 
     def rebuild_index(self) -> None:
+        """Index the current members, and delay the next rebuild in proportion to the time this took."""
         try:
-            version, began = self._node.status().version, monotonic()
+            version = self._node.status().version
+            began = monotonic()
             self._index = NameIndex(self._node.members(), self._owner)
-            self._version, now = version, monotonic()
+            self._version = version
+            now = monotonic()
             self._next_rebuild_at = now + (now - began) / _REBUILD_TIME_SHARE
         finally:
             self._is_rebuilding = False
 
 
 def _encode_response(
-    asked: dns.message.Message,
-    room: int,
+    request: dns.message.Message,
+    max_bytes: int,
     rcode: Rcode,
     *,
     answer: Iterable[bytes] = (),
     authority: Iterable[bytes] = (),
     additional: Iterable[bytes] = (),
 ) -> bytes:
-    """Write an answer. If its records don't fit, it says so instead, and the caller asks again over TCP."""
-    (question,) = asked.question
-    asked_for = (question.name.to_wire() or b"") + struct.pack("!HH", question.rdtype, question.rdclass)
+    """Encode the response to `request`, with its answer and additional records shuffled.
+
+    Additional records are dropped if they exceed `max_bytes`. If the others do, all are dropped and the TC
+    flag makes the client retry over TCP.
+    """
+    (question,) = request.question
+    question_bytes = (question.name.to_wire() or b"") + struct.pack("!HH", question.rdtype, question.rdclass)
     edns = [b"\0" + struct.pack("!HHIH", RdataType.OPT, _DATAGRAM_MAX, rcode >> 4 << 24, 0)]
-    edns = edns if asked.edns >= 0 else []
-    flags = QR | (asked.flags & RD) | (rcode & 0xF)
+    edns = edns if request.edns >= 0 else []
+    flags = QR | (request.flags & RD) | (rcode & 0xF)
     if rcode in (Rcode.NOERROR, Rcode.NXDOMAIN):
         flags |= AA
-    needed, more = [_dedupe_and_shuffle(answer), [*authority]], _dedupe_and_shuffle(additional)
-    left = room - _HEADER_BYTES - len(asked_for) - sum(map(len, chain(*needed, edns)))
-    if left < 0:
-        flags, needed = flags | TC, [[], []]
-    if left < sum(map(len, more)):  # these the caller can ask for
-        more = []
-    sections = [*needed, [*more, *edns]]
+    needed = [_dedupe_and_shuffle(answer), [*authority]]
+    optional = _dedupe_and_shuffle(additional)
+    spare_bytes = max_bytes - _HEADER_BYTES - len(question_bytes) - sum(map(len, chain(*needed, edns)))
+    if spare_bytes < 0:
+        flags = flags | TC
+        needed = [[], []]
+    if spare_bytes < sum(map(len, optional)):  # optional: the client can query them separately
+        optional = []
+    sections = [*needed, [*optional, *edns]]
     return b"".join(
-        (struct.pack("!6H", asked.id, flags, 1, *map(len, sections)), asked_for, *chain(*sections))
+        (struct.pack("!6H", request.id, flags, 1, *map(len, sections)), question_bytes, *chain(*sections))
     )
 
 
 def _header_only_response(query: bytes, rcode: Rcode) -> bytes:
-    """Answer a message that can't be read with nothing but a header."""
+    """Return an error response with no sections, for a query that was not parsed."""
     return query[:2] + bytes((0x80 | (query[2] & 0x79), rcode)) + bytes(8)
 
 
 def _dedupe_and_shuffle(records: Iterable[bytes]) -> list[bytes]:
-    """Leave out what is there twice, because members may share an IP, and put the rest in random order."""
+    """Return the distinct records in random order. Duplicates arise when members share an IP."""
     mixed = list(dict.fromkeys(records))
     shuffle(mixed)
     return mixed
 
 
 def _decode_label(label: bytes) -> str:
+    """Decode a query's label into the normalised, lower-case form that the index uses."""
     return normalize_text(label.decode("utf-8", "replace")).lower()
 
 
 def _encode_label(text: str) -> bytes:
+    """Encode an ASCII label in wire format, with its length first."""
     return bytes((len(text),)) + text.encode("ascii")
 
 
 def _encode_record(kind: RdataType, data: bytes) -> bytes:
-    """Return a record without its owner, for a TTL of 0."""
+    """Encode a resource record of class IN with a TTL of 0, without its owner name."""
     return struct.pack("!HHIH", kind, dns.rdataclass.IN, 0, len(data)) + data
 
 
@@ -289,17 +318,17 @@ def address_label(address: Address) -> str:
 
 
 class DnsServer:
-    """Serves a zone over UDP and TCP. The constructor raises OSError if it can't listen.
+    """Serves a DnsZone over UDP and TCP. The constructor binds both sockets and raises OSError if it cannot.
 
-    `on_crash` gets every greenlet that a bug has stopped.
+    `on_crash` receives every greenlet that ends with an unexpected exception.
     """
 
     def __init__(self, zone: DnsZone, settings: DnsSettings, on_crash: Callable[[Greenlet], None]) -> None:
         host, port = parse_listen_address(settings.listen)
         self._zone = zone
         self._on_crash = on_crash
-        self._clients: dict[Greenlet, None] = {}  # over TCP, the oldest first
-        self._sent: Counter[str] = Counter()  # bytes in datagrams in this second, by network
+        self._clients: dict[Greenlet, None] = {}  # TCP clients, oldest first
+        self._sent: Counter[str] = Counter()  # UDP bytes sent in the current second, by network
         self._second = 0
         stream = open_listening_socket(host, port, _BACKLOG)
         try:
@@ -313,27 +342,33 @@ class DnsServer:
         self._udp = _UdpServer(self._datagrams, self._handle_datagram, spawn=None)
 
     def start(self) -> None:
-        """Begin to answer, once all members that are known already are in order."""
+        """Index the members that are already known, then start serving."""
         self._spawn_rebuild(self._zone.rebuild_index).join()
         self._tcp.start()
         self._udp.start()
 
     def close(self) -> None:
+        """Stop serving and disconnect all TCP clients."""
         self._udp.stop()
         self._tcp.stop()
         gevent.killall(list(self._clients))
 
-    def _spawn_rebuild(self, renew: Callable[[], None]) -> Greenlet:
+    def _spawn_rebuild(self, rebuild: Callable[[], None]) -> Greenlet:
+        """Run `rebuild` in a new greenlet that regularly yields to the event loop."""
+
         def run() -> None:
             enable_time_slicing()
-            renew()
+            rebuild()
 
         greenlet = gevent.spawn(run)
         greenlet.link_exception(self._on_crash)
         return greenlet
 
     def _handle_datagram(self, query: bytes, sender: tuple[Any, ...]) -> None:
-        """Answer a datagram. Its sender may be forged, so no network gets much in a second."""
+        """Answer a UDP query. The source may be spoofed, so a network over its rate limit gets no records.
+
+        Loopback clients are not limited.
+        """
         host = sender[0].removeprefix("::ffff:").partition("%")[0]
         network = "" if is_loopback(host) else Address(host, 0).network
         if self._second != int(monotonic()):
@@ -343,11 +378,11 @@ class DnsServer:
         answer = self._zone.answer(query, min(_DATAGRAM_MAX, max(0, left)))
         if answer:
             self._sent[network] += len(answer)
-            with suppress(OSError):  # the buffer is full: the caller asks again
+            with suppress(OSError):  # the send buffer is full; the client will retry
                 self._datagrams.sendto(answer, sender)
 
     def _spawn_client(self, *args: Any) -> None:
-        """Give a caller over TCP a greenlet; one too many ends the oldest."""
+        """Spawn the greenlet for a TCP client, evicting the oldest client if the limit is reached."""
         if len(self._clients) >= _CLIENTS_MAX:
             oldest = next(iter(self._clients))
             del self._clients[oldest]
@@ -358,7 +393,7 @@ class DnsServer:
         greenlet.rawlink(lambda _: self._clients.pop(greenlet, None))
 
     def _handle_connection(self, sock: Any, _: object) -> None:
-        """Answer one message after the other, until the caller ends or says nothing for a while."""
+        """Answer length-prefixed queries until the client disconnects, idles or sends something else."""
         sock.settimeout(_IDLE_S)
         with suppress(OSError), sock.makefile("rb") as file:
             while (length := int.from_bytes(file.read(2), "big")) <= QUERY_MAX:
@@ -366,15 +401,15 @@ class DnsServer:
                 if not answer:
                     break
                 sock.sendall(struct.pack("!H", len(answer)) + answer)
-                gevent.sleep(0)  # others have their turn, however fast this one asks
+                gevent.sleep(0)  # yield, so that a fast client cannot starve others
 
 
 class _UdpServer(DatagramServer):  # type: ignore[misc]
-    max_accept = _DATAGRAMS_PER_WAKEUP  # then everything else has its turn
+    max_accept = _DATAGRAMS_PER_WAKEUP  # then yield to the event loop
 
 
 def _datagram_socket(host: str, port: int) -> Any:
-    """Return a socket for datagrams that never waits. A wildcard IPv6 socket also gets those of IPv4."""
+    """Return a bound, non-blocking UDP socket. The IPv6 wildcard address also receives IPv4."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_DGRAM)
     try:

@@ -1,10 +1,10 @@
-"""`gossipd.py follow` keeps a file up to date with the members of a running node.
+"""The `gossipd follow` subcommand, which keeps a file up to date with the members of a running node.
 
-It writes the file as a template says, and then runs a command. It is a program of its own that talks to the
-node's control socket, and needs Jinja2 but no package of a node.
+It subscribes to changes on the node's control socket, debounces them, renders a template, and runs a command
+if the file has changed. It is a separate process that needs Jinja2 but none of the node's dependencies.
 
-Exit status: 0 ended by Ctrl-C or SIGTERM, or `--once` is done; 1 `--once` couldn't write or run the command;
-2 wrong usage, or a template with a mistake; 3 `--once` found no node.
+Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write the file or run
+the command; 2 for a usage or template error; 3 if `--once` found no node.
 """
 
 from __future__ import annotations
@@ -43,18 +43,14 @@ if TYPE_CHECKING:
 
 _RECONNECT_INTERVAL_S = 1.0
 _REPLY_TIMEOUT_S = 30.0
-_POLL_INTERVAL_S = 10.0  # not everything that a template can show is news, and the template may have changed
+_POLL_INTERVAL_S = 10.0  # some member fields, and the template itself, change without an update
 _RETRY_S = 1.0  # after a problem
-_DEBOUNCE_PERIODS_MAX = 10  # news that doesn't end delays a write by this many times `--wait-s`
-_REJOIN_GRACE_S = 30.0  # a restarted node has found one member, and should know of all others by then
+_DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
+_REJOIN_GRACE_S = 30.0  # time for a restarted node to find all members, once it has found one
 _COMMAND_TIMEOUT_S = 60.0
-_IN_PLACE_ERRNOS = (
-    errno.EBUSY,
-    errno.EROFS,
-    errno.EACCES,
-    errno.EPERM,
-)  # the file may be written, its folder not
-_OUTPUT_MAX = 64 << 20  # a hosts file that blocks all advertisers has 6 MiB
+# A file that cannot be replaced for one of these reasons may still be writable in place.
+_IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
+_OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
 _EPILOG = """\
 These templates come with gossipd: {}.
 
@@ -82,20 +78,20 @@ _SOCKET_HELP = "the node's name, port, ip:port or control socket; not needed if 
 
 
 class ExecError(FollowError):
-    """The file is written, but the command failed."""
+    """The file was written, but the `--exec` command failed."""
 
 
 def main(argv: Sequence[str]) -> int:
-    """Follow until a signal comes or, with --once, until the file is written; return the exit status."""
+    """Run `gossipd follow` until a signal arrives or `--once` is done, and return the exit status."""
     args = _parse_arguments(argv)
-    from gossip.discovery import templates  # needs Jinja2, and --help doesn't
+    from gossip.discovery import templates  # imported late so that --help works without Jinja2
 
     try:
         variables = dict(each.split("=", 1) for each in args.var)
         follower = Follower(args, templates.Template(args.template, variables))
         if not args.once:
             signal.signal(signal.SIGTERM, follower.stop)
-            if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` has it ignored
+            if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` ignores SIGINT
                 signal.signal(signal.SIGINT, follower.stop)
         follower.run()
     except (FollowError, SocketError) as problem:
@@ -112,6 +108,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    """Parse and validate the arguments. Adds `command` (the split `--exec`) and `path` (None: stdout)."""
     parser = CommandLineParser(
         prog="gossipd.py follow",
         description="Keep a file up to date with the live members of a running node.",
@@ -142,61 +139,72 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"argument --exec: there is no program {args.command[0]}")
     args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
     if args.path is None:
-        args.once, args.command = True, []
+        args.once = True
+        args.command = []
     elif os.path.exists(args.path) and not os.path.isfile(args.path):
         parser.error(f"argument --output: {args.path} is no file")
     return args
 
 
 class Follower:
-    """Writes the file when the members have changed, and then runs the command."""
+    """Rewrites the output file when the members change, and then runs the `--exec` command."""
 
     def __init__(self, args: argparse.Namespace, template: Template) -> None:
-        self._args, self._template = args, template
-        self._known: set[str] = set()  # the live members at the last look that counted
+        self._args = args
+        self._template = template
+        self._known: set[str] = set()  # live addresses in the last accepted view
         self._grace_until = 0.0
-        self._problem = "" if args.once else "it has just begun"  # so the first look is told of
+        self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
         self._is_busy = self._is_stopping = False
 
     def stop(self, *_: object) -> None:
-        """Raise KeyboardInterrupt; if a file is being written, do so after its command has run."""
+        """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled
+        twice.
+        """
         if self._is_busy and not self._is_stopping:
             self._is_stopping = True
         else:
             raise KeyboardInterrupt
 
     def run(self) -> None:
-        """Follow the node, and wait for it while it is away; return only with `--once`."""
-        where, is_away = self._args.socket, False
+        """Connect to the node and follow it, reconnecting whenever it goes away. Returns only with `--once`.
+
+        Raises SocketError if several nodes match. With `--once`, raises any SocketError or FollowError.
+        """
+        selector = self._args.socket
+        is_disconnected = False
         while True:
             try:
-                with progress_note(partial("waiting for {} to answer".format, where or "the node")):
-                    link = ControlClient(connect_to_node(where), _REPLY_TIMEOUT_S)
+                with progress_note(partial("waiting for {} to answer".format, selector or "the node")):
+                    link = ControlClient(connect_to_node(selector), _REPLY_TIMEOUT_S)
                 with closing(link) as node:
-                    where = where or node.address  # not another one, should this one end
-                    if is_away:
+                    selector = selector or node.address  # reconnect only to the same node
+                    if is_disconnected:
                         _print_status(f"{node.address} is there")
-                        is_away = False
+                        is_disconnected = False
                     self.follow(node)
                     return
             except SocketError as error:
                 if self._args.once or isinstance(error, AmbiguousNodeError):
                     raise
-                if not is_away:
+                if not is_disconnected:
                     _print_status(f"{error}; {self._args.output} stays as it is until a node answers")
-                is_away = True
+                is_disconnected = True
             sleep(_RECONNECT_INTERVAL_S)
 
     def follow(self, node: ControlClient) -> None:
-        """Write the file whenever something changes, until the node ends the connection, or just `--once`."""
+        """Update the file after each change, or just once with `--once`. Raises SocketError on disconnection.
+
+        Without `--once`, a FollowError is printed, unless it repeats, and the update is retried.
+        """
         node.request(do="follow")
         self._grace_until = monotonic() + _REJOIN_GRACE_S
         while True:
-            looked = self._fetch_when_quiet(node)
+            reply = self._fetch_when_quiet(node)
             wait_s = _POLL_INTERVAL_S
             try:
-                self._require_complete_view(node, looked)
-                if not self._update(looked["picture"]) and self._problem:
+                self._require_complete_view(node, reply)
+                if not self._update(reply["picture"]) and self._problem:
                     _print_status(f"{self._args.output} is up to date")
                 self._problem = ""
             except FollowError as problem:
@@ -213,7 +221,7 @@ class Follower:
             _wait_for_update(node, wait_s)
 
     def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
-        """Return what the node knows, once there has been no news for a moment."""
+        """Return the node's `look` reply after `--wait-s` without updates, or at most ten times that."""
         wait_s = self._args.wait_s
         deadline = monotonic() + _DEBOUNCE_PERIODS_MAX * wait_s
         while True:
@@ -222,40 +230,42 @@ class Follower:
                 if _wait_for_update(node, left_s):
                     quiet_at = monotonic() + wait_s
             skipped = node.skipped
-            looked = node.request(do="look")
+            reply = node.request(do="look")
             if node.skipped == skipped or monotonic() >= deadline:
-                return looked
+                return reply
 
-    def _require_complete_view(self, node: ControlClient, looked: dict[str, Any]) -> None:
-        """Raise Failed if the node has started again and doesn't know yet what became of the others.
+    def _require_complete_view(self, node: ControlClient, reply: dict[str, Any]) -> None:
+        """Raise FollowError if the node is still joining, or has restarted and lacks members that it had
+        before.
 
-        A node that nobody told whom to join is ready at once, but may be alone until another one calls it.
+        A node without seeds is ready at once, but may be alone until a peer contacts it. Missing members are
+        accepted `_REJOIN_GRACE_S` after the node has found a peer.
         """
-        as_it_is = f"{self._args.output} stays as it is"
-        if looked.get("incomplete") is not None:
-            raise FollowError(f"{node.address} is joining: {looked['incomplete']}; {as_it_is}")
-        rows = looked["picture"]["rows"]
+        unchanged = f"{self._args.output} stays as it is"
+        if reply.get("incomplete") is not None:
+            raise FollowError(f"{node.address} is joining: {reply['incomplete']}; {unchanged}")
+        rows = reply["picture"]["rows"]
         live = {row["address"] for row in rows if row["status"] in LIVE_STATUSES}
         missing = self._known - {row["address"] for row in rows}
         if len(live) == 1:
             self._grace_until = monotonic() + _REJOIN_GRACE_S
         if missing and monotonic() < self._grace_until:
             members = format_count(len(missing), "member", "members")
-            raise FollowError(f"{node.address} has started again and doesn't know {members} yet; {as_it_is}")
+            raise FollowError(f"{node.address} has started again and doesn't know {members} yet; {unchanged}")
         self._known = live
 
-    def _update(self, picture: dict[str, Any]) -> bool:
-        """Write the file and run the command, unless the text is what the file has already; return which."""
+    def _update(self, view: dict[str, Any]) -> bool:
+        """Write the file and run the command if the rendered text has changed. Return whether it had."""
         self._is_busy = True
         try:
-            if not self._write(picture):
+            if not self._write(view):
                 return False
             if self._args.command:
                 run_command(self._args.command)
             if not self._args.once:
                 done = f"; {self._args.exec}: done" if self._args.command else ""
                 _print_status(f"{self._args.output}: written{done}")
-        except ExecError as problem:  # the file is up to date all the same
+        except ExecError as problem:  # the file was still written
             if self._args.once:
                 raise
             _print_status(f"{self._args.output}: written, but {problem}; tried again at the next change")
@@ -263,17 +273,21 @@ class Follower:
             self._is_busy = False
         return True
 
-    def _write(self, picture: dict[str, Any]) -> bool:
+    def _write(self, view: dict[str, Any]) -> bool:
+        """Render the template and write the result if it differs.
+
+        Return whether it did; raises FollowError.
+        """
         path = self._args.path
         try:
-            # Bytes in it that are no text survive.
+            # Bytes that are not valid UTF-8 are preserved.
             previous = None if path is None or not path.exists() else read_verbatim(path, _OUTPUT_MAX)
-            text = self._template.render(picture, self._args.tag, previous or "")
+            text = self._template.render(view, self._args.tag, previous or "")
             if text == previous:
                 return False
             data = text.encode("utf-8", "surrogateescape")
             if path is None:
-                sys.stdout.buffer.write(data)  # the same as in a file, in any locale
+                sys.stdout.buffer.write(data)  # the same bytes as in a file, in any locale
                 sys.stdout.buffer.flush()
             else:
                 write_file(path, data)
@@ -287,7 +301,7 @@ class Follower:
 
 
 def _wait_for_update(node: ControlClient, timeout_s: float) -> bool:
-    """Wait for news; return whether some has come in time. Raise SocketError if the node has gone away."""
+    """Return whether the node sends a message within the timeout. Raises SocketError if it disconnects."""
     try:
         if node.read(timeout_s) is None:
             raise node.disconnected_error
@@ -297,13 +311,14 @@ def _wait_for_update(node: ControlClient, timeout_s: float) -> bool:
 
 
 def _print_status(text: object) -> None:
+    """Print one sanitised line to standard error."""
     print_error(printable(str(text)))
 
 
 def write_file(path: Path, data: bytes) -> None:
-    """Write a file in one step, so that nobody sees half of it; it keeps its mode and owner.
+    """Replace a file atomically, keeping its mode and owner. Raises OSError.
 
-    A mounted file, such as /etc/hosts of a container, can't be replaced, so it is written in place.
+    A file that cannot be replaced, such as a container's bind-mounted /etc/hosts, is overwritten in place.
     """
     try:
         _replace_atomically(path, data)
@@ -316,6 +331,7 @@ def write_file(path: Path, data: bytes) -> None:
 
 
 def _replace_atomically(path: Path, data: bytes) -> None:
+    """Write and sync a temporary file with the mode and owner of `path`, then rename it to `path`."""
     temporary = path.with_name(f".{path.name}.{token_hex(4)}.tmp")
     handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
     try:
@@ -333,20 +349,20 @@ def _replace_atomically(path: Path, data: bytes) -> None:
 
 
 def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
-    """Run a command without a shell; raise CommandFailed if it fails or doesn't end."""
-    shown = printable(shlex.join(command), 200)
+    """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed."""
+    command_line = printable(shlex.join(command), 200)
     try:
-        # What it prints must not get into a text on standard output. Its own session: a Ctrl-C is not for it.
+        # Its output goes to stderr, to keep stdout clean. A separate session shields it from Ctrl-C.
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
     except OSError as error:
-        raise ExecError(f"{shown} can't run ({error.strerror})") from None
+        raise ExecError(f"{command_line} can't run ({error.strerror})") from None
     try:
         status = process.wait(timeout_s)
     except subprocess.TimeoutExpired:
-        raise ExecError(f"{shown} was killed after {timeout_s:g} s") from None
+        raise ExecError(f"{command_line} was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
     if status:
-        raise ExecError(f"{shown} ended with status {status}")
+        raise ExecError(f"{command_line} ended with status {status}")

@@ -1,6 +1,11 @@
-"""Runs the user's programs when members come, change or go, and for user events and questions.
+"""Hooks: the user's programs, run for membership changes, user events and queries.
 
-docs/HOOKS.md says what a program gets. Each hook has its own queue, and runs one program at a time.
+The interface is that of Serf's event handlers; docs/HOOKS.md describes it. Each hook has a bounded queue and
+runs one program at a time.
+
+Membership hooks fire when a member differs from what was last reported, so several core events about one
+change run a hook once. A death is deferred while this node is partitioned or the member is flapping, because
+it may be false or brief.
 """
 
 from __future__ import annotations
@@ -33,24 +38,27 @@ from gossip.util.password_redaction import redact_passwords
 from gossip.util.terminal import make_encodable
 
 _LOGGED_MAX = 200  # characters of what a program printed
-_KILL_TIMEOUT_S = 1.0  # what the system holds longer is left to it
-_OPEN_FILES = 1024  # what a program may open unless the node was started with another limit
+_KILL_TIMEOUT_S = 1.0  # how long `close` waits for programs to die
+_OPEN_FILES = 1024  # default limit on a program's file descriptors
 _NOT_IN_VARIABLES = re.compile(r"[^A-Z0-9_]")
 
 
 def _display_name(member: MemberView) -> str:
-    """Return its name, or else its address: Serf's nodes always have a name."""
+    """Return a member's name, or its address if it has none: Serf's handlers expect a name."""
     return member.name or member.address
 
 
 def _member_fields(member: MemberView) -> as_json.JsonObject:
-    """Return what a node says about itself."""
+    """Return the address, name, state and tags that a member announces, as JSON fields."""
     tags = dict(member.tags)
     return {"address": member.address, "name": member.name or "", "state": member.state or 0, "tags": tags}
 
 
 class _HookEvent(NamedTuple):
-    """What a program of the node `own` runs for. What a member sent has a name and a text."""
+    """One event for a hook. `own` is this node, and `member` the event's subject or sender.
+
+    `reason` is set for a member that failed or left; `name`, `text` and `ltime` for a user event or query.
+    """
 
     own: MemberView
     event: str
@@ -62,62 +70,68 @@ class _HookEvent(NamedTuple):
 
     @property
     def trigger(self) -> str:
+        """The event as it is written in the settings, such as `member-join` or `user:deploy`."""
         return f"{self.event}:{self.name}" if self.name else self.event
 
     @property
     def stdin(self) -> bytes:
-        """The program's input, as Serf has it: the text, or name, IP, role and tags with tabs between."""
-        text, member = self.text, self.member
+        """The program's input in Serf's format: the payload, or the tab-separated name, IP, role and tags."""
+        text = self.text
+        member = self.member
         if self.event in MEMBER_EVENTS:
             tags = ",".join(_format_serf_tag(name, member.tags[name]) for name in sorted(member.tags))
             role = member.tags.get("role", "")
             text = "\t".join(map(printable, (_display_name(member), member.entry.address.host, role, tags)))
-        line_end = "" if text.endswith("\n") or not text else "\n"  # a shell's `read` wants one
+        line_end = "" if text.endswith("\n") or not text else "\n"  # a shell's `read` needs the newline
         return (text + line_end).encode("utf-8", "replace")
 
     @property
     def variables(self) -> dict[str, str]:
-        """The program's variables, with Serf's names and the same with ours."""
-        own, member = self.own, self.member
-        found = {_NOT_IN_VARIABLES.sub("_", f"TAG_{tag.upper()}"): value for tag, value in own.tags.items()}
-        found |= {
+        """The program's environment variables, each with both the `SERF_` and the `GOSSIPD_` prefix."""
+        own = self.own
+        member = self.member
+        values = {_NOT_IN_VARIABLES.sub("_", f"TAG_{tag.upper()}"): value for tag, value in own.tags.items()}
+        values |= {
             "EVENT": self.event,
             "SELF_NAME": _display_name(own),
             "SELF_ROLE": own.tags.get("role", ""),
             "MEMBER_NAME": _display_name(member),
             "MEMBER_ADDRESS": member.address,
         }
-        told: as_json.JsonObject = {
+        document: as_json.JsonObject = {
             "event": self.event,
             "self": _member_fields(own),
             "member": _member_fields(member),
         }
         if self.event in MEMBER_EVENTS:
-            found["REASON"] = self.reason
-            told["reason"] = self.reason or None
+            values["REASON"] = self.reason
+            document["reason"] = self.reason or None
         else:
-            named = "USER_EVENT" if self.event == "user" else "QUERY_NAME"
-            found |= {named: self.name, f"{self.event.upper()}_LTIME": str(self.ltime)}
-            told |= {"name": self.name, "text": self.text}
-        found["JSON"] = as_json.encode_line(told)
+            name_variable = "USER_EVENT" if self.event == "user" else "QUERY_NAME"
+            values |= {name_variable: self.name, f"{self.event.upper()}_LTIME": str(self.ltime)}
+            document |= {"name": self.name, "text": self.text}
+        values["JSON"] = as_json.encode_line(document)
         encoding = sys.getfilesystemencoding()
         return {
-            f"{system}_{name}": make_encodable(printable(value), encoding)
-            for system in ("SERF", "GOSSIPD")
-            for name, value in found.items()
+            f"{prefix}_{name}": make_encodable(printable(value), encoding)
+            for prefix in ("SERF", "GOSSIPD")
+            for name, value in values.items()
         }
 
 
-_HookResult = tuple[str, bytes]  # why a call failed, or "", and what the program printed
+_HookResult = tuple[str, bytes]  # the error ("" on success) and the program's output
 
 
 class Hooks:
-    """A node's hooks.
+    """Turns a node's events into runs of its hooks. The constructor starts one greenlet per hook.
 
-    look: returns what is known of a member, this node included, or None if there is no such member.
-    members, gone: those that are no news, and those that died or left before.
-    tell: gets an event for each program that ran, failed or was skipped.
-    lacks: gets what is missing each time that a program can't start for lack of something.
+    own: this node's address.
+    find_member: returns the view of a live member, including this node, or None.
+    members, tombstones: the nodes known at the start, for which no hook runs until they change.
+    emit: receives an event for each run that finished, failed or was skipped.
+    on_crash: receives a greenlet that ended with an unexpected exception.
+    on_exhaustion: receives the name of the exhausted resource each time a program cannot start.
+    open_files: each program's limit on file descriptors.
     """
 
     def __init__(
@@ -132,7 +146,9 @@ class Hooks:
         tombstones: Iterable[MemberView] = (),
         open_files: int = _OPEN_FILES,
     ) -> None:
-        self._settings, self._own, self._find_member = settings, own, find_member
+        self._settings = settings
+        self._own = own
+        self._find_member = find_member
         self._members = {view.entry.address: view for view in members}
         self._tombstones = {view.entry.address: view for view in tombstones}
         self._runners = [
@@ -141,29 +157,28 @@ class Hooks:
         ]
         self._is_partitioned = False
         self._flapping: set[Address] = set()
-        self._deferred_deaths: dict[
-            Address, str
-        ] = {}  # deaths that may not be true, or not last, with their reasons
+        self._deferred_deaths: dict[Address, str] = {}  # the reason for each deferred death
         self._ltime = 0
         for runner in self._runners:
             runner.greenlet.link_exception(on_crash)
 
     def close(self) -> None:
+        """Kill the running programs and run no more."""
         with suppress(Timeout):
             gevent.killall([runner.greenlet for runner in self._runners], timeout=_KILL_TIMEOUT_S)
 
     def handle_event(self, event: ev.Event) -> None:
-        """Call the programs that wait for an event; returns at once."""
+        """Queue the hooks that a core event triggers. Never blocks."""
         match event:
             case ev.UserEventReceived(sender, name, text):
                 self._dispatch_message("user", sender, name, text)
             case ev.MemberBlacklisted(address, reason):
-                gone = "member-leave" if reason == LEFT else "member-failed"
+                departure = "member-leave" if reason == LEFT else "member-failed"
                 self._deferred_deaths.pop(address, None)
-                if gone == "member-failed" and (self._is_partitioned or address in self._flapping):
+                if departure == "member-failed" and (self._is_partitioned or address in self._flapping):
                     self._deferred_deaths[address] = reason
                 else:
-                    self._report_change(address, gone, reason)
+                    self._report_change(address, departure, reason)
             case ev.PartitionDetected():
                 self._is_partitioned = True
             case ev.PartitionHealed():
@@ -193,116 +208,131 @@ class Hooks:
                     self._report_change(event.member)
 
     def answer_query(self, sender: Address, name: str, text: str) -> bytes:
-        """Return what a program prints as the answer to a question; raise NoAnswer if there is none.
+        """Run the hooks for a query, and return the first non-empty output of a successful one, or else b"".
 
-        If there are several programs, the first one that prints something answers. A program that still waits
-        for its turn when the caller gives up doesn't run.
+        Blocks until then. Raises QueryError if no hook matches or all fail. If the calling greenlet is killed
+        or times out, hooks that are still queued do not run.
         """
-        calls = self._dispatch_message("query", sender, name, text)
-        if not calls:
+        results = self._dispatch_message("query", sender, name, text)
+        if not results:
             raise QueryError(f"it has no hook for {name}")
         problems = []
         try:
-            with gevent.iwait(calls) as ended:
-                for call in ended:
-                    done: _HookResult = call.get()
+            with gevent.iwait(results) as ended:
+                for result in ended:
+                    done: _HookResult = result.get()
                     problem, output = done
                     if output and not problem:
                         return output
                     problems.append(problem)
         except BaseException:
-            for call in calls:
-                call.set(("nobody waits for the answer", b""))
+            for result in results:
+                result.set(("nobody waits for the answer", b""))
             raise
         if all(problems):
             raise QueryError(problems[0])
         return b""
 
     def _report_deferred_death(self, address: Address) -> None:
-        """Run the hooks for a death that was held back during a partition or flapping, if there is one."""
+        """Run the hooks for a death that was deferred during a partition or flapping, if there is one."""
         if address in self._deferred_deaths:
             self._report_change(address, "member-failed", self._deferred_deaths.pop(address))
 
-    def _report_change(self, address: Address, gone: str = "", reason: str = "") -> None:
-        """Call programs if a member is not as it was. One change can lead to several events."""
-        before, now = self._members.get(address), self._find_member(address)
-        if now is None and (before is None or not gone):
-            return  # it never was a member, or the event with the reason comes next
-        if now is None:
+    def _report_change(self, address: Address, departure: str = "", reason: str = "") -> None:
+        """Compare a member with what was last reported, and queue the hooks for a join, update or departure.
+
+        `departure` is the hook event to use if the member has gone. Without it, a departure is not reported
+        yet.
+        """
+        before = self._members.get(address)
+        current = self._find_member(address)
+        if current is None and (before is None or not departure):
+            return  # it was never a member, or the event with the reason is still to come
+        if current is None:
             self._tombstones[address] = self._members.pop(address)
-            self._dispatch(gone, self._tombstones[address], reason=reason)
-        elif before is None or _member_fields(now) != _member_fields(before):
-            self._members[address] = now
+            self._dispatch(departure, self._tombstones[address], reason=reason)
+        elif before is None or _member_fields(current) != _member_fields(before):
+            self._members[address] = current
             self._tombstones.pop(address, None)
-            self._dispatch("member-join" if before is None else "member-update", now)
+            self._dispatch("member-join" if before is None else "member-update", current)
 
     def _dispatch_message(
         self, event: str, sender: Address, name: str, text: str
     ) -> list[AsyncResult[_HookResult]]:
-        """Call programs for what a member sent, if this node obeys it."""
-        self._ltime = max(self._ltime + 1, int(1000 * time.time()))  # Serf's number grows with each event
+        """Queue the hooks for a user event or query, and return their pending results.
+
+        The runs are refused unless the sender is this node or is in `hooks.accept_from`.
+        """
+        self._ltime = max(self._ltime + 1, int(1000 * time.time()))  # increases like Serf's Lamport time
         member = self._find_member(sender) or MemberView(str(sender))
-        is_obeyed = sender == self._own or is_in_networks(
+        is_accepted = sender == self._own or is_in_networks(
             sender.host, self._settings.current.hooks.accept_from
         )
-        refused = "" if is_obeyed else f"it accepts nothing from {sender}"
+        refused = "" if is_accepted else f"it accepts nothing from {sender}"
         return self._dispatch(event, member, refused, name=name, text=text, ltime=self._ltime)
 
     def _dispatch(
-        self, event: str, member: MemberView, refused: str = "", **more: Any
+        self, event: str, member: MemberView, refused: str = "", **fields: Any
     ) -> list[AsyncResult[_HookResult]]:
-        """Let the programs run that want this; return what will have their results."""
-        wanted = [runner for runner in self._runners if runner.hook.matches(event, more.get("name", ""))]
+        """Queue a run of each hook that matches the event, and return the pending results.
+
+        A non-empty `refused` fails the runs with that message. `fields` are further fields of `_HookEvent`.
+        """
+        wanted = [runner for runner in self._runners if runner.hook.matches(event, fields.get("name", ""))]
         own = self._find_member(self._own) if wanted else None
         if own is None:
             return []
-        return [runner.enqueue(_HookEvent(own, event, member, **more), refused) for runner in wanted]
+        return [runner.enqueue(_HookEvent(own, event, member, **fields), refused) for runner in wanted]
 
 
 def _format_serf_tag(tag: str, value: str) -> str:
-    """Write a tag in such a way that no member can make one look like two."""
+    """Format `tag=value`, escaping separators so that a member cannot make one tag look like two."""
     return tag.replace(",", r"\x2c").replace("=", r"\x3d") + "=" + value.replace(",", r"\x2c")
 
 
 class _QueuedRun:
-    """A run of a program that waits for its turn; `done` will have its result."""
+    """A queued run of a hook; `done` receives its result."""
 
-    def __init__(self, news: _HookEvent) -> None:
-        self.hook_event = news
+    def __init__(self, hook_event: _HookEvent) -> None:
+        self.hook_event = hook_event
         self.done: AsyncResult[_HookResult] = AsyncResult()
 
 
 class _HookRunner:
-    """Runs the program of one hook, for one event after the other."""
+    """The queue and worker greenlet of one hook. `text` is the hook's entry in `hooks.run`."""
 
     def __init__(
         self,
         text: str,
         settings: LiveSettings,
-        tell: Callable[[ev.Event], None],
-        lacks: Callable[[str], object],
+        emit: Callable[[ev.Event], None],
+        on_exhaustion: Callable[[str], object],
         open_files: int,
     ) -> None:
         self.hook = parse_hook(text)
-        self._settings, self._emit, self._on_exhaustion, self._open_files = settings, tell, lacks, open_files
+        self._settings = settings
+        self._emit = emit
+        self._on_exhaustion = on_exhaustion
+        self._open_files = open_files
         self._queue: Queue[_QueuedRun] = Queue()
-        self._last_queued: dict[Address, _QueuedRun] = {}  # of the runs that wait for each member
+        self._last_queued: dict[Address, _QueuedRun] = {}  # the newest queued run for each member
         self.greenlet = gevent.spawn(self._run)
 
-    def enqueue(self, news: _HookEvent, refused: str) -> AsyncResult[_HookResult]:
-        """Queue a run, unless it is refused or too many wait; return what will have its result.
+    def enqueue(self, hook_event: _HookEvent, refused: str) -> AsyncResult[_HookResult]:
+        """Queue a run and return its pending result, which fails at once if `refused` or if the queue is
+        full.
 
-        A member that changes all the time takes one place: the program gets its latest change.
+        Consecutive updates of one member are coalesced, so that the program sees only the latest.
         """
-        address = news.member.entry.address
+        address = hook_event.member.entry.address
         last = self._last_queued.get(address)
-        if last is not None and news.event == last.hook_event.event == "member-update":
-            last.hook_event = news
+        if last is not None and hook_event.event == last.hook_event.event == "member-update":
+            last.hook_event = hook_event
             return last.done
-        run = _QueuedRun(news)
+        run = _QueuedRun(hook_event)
         if refused or self._queue.qsize() >= self._settings.current.hooks.queue_max:
             reason: Literal["not_accepted", "queue_full"] = "not_accepted" if refused else "queue_full"
-            self._emit(ev.HookSkipped(self.hook.text, news.trigger, address, reason))
+            self._emit(ev.HookSkipped(self.hook.text, hook_event.trigger, address, reason))
             run.done.set((refused or "too many events wait for its hook", b""))
         else:
             self._last_queued[address] = run
@@ -310,6 +340,7 @@ class _HookRunner:
         return run.done
 
     def _run(self) -> None:
+        """Execute the queued runs in order, forever, retrying any that cannot start for lack of resources."""
         for run in self._queue:
             address = run.hook_event.member.entry.address
             if self._last_queued.get(address) is run:
@@ -317,19 +348,29 @@ class _HookRunner:
             while not run.done.ready():
                 try:
                     run.done.set(self._execute(run.hook_event))
-                except SpawnResourceError as not_now:
-                    self._on_exhaustion(not_now.resource)
+                except SpawnResourceError as error:
+                    self._on_exhaustion(error.resource)
                     gevent.sleep(EXHAUSTION_RETRY_S)
 
-    def _execute(self, news: _HookEvent) -> _HookResult:
-        began, timeout_s = time.monotonic(), self._settings.current.hooks.timeout_s
-        environment = {**os.environ, **news.variables}
+    def _execute(self, hook_event: _HookEvent) -> _HookResult:
+        """Run the program once, emit the outcome and return the result. Raises SpawnResourceError."""
+        began = time.monotonic()
+        timeout_s = self._settings.current.hooks.timeout_s
+        environment = {**os.environ, **hook_event.variables}
         problem, output = run_program(
-            self.hook.program, environment, news.stdin, timeout_s, MAX_ANSWER_BYTES, self._open_files
+            self.hook.program,
+            environment,
+            stdin=hook_event.stdin,
+            timeout_s=timeout_s,
+            output_max=MAX_ANSWER_BYTES,
+            open_files=self._open_files,
         )
         took_ms = round(1000 * (time.monotonic() - began), 3)
-        said = output.decode("utf-8", "replace").strip()
-        shown = printable(redact_passwords(said, self.hook.program), _LOGGED_MAX) if said else None
-        ran = (self.hook.text, news.trigger, news.member.entry.address, took_ms, shown)
-        self._emit(ev.HookFailed(*ran, problem) if problem else ev.HookFinished(*ran))
-        return problem and f"its hook failed: {problem}", output
+        printed = output.decode("utf-8", "replace").strip()
+        logged = printable(redact_passwords(printed, self.hook.program), _LOGGED_MAX) if printed else None
+        address = hook_event.member.entry.address
+        if problem:
+            self._emit(ev.HookFailed(self.hook.text, hook_event.trigger, address, took_ms, logged, problem))
+            return f"its hook failed: {problem}", output
+        self._emit(ev.HookFinished(self.hook.text, hook_event.trigger, address, took_ms, logged))
+        return "", output

@@ -1,4 +1,7 @@
-"""The members as other programs get to see them: templates, Ansible and `roll`. Pure."""
+"""The member model for templates, the Ansible inventory and `roll`, with the template filters. No I/O.
+
+The fields of `Member` and the filters' parameters are visible to users' templates and must not be renamed.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,12 @@ _HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 class Member:
     """A member as templates see it.
 
-    `id` is the address where it gossips. So is `address`, with its `host` and `port`, before `at_port`.
-    `name` is its address if it has none: what is empty would let the next word take its place.
-    `hostname` is its name if that is a valid one and nobody else has it, and otherwise made of its address.
+    id: its gossip address. address, host, port: the gossip address too, until `at_port` substitutes a service
+    port. name: its name, or else its address, because an empty value would shift the fields of a generated
+    line. hostname: its lower-cased name if that is a valid and unique host name, otherwise derived from its
+    address. health: its status, such as "ok", "suspect" or "dead". is_usable: false for a live member that is
+    unreachable, flapping or unhealthy. ill: why it reports itself as unhealthy, or "". drained: the reason
+    for its drain, or None.
     """
 
     id: str
@@ -39,9 +45,9 @@ class Member:
 
 
 class MemberSelection(list[Member]):
-    """Some members without those that can't be called from here or are unsteady, unless none would be left.
+    """A list of the usable members among `everyone`, or of all of them if none is usable (failing open).
 
-    `everyone` has them all, so that a part of a selection has its own last resort.
+    `everyone` is kept so that a narrower selection can fail open on its own.
     """
 
     def __init__(self, everyone: Sequence[Member]) -> None:
@@ -50,7 +56,7 @@ class MemberSelection(list[Member]):
 
 
 def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Member]]:
-    """Return the live members and the others that a picture of a node names, each by address."""
+    """Return the live members and the tombstones in a node's `look` picture, each sorted by address."""
     rows = sorted(view["rows"], key=lambda row: Address.parse(row["address"]).sort_key)
     live = [row for row in rows if row["status"] in LIVE_STATUSES]
     return _members_from_rows(live), _members_from_rows(
@@ -59,11 +65,12 @@ def members_from_view(view: Mapping[str, Any]) -> tuple[list[Member], list[Membe
 
 
 def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
+    """Convert the rows of a cluster view to Members, giving each a hostname that is unique among them."""
     addresses = [Address.parse(row["address"]) for row in rows]
-    spare = ["node-" + re.sub(r"[.:]", "-", re.sub(r"[\[\]]", "", str(address))) for address in addresses]
-    uses = Counter([*spare, *((row["name"] or "").lower() for row in rows)])
+    fallbacks = ["node-" + re.sub(r"[.:]", "-", re.sub(r"[\[\]]", "", str(address))) for address in addresses]
+    name_counts = Counter([*fallbacks, *((row["name"] or "").lower() for row in rows)])
     members = []
-    for row, address, hostname in zip(rows, addresses, spare, strict=True):
+    for row, address, hostname in zip(rows, addresses, fallbacks, strict=True):
         name = (row["name"] or "").lower()
         members.append(
             Member(
@@ -72,8 +79,8 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
                 host=address.host,
                 port=address.port,
                 name=row["name"] or str(address),
-                hostname=name if uses[name] == 1 and _HOSTNAME.fullmatch(name) else hostname,
-                # Sorted, or another order would look like a change. An empty one is none, as in /sd.
+                hostname=name if name_counts[name] == 1 and _HOSTNAME.fullmatch(name) else hostname,
+                # Sorted, so that a new order is not a change. Empty tags count as absent, as in /sd.
                 tags={tag: value for tag, value in sorted(row["tags"].items()) if value},
                 state=row["state"],
                 health=row["status"],
@@ -86,7 +93,10 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
 
 
 def tagged(members: Iterable[Member], *tags: str, **values: object) -> list[Member]:
-    """Return the members with all these tags: `"canary"`, `"role=web"` or `role="web"`; `"x="`: without x."""
+    """Template filter: select the members that have all these tags, as a MemberSelection.
+
+    `"canary"` matches any value, `"role=web"` or `role="web"` one value, and `"zone="` the tag's absence.
+    """
     wanted = [[normalize_text(part) for part in tag.partition("=")] for tag in tags]
     wanted += [[tag, "=", str(value)] for tag, value in values.items()]
     return MemberSelection(
@@ -102,9 +112,9 @@ def tagged(members: Iterable[Member], *tags: str, **values: object) -> list[Memb
 
 
 def at_port(members: Iterable[Member], tag: str) -> list[Member]:
-    """Return the members with the port that this tag names instead of the one where they gossip.
+    """Template filter: return the members with `port` and `address` changed to the port in their tag `tag`.
 
-    Those without the tag, or with anything else than a port in it, are left out.
+    Members without a valid port in that tag are omitted.
     """
     ports = ((member, parse_port(member.tags.get(tag, ""))) for member in members)
     return [
@@ -115,8 +125,8 @@ def at_port(members: Iterable[Member], tag: str) -> list[Member]:
 
 
 def labels(member: Member) -> dict[str, str]:
-    """Return what Prometheus can use in relabelling, as the page /sd has it."""
-    from gossip.core.views.models import build_prometheus_labels  # 25 ms and 2 MiB; few templates call this
+    """Template filter: return a member's Prometheus meta labels, the same as in /sd."""
+    from gossip.core.views.models import build_prometheus_labels  # a slow import; rarely needed
 
     name = "" if member.name == member.id else member.name
     return build_prometheus_labels(member.id, name, member.state, member.health, member.tags)

@@ -1,8 +1,8 @@
-"""Templates for the files that `gossipd.py follow` writes, and what they get to see.
+"""Jinja templates for the files that `gossipd follow` writes.
 
-Members choose their names and tags, so what an expression writes is checked: a text may only have characters
-that end no word, line or string in any usual format. Anything else makes rendering fail, unless the template
-says `tojson` or `safe`.
+Members choose their own names and tags, so templates must be protected against injection. The output of every
+expression is checked against an allowlist of characters that end no token, line or string in common
+configuration formats. Anything else fails the rendering, unless the template applies `tojson` or `safe`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _SAFE_PUNCTUATION = frozenset("_.:/+,=-[]")  # besides letters and digits; [] ar
 _BEGIN = re.compile(r"^# gossipd: begin\r?\n", re.MULTILINE)
 _END = re.compile(r"^# gossipd: end(?:\r?\n|\Z)", re.MULTILINE)
 _TAGS_MAX = 2000  # with more, Jinja can need minutes
-# What code in a template can raise; the rest would be a bug of ours.
+# The exceptions that a faulty template can cause. Any other is a bug in gossipd.
 _TEMPLATE_ERRORS = (
     jinja2.TemplateError,
     ArithmeticError,
@@ -37,37 +37,39 @@ _TEMPLATE_ERRORS = (
     LookupError,
     OSError,
     RecursionError,
-    SyntaxError,  # of Python: blocks in blocks in blocks
+    SyntaxError,  # Python's limit on nested blocks
     TypeError,
     ValueError,
 )
 
 
 class TemplateError(FollowError):
-    """A template has a mistake; the text names the file and the line."""
+    """A template cannot be loaded or rendered. The message names the file and line, where they apply."""
 
 
 class SafeText(str):
-    """A text that may be written as it is. What is made of it, such as a part, is checked again."""
+    """A string that is exempt from the output check. Strings derived from it, such as slices, are not."""
 
     __slots__ = ()
 
 
 class _Loader(jinja2.FileSystemLoader):
-    """Finds templates beside each other, and reads them as all text from people is read."""
+    """Loads templates from one directory with `read_text`, rejecting empty and oversized ones."""
 
     def get_source(
         self, environment: jinja2.Environment, template: str
     ) -> tuple[str, str, Callable[[], bool]]:
-        """Return a template's text and path, and a function that tells whether the file is still the same."""
-        path, problem = Path(self.searchpath[0], *split_template_path(template)), ""
+        """Return a template's text, its path, and a function that returns whether the file is unchanged."""
+        path = Path(self.searchpath[0], *split_template_path(template))
+        problem = ""
         if not path.is_file():
             raise jinja2.TemplateNotFound(template)
         changed_at = path.stat().st_mtime_ns
         try:
             text = read_text(path, TEMPLATE_MAX)
         except UnreadableError as error:
-            text, problem = "", str(error)
+            text = ""
+            problem = str(error)
         if not text.strip():
             problem = problem or "is empty, as after a failed save"
         elif (tags := text.count("{%") + text.count("{{")) > _TAGS_MAX:
@@ -78,10 +80,10 @@ class _Loader(jinja2.FileSystemLoader):
 
 
 class Template:
-    """A template file, which is read again whenever it has changed."""
+    """A template file, reloaded whenever it changes."""
 
     def __init__(self, name: str, variables: Mapping[str, str]) -> None:
-        """Take a path, or the name of a template that comes with gossipd; raise TemplateProblem."""
+        """Load the bundled template `name`, or else the file at that path. Raises TemplateError."""
         self._path = list_shipped_directory("templates").get(name) or Path(expand_path(name))
         self._variables = variables
         self._environment = jinja2.Environment(
@@ -105,14 +107,15 @@ class Template:
             raise self._locate_error(error) from None
 
     def render(self, view: Mapping[str, Any], tags: Sequence[str], previous: str) -> str:
-        """Return the text for what a node knows; raise TemplateProblem.
+        """Render the template for a node's cluster view (its `look` picture). Raises TemplateError.
 
-        `tags` limit `members` to those that have them. `previous` is what the file has now.
+        `tags` restricts `members`. `previous` is the output file's current text, which supplies
+        `other_lines`.
         """
         live, dead = members_from_view(view)
         members = tagged(live, *tags)
-        if not members and (slip := next(filter(None, map(find_tag_typo, tags)), "")):
-            raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {slip}")
+        if not members and (typo := next(filter(None, map(find_tag_typo, tags)), "")):
+            raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         others = strip_managed_blocks(previous)
         context = {
             **self._variables,
@@ -129,43 +132,48 @@ class Template:
         return text
 
     def _locate_error(self, error: BaseException) -> TemplateError:
-        """Name the line of a template that an error came from; Jinja puts it into the traceback."""
-        where, what = str(self._path), str(error) or type(error).__name__
+        """Convert an exception to a TemplateError with the template's file and line, taken from the
+        traceback.
+        """
+        location = str(self._path)
+        message = str(error) or type(error).__name__
         if isinstance(error, jinja2.TemplateNotFound):
-            what = f"there is no {error.name} beside it"
+            message = f"there is no {error.name} beside it"
             if error.name == self._path.name:
-                what = f"there is no such file; these come with gossipd: {', '.join(list_shipped_directory('templates'))}"
+                bundled = ", ".join(list_shipped_directory("templates"))
+                message = f"there is no such file; these come with gossipd: {bundled}"
         if isinstance(error, jinja2.TemplateSyntaxError):
-            where = f"{error.filename or where}:{error.lineno}"
+            location = f"{error.filename or location}:{error.lineno}"
         else:
             frames = extract_tb(error.__traceback__)
             lines = [f"{each.filename}:{each.lineno}" for each in frames if not each.filename.endswith(".py")]
-            where = lines[-1] if lines else where
-        return TemplateError(f"{printable(where)}: {printable(what, 300)}")
+            location = lines[-1] if lines else location
+        return TemplateError(f"{printable(location)}: {printable(message, 300)}")
 
 
 def strip_managed_blocks(text: str) -> str:
-    """Return the lines of a file that aren't between our two marks."""
-    kept, at = [], 0
+    """Remove each block from `# gossipd: begin` to `# gossipd: end`, inclusive. An unclosed block is kept."""
+    kept = []
+    position = 0
     for begin in _BEGIN.finditer(text):
-        if begin.start() < at:
+        if begin.start() < position:
             continue
         end = _END.search(text, begin.end())
         if end is None:
             break
-        kept.append(text[at : begin.start()])
-        at = end.end()
-    return "".join(kept) + text[at:]
+        kept.append(text[position : begin.start()])
+        position = end.end()
+    return "".join(kept) + text[position:]
 
 
 def _to_json(value: object) -> SafeText:
-    """Write a value as JSON, which is YAML too, on one line of printable ASCII."""
+    """Template filter `tojson`: encode a value as one line of printable ASCII, valid as JSON and YAML."""
     return SafeText(json.dumps(value).replace("\x7f", "\\u007f"))
 
 
 def _require_safe(value: object) -> object:
-    """Return what an expression writes; raise ValueError if it could mean more than a word."""
-    if isinstance(value, SafeText | int | float | jinja2.Undefined):  # an Undefined says itself what is wrong
+    """Return an expression's value unchanged, or raise ValueError if writing it could inject syntax."""
+    if isinstance(value, SafeText | int | float | jinja2.Undefined):  # Undefined raises its own error
         return value
     if not isinstance(value, str):
         raise ValueError(f"found {type(value).__name__} where a text or a number is expected; try `| tojson`")

@@ -1,1 +1,3 @@
-"""What others see of a node: metrics, health, HTTP pages, reports to systemd."""
+"""Monitoring of a node: Prometheus metrics, liveness and readiness, their HTTP server, and systemd
+notification.
+"""

@@ -1,4 +1,8 @@
-"""TODO: split from gossip/monitoring/http_pages.py."""
+"""Protect the HTTP server from other web sites: DNS rebinding and cross-site requests.
+
+Browser requests must name an allowed host and come from the same origin. Other clients, such as Prometheus,
+may use any host name, except under /page/.
+"""
 
 from __future__ import annotations
 
@@ -11,38 +15,45 @@ from gossip.core.text import printable
 from gossip.monitoring.http_pages import HttpResponse
 
 _PORT: Final = re.compile(r":\d+\Z")
-# Browsers send the first one always, and no script can keep them from it.
+# Browsers always send the first of these, and scripts cannot suppress it.
 _BROWSER_HEADERS: Final = ("HTTP_ACCEPT_LANGUAGE", "HTTP_ORIGIN", "HTTP_REFERER", "HTTP_SEC_FETCH_SITE")
-_UNGUARDED_PATH: Final = "/healthz"  # of the members; and those who watch it may look like browsers
+_UNGUARDED_PATH: Final = "/healthz"  # reveals no members, and uptime monitors may look like browsers
 _NAME_MAX: Final = 60
 
 
 def reject_cross_site(environ: Mapping[str, Any], names: Collection[str]) -> HttpResponse | None:
-    """Return the answer to a request that another site's page may have made, or None if all is well."""
-    path, asked = environ["PATH_INFO"], environ.get("HTTP_HOST", "")
+    """Return an error response if another site may have caused this WSGI request, or None to allow it.
+
+    The status is 421 unless the Host is an IP, localhost or in `names`, and 403 for a cross-origin request.
+    Following a link is allowed, except to paths under /page/.
+    """
+    path = environ["PATH_INFO"]
+    host = environ.get("HTTP_HOST", "")
     if path == _UNGUARDED_PATH or not (path.startswith("/page/") or _is_browser(environ)):
         return None
-    if not _is_allowed_host(asked, names):
-        name = printable(ascii(_PORT.sub("", asked))[1:-1], _NAME_MAX)
-        how = f"add {name} to http.names" if name else "say by which name"
+    if not _is_allowed_host(host, names):
+        name = printable(ascii(_PORT.sub("", host))[1:-1], _NAME_MAX)
+        advice = f"add {name} to http.names" if name else "say by which name"
         return HttpResponse(
-            "421 Misdirected Request", f"open this page by an IP address, or {how}\n".encode()
+            "421 Misdirected Request", f"open this page by an IP address, or {advice}\n".encode()
         )
     site = environ.get("HTTP_SEC_FETCH_SITE", "none")
     is_link = environ.get("HTTP_SEC_FETCH_MODE") == "navigate" and not path.startswith("/page/")
-    origin = environ.get("HTTP_ORIGIN", f"http://{asked}").partition("://")[2]
-    if (site in ("none", "same-origin") or is_link) and origin == asked:
+    origin = environ.get("HTTP_ORIGIN", f"http://{host}").partition("://")[2]
+    if (site in ("none", "same-origin") or is_link) and origin == host:
         return None
     return HttpResponse("403 Forbidden", b"another site's page asked for this\n")
 
 
 def _is_browser(environ: Mapping[str, Any]) -> bool:
-    is_named_so = environ.get("HTTP_USER_AGENT", "").startswith("Mozilla/")
-    return is_named_so or any(sign in environ for sign in _BROWSER_HEADERS)
+    """Return whether a WSGI request has a browser's User-Agent or any of `_BROWSER_HEADERS`."""
+    has_browser_agent = environ.get("HTTP_USER_AGENT", "").startswith("Mozilla/")
+    return has_browser_agent or any(header in environ for header in _BROWSER_HEADERS)
 
 
-def _is_allowed_host(asked: str, names: Collection[str]) -> bool:
-    name = _PORT.sub("", asked).lower()
+def _is_allowed_host(host: str, names: Collection[str]) -> bool:
+    """Return whether a Host header is an IP address, localhost or one of `names`, ignoring port and case."""
+    name = _PORT.sub("", host).lower()
     if name == "localhost" or name in map(str.lower, names):
         return True
     try:

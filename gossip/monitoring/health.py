@@ -1,4 +1,12 @@
-"""Whether a node is healthy, and whether it is ready; if not, one line says why."""
+"""Liveness and readiness of the gossipd process itself. The host's health checks are in `gossip.health`.
+
+Each `why_...` method returns a one-line reason, or None if all is well:
+
+    why_unhealthy          liveness, for /healthz and the systemd watchdog
+    why_not_ready          readiness, for /readyz
+    why_incomplete         whether the member list is complete, for the control socket
+    why_not_discoverable   the same but stricter, for DNS and /sd
+"""
 
 from __future__ import annotations
 
@@ -10,22 +18,23 @@ from gossip.core.text import format_count
 from gossip.net.tls.errors import TlsReason
 
 TICK_S = 1.0
-_STALL_S_MIN, _STALL_ROUNDS = 10.0, 3
+_STALL_S_MIN = 10.0
+_STALL_ROUNDS = 3
 _SYNC_ROUNDS = 3
 _TLS_REASONS = frozenset(TlsReason)
-_REDISCOVERY_S = 30.0  # by then, others have called a node that they had lost
+_REDISCOVERY_S = 30.0  # peers retry a node that they have lost within this time
 
 
 class NodeHealth:
-    """The health of one node. Call `beat` about every `BEAT_S`, and `take` with every event.
+    """Tracks one node's liveness and readiness. Call `tick` about every `TICK_S`, and pass it every event.
 
-    Beats measure the time, not a clock, so a machine that was suspended doesn't look unhealthy afterwards.
+    Time is counted in ticks rather than by a clock, so that a host does not look stalled after a suspend.
     """
 
     def __init__(self, node: RunningNode, settings: LiveSettings) -> None:
         self._node = node
         self._settings = settings
-        self._joined_round: int | None = None  # the round in which a member answered first
+        self._joined_round: int | None = None  # the round of the first reply from a member
         self._is_synced = False
         self._join_error = self._tls_error = ""
         self._round = -1
@@ -33,7 +42,7 @@ class NodeHealth:
 
     @property
     def _seeds(self) -> list[str]:
-        """Whom the node joins. The first one of a cluster may name only itself; it waits for nobody."""
+        """The entries of `node.join` other than this node's address; a first node may list only itself."""
         own = str(self._node.status().own.address)
         return [name for name in self._settings.current.node.join if name != own]
 
@@ -42,6 +51,7 @@ class NodeHealth:
         return self._settings.current.gossip.interval_s
 
     def handle_event(self, event: Event) -> None:
+        """Record the first successful pull and the latest join and TLS errors. Never blocks."""
         match event:
             case PullFailed(reason=reason, detail=detail) if reason in _TLS_REASONS:
                 self._tls_error = f": {detail}"
@@ -55,25 +65,26 @@ class NodeHealth:
                 self._join_error = ""
 
     def tick(self, elapsed_s: float = TICK_S) -> None:
+        """Add `elapsed_s` to the stall time, or reset that time if a new gossip round has begun."""
         current = self._node.status().round
         self._stalled_s = 0.0 if current != self._round else self._stalled_s + elapsed_s
         self._round = current
 
     def why_unhealthy(self) -> str | None:
-        """Return why the node is unhealthy, or None: a bug stopped a part of it, or no round begins."""
+        """Return why the node is unhealthy (a greenlet crashed, or gossip rounds have stalled), or None."""
         if self._node.exit_status:
             return "a part of this process crashed; look for greenlet_crashed or hub_error in the log"
-        still_s_max = max(_STALL_S_MIN, _STALL_ROUNDS * self._interval_s)
-        if self._stalled_s > still_s_max and not self._node.stopping.is_set():
+        stall_limit_s = max(_STALL_S_MIN, _STALL_ROUNDS * self._interval_s)
+        if self._stalled_s > stall_limit_s and not self._node.stopping.is_set():
             return f"no round began for {self._stalled_s:g} s; there is one every {self._interval_s:g} s"
         return None
 
     def why_not_ready(self) -> str | None:
-        """Return why the node isn't ready, or None if it is.
+        """Return why the node is not ready, or None if it is.
 
-        With names in `node.join`, it is ready once it knows a member and one has answered, or if they lead
-        only to itself. It is not while others refuse it for its clock or its certificate, or don't call it:
-        then it is a member nowhere.
+        A node with seeds is ready once it knows a member and one has replied, or if the seeds lead only to
+        itself. No node is ready while it is stopping, while peers reject its clock or certificate, or while
+        no peer connects to it.
         """
         status = self._node.status()
         if status.clock_ahead_s is not None and not self._node.stopping.is_set():
@@ -88,6 +99,7 @@ class NodeHealth:
         return None
 
     def _why_not_joined(self) -> str | None:
+        """Return why the node has not joined through its seeds, or is stopping; otherwise None."""
         if self._node.stopping.is_set():
             return "it is stopping"
         if self._seeds and self._node.status().members < 2:
@@ -98,21 +110,21 @@ class NodeHealth:
         return None
 
     def why_incomplete(self) -> str | None:
-        """Return why this node may not know all members yet, or None if it should.
+        """Return why the member list may still be incomplete, or None.
 
-        Programs that follow the members drop those that they are not told of. A node that joins knows one
-        member first, and then checks the others that it hears of. Liars can make up more all the time, so
-        this ends after a few rounds. A node that has lost all others later still knows itself.
+        Service discovery clients drop members that are missing from the list. A joining node learns one
+        member first and then probes the others. A malicious peer can invent candidates forever, so the wait
+        ends after a few rounds. Losing all peers later does not make the list incomplete again.
         """
         if self._joined_round is None or not self._seeds or self._node.stopping.is_set():
             return self._why_not_joined()
         return self._why_syncing(self._joined_round)
 
     def why_not_discoverable(self) -> str | None:
-        """Return why other programs shouldn't be told of the members yet, or None if they should.
+        """Return why the member list should not be served for service discovery yet, or None.
 
-        Besides `why_incomplete`: a node that joins nobody may be the one that all others have joined, and has
-        started again. Then it knows nobody until they call.
+        This extends `why_incomplete` to a node without seeds. It may be the cluster's restarted seed, which
+        knows no members until they contact it, so it waits for them for up to `_REDISCOVERY_S`.
         """
         status = self._node.status()
         is_new = status.round * self._interval_s < _REDISCOVERY_S
@@ -123,9 +135,12 @@ class NodeHealth:
         alone = f"it knows no other member yet, and waits {_REDISCOVERY_S:g} s for one to call"
         return alone if status.members < 2 else None
 
-    def _why_syncing(self, joined_in: int) -> str | None:
+    def _why_syncing(self, joined_round: int) -> str | None:
+        """Return a reason until the node has first run out of probes, or `_SYNC_ROUNDS` have passed since
+        joining.
+        """
         if not self._is_synced:
-            figures = self._node.stats()
-            is_idle = not figures.open_pulls and not figures.pending_probes
-            self._is_synced = is_idle or self._node.status().round >= joined_in + _SYNC_ROUNDS
+            stats = self._node.stats()
+            is_idle = not stats.open_pulls and not stats.pending_probes
+            self._is_synced = is_idle or self._node.status().round >= joined_round + _SYNC_ROUNDS
         return None if self._is_synced else "it still checks the members that it has heard of"

@@ -1,6 +1,7 @@
-"""The pages of the HTTP server. To add one, give `Pages` a method and a row in `_pages`.
+"""The monitoring endpoints: /metrics, /healthz, /readyz, /members and /sd.
 
-Web pages of other sites can't read them.
+To add one, give `HttpEndpoints` a method and an entry in `_routes`. Access by other web sites is checked
+separately, in `cross_site`.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ gossipd {node}
 
 
 class HttpResponse(NamedTuple):
-    """An answer to a request; `kind` is its content type. A `stream` is sent instead of `body`."""
+    """An HTTP response. `status` is a full status such as "200 OK". A `stream`, if set, replaces `body`."""
 
     status: str
     body: bytes
@@ -49,7 +50,10 @@ class HttpResponse(NamedTuple):
 
 
 class HttpEndpoints:
-    """The pages of one node; `count` gets the status code of every answer."""
+    """Routes requests to one node's endpoints.
+
+    `count_response` receives the status code of every response.
+    """
 
     def __init__(
         self,
@@ -72,38 +76,46 @@ class HttpEndpoints:
         }
 
     def respond(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
-        page = self._route(method, path, query, accept)
-        self._count_response(page.status[:3])
-        return page
+        """Return the response to a request and count it. `accept` is the request's Accept header."""
+        response = self._route(method, path, query, accept)
+        self._count_response(response.status[:3])
+        return response
 
     def _route(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
-        make = self._routes.get(path)
-        if make is None:
+        """Call the handler for `path`. Returns 404 for an unknown path, and 405 unless the method is GET or
+        HEAD.
+        """
+        handler = self._routes.get(path)
+        if handler is None:
             return _text_response(
                 "404 Not Found", f"no such page: {_sanitize(path)}; there are {', '.join(self._routes)}"
             )
         if method not in _METHODS:
             refusal = _text_response("405 Method Not Allowed", f"{_sanitize(method)}: expected GET or HEAD")
             return refusal._replace(headers=(("Allow", ", ".join(_METHODS)),))
-        return make(query, accept)
+        return handler(query, accept)
 
     def _index(self, query: str, accept: str) -> HttpResponse:
-        name, address = overview.local_name(self._node), self._node.status().own.address
+        """Serve /: a plain-text list of the endpoints."""
+        name = overview.local_name(self._node)
+        address = self._node.status().own.address
         return HttpResponse("200 OK", _INDEX.format(node=f"{name} {address}".lstrip()).encode())
 
     def _metrics(self, query: str, accept: str) -> HttpResponse:
+        """Serve /metrics, as OpenMetrics if the client accepts that, otherwise as Prometheus text."""
         if "application/openmetrics-text" in accept:
             body = openmetrics.generate_latest(self._registry)  # type: ignore[no-untyped-call]
             return HttpResponse("200 OK", body, openmetrics.CONTENT_TYPE_LATEST)
         return HttpResponse("200 OK", generate_latest(self._registry), CONTENT_TYPE_PLAIN_0_0_4)
 
     def _members(self, query: str, accept: str) -> HttpResponse:
+        """Serve /members: live and former members as JSON, optionally filtered by `?state=DIGIT`."""
         try:
-            asked = dict(parse_qsl(query, keep_blank_values=True, max_num_fields=8))
+            params = dict(parse_qsl(query, keep_blank_values=True, max_num_fields=8))
         except ValueError:  # too many fields
-            asked = {"": ""}
-        state = asked.pop("state", "")
-        if asked or (query and state not in tuple("0123456789")):
+            params = {"": ""}
+        state = params.pop("state", "")
+        if params or (query and state not in tuple("0123456789")):
             return _text_response(
                 "400 Bad Request", f"?{_sanitize(query)}: expected nothing, or ?state= and one digit"
             )
@@ -114,34 +126,36 @@ class HttpEndpoints:
         )
 
     def _targets(self, query: str, accept: str) -> HttpResponse:
-        """List the members for Prometheus's `http_sd_configs`, which keeps its targets while this fails."""
+        """Serve /sd: the members with the queried tags, as targets for Prometheus's `http_sd_configs`.
+
+        `port_tag` names the tag that holds each target's port. Returns 503 while the member list may be
+        incomplete, so that Prometheus keeps its previous targets.
+        """
         problem = self._health.why_not_discoverable()
         if problem is not None:
             return _status_response(problem, "")
         try:
-            asked = parse_qsl(query, keep_blank_values=True, strict_parsing=True, max_num_fields=_FIELDS_MAX)
+            params = parse_qsl(query, keep_blank_values=True, strict_parsing=True, max_num_fields=_FIELDS_MAX)
         except ValueError:
             return _text_response(
                 "400 Bad Request", f"?{_sanitize(query)}: expected TAG=VALUE, several with & between"
             )
-        tags = dict(asked)
-        if len(tags) < len(asked):
+        tags = dict(params)
+        if len(tags) < len(params):
             return _text_response("400 Bad Request", f"?{_sanitize(query)}: expected each name once")
         port_tag = tags.pop("port_tag", None)
         if port_tag == "":
             return _text_response(
                 "400 Bad Request", "?port_tag=: expected the name of the tag that has the port"
             )
-        groups, chosen = (
-            [],
-            [view for view in in_slices(self._node.members()) if matches_tags(view.tags, tags)],
-        )
-        for name, value in () if chosen else tags.items():
-            if two := split_at_second_tag(value):
-                both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
-                return _text_response(
-                    "400 Bad Request", f"?{_sanitize(query)}: no member has this tag; two are written {both}"
-                )
+        chosen = [view for view in in_slices(self._node.members()) if matches_tags(view.tags, tags)]
+        if not chosen:
+            for name, value in tags.items():
+                if two := split_at_second_tag(value):  # two filters joined by something other than &
+                    both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
+                    problem = f"?{_sanitize(query)}: no member has this tag; two are written {both}"
+                    return _text_response("400 Bad Request", problem)
+        groups = []
         for view in in_slices(filter_usable(chosen)):
             host, port = view.entry.address
             served_at = port if port_tag is None else parse_port(view.tags.get(port_tag, ""))
@@ -151,16 +165,16 @@ class HttpEndpoints:
 
 
 def _labels(view: MemberView) -> dict[str, str]:
-    own = view.entry
-    return build_prometheus_labels(str(own.address), view.name or "", own.state, view.status, view.tags)
+    """Return a member's Prometheus meta labels."""
+    entry = view.entry
+    return build_prometheus_labels(str(entry.address), view.name or "", entry.state, view.status, view.tags)
 
 
-def _status_response(problem: str | None, fine: str) -> HttpResponse:
-    return (
-        _text_response("200 OK", fine)
-        if problem is None
-        else _text_response("503 Service Unavailable", problem)
-    )
+def _status_response(problem: str | None, ok_text: str) -> HttpResponse:
+    """Return 200 with `ok_text` if `problem` is None, otherwise 503 with the problem."""
+    if problem is None:
+        return _text_response("200 OK", ok_text)
+    return _text_response("503 Service Unavailable", problem)
 
 
 def _text_response(status: str, line: str) -> HttpResponse:
@@ -168,5 +182,5 @@ def _text_response(status: str, line: str) -> HttpResponse:
 
 
 def _sanitize(text: str) -> str:
-    """Return text from a caller as printable ASCII, cut to a safe length."""
+    """Return client-supplied text as truncated, printable ASCII that is safe to echo."""
     return printable(ascii(text[:_ECHO_MAX])[1:-1], _ECHO_MAX)

@@ -1,7 +1,8 @@
-"""The HTTP server of a node; the pages are in `http_pages.py`.
+"""A node's HTTP server, built on gevent's WSGI server and hardened against slow or hostile clients.
 
-Each connection serves one request, before a deadline. A page is complete before its first byte is sent, so
-any later trouble is the caller's fault.
+Each connection serves one request within a deadline. Headers are limited in size, and a full server evicts an
+old client instead of refusing a new one. Except for streams, a response is complete before its first byte is
+sent, so any later error is the client's fault.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from gossip.net.server import BackoffServer, open_listening_socket, parse_listen
 from gossip.util.slices import enable_time_slicing
 
 _BACKLOG = 64
-_STOP_S = 0.2  # for unfinished answers at the end
-HEAD_MAX = 16_384  # bytes of headers; a browser sends the cookies that other ports of `localhost` have set
+_STOP_S = 0.2  # grace period for unfinished responses at shutdown
+HEAD_MAX = 16_384  # bytes; a browser also sends the cookies of other ports on `localhost`
 _BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 14\r\n\r\nnot a request\n"
 _TOO_LARGE = (
     b"HTTP/1.1 431 Request Header Fields Too Large\r\nConnection: close\r\nContent-Length: 36\r\n\r\n"
@@ -39,18 +40,19 @@ Application = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
 
 
 class _HeadTooLarge(ValueError):
-    """A caller sends more headers than any page needs."""
+    """A request's headers exceed `HEAD_MAX`."""
 
 
 class HandlerCrashError(Exception):
-    """A page couldn't be made because of a bug."""
+    """A request handler raised an unexpected exception. The message is the request's path."""
 
 
 class HttpServer:
-    """Serves the pages that `answer` returns. The constructor raises OSError if it can't listen.
+    """Serves HTTP at `settings.listen`. The constructor binds the socket and raises OSError if it cannot.
 
-    `on_crash` gets every greenlet that a bug has stopped. `site` gets each request first, as WSGI's
-    environment, and returns None for those that it leaves to `answer`.
+    `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
+    method, path, query string and Accept header. `on_crash` receives every greenlet that ends with an
+    unexpected exception.
     """
 
     def __init__(
@@ -79,61 +81,69 @@ class HttpServer:
         self._ticker: Greenlet | None = None
 
     def start(self, on_tick: Callable[[float], None]) -> None:
+        """Start serving, and call `on_tick` every `TICK_S` with the event loop's lag in seconds."""
         self._server.start()
         self._ticker = gevent.spawn(_tick_forever, on_tick)
         self._ticker.link_exception(self._on_crash)
 
     def close(self) -> None:
+        """Stop serving, after a short grace period for unfinished responses."""
         if self._ticker is not None:
             self._ticker.kill()
         self._server.stop(_STOP_S)
 
 
-def _tick_forever(on_beat: Callable[[float], None]) -> None:
+def _tick_forever(on_tick: Callable[[float], None]) -> None:
+    """Call `on_tick` every `TICK_S` with the number of seconds by which the timer fired late."""
     while True:
         due = monotonic() + TICK_S
         gevent.sleep(TICK_S)
-        on_beat(max(0.0, monotonic() - due))
+        on_tick(max(0.0, monotonic() - due))
 
 
 def _make_application(
-    answer: Callable[[str, str, str, str], HttpResponse], site: SiteHandler | None
+    respond: Callable[[str, str, str, str], HttpResponse], site: SiteHandler | None
 ) -> Application:
-    def application(environ: dict[str, Any], begin: Callable[..., object]) -> Iterable[bytes]:
+    """Return the WSGI application, which tries `site` and then `respond`, and disables caching and
+    keep-alive.
+    """
+
+    def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
         method, path, query = (environ[key] for key in ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING"))
-        page = None if site is None else site(environ)
-        if page is None:
-            page = answer(method, path, query, environ.get("HTTP_ACCEPT", ""))
+        response = None if site is None else site(environ)
+        if response is None:
+            response = respond(method, path, query, environ.get("HTTP_ACCEPT", ""))
         headers = [
-            ("Content-Type", page.content_type),
-            *([("Content-Length", str(len(page.body)))] if page.stream is None else []),
+            ("Content-Type", response.content_type),
+            *([("Content-Length", str(len(response.body)))] if response.stream is None else []),
             ("Cache-Control", "no-store"),
             ("Connection", "close"),
-            *page.headers,
+            *response.headers,
         ]
-        begin(page.status, headers)
+        start_response(response.status, headers)
         if method == "HEAD":
             return []
-        return [page.body] if page.stream is None else page.stream
+        return [response.body] if response.stream is None else response.stream
 
     return application
 
 
 class _ClientPool(Pool):  # type: ignore[misc]
-    """Gives each caller a greenlet, for `most` callers at a time. When these are there, a new one evicts one.
+    """A greenlet pool for at most `max_clients` clients, in which a new client evicts an old one.
 
-    Some callers are still sending their request, others are reading their answer. The larger group loses its
-    oldest caller. So nobody waits for slow callers, and a crowd of idle ones can't end a long answer.
+    Clients are either still sending their request or reading their response. The larger group loses its
+    oldest client, so slow clients block nobody and a crowd of idle connections cannot end a long response.
     """
 
-    def __init__(self, most: int, on_crash: Callable[[Greenlet], None]) -> None:
+    def __init__(self, max_clients: int, on_crash: Callable[[Greenlet], None]) -> None:
         super().__init__()
-        self._max_clients = most
+        self._max_clients = max_clients
         self._on_crash = on_crash
         self._sending: dict[Greenlet, None] = {}  # the oldest first, as in `_reading`
         self._reading: dict[Greenlet, None] = {}
 
     def add(self, greenlet: Greenlet, *args: Any, **kwargs: Any) -> None:
+        """Track a new client's greenlet, first evicting a client if the pool is full."""
         if len(self._sending) + len(self._reading) >= self._max_clients:
             larger = max(self._sending, self._reading, key=len)
             oldest = next(iter(larger))
@@ -145,6 +155,7 @@ class _ClientPool(Pool):  # type: ignore[misc]
         greenlet.link_exception(self._on_crash)
 
     def has_sent(self, greenlet: Greenlet) -> None:
+        """Record that a client has sent its whole request and is now reading the response."""
         if greenlet in self._sending:
             del self._sending[greenlet]
             self._reading[greenlet] = None
@@ -155,35 +166,37 @@ class _ClientPool(Pool):  # type: ignore[misc]
 
 
 class _Server(BackoffServer, WSGIServer):  # type: ignore[misc]
-    max_accept = 1  # answer a complete request before the next caller could evict it
+    max_accept = 1  # serve a complete request before the next client can evict it
     timeout_s: float
 
 
 class _Handler(WSGIHandler):  # type: ignore[misc]
-    """Serves one request before the deadline; a misbehaving caller affects only its own connection."""
+    """Serves one request within the deadline. A misbehaving client affects only its own connection."""
 
     headers_sent = False
     _is_streaming = False
 
     def handle(self) -> None:
+        """Serve the connection, silently dropping it on a socket error or at the deadline."""
         enable_time_slicing()
         with Timeout(self.server.timeout_s, False) as self._deadline, suppress(OSError):
             super().handle()
 
     def process_result(self) -> None:
-        """Send the answer. One that goes on has no deadline, but each of its pieces does."""
+        """Send the response. A stream has no overall deadline; each of its chunks has one instead."""
         if isinstance(self.result, Iterator):
             self._deadline.close()
             self._is_streaming = True
         super().process_result()
 
     def write(self, data: bytes) -> None:
-        too_slow = TimeoutError(errno.ETIMEDOUT, "the browser doesn't read")  # gevent wants a number
+        """Send one chunk. For a stream, raises TimeoutError if the client does not read it in time."""
+        too_slow = TimeoutError(errno.ETIMEDOUT, "the browser doesn't read")  # gevent needs an errno
         with Timeout(self.server.timeout_s if self._is_streaming else None, too_slow):
             super().write(data)
 
     def read_request(self, line: str) -> bool:
-        """Read the head of a request, and ignore a body, because no page needs one."""
+        """Parse the request line and headers. Any body is ignored, because no endpoint needs one."""
         is_read: bool = super().read_request(line)
         self.content_length = 0
         del self.headers["Transfer-Encoding"], self.headers["Content-Length"]
@@ -191,7 +204,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         return is_read
 
     def MessageClass(self, file: BinaryIO, *args: object) -> Any:
-        """Read the headers. The standard library limits only each line, which allows 6 MiB."""
+        """Parse at most `HEAD_MAX` bytes of headers. The standard library's own limits would allow 6 MiB."""
         head = b""
         while line := file.readline(HEAD_MAX + 1 - len(head)):
             head += line
@@ -202,14 +215,18 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         return super().MessageClass(BytesIO(head), *args)
 
     def handle_error(self, kind: type[BaseException], error: BaseException, trace: object) -> None:
-        """Drop a caller that left or is too slow. If it is a bug, answer 500 and let the greenlet crash."""
+        """Drop a client that has left or is too slow.
+
+        For a bug, try to send 500 and raise HandlerCrashError.
+        """
         self.close_connection = True
         if isinstance(error, GreenletExit) or error is self._deadline:
-            return  # evicted or timed out, possibly while the page was still waiting for another node
-        is_bug_on_the_way = self._is_streaming and not isinstance(error, OSError)
-        if not self.headers_sent or is_bug_on_the_way:
+            return  # evicted or timed out, possibly while the handler waited for another node
+        is_bug_in_stream = self._is_streaming and not isinstance(error, OSError)
+        if not self.headers_sent or is_bug_in_stream:
             self._send_error_response_if_possible(500)
             raise HandlerCrashError(self.path) from error
 
     def _handle_client_error(self, error: Exception) -> tuple[str, bytes]:
+        """Return the status code and raw response for a request that cannot be parsed."""
         return ("431", _TOO_LARGE) if isinstance(error, _HeadTooLarge) else ("400", _BAD_REQUEST)

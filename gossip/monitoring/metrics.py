@@ -1,6 +1,7 @@
-"""Metrics of a node: some count its events, and are cheap to update; the others show its state.
+"""A node's Prometheus metrics. `EventMetrics` counts events, and `StateMetrics` reads state at each scrape.
 
-Labels have a fixed set of values, never an address or another text that a stranger chooses.
+The labels of event metrics have fixed sets of values, so peers cannot increase their cardinality. Only
+`gossipd_dead_since_timestamp_seconds` names members, and it is capped.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ OTHER = "other"
 
 
 class CounterSeries:
-    """A counter; `labels` has all values of each label."""
+    """A cheap labelled counter. `labels` lists every value of each label, and all series start at 0."""
 
     def __init__(self, name: str, help_text: str, **labels: Sequence[str]) -> None:
         self._name = name
@@ -48,12 +49,16 @@ class CounterSeries:
         self._totals: dict[tuple[str, ...], float] = dict.fromkeys(product(*labels.values()), 0)
 
     def add(self, *values: str, by: float = 1) -> None:
-        """Add to a series; if the value of the last label is unknown, it counts as `other`."""
+        """Increment the series with these label values.
+
+        An unknown value of the last label counts as `other`.
+        """
         if values not in self._totals:
             values = (*values[:-1], OTHER)
         self._totals[values] += by
 
     def family(self) -> CounterMetricFamily:
+        """Return the current totals as a Prometheus metric family."""
         family = CounterMetricFamily(self._name, self._help_text, labels=self._labels)
         for values, number in self._totals.items():
             family.add_metric(values, number)
@@ -61,7 +66,7 @@ class CounterSeries:
 
 
 class HistogramSeries:
-    """A histogram; `bounds` are the upper bounds of its buckets, in ascending order."""
+    """A cheap labelled histogram. `bounds` are the buckets' upper bounds, in ascending order."""
 
     def __init__(self, name: str, help_text: str, bounds: Sequence[float], **labels: Sequence[str]) -> None:
         self._name = name
@@ -73,10 +78,12 @@ class HistogramSeries:
         self._sums: dict[tuple[str, ...], float] = dict.fromkeys(self._counts, 0.0)
 
     def observe(self, value: float, *values: str) -> None:
+        """Record `value` in the series with the label values `values`, which must have been declared."""
         self._counts[values][bisect_left(self._bounds, value)] += 1
         self._sums[values] += value
 
     def family(self) -> HistogramMetricFamily:
+        """Return the cumulative buckets and sums as a Prometheus metric family."""
         family = HistogramMetricFamily(self._name, self._help_text, labels=self._labels)
         for values, counts in self._counts.items():
             buckets = list(zip(self._bucket_labels, accumulate(counts), strict=True))
@@ -84,8 +91,9 @@ class HistogramSeries:
         return family
 
 
-ANSWERED, FAILED = "answered", "failed"
-# Why a pull fails; rarer system errors are `other`.
+ANSWERED = "answered"
+FAILED = "failed"
+# Reasons for a failed pull. Rarer system errors count as `other`.
 _LOCAL_FAILURES = ("no_descriptors", "no_local_port", "no_memory")
 FAILURES = ("refused", "timeout", "reset", "unreachable", "tls", *_LOCAL_FAILURES)
 _INVALID_REPLIES = ("no_own_entry", "rejected_lines", "cluster_mismatch")
@@ -96,7 +104,7 @@ _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 1
 _LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
 _LOOP_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5)
 
-_PLAIN: tuple[tuple[type[ev.Event], str, str], ...] = (
+_EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.MemberAdded, "members_added", "Nodes admitted as members."),
     (ev.EntryRefreshed, "entries_restamped", "New timestamps of members whose state stayed the same."),
     (ev.OwnStateSet, "own_states_set", "States that the user set."),
@@ -152,7 +160,7 @@ _PLAIN: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.AdversarySet, "adversary_switches", "How often adversarial gossip was switched on or off."),
 )
 
-# Events that are counted by their reason, and all reasons.
+# Events counted with a `reason` label: event class, metric name, help text and all label values.
 _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
     (
         ev.CandidateRefused,
@@ -183,7 +191,10 @@ _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
 
 
 class EventMetrics:
-    """Counts the events that `take` gets; `clock` returns Unix seconds."""
+    """A Prometheus collector of the counters and histograms that events update. `clock` returns Unix seconds.
+
+    The HTTP server's owner updates `loop_lag` and `http_responses` directly.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
@@ -202,22 +213,28 @@ class EventMetrics:
             **self._pull_handlers(),
             **self._state_handlers(),
             **{
-                kind: partial(_count_by_reason, self._counter(name, meaning, reason=reasons))
-                for kind, name, meaning, reasons in _BY_REASON
+                kind: partial(_count_by_reason, self._counter(name, help_text, reason=reasons))
+                for kind, name, help_text, reasons in _BY_REASON
             },
-            **{kind: partial(_count_event, self._counter(name, meaning)) for kind, name, meaning in _PLAIN},
+            **{
+                kind: partial(_count_event, self._counter(name, help_text))
+                for kind, name, help_text in _EVENT_COUNTERS
+            },
         }
 
     def handle_event(self, event: ev.Event) -> None:
+        """Update the metrics for an event, if it has any. Never blocks."""
         kind: type = type(event)  # mypy mistakes the hash of a dataclass for that of its class
-        taker = self._handlers.get(kind)
-        if taker is not None:
-            taker(event)
+        handler = self._handlers.get(kind)
+        if handler is not None:
+            handler(event)
 
     def collect(self) -> Iterator[Metric]:
-        return (one.family() for one in self._series)
+        """Yield all metric families; called by the registry at each scrape."""
+        return (series.family() for series in self._series)
 
     def _pull_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+        """Register the metrics about pulls, and return their handlers by event class."""
         purposes = tuple(map(str, RequestPurpose))
         pulls = self._counter(
             "pulls",
@@ -254,6 +271,9 @@ class EventMetrics:
         return {ev.PullFinished: finished, ev.PullFailed: failed}
 
     def _state_handlers(self) -> dict[type[ev.Event], Callable[[Any], None]]:
+        """Register the metrics about state changes and convergence lag, and return their handlers by event
+        class.
+        """
         changes = self._counter("state_changes", "Changes of a member's state.")
         lag = self._histogram(
             "convergence_lag_seconds",
@@ -269,15 +289,17 @@ class EventMetrics:
 
         return {ev.StateChanged: changed}
 
-    def _counter(self, name: str, meaning: str, **labels: tuple[str, ...]) -> CounterSeries:
-        counter = CounterSeries(f"gossipd_{name}", meaning, **labels)
+    def _counter(self, name: str, help_text: str, **labels: tuple[str, ...]) -> CounterSeries:
+        """Register and return the counter `gossipd_<name>`."""
+        counter = CounterSeries(f"gossipd_{name}", help_text, **labels)
         self._series.append(counter)
         return counter
 
     def _histogram(
-        self, name: str, meaning: str, bounds: tuple[float, ...], **labels: tuple[str, ...]
+        self, name: str, help_text: str, bounds: tuple[float, ...], **labels: tuple[str, ...]
     ) -> HistogramSeries:
-        histogram = HistogramSeries(f"gossipd_{name}", meaning, bounds, **labels)
+        """Register and return the histogram `gossipd_<name>`."""
+        histogram = HistogramSeries(f"gossipd_{name}", help_text, bounds, **labels)
         self._series.append(histogram)
         return histogram
 
@@ -291,11 +313,11 @@ def _count_by_reason(counter: CounterSeries, event: Any) -> None:
 
 
 def _reason_label(reason: str) -> str:
-    """Count all problems with TLS as one; the log has the details."""
+    """Return the label value for a failure reason. All TLS errors become "tls"; the log has the details."""
     return "tls" if reason.startswith("tls_") else reason
 
 
-# Metrics that show the current state of a node; a scrape looks them up.
+# Metrics that are read from the node at each scrape.
 
 
 # The metrics of each log shipper: type, name and help text. `_shipper_values` has the same order.
@@ -316,23 +338,30 @@ def _shipper_values(view: ShipperView) -> tuple[float, ...]:
 
 
 class StateMetrics(Struct, frozen=True, eq=False):
-    """Where the gauges of one node get their values, at each scrape: 0.25 ms for 10,000 members."""
+    """A Prometheus collector that reads a node's state at each scrape, in 0.25 ms for 10,000 members.
+
+    The callables return current values. `lines_dropped` counts lost log lines, `shipping` describes the log
+    shippers, and `certificate_expiry` returns Unix seconds, or None without TLS.
+    """
 
     node: RunningNode
-    settings: Callable[[], Settings]  # the current ones
+    settings: Callable[[], Settings]
     is_ready: Callable[[], bool]
     lines_dropped: Callable[[], int]
     shipping: Callable[[], Sequence[ShipperView]] = tuple
-    certificate_expiry: Callable[[], float | None] = lambda: None  # Unix seconds; None without TLS
+    certificate_expiry: Callable[[], float | None] = lambda: None
 
     def collect(self) -> Iterator[Metric]:
+        """Yield all metric families; called by the registry at each scrape."""
         yield from self._node_metrics()
         yield from self._process_metrics()
         yield from self._shipper_metrics()
 
     def _node_metrics(self) -> Iterator[Metric]:
-        settings, now = self.settings(), self.node.status()
-        figures = self.node.stats()
+        """Yield the metrics about membership, gossip and connections."""
+        settings = self.settings()
+        now = self.node.status()
+        stats = self.node.stats()
         about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
         yield InfoMetricFamily("gossipd", "Which node this is.", value=about)
         members = GaugeMetricFamily(
@@ -341,16 +370,16 @@ class StateMetrics(Struct, frozen=True, eq=False):
             "others.",
             labels=["status"],
         )
-        members.add_metric(["ok"], now.members - figures.suspects)
-        members.add_metric(["suspect"], figures.suspects)
+        members.add_metric(["ok"], now.members - stats.suspects)
+        members.add_metric(["suspect"], stats.suspects)
         for status in TOMBSTONE_STATUSES:
             members.add_metric([status], now.tombstones.get(status, 0))
-        members.add_metric(["unreachable"], 0)  # which they no longer are instead of being members
+        members.add_metric(["unreachable"], 0)  # always 0: unreachable nodes remain members
         yield members
         yield _gauge(
-            "members_unreachable", "Members that live, but that this node can't call.", figures.unreachable
+            "members_unreachable", "Members that live, but that this node can't call.", stats.unreachable
         )
-        yield _gauge("members_unsteady", "Nodes that come and go all the time.", figures.flapping)
+        yield _gauge("members_unsteady", "Nodes that come and go all the time.", stats.flapping)
         yield self._dead_since_metric()
         yield _counter("rounds", "Rounds that began.", now.round)
         yield _gauge("round_seconds", "The length of a round in the settings.", settings.gossip.interval_s)
@@ -362,21 +391,22 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _gauge(
             "cut_off", "1 while this node hears from nobody after it lost several.", now.is_partitioned
         )
-        yield _gauge("open_pulls", "Pulls that are running.", figures.open_pulls)
-        yield _gauge("streams", "Open streams, of both directions.", figures.streams)
-        yield _gauge("checks_waiting", "Nodes that wait to be checked.", figures.pending_probes)
-        yield _gauge("table_bytes", "The size of the table when it was last served.", figures.table_bytes)
-        yield _gauge("callers", "Callers that are connected now.", figures.clients)
+        yield _gauge("open_pulls", "Pulls that are running.", stats.open_pulls)
+        yield _gauge("streams", "Open streams, of both directions.", stats.streams)
+        yield _gauge("checks_waiting", "Nodes that wait to be checked.", stats.pending_probes)
+        yield _gauge("table_bytes", "The size of the table when it was last served.", stats.table_bytes)
+        yield _gauge("callers", "Callers that are connected now.", stats.clients)
         expiry = GaugeMetricFamily(
             "gossipd_tls_certificate_expiry_timestamp_seconds",
             "When this node's certificate expires, in Unix seconds.",
         )
-        if (until := self.certificate_expiry()) is not None:
-            expiry.add_metric([], until)
+        if (expires_at := self.certificate_expiry()) is not None:
+            expiry.add_metric([], expires_at)
         yield expiry
-        yield _counter("callers_accepted", "Callers that were accepted.", figures.accepted)
+        yield _counter("callers_accepted", "Callers that were accepted.", stats.accepted)
 
     def _dead_since_metric(self) -> Metric:
+        """Return a gauge with the time of death of each of the most recently failed members."""
         since = GaugeMetricFamily(
             "gossipd_dead_since_timestamp_seconds",
             f"When this node found a member dead, in Unix seconds, for the latest {MAX_DEAD_IN_METRICS}.",
@@ -387,6 +417,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
         return since
 
     def _process_metrics(self) -> Iterator[Metric]:
+        """Yield the metrics about readiness, crashes, persistence, the event loop and lost log lines."""
         yield _gauge("ready", "1 if /readyz says that the node is ready.", self.is_ready())
         yield _gauge("crashed", "1 if a bug has stopped a part of the process.", self.node.exit_status != 0)
         yield _gauge(
@@ -401,15 +432,17 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _counter("log_lines_dropped", "Log lines lost because their destination was too slow.", dropped)
 
     def _shipper_metrics(self) -> Iterator[Metric]:
+        """Yield each metric in `_SHIPPER_METRICS`, with one series per log shipper."""
         shippers = self.shipping()
-        for index, (kind, name, meaning) in enumerate(_SHIPPER_METRICS):
-            family = kind(f"gossipd_ship_{name}", meaning, labels=["shipper"])
-            for one in shippers:
-                family.add_metric([one.name], _shipper_values(one)[index])
+        for index, (kind, name, help_text) in enumerate(_SHIPPER_METRICS):
+            family = kind(f"gossipd_ship_{name}", help_text, labels=["shipper"])
+            for shipper in shippers:
+                family.add_metric([shipper.name], _shipper_values(shipper)[index])
             yield family
 
 
 def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> CollectorRegistry:
+    """Return a registry with both collectors and the standard process metrics."""
     registry = CollectorRegistry()
     registry.register(event_metrics)
     registry.register(state_metrics)
@@ -417,9 +450,9 @@ def build_registry(event_metrics: EventMetrics, state_metrics: StateMetrics) -> 
     return registry
 
 
-def _gauge(name: str, meaning: str, value: float) -> GaugeMetricFamily:
-    return GaugeMetricFamily(f"gossipd_{name}", meaning, value)
+def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:
+    return GaugeMetricFamily(f"gossipd_{name}", help_text, value)
 
 
-def _counter(name: str, meaning: str, value: float) -> CounterMetricFamily:
-    return CounterMetricFamily(f"gossipd_{name}", meaning, value)
+def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
+    return CounterMetricFamily(f"gossipd_{name}", help_text, value)

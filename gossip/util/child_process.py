@@ -1,6 +1,7 @@
-"""Runs the user's programs: each in a session of its own, and with the signals and limits of a shell.
+"""Run the user's programs (hooks, health checks and alert receivers) without blocking the event loop.
 
-What they print may be sent to people and collectors, but passwords in it are not.
+Each program starts through `posix_spawn` in its own session, with the signal handling and descriptor limit
+that it would get from a shell. Pass its output through `redact_passwords` before logging or sending it.
 """
 
 from __future__ import annotations
@@ -23,18 +24,18 @@ from gossip.util.exhaustion import exhausted_resource
 
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
-_posix_spawnp = get_original("os", "posix_spawnp")  # gevent's own watches the child, too
-_close = get_original("os", "close")  # gevent closes late: programs would wait for the end of their input
-# Python ignores the first two, and a script's `&` the others.
+_posix_spawnp = get_original("os", "posix_spawnp")  # gevent's version would also watch the child
+_close = get_original("os", "close")  # gevent defers closing, which would delay a program's EOF
+# Python ignores the first two, and a script's `&` the others. Children would inherit that.
 _RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
 
 
 class SpawnResourceError(Exception):
-    """A program can't be started now, because something is missing."""
+    """A program cannot start because `resource`, such as "descriptors", is exhausted. A retry may succeed."""
 
-    def __init__(self, lacking: str) -> None:
-        super().__init__(lacking)
-        self.resource = lacking
+    def __init__(self, exhausted: str) -> None:
+        super().__init__(exhausted)
+        self.resource = exhausted
 
 
 def run_program(
@@ -47,70 +48,83 @@ def run_program(
     *,
     keep_tail: bool = False,
 ) -> tuple[str, bytes]:
-    """Run a program; return why it failed, or "", and the first (`is_end`: last) `kept_bytes` of its output.
+    """Run a program without a shell, and return an error message ("" on success) and its output.
 
-    It has ended when its first process has: what that leaves behind lives on, but its output is lost. Raise
-    NotNow if another try may work. `open_files` is the program's limit on descriptors.
+    The output is the first `output_max` bytes of stdout and stderr combined, or the last with `keep_tail`.
+    `stdin` must fit a pipe buffer. `open_files` is the program's descriptor limit. On a timeout its process
+    group is killed. After a normal exit, background children live on but their output is lost.
+
+    Blocks only the calling greenlet. Raises SpawnResourceError if a retry may succeed.
     """
     _disable_fd_inheritance()
     try:
-        output, printing = os.pipe()
+        read_fd, write_fd = os.pipe()
     except OSError:
         raise SpawnResourceError("descriptors") from None
-    os.set_blocking(output, False)
-    kept, pid = bytearray(), 0
+    os.set_blocking(read_fd, False)
+    output = bytearray()
+    pid = 0
     part = slice(-output_max, None) if keep_tail else slice(output_max)
-    reader = gevent.spawn(_drain_output, output, kept, part)
+    reader = gevent.spawn(_drain_output, read_fd, output, part)
     try:
         with Timeout(timeout_s):
             get_hub().loop.install_sigchld()  # before the end of a quick program
             with _open_files_limit(open_files):
-                pid = _spawn(program, environment, stdin, printing)
+                pid = _spawn(program, environment, stdin, write_fd)
             ended = _watch_exit(pid)
             code = ended.get()
-        problem = f"exit status {code}" if code > 0 else f"ended by signal {-code}" if code else ""
+        if code > 0:
+            problem = f"exit status {code}"
+        elif code < 0:
+            problem = f"ended by signal {-code}"
+        else:
+            problem = ""
     except Timeout:
         problem = f"took longer than {timeout_s:g} s"
     except OSError as error:
-        missing = "processes" if error.errno == errno.EAGAIN else exhausted_resource(error)
-        if missing and not pid:
-            raise SpawnResourceError(missing) from None
+        exhausted = "processes" if error.errno == errno.EAGAIN else exhausted_resource(error)
+        if exhausted and not pid:
+            raise SpawnResourceError(exhausted) from None
         problem = f"{program[0]}: {error.strerror}"
     finally:
         if pid and not ended.ready():
-            with suppress(PermissionError):  # another user's, as with sudo
+            with suppress(PermissionError):  # it runs as another user, as with sudo
                 os.killpg(pid, signal.SIGKILL)
                 ended.get()
-        _close(printing)
+        _close(write_fd)
         reader.kill()
         with suppress(BlockingIOError):
-            kept += os.read(output, _CHUNK_BYTES)  # what came since the reader last looked
-        os.close(output)
-    return problem, bytes(kept[part])
+            output += os.read(read_fd, _CHUNK_BYTES)  # output that the reader has not seen yet
+        os.close(read_fd)
+    return problem, bytes(output[part])
 
 
 @cache
 def _disable_fd_inheritance() -> None:
-    """Keep programs from inheriting what this process was started with, such as the lock of `flock`."""
+    """Mark the descriptors above stderr close-on-exec, once, so that children inherit no `flock` lock."""
     numbers = set(range(_USUAL_DESCRIPTORS))  # FreeBSD lists only the first three
-    with suppress(OSError):  # a container may have no such folder
+    with suppress(OSError):  # a container may lack /dev/fd
         numbers |= {int(name) for name in os.listdir("/dev/fd")}
     for number in numbers:
         if number > 2:
-            with suppress(OSError):  # it is closed, as the one that has listed them
+            with suppress(OSError):  # not open
                 os.set_inheritable(number, False)
 
 
 def reap_orphans() -> None:
-    """Reap what programs leave behind, from now on: all orphans of a container are children of process 1."""
+    """Reap all exited children from now on.
+
+    Process 1 of a container must, because it inherits all orphans.
+    """
     get_hub().loop.install_sigchld()
 
 
 @contextmanager
 def _open_files_limit(open_files: int) -> Iterator[None]:
-    """Lower this process's limit on descriptors for a moment, as a child inherits it.
+    """Lower this process's soft descriptor limit for the `with` block, so that a child inherits the low
+    limit.
 
-    Above 1,024 `select()` fails, and some programs close all descriptors that there may be, one by one.
+    `select()` fails above 1,024, and some programs close every possible descriptor one by one.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     is_low = open_files == resource.RLIM_INFINITY or 0 <= soft <= open_files
@@ -121,16 +135,16 @@ def _open_files_limit(open_files: int) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def _spawn(program: Sequence[str], environment: Mapping[str, str], data: bytes, printing: int) -> int:
-    """Start a program in a session of its own, and return its process.
+def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes, output_fd: int) -> int:
+    """Start a program in a new session, with stdout and stderr on `output_fd`, and return its PID.
 
-    gevent.subprocess would fork, which stops a large node for 10 to 20 ms.
+    gevent.subprocess would fork, which stalls a large node for 10 to 20 ms.
     """
-    reading, giving = os.pipe()
-    streams = enumerate((reading, printing, printing))
+    stdin_read, stdin_write = os.pipe()
+    streams = enumerate((stdin_read, output_fd, output_fd))
     try:
-        os.set_blocking(giving, False)
-        os.write(giving, data)  # a pipe holds that much, so nobody waits for a program that doesn't read
+        os.set_blocking(stdin_write, False)
+        os.write(stdin_write, stdin)  # fits the pipe buffer, so the program need not read it
         start = partial(
             _posix_spawnp,
             program[0],
@@ -142,33 +156,33 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], data: bytes, 
         )
         try:
             pid: int = start(setsid=True)
-        except NotImplementedError:  # on FreeBSD it gets only a process group
+        except NotImplementedError:  # FreeBSD supports only a new process group
             pid = start(setpgroup=0)
         return pid
     finally:
-        _close(reading)
-        _close(giving)
+        _close(stdin_read)
+        _close(stdin_write)
 
 
 def _watch_exit(pid: int) -> AsyncResult[int]:
-    """Return what gets the exit status of a process that was just started, or a signal as a negative number.
+    """Return a future for a just-started child's exit status, which is negative if a signal killed it.
 
-    Only gevent's loop can tell it: once any part of this process has waited for a child by gevent, as for
-    a pager, the loop takes the status of every child.
+    The status must come from gevent's loop: once anything in this process has waited for a child through
+    gevent, such as a pager, the loop reaps every child.
     """
     ended: AsyncResult[int] = AsyncResult()
     watcher = get_hub().loop.child(pid)
 
-    def note() -> None:
+    def on_exit() -> None:
         ended.set(os.waitstatus_to_exitcode(watcher.rstatus))
         watcher.stop()
         watcher.close()
 
-    watcher.start(note)
+    watcher.start(on_exit)
     return ended
 
 
-def _drain_output(output: int, kept: bytearray, part: slice) -> None:
-    """Read all output, so that the program never waits, and keep a part."""
-    while chunk := nb_read(output, _CHUNK_BYTES):
-        kept[:] = (kept + chunk)[part]
+def _drain_output(fd: int, buffer: bytearray, part: slice) -> None:
+    """Read `fd` until EOF so that the program never blocks, keeping only the slice `part` in `buffer`."""
+    while chunk := nb_read(fd, _CHUNK_BYTES):
+        buffer[:] = (buffer + chunk)[part]

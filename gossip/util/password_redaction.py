@@ -1,4 +1,10 @@
-"""TODO: split from gossip/util/child_process.py."""
+"""Best-effort removal of passwords and tokens from a program's output, before it is logged or sent in an
+alert.
+
+Two methods are combined. Patterns recognise secrets by their context, such as `password=...` in several
+languages, or by their format. The same patterns find the secrets in the program's arguments and in this
+process's environment, and those are then removed wherever they occur in the output.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +16,6 @@ from urllib.parse import unquote
 
 from gossip.core.redaction import redact_secrets
 
-# What programs print, without passwords.
-
 _PASSWORD = (
     r"(?:pas+w(?:or[dt]|d)|pass(?:phrase|code)|identified by|kennwort|mot de passe|contraseña|senha|lösenord"
     r"|wachtwoord|passord|adgangskode|salasana|hasło|heslo|jelszó|parol[aă]|şifre|пароль|κωδικός|パスワード"
@@ -22,7 +26,7 @@ _SECRET = rf"(?:{_PASSWORD}|{_KEY}|secret|credentials?|authorization|cookie|[_-]
 _IS = (
     r"(?:[:：是は]|(?<!\w)(?:is|was|ist|war|lautet|est|es|(?:(?:is|was|has been) )?(?:set|changed) to)(?!\w))"
 )
-# Words that tell something of a password. Any other in the same place may be one.
+# Words that describe a password, as in "password is wrong". Any other word there may be the password.
 _NOT_STATUS_WORD = (
     r"(?!(?:yes|no|not|none|null|ok|to|too|in|for|from|on|of|the|an?|and|or|at|by|as|with|about|now|out|already"
     r"|(?:in)?correct|(?:in)?valid|wrong|missing|empty|blank|weak|short|long|(?:un)?set|unknown|(?:un)?available"
@@ -35,9 +39,9 @@ _NOT_STATUS_WORD = (
 _VALUE = r"""(?:(?<=")[^"]+|(?<=')[^']+|(?:(?:basic|bearer)\s+)?[^\s"',;)]+)"""
 # Such as hunter2, S3cr!t or sEcret.
 _PASSWORD_LIKE = r"""(?=[^\s"',;)]*(?:\d|[!#$%^&*?~]\w|[a-z][A-Z]))[^\s"',;)(<[{]{4,}"""
-_PROGRAM = r"^\w*passwd: \S+ "  # begins what it prints with its name
+_PROGRAM = r"^\w*passwd: \S+ "  # a tool such as chpasswd prefixes its messages with its name
 _CLIENTS = r"mysql|maria|mongo|sshpass|docker\s+login|check_mysql|check_pgsql"
-_PATTERNS = (  # each match ends with one; they are compiled when a text needs them
+_PATTERNS = (  # group 1 is kept, and the rest of the match is the secret; compiled on first use
     rf"""(?i)((?<![\w-])(?:(?:pass|pwd)(?==[^/])|[\w-]{{0,40}}{_SECRET})["']?\s*=\s*["']?){_VALUE}""",
     r"(?i)((?<!\w)passphrase\s*(?::|is)\s+)(?!no |not |can)(?:[a-z]+[ -]){2,}[a-z]+",
     rf"""(?i)((?<![\w-])(?!{_PROGRAM})[\w-]{{0,40}}{_SECRET}["']?\s*{_IS}\s*["']?){_NOT_STATUS_WORD}{_VALUE}""",
@@ -48,12 +52,12 @@ _PATTERNS = (  # each match ends with one; they are compiled when a text needs t
     rf"""(?i)((?<!\w)(?:temporary|initial|default)\s(?:\w+\s)?{_PASSWORD}\s[^:"']{{1,60}}:\s+){_NOT_STATUS_WORD}\S+""",
     r"((?<![\w/.-])[\w.+-]{1,40}:)[^\s/]{1,200}(?=@[\w\[])",
     r"(?i)((?<!\w)bearer\s+)(?=\S*\d)[\w.~+/=-]{8,}",
-    # Tokens that show by their beginning what they are: of JSON, GitHub, GitLab, Slack and Amazon.
+    # Tokens with a known prefix: JWT, GitHub, GitLab, Slack and AWS.
     r"((?<!\w))(?:eyJ[\w-]{8,}\.|gh[oprsu]_|github_pat_|glpat-|xox[abeprs]-|AKIA(?=[A-Z0-9]{12}))[\w.-]{8,}",
-    # What PostgreSQL and Redis couldn't read may be a part of a password.
+    # PostgreSQL and Redis quote input that they cannot parse, which may be part of a password.
     r"""(missing "=" after ")[^"]+""",
     r"(with args beginning with: ).+",
-    # Options of clients.
+    # Password options of command-line clients.
     r"((?<!\S)(?:-u|--user)[\s=]?[^\s:]+:)(?!\d+\b)\S+",
     r"((?<!\S)(?:-U|--user)[\s=]?[^\s%]+%)\S+",
     r"((?<!\S)-pass(?:in|out)?\s+(?:pass:)?)(?!(?:file|env|fd|stdin)\b)\S+",
@@ -61,13 +65,16 @@ _PATTERNS = (  # each match ends with one; they are compiled when a text needs t
     r"(\bredis-cli[^|;&]{0,200}?\s(?:-a|(?i:auth))\s+)\S+",
     r"(\bldap\w+[^|;&]{0,200}?\s-w\s?)[^\s-]\S*",
 )
-_ATTACHED_PASSWORD_OPTION = re.compile(r"(?<!\S)-p(?=\S)")  # MySQL takes the password so
+_ATTACHED_PASSWORD_OPTION = re.compile(r"(?<!\S)-p(?=\S)")  # as in `mysql -pSECRET`
 _TOKEN = re.compile(r"""[^\s"'=:@/?&,;]{4,}""")
 _READ_CHARS = 1000
 
 
 def redact_passwords(printed: str, program: Sequence[str]) -> str:
-    """Return the beginning of what a program printed, with `…` for passwords, also for those it was given."""
+    """Return the first 1,000 characters of `printed`, with each recognised secret replaced by `…`.
+
+    `program` is the command line that produced the output. Secrets in unknown formats are not removed.
+    """
     printed = printed[:_READ_CHARS]
     variables = (f"{name}={value}" for name, value in os.environ.items())
     for secret in _find_secrets("\n".join([*program, *variables])):
@@ -77,13 +84,14 @@ def redact_passwords(printed: str, program: Sequence[str]) -> str:
 
 @lru_cache(maxsize=16)
 def _find_secrets(given: str) -> list[str]:
-    """Return the secrets in a program's arguments and variables, the longest first."""
+    """Return the tokens that redaction removes from `given`, also URL-decoded, longest first."""
     given = _ATTACHED_PASSWORD_OPTION.sub("-p ", given)
     secrets = {*_TOKEN.findall(given)} - {*_TOKEN.findall(_redact_patterns(given))}
     return sorted({*secrets, *map(unquote, secrets)}, key=len, reverse=True)
 
 
 def _redact_patterns(text: str) -> str:
+    """Replace the secrets in URLs, and everything that `_PATTERNS` match, by `…`."""
     text = redact_secrets(text)
     for pattern in _PATTERNS:
         text = re.sub(pattern, r"\1…", text)

@@ -1,4 +1,4 @@
-"""What the manual promises to those who run machines, each on a Debian with a real systemd."""
+"""The manual's claims about installing and operating the service, on Debian with a real systemd."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"
 UNITS = "/etc/systemd/system"
 INSTALL = "apt-get install --yes --quiet --allow-downgrades"
-KEY = 'grep -o \'"secret":"[^"]*\' /var/lib/gossipd/*.json'  # by which others know the node
+KEY = 'grep -o \'"secret":"[^"]*\' /var/lib/gossipd/*.json'  # identifies the node to its peers
 ATTACH = """
 from gossip import Cluster, Refused
 with Cluster.attach() as cluster:
@@ -45,7 +45,7 @@ def built(source: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def package() -> Path:
-    """Give today's package: the one in dist/, if nothing has changed since."""
+    """The current Debian package; the one in dist/ is reused if it is up to date."""
     sources = [
         *source_files().values(),
         *(ROOT / "deb").iterdir(),
@@ -71,7 +71,7 @@ def machine(site: ContainerSite) -> ContainerHost:
 
 @pytest.fixture(scope="module")
 def packaged(package: Path) -> Iterator[ContainerHost]:
-    """Give a machine that has the package. Tests of one process share it."""
+    """A host with the package installed, shared by the tests of one process."""
     with container_hosts() as site:
         (machine,) = site
         machine.run(f"{INSTALL} {machine.upload(package)}")
@@ -80,13 +80,13 @@ def packaged(package: Path) -> Iterator[ContainerHost]:
 
 @pytest.fixture
 def serving(packaged: ContainerHost) -> ContainerHost:
-    """Give a machine with a new service, whose node has state 7."""
+    """A host with a freshly installed service whose node has state 7."""
     packaged.run(f"gossipd uninstall --purge; gossipd install --listen {packaged.ip}; gossipd call state 7")
     return packaged
 
 
 def state_of(machine: ContainerHost) -> str:
-    """Return the state that the node tells of itself, or nothing."""
+    """Return the state that the node reports for itself, if it responds."""
     row = machine.run("gossipd call members", status=None).splitlines()[-1].split()
     return row[row.index(f"{machine.ip}:5001") + 1] if f"{machine.ip}:5001" in row else ""
 
@@ -98,15 +98,15 @@ def has_restarted(machine: ContainerHost, before: str) -> bool:
 
 
 def assert_kept(machine: ContainerHost, key: str) -> None:
-    """Hold a node against what it was before another version took over."""
+    """Assert that a node is unchanged after another release has taken over."""
     wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
     assert "10.9.0.77:5001" in machine.run("gossipd call blacklist")
     machine.run("systemctl restart gossipd")  # it has written its data, too
     assert state_of(machine) == "7" and machine.run(KEY) == key
 
 
-def nobody_is_left(machine: ContainerHost) -> bool:
-    """Return whether there is neither a user nor a group, nor a program that a hook has started."""
+def is_fully_purged(machine: ContainerHost) -> bool:
+    """Return whether the service's user and group, and all programs that hooks started, are gone."""
     return "gossipd" not in machine.run("getent passwd; getent group") and "sleep" not in machine.run("ps -e")
 
 
@@ -121,7 +121,7 @@ def edit(machine: ContainerHost, *lines: str) -> None:
 
 def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHost, package: Path) -> None:
     before = machine.run(FIND)
-    machine.run("groupadd gossipd")  # for those who may read
+    machine.run("groupadd gossipd")  # grants read access
     machine.run(f"{INSTALL} {machine.upload(package)}")
     assert (
         machine.run("systemctl is-enabled gossipd; systemctl is-active gossipd", 3) == "enabled\ninactive\n"
@@ -154,11 +154,11 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHos
     machine.run("apt-get remove --yes gossipd")
     assert machine.run("ls /etc/gossipd /var/lib/gossipd | grep -c 'toml\\|json'") == "2\n"
     machine.run("apt-get purge --yes gossipd")
-    assert machine.run(FIND) == before and nobody_is_left(machine)
+    assert machine.run(FIND) == before and is_fully_purged(machine)
 
 
-def test_by_ssh_the_same_is_gone_after_a_purge(site: ContainerSite, machine: ContainerHost) -> None:
-    machine.run("mkdir /var/lib/gossipd; mount -t tmpfs tmpfs /var/lib/gossipd")  # a disk of its own
+def test_purge_over_ssh_removes_everything(site: ContainerSite, machine: ContainerHost) -> None:
+    machine.run("mkdir /var/lib/gossipd; mount -t tmpfs tmpfs /var/lib/gossipd")  # a mount point
     before = machine.run(FIND)
     machine.run("cat >/usr/local/bin/hook; chmod +x /usr/local/bin/hook", text=LEAVES_A_PROGRAM)
     hook = "hooks.run=member-join=/usr/local/bin/hook"
@@ -169,10 +169,10 @@ def test_by_ssh_the_same_is_gone_after_a_purge(site: ContainerSite, machine: Con
     wait_until(lambda: "sleep" in machine.run("ps -e"), "the hook didn't run")
     edit(machine, "Environment=LANG=C.UTF-8")
     site.run_as_operator(f"gossipd uninstall --purge root@{machine.ip}")
-    assert machine.run(f"{FIND}; ls /var/lib/gossipd") == before and nobody_is_left(machine)
+    assert machine.run(f"{FIND}; ls /var/lib/gossipd") == before and is_fully_purged(machine)
 
 
-def test_a_node_comes_back_with_its_state_whatever_ends_it(serving: ContainerHost) -> None:
+def test_node_restarts_with_its_state_after_any_kind_of_exit(serving: ContainerHost) -> None:
     edit(serving, "WatchdogSec=2", "RestartSec=0")
     serving.run("systemctl restart gossipd")  # which also saves it
     for signal in ("KILL", "STOP"):
@@ -185,7 +185,7 @@ def test_a_node_comes_back_with_its_state_whatever_ends_it(serving: ContainerHos
     assert state_of(serving) == "7"
 
 
-def test_the_umask_of_a_machine_neither_hides_the_program_nor_opens_it(site: ContainerSite) -> None:
+def test_host_umask_does_not_affect_program_permissions(site: ContainerSite) -> None:
     private, open_to_all = both = [*site, *site.add(1)]
     for machine, umask in ((private, "077"), (open_to_all, "000")):
         machine.run(f"sed -i 's/^UMASK.*/UMASK {umask}/' /etc/login.defs")
@@ -222,7 +222,7 @@ def test_a_package_takes_over_from_an_installation_without_one(
     wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
 
 
-def test_settings_stay_where_a_link_leads_and_close_to_others(serving: ContainerHost) -> None:
+def test_symlinked_settings_stay_in_place_and_are_not_world_readable(serving: ContainerHost) -> None:
     serving.run(
         "cd /etc/gossipd; mv gossipd.toml /srv; chmod 644 /srv/gossipd.toml; ln -s /srv/gossipd.toml ."
     )
@@ -233,7 +233,7 @@ def test_settings_stay_where_a_link_leads_and_close_to_others(serving: Container
     assert "changed" not in serving.run("gossipd install")
 
 
-def test_a_failed_start_tells_its_own_reason(serving: ContainerHost) -> None:
+def test_failed_start_reports_its_own_reason(serving: ContainerHost) -> None:
     edit(serving, "ExecStart=", "ExecStart=/usr/bin/python3 /opt/gossipd/lib/gossipd.py")
     said = serving.run("gossipd install --name web-1", status=1)
     assert "can't open file '/opt/gossipd/lib/gossipd.py'" in said and "override.conf" in said
@@ -266,7 +266,7 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
 
 
 @pytest.mark.long
-def test_the_last_release_is_upgraded_and_taken_back_by_packages(
+def test_last_release_upgrades_and_rolls_back_with_packages(
     machine: ContainerHost, package: Path, tmp_path: Path
 ) -> None:
     older = machine.upload(built(source_of(SECOND, tmp_path)), "gossipd_older.deb")
@@ -277,11 +277,11 @@ def test_the_last_release_is_upgraded_and_taken_back_by_packages(
         machine.run(f"{INSTALL} {each}")
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
-    assert machine.run(FIND) == "" and nobody_is_left(machine)
+    assert machine.run(FIND) == "" and is_fully_purged(machine)
 
 
 @pytest.mark.long
-def test_the_first_release_is_upgraded_by_ssh_taken_back_and_upgraded_by_a_package(
+def test_first_release_upgrades_over_ssh_rolls_back_and_upgrades_with_a_package(
     site: ContainerSite, machine: ContainerHost, package: Path, tmp_path: Path
 ) -> None:
     first = source_of(FIRST, tmp_path)
@@ -303,22 +303,22 @@ def test_the_first_release_is_upgraded_by_ssh_taken_back_and_upgraded_by_a_packa
     key = machine.run(KEY)
     site.run_as_operator(f"gossipd install root@{machine.ip}")
     assert_kept(machine, key)
-    machine.run(f"{call} members --socket /run/gossipd/control.sock")  # scripts go on
+    machine.run(f"{call} members --socket /run/gossipd/control.sock")  # scripts keep working
     machine.run(f"{start} systemctl restart gossipd")
     assert_kept(machine, key)
     machine.run(f"{INSTALL} {machine.upload(package)}")
     assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
-    assert machine.run(FIND) == "" and nobody_is_left(machine)
+    assert machine.run(FIND) == "" and is_fully_purged(machine)
 
 
 @pytest.mark.long
-def test_a_machine_is_replaced_by_one_with_its_data(site: ContainerSite, machine: ContainerHost) -> None:
+def test_host_is_replaced_by_one_restored_from_its_data(site: ContainerSite, machine: ContainerHost) -> None:
     (newer,) = site.add(1)
     site.run_as_operator(f"gossipd install --name web-1 root@{machine.ip}")
     machine.run("gossipd call state 7; systemctl stop gossipd")
     key = machine.run(KEY).partition(":")[2]
-    newer.run("useradd --system somebody")  # so the users have other numbers
+    newer.run("useradd --system somebody")  # so that the UIDs differ
     packed = site.home / "data.tar"
     site.run_as_operator(f"ssh root@{machine.ip} tar -C /var/lib -c gossipd >{packed}")
     newer.run(f"tar -C /var/lib -xf {newer.upload(packed)}")
@@ -329,7 +329,7 @@ def test_a_machine_is_replaced_by_one_with_its_data(site: ContainerSite, machine
 
 
 @pytest.mark.long
-def test_the_unit_names_the_program_where_it_is(machine: ContainerHost, package: Path) -> None:
+def test_unit_runs_the_program_in_place(machine: ContainerHost, package: Path) -> None:
     """As after `make install` in a clone, unless only root could read it there."""
     copy_by_hand(machine, ROOT)
     install = f"/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install --listen {machine.ip}"

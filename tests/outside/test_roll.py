@@ -1,4 +1,4 @@
-"""`gossipd roll` behind a real HAProxy that gets requests all the time, and the same machines in Ansible."""
+"""`gossipd roll` behind a real HAProxy under constant load, and the same hosts as an Ansible inventory."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Shop(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("", 8080), Shop).serve_forever()
 """
 UNIT = "[Service]\\nExecStart=/usr/bin/python3 /srv/shop.py\\n[Install]\\nWantedBy=multi-user.target\\n"
-# Fifty requests a second until its standard input ends; then it says what came how often.
+# Sends fifty requests a second until its standard input ends, then prints a count of each response.
 CUSTOMERS = """
 import asyncio, collections, json, sys, time
 
@@ -64,7 +64,7 @@ RELEASE = "'echo {} | sudo tee /srv/release; sudo systemctl restart shop'"
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[ContainerSite]:
-    """Six machines, of which the first balances the load of the next three."""
+    """Six hosts, of which the first is the load balancer for the next three."""
     with container_hosts(6, "400m") as site:
         one, *webs, five, six = site
         for web in webs[:3]:
@@ -83,7 +83,7 @@ def site() -> Iterator[ContainerSite]:
 
 @contextmanager
 def balanced(site: ContainerSite) -> Iterator[None]:
-    """Run HAProxy on the first machine, as docs/DISCOVERY.md shows it."""
+    """Run HAProxy on the first host, configured as in docs/DISCOVERY.md."""
     haproxy, config = debian("haproxy"), site.home / "haproxy.cfg"
     config.write_text(shipped("haproxy-dns.cfg").replace("bind 127.0.0.1:8080", "bind :8080"))
     with (site.home / "haproxy.log").open("wb") as log:
@@ -100,7 +100,7 @@ def balanced(site: ContainerSite) -> Iterator[None]:
 
 
 def served(site: ContainerSite, line: str, status: int = 0) -> dict[str, int]:
-    """Return the answers that customers get while the operator types a line."""
+    """Return the responses that clients receive while the operator runs a command."""
     command = [
         *site.netns_prefix(site.number),
         sys.executable,
@@ -118,7 +118,7 @@ def releases(webs: list[ContainerHost]) -> list[str]:
     return [web.run("cat /srv/release").strip() for web in webs]
 
 
-def test_no_request_fails_and_a_broken_release_is_at_one_machine(site: ContainerSite) -> None:
+def test_no_request_fails_and_a_broken_release_reaches_only_one_host(site: ContainerSite) -> None:
     _, *webs = list(site)[:4]
     roll = f"gossipd roll role=web --at ada@{webs[1].ip}"
     with balanced(site):

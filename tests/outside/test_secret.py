@@ -1,4 +1,4 @@
-"""An open cluster gets a secret, and then another one, while a machine is off now and then."""
+"""Securing a running cluster and then rotating its secret, while a host is intermittently down."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.support.deploy.containers import container_hosts
 from tests.support.processes import wait_until
 
 
-def test_a_cluster_is_closed_and_its_secret_replaced_though_a_machine_fails() -> None:
+def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> None:
     with container_hosts(3) as site:
         one, two, guest = site
         hosts = " ".join(f"root@{machine.ip}" for machine in site)

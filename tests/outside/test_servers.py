@@ -1,4 +1,4 @@
-"""The library in real servers: each worker knows the members, and a program that is stopped has left."""
+"""The library in real application servers: every worker sees the members, and a stopped server leaves."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PACKAGES = (
     "pyuwsgi==2.0.30.post1",
     "uvicorn==0.58.0",
 )
-# It makes its Cluster when it is loaded, as most do.
+# The app creates its Cluster at import time, as most do.
 PROGRAM = """
 import os, time
 from gossip import Cluster
@@ -65,7 +65,7 @@ SERVERS = {
 
 @pytest.fixture(scope="module")
 def programs() -> Path:
-    """Return the folder with the servers, which are installed the first time for this Python."""
+    """Return the directory of the servers, installing them on first use with this Python."""
     home = CACHE_DIR / f"servers-{zlib.crc32(f'{sys.base_prefix} {PACKAGES}'.encode()):08x}"
     install = [home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", *PACKAGES]
     fetch_once(
@@ -99,7 +99,7 @@ class Server:
             )
 
     def wait(self) -> None:
-        """Wait until it answers; that page asks for no members."""
+        """Wait until the server responds, using a page that does not query the members."""
         wait_until(lambda: self.get("/") == "up", lambda: self.log.read_text()[-3000:], 2 * DEADLINE_S)
 
     def get(self, path: str) -> str:
@@ -107,8 +107,8 @@ class Server:
             return str(answer.read().decode())
         return ""
 
-    def told(self) -> dict[str, str]:
-        """Return what each worker says of the members."""
+    def reported_members(self) -> dict[str, str]:
+        """Return the members that each worker reports."""
         with ThreadPoolExecutor(4) as pool:
             answers = [each.partition(" ") for each in pool.map(self.get, 4 * ["/slow"])]
         return {process: names for process, _, names in answers}
@@ -127,12 +127,12 @@ def running(command: str, folder: Path, programs: Path, seed: Cluster) -> Iterat
 
 
 @pytest.mark.parametrize(("command", "count"), SERVERS.items())
-def test_who_stops_a_server_is_told_of_no_death(
+def test_stopped_server_leaves_instead_of_dying(
     command: str, count: int, tmp_path: Path, programs: Path, seed: Cluster
 ) -> None:
     wait_until(lambda: len(seed.members()) == 1, "the end of the last server")
     with running(command, tmp_path, programs, seed) as server, ThreadPoolExecutor(1) as pool:
-        wait_until(lambda: len(server.told()) >= count, "all workers")
+        wait_until(lambda: len(server.reported_members()) >= count, "all workers")
         nodes = [each for each in seed.wait_for(1 + count) if each != seed.me]
         events = seed.events()
         if "uwsgi" not in command:  # which doesn't wait for its workers
@@ -144,22 +144,22 @@ def test_who_stops_a_server_is_told_of_no_death(
         if "uwsgi" not in command:
             assert "seed shop" in last.result()
         ends = (each for each in events if isinstance(each, MemberLeft | MemberDead))
-        told = {next(ends) for _ in nodes}
-        assert told == {MemberLeft(each) for each in nodes}
+        reported_members = {next(ends) for _ in nodes}
+        assert reported_members == {MemberLeft(each) for each in nodes}
 
 
 @pytest.mark.parametrize("command", [PRELOAD, GEVENT, UWSGI])
-def test_workers_of_a_program_that_was_loaded_before_know_who_is_there_now(
+def test_workers_of_a_preloaded_app_see_the_current_members(
     command: str, tmp_path: Path, programs: Path, seed: Cluster
 ) -> None:
     with Cluster(seed.address, name="early") as early, running(command, tmp_path, programs, seed) as server:
         early.close()
         with Cluster(seed.address, name="late") as late:
             late.wait_for(3)
-            told = {*server.told().items()}
-            while len(dict(told)) < 2:  # a worker with gevent may take all requests at once
-                told |= {*server.told().items()}
-        assert {names for _, names in told} == {"late seed shop"}
+            reported_members = {*server.reported_members().items()}
+            while len(dict(reported_members)) < 2:  # a worker with gevent may take all requests at once
+                reported_members |= {*server.reported_members().items()}
+        assert {names for _, names in reported_members} == {"late seed shop"}
         wait_until(lambda: len(seed.members()) == 2, "the end of the late one")
-        wait_until(lambda: set(server.told().values()) == {"seed shop"}, "the news")
+        wait_until(lambda: set(server.reported_members().values()) == {"seed shop"}, "the news")
         assert ("set lazy-apps = true" in server.log.read_text()) == ("uwsgi" in command)

@@ -1,4 +1,4 @@
-"""`gossipd install` on machines with other shells, disks and passwords, and on other ways to them."""
+"""`gossipd install` on hosts with different shells, disks, passwords and ssh routes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.deploy.containers import ContainerSite, container_hosts
 from tests.support.processes import ROOT, wait_until
 from tests.support.terminal.emulator import Terminal
 
-# Other ways to the first machine: its key has changed, it is unknown, or it is behind a jump host.
+# Other routes to the first host: with a changed key, with an unknown key, and through a jump host.
 WAYS = """
 Host changed unknown far
     HostName 10.9.0.1
@@ -27,7 +27,7 @@ Host far
 Host *
 """
 SLOW_TO_TYPE = "LoginGraceTime 3\nMatch User bob\nPubkeyAuthentication no\n"
-# What a machine does in its first minutes.
+# Simulates the updates that a new host runs in its first minutes.
 UPDATES = """
 import fcntl, os, time
 file = open("/var/lib/dpkg/lock-frontend", "w")
@@ -59,7 +59,7 @@ def typed(site: ContainerSite, home: Path, line: str) -> Iterator[Terminal]:
         terminal.close()
 
 
-def test_unlike_machines_become_a_cluster_and_each_password_is_typed_once(
+def test_different_hosts_form_a_cluster_and_each_password_is_typed_once(
     site: ContainerSite, tmp_path: Path
 ) -> None:
     bash, fish, tcsh = site
@@ -102,7 +102,7 @@ def test_unlike_machines_become_a_cluster_and_each_password_is_typed_once(
         ),
     ],
 )
-def test_what_cannot_work_says_what_to_do(site: ContainerSite, where: str, advice: str) -> None:
+def test_failures_include_advice(site: ContainerSite, where: str, advice: str) -> None:
     *_, last = site
     if where.startswith("nobody"):
         last.run("mkdir /var/nobody && cp -r .ssh /var/nobody && chown -R nobody /var/nobody")
@@ -116,7 +116,7 @@ def test_what_cannot_work_says_what_to_do(site: ContainerSite, where: str, advic
     assert said[0].startswith(f"{where}  {advice}") and len(said) == 2
 
 
-def test_who_may_not_use_sudo_is_told_so(site: ContainerSite, tmp_path: Path) -> None:
+def test_user_without_sudo_gets_an_explanation(site: ContainerSite, tmp_path: Path) -> None:
     *_, last = site
     last.add_user("eve", "four")
     last.run("gpasswd --delete eve sudo")
@@ -129,7 +129,7 @@ def test_who_may_not_use_sudo_is_told_so(site: ContainerSite, tmp_path: Path) ->
         )
 
 
-def test_a_jump_host_may_ask_for_longer_than_it_waits(site: ContainerSite, tmp_path: Path) -> None:
+def test_jump_host_prompt_may_outlast_the_connect_timeout(site: ContainerSite, tmp_path: Path) -> None:
     _, jump, _ = site
     jump.add_user("bob", "five")
     jump.run("cat >/etc/ssh/sshd_config.d/bob.conf && systemctl restart ssh", text=SLOW_TO_TYPE)
@@ -142,7 +142,7 @@ def test_a_jump_host_may_ask_for_longer_than_it_waits(site: ContainerSite, tmp_p
 
 
 @pytest.mark.long
-def test_what_is_removed_from_a_folder_there_stays_on_the_machine(site: ContainerSite) -> None:
+def test_uninstall_with_root_option_leaves_the_hosts_own_service(site: ContainerSite) -> None:
     first, *_ = site
     site.run_as_operator(f"gossipd install --secret secret root@{first.ip}")
     first.run("mkdir -p /srv/image/etc /srv/image/usr/bin && cp /etc/passwd /etc/group /srv/image/etc")
@@ -154,9 +154,7 @@ def test_what_is_removed_from_a_folder_there_stays_on_the_machine(site: Containe
 
 
 @pytest.mark.long
-def test_a_package_comes_along_and_waits_for_the_updates_of_a_new_machine(
-    site: ContainerSite, tmp_path: Path
-) -> None:
+def test_package_is_uploaded_and_waits_for_a_new_hosts_updates(site: ContainerSite, tmp_path: Path) -> None:
     first, *_ = site
     package = built(ROOT)
     first.run(f"setsid python3 -c '{UPDATES}' >/dev/null 2>&1 & until [ -e /begun ]; do :; done")

@@ -1,4 +1,4 @@
-"""Metrics as text, and what they are made of."""
+"""Helpers that build a fake node's metrics, scrape them and compare scrapes."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ class FakeShipping:
 
 
 def settings_with_seeds(*names: str, interval_s: float = 3.0) -> LiveSettings:
+    """Return default settings with `names` as `node.join`."""
     settings = Settings(node=NodeSettings(join=names))
     return LiveSettings(replace(settings, gossip=replace(settings.gossip, interval_s=interval_s)))
 
@@ -24,6 +25,7 @@ def settings_with_seeds(*names: str, interval_s: float = 3.0) -> LiveSettings:
 def make_state_metrics(
     node: FakeNodeApi, *shipping: FakeShipping, is_ready: bool = True, dropped: int = 0
 ) -> StateMetrics:
+    """Return the state metrics of a fake node, with a fixed certificate expiry."""
     return StateMetrics(node, Settings, lambda: is_ready, lambda: dropped, lambda: shipping, lambda: 1.5e9)
 
 
@@ -33,6 +35,7 @@ def scrape(counters: EventMetrics, sources: StateMetrics) -> dict[str, float]:
 
 
 def parse_samples(text: str) -> dict[str, float]:
+    """Parse Prometheus text into values by series, asserting that no series occurs twice."""
     found: dict[str, float] = {}
     for family in text_string_to_metric_families(text):
         for sample in family.samples:
@@ -44,9 +47,9 @@ def parse_samples(text: str) -> dict[str, float]:
 
 
 def metric_deltas(after: dict[str, float], before: dict[str, float]) -> dict[str, float]:
-    """Return what the series grew by, without those of the process; none may have come or gone.
+    """Return the non-zero changes of gossipd's own series, asserting that the set of series is unchanged.
 
-    When somebody died is left out, too: the fake node says how long ago that was, and always the same.
+    Times of death are omitted, because the fake node reports a constant age and so they drift.
     """
     assert after.keys() == before.keys()
     ours = {series: after[series] - before[series] for series in after if series.startswith("gossipd_")}

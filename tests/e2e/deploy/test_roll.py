@@ -1,4 +1,4 @@
-"""`gossipd roll`: whose turn it is, when it stops, how it gets there. `make outside` has whole machines."""
+"""`gossipd roll` and the inventory: order, safety checks and ssh. `make outside` tests with whole hosts."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def names(members: list[Member]) -> str:
     return " ".join(each.name for each in members)
 
 
-# The plan.
+# Selection and order.
 
 
-def test_neighbours_are_far_from_each_other_in_an_order_that_stays() -> None:
+def test_order_is_stable_and_alternates_racks() -> None:
     racks = {"web-1": "a", "web-2": "a", "web-3": "a", "web-10": "b", "web-11": "b", "web-12": "c"}
     group = [member(name, rack=rack) for name, rack in racks.items()]
     order = order_by_rack(group)
@@ -45,7 +45,7 @@ def test_neighbours_are_far_from_each_other_in_an_order_that_stays() -> None:
     assert names(order_by_rack([member("web-10"), member("web-9"), member("db")])) == "db web-9 web-10"
 
 
-def test_who_shares_a_name_is_called_by_its_address() -> None:
+def test_members_with_the_same_name_are_identified_by_address() -> None:
     twins = [replace(member("web-1"), id=f"[fd00::{at}]:5001") for at in (1, 2)]
     assert names(select_members(twins, ["web-1"])) == "[fd00::1]:5001 [fd00::2]:5001"
     assert select_members(twins, ["[fd00::2]:5001"]) == twins[1:]
@@ -83,18 +83,18 @@ def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> No
         ([], ""),
     ],
 )
-def test_no_machine_is_taken_out_while_others_are_missing(others: list[Member], why: str) -> None:
-    first = member("web-1", "shop fails: x")  # the command may mend that
+def test_no_host_is_drained_while_others_are_unavailable(others: list[Member], why: str) -> None:
+    first = member("web-1", "shop fails: x")  # the command may fix that
     found = find_blocker([first, *others], [first])
     assert found.startswith(why) and bool(found) == bool(why)
 
 
-def test_a_whole_group_at_once_leaves_nobody() -> None:
+def test_draining_a_whole_group_at_once_is_blocked() -> None:
     both = [member("web-1"), member("web-2")]
     assert find_blocker(both, both) == "nobody else of the group would be in use"
 
 
-def test_no_member_can_tell_ansible_what_to_run() -> None:
+def test_tags_cannot_inject_code_into_ansible() -> None:
     liar = member("evil", ansible_ssh_common_args="-oProxyCommand=x", note="{{ lookup('pipe', 'x') }}")
     listed = build_inventory([liar], {liar.id: "ada@evil"})
     assert listed["_meta"]["hostvars"] == {
@@ -108,7 +108,7 @@ def test_no_member_can_tell_ansible_what_to_run() -> None:
     }
 
 
-def test_ansible_calls_machines_as_people_do_if_it_can() -> None:
+def test_inventory_uses_member_names_where_possible() -> None:
     called = {"Web-1": "web-1", "db.lan": "node-b", "x.lan": "node-c", "X.lan": "node-d", "a b": "node-e"}
     members = [replace(member(name), hostname=hostname) for name, hostname in called.items()]
     listed = build_inventory(members, dict.fromkeys([each.id for each in members], "h"))
@@ -116,7 +116,7 @@ def test_ansible_calls_machines_as_people_do_if_it_can() -> None:
 
 
 @pytest.mark.skipif(shutil.which("ssh") is None, reason="needs ssh")
-def test_a_shared_connection_in_the_settings_of_ssh_names_no_machine(
+def test_ssh_control_path_does_not_count_as_host_config(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else all would be reached by names that only gossipd knows."""
@@ -135,12 +135,12 @@ def test_a_shared_connection_in_the_settings_of_ssh_names_no_machine(
         _ssh_config_for.cache_clear()
 
 
-# Nodes on this machine, where no ssh is needed.
+# Nodes on this host, which need no ssh.
 
 
 @pytest.fixture
 def webs(spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[HeadlessNode]]:
-    """Three members whose service is well while there is the file `up`: with `late`, for one more check."""
+    """Three members that are healthy while the file `up` exists; with `late`, for one more check."""
     (tmp_path / "up").touch()
     ports = free_ports(3)
     options = ["--tag", "role=web", "--join", f"127.0.0.1:{ports[0]}"]
@@ -160,7 +160,7 @@ def ill(node: HeadlessNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]
     return {row["name"]: row["ill"] for row in json.loads(capfd.readouterr().out)}
 
 
-def test_a_broken_release_stays_at_one_machine(
+def test_broken_release_reaches_only_one_host(
     webs: list[HeadlessNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--well-s=0.1"]
@@ -184,7 +184,7 @@ def test_a_broken_release_stays_at_one_machine(
     assert capfd.readouterr().err == "no member is web-9\n"
 
 
-# Machines behind a stand-in for ssh: it gives the line to a shell, with a terminal only after -t.
+# Hosts behind a stand-in for ssh, which runs the command in a shell, on a terminal only with -t.
 
 SSH = """#!/bin/sh
 [ "$1" != -G ] || { [ "$4" = gossipd-no-machine ] || echo "hostname $4.lan"; exit; }
@@ -214,7 +214,7 @@ exec "$@"
 """
 
 
-def test_one_password_is_enough_and_ctrl_c_leaves_no_machine_half_done(
+def test_one_password_is_enough_and_ctrl_c_finishes_the_current_host(
     webs: list[HeadlessNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "bin").mkdir()

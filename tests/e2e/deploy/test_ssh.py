@@ -1,4 +1,4 @@
-"""How `gossipd install` gets to a machine, and what it says there. `make outside` has whole machines."""
+"""How `gossipd install` logs in to a host, and what it sends. `make outside` tests with whole hosts."""
 
 from __future__ import annotations
 
@@ -37,8 +37,10 @@ def nobody(question: LoginPrompt, tried: Sequence[str]) -> str:
 
 
 @pytest.fixture
-def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., BootstrapSession]]:
-    """Connects to a machine with this login shell, and with these programs instead of its own."""
+def connect_to_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Callable[..., BootstrapSession]]:
+    """A function that connects to a fake host with the given login shell and replacement programs."""
     made: list[BootstrapSession] = []
     monkeypatch.setenv("SSH_CONNECTION", "192.0.2.1 50000 192.0.2.7 22")
 
@@ -66,12 +68,14 @@ def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[
 
 
 @pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh", "zsh", "fish", "tcsh", "csh", "ksh"])
-def test_any_login_shell_will_do(shell: str, tmp_path: Path, there: Callable[..., BootstrapSession]) -> None:
+def test_any_login_shell_will_do(
+    shell: str, tmp_path: Path, connect_to_host: Callable[..., BootstrapSession]
+) -> None:
     if shutil.which(shell.split()[0]) is None:
         pytest.skip(f"{shell} is missing")
-    remote = there(shell, id="echo 0")
+    remote = connect_to_host(shell, id="echo 0")
     assert remote.handshake() and remote.facts.ip == "192.0.2.7"
-    # Everybody on a machine can read a command line.
+    # Every user of a host can read a command line.
     program = "import sys\nprint(sys.argv[1:])\nprint('https:' in open('/proc/self/cmdline').read())\n"
     (tmp_path / "gossipd.py").write_text(program)
     remote.use_program(str(tmp_path))
@@ -90,25 +94,27 @@ done
 echo "sudo: 2 incorrect password attempts"; exit 1"""
 
 
-def test_a_wrong_password_of_sudo_is_asked_for_again(there: Callable[..., BootstrapSession]) -> None:
+def test_a_wrong_password_of_sudo_is_asked_for_again(
+    connect_to_host: Callable[..., BootstrapSession],
+) -> None:
     asked: list[tuple[str, list[str]]] = []
 
     def answer(question: LoginPrompt, tried: Sequence[str]) -> str:
         asked.append((question.text.splitlines()[0], [*tried]))
         return "right" if tried else "wrong"
 
-    assert there("sh", answer, id="echo 1000", sudo=SUDO).handshake()
+    assert connect_to_host("sh", answer, id="echo 1000", sudo=SUDO).handshake()
     assert asked == [
         ("This password is tried on each machine whose sudo asks for it.", []),
         ("Sorry, try again.", ["wrong"]),
     ]
     with pytest.raises(DeployError, match=r"^sudo: 2 incorrect password attempts$"):
-        there("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).handshake()
+        connect_to_host("sh", lambda question, tried: "wrong", id="echo 1000", sudo=SUDO).handshake()
 
 
-def test_a_machine_without_python_says_so(there: Callable[..., BootstrapSession]) -> None:
+def test_host_without_python_is_reported(connect_to_host: Callable[..., BootstrapSession]) -> None:
     with pytest.raises(DeployError, match=r"^there is no Python 3\.11 or later, such as Debian 12 has$"):
-        there("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
+        connect_to_host("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
 
 
 @pytest.mark.parametrize(
@@ -132,7 +138,7 @@ def test_ssh_gets_a_port_and_an_ip_as_it_wants_them(
         BootstrapSession(where, nobody, use_long_timeout=False).handshake()
 
 
-# Questions, with a real sshd for this user.
+# Prompts, with a real sshd for this user.
 
 SSHD = """
 Port {port}
@@ -160,13 +166,13 @@ Host jump
 
 
 @pytest.fixture
-def ways(tmp_path: Path) -> Iterator[Path]:
-    """A folder whose `ssh` leads to this machine as `web-...`, behind a jump host that asks."""
+def ssh_dir(tmp_path: Path) -> Iterator[Path]:
+    """A directory whose `ssh` reaches this host as `web-...`, through a jump host that prompts."""
     sshd = shutil.which("sshd", path=f"{PATH}:/usr/sbin")
     if sshd is None or pwd.getpwuid(os.getuid()).pw_shell.endswith(("nologin", "false")):
         pytest.skip("needs sshd, and a user who may log in")
     if os.getuid() == 0:
-        Path("/run/sshd").mkdir(exist_ok=True)  # where root's sshd locks itself in
+        Path("/run/sshd").mkdir(exist_ok=True)  # the chroot of root's sshd
     for name, phrase in {"host": "", "key": "", "locked": "opensesame"}.items():
         make = ["ssh-keygen", "-q", "-t", "ed25519", "-N", phrase, "-f", tmp_path / name]
         subprocess.run(make, check=True)
@@ -186,10 +192,10 @@ def ways(tmp_path: Path) -> Iterator[Path]:
         server.wait()
 
 
-def test_what_a_jump_host_asks_for_two_machines_is_asked_once(ways: Path, tmp_path: Path) -> None:
+def test_jump_host_prompt_is_shown_once_for_two_hosts(ssh_dir: Path, tmp_path: Path) -> None:
     (tmp_path / "id").write_text("#!/bin/sh\necho 0\n")
     (tmp_path / "id").chmod(0o755)
-    command = ["env", f"PATH={ways}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1", "web-2"]
+    command = ["env", f"PATH={ssh_dir}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1", "web-2"]
     terminal = Terminal(tmp_path / "home", command)
     try:
         terminal.wait_line(r"web-\d: Are you sure you want to continue connecting .*")
@@ -206,9 +212,9 @@ def test_what_a_jump_host_asks_for_two_machines_is_asked_once(ways: Path, tmp_pa
         terminal.close()
 
 
-def test_without_a_terminal_it_says_what_ssh_asks(ways: Path) -> None:
+def test_ssh_prompt_is_reported_without_a_terminal(ssh_dir: Path) -> None:
     def said() -> str:
-        command = ["env", f"PATH={ways}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1"]
+        command = ["env", f"PATH={ssh_dir}:{PATH}", *GOSSIPD, "install", "--dry-run", "web-1"]
         done = fork_server.run(command)
         assert (done.returncode, done.stderr) == (1, "")
         return done.stdout.splitlines()[0]
@@ -217,24 +223,26 @@ def test_without_a_terminal_it_says_what_ssh_asks(ways: Path) -> None:
         "web-1  its host key is unknown here; log in by ssh once, and compare it, "
         "or type the same command at a terminal"
     )
-    config = ways / "ssh_config"
+    config = ssh_dir / "ssh_config"
     config.write_text(f"StrictHostKeyChecking accept-new\n{config.read_text()}")
     assert re.fullmatch(
         r"web-1  ssh asks: Enter passphrase for key '.* Use a key and ssh-agent, or .*", said()
     )
 
 
-def test_a_key_that_nobody_can_open_leaves_the_next_one(ways: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unanswered_passphrase_falls_back_to_the_next_key(
+    ssh_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def unanswered(question: LoginPrompt, tried: Sequence[str]) -> str:
         asked.append(question.text)
         raise UnansweredPromptError("nobody is here")
 
     asked: list[str] = []
-    config = (ways / "ssh_config").read_text()
-    (ways / "ssh_config").write_text(
-        f"StrictHostKeyChecking accept-new\n{config}    IdentityFile {ways}/key\n"
+    config = (ssh_dir / "ssh_config").read_text()
+    (ssh_dir / "ssh_config").write_text(
+        f"StrictHostKeyChecking accept-new\n{config}    IdentityFile {ssh_dir}/key\n"
     )
-    monkeypatch.setenv("PATH", f"{ways}:{PATH}")
+    monkeypatch.setenv("PATH", f"{ssh_dir}:{PATH}")
     remote = BootstrapSession("web-1", unanswered, use_long_timeout=False)
     try:
         assert remote.handshake()
@@ -243,7 +251,7 @@ def test_a_key_that_nobody_can_open_leaves_the_next_one(ways: Path, monkeypatch:
         remote.close()
 
 
-# Several machines.
+# Several hosts.
 
 
 @pytest.mark.parametrize("has_begun", [True, False])
@@ -253,9 +261,9 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     """A refusal stops no other machine, and nothing stops a new one."""
 
     def reach(fleet: Fleet, name: str, where: str) -> Mock:
-        facts = Mock(runs=where != "new", programs={"/": "1"}, ip="192.0.2.7", known_as="")
+        facts = Mock(is_running=where != "new", programs={"/": "1"}, ip="192.0.2.7", node_address="")
         run = Mock(side_effect=DeployError("not ready: x"))
-        return Mock(run=run, facts=facts, report={"has_begun": has_begun, "end": ""})
+        return Mock(run_program=run, facts=facts, report={"has_begun": has_begun, "end": ""})
 
     told: list[tuple[str, str]] = []
     monkeypatch.setattr(ProgressBoard, "update", lambda board, name, text: told.append((name, text)))
@@ -271,11 +279,11 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     assert sorted(told) == [("web-1", "waits for its turn"), ("web-2", "waits for its turn")]
 
 
-# What the machine is told.
+# The remote command line.
 
 
 @pytest.mark.parametrize("command", ["install", "uninstall"])
-def test_each_option_arrives_at_the_machine(
+def test_every_option_is_forwarded_to_the_host(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The help names them all, so none can be forgotten. Files of this machine are read here."""
@@ -298,7 +306,7 @@ def test_each_option_arrives_at_the_machine(
             assert told[0] == command and told[1] == (f"{option}=-a b" if takes_value else option)
 
 
-def test_an_empty_table_is_not_this_machine(
+def test_empty_host_list_does_not_mean_localhost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -323,7 +331,7 @@ def test_an_empty_table_is_not_this_machine(
         ("<mailto:a@b|a@b>", "expected HOST, then NAME"),
     ],
 )
-def test_a_table_is_read_as_it_was_meant_or_refused(line: str, args: list[str] | str) -> None:
+def test_host_list_is_parsed_as_intended_or_rejected(line: str, args: list[str] | str) -> None:
     if isinstance(args, str):
         with pytest.raises(ValueError, match=f"^line 1: .*{args}"):
             parse_host_list([line])
@@ -331,7 +339,7 @@ def test_a_table_is_read_as_it_was_meant_or_refused(line: str, args: list[str] |
         assert parse_host_list([line]) == [HostSpec("a", tuple(args))]
 
 
-# What runs there first.
+# The bootstrap script.
 
 
 def test_a_program_is_unpacked_where_programs_may_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -373,7 +381,8 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
     )
     assert other.stdout is not None and other.stdout.readline()
     install = (
-        "import sys; from gossip.deploy import boot; boot.PACKAGED = '/'; print(boot.install(sys.argv[1]))"
+        "import sys; from gossip.deploy import bootstrap; bootstrap.PACKAGE_DIR_GLOB = '/'; "
+        "print(bootstrap.install_package(sys.argv[1]))"
     )
     apt = subprocess.Popen(
         [sys.executable, "-c", install, tmp_path / "a.deb"],
@@ -393,7 +402,7 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
     assert (said, problem) == ("/\n", "") if is_fetched else "Depends: nobody-has" in problem
 
 
-def test_a_machine_behind_a_tunnel_is_known_by_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_host_behind_a_tunnel_reports_its_own_address(monkeypatch: pytest.MonkeyPatch) -> None:
     class Way(nullcontext[None]):
         def __enter__(self) -> Way:  # type: ignore[override]
             return self

@@ -30,7 +30,7 @@ pytestmark = [
 
 @contextmanager
 def web_server(port: int) -> Iterator[None]:
-    """Answer every request with the port. It lives on when its member dies, so only DNS tells HAProxy."""
+    """Answer every request with the port. The server outlives its member, so only DNS can remove it."""
 
     def answer(sock: Any, _: object) -> None:
         sock.recv(65_536)
@@ -43,7 +43,7 @@ def web_server(port: int) -> Iterator[None]:
 
 @contextmanager
 def haproxy(folder: Path, dns_port: int, port: int) -> Iterator[None]:
-    """Run one with the file that comes with gossipd, but let it ask often."""
+    """Run HAProxy with the bundled configuration, but with frequent DNS queries."""
     config = shipped("haproxy-dns.cfg")
     for theirs, ours in ((":5301", f":{dns_port}"), (":8080", f":{port}"), ("resolve 1s", "resolve 100ms")):
         assert config.count(theirs) == 1
@@ -75,7 +75,7 @@ def test_a_killed_member_gets_no_more_requests(tmp_path: Path, start: StartDaemo
     dns_port, port, one, other = free_ports(4)
     node = start(first, tags={"role": "web", "http": str(one)})
     peer = start(second, first, tags={"role": "web", "http": str(other)})
-    start(third, first)  # a node that has lost all others may be cut off, and names nobody for a while
+    start(third, first)  # a node that has lost all peers may be partitioned, and lists none for a while
     settings = replace(Settings(), dns=DnsSettings(listen=f":{dns_port}"))
     with ExitStack() as opened:
         server = open_dns(node.daemon, settings, node.log)  # type: ignore[arg-type]

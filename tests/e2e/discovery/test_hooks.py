@@ -1,4 +1,4 @@
-"""Hooks, events and questions between real processes."""
+"""Hooks, user events and queries between real processes."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ HOOKS = [
 ]
 
 
-def question_as(sender: str, to: str) -> bytes:
-    """Return a question that seems to come from `sender`, signed with a key that nobody knows."""
+def forged_query(sender: str, to: str) -> bytes:
+    """Return a query that claims to come from `sender` but is signed with an unknown key."""
     signatures = Ed25519()
     secret = signatures.new_secret()
     key = encode_base64(signatures.public_key(secret))
@@ -32,7 +32,7 @@ def question_as(sender: str, to: str) -> bytes:
     return sign_line(line.encode("ascii"), "", secret, signatures)
 
 
-def test_events_reach_all_and_questions_are_answered_by_all(spawn: Spawn, tmp_path: Path) -> None:
+def test_events_reach_all_nodes_and_all_answer_queries(spawn: Spawn, tmp_path: Path) -> None:
     ports = free_ports(3)
 
     def start(number: int) -> Node:
@@ -50,7 +50,7 @@ def test_events_reach_all_and_questions_are_answered_by_all(spawn: Spawn, tmp_pa
 
     for sender in (nodes[1].address, f"127.0.0.1:{free_ports(1)[0]}"):
         with pytest.raises(QueryError, match="it refused the question"):
-            send_query(Address.parse(nodes[0].address), question_as(sender, nodes[0].address), 20.0, None)
+            send_query(Address.parse(nodes[0].address), forged_query(sender, nodes[0].address), 20.0, None)
 
     assert nodes[0].ask("event deploy v 42") == ["sent deploy to all members"]
     for node in nodes:
@@ -69,7 +69,7 @@ def test_events_reach_all_and_questions_are_answered_by_all(spawn: Spawn, tmp_pa
     assert not again.events("hook_finished", on="member-join"), "it knows the others from before"
 
 
-# What a node may be started with, and an encoding that can't write everybody's name.
+# State that a node may inherit, and an encoding that cannot represent every name.
 SHELL = 'exec 9>lock; ulimit -Sn 900; trap "" INT; exec "$@"'
 ASCII = ["env", "LC_ALL=C", "PYTHONUTF8=0", "PYTHONCOERCECLOCALE=0"]
 LOOK = "ulimit -n; ls /proc/$$/fd; grep SigIgn /proc/$$/status; echo $GOSSIPD_MEMBER_NAME"

@@ -1,4 +1,4 @@
-"""Unbound and BIND, set up by the files that come with gossipd, answer for the members."""
+"""Unbound and BIND, with the bundled configurations, resolve the members' names."""
 
 from __future__ import annotations
 

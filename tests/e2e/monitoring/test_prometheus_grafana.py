@@ -1,4 +1,4 @@
-"""What is shipped for Prometheus and Grafana: checked by their own tools, and against what a node exposes."""
+"""The bundled Prometheus and Grafana files, checked with promtool and against the metrics of a node."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_the_dashboard_can_be_imported_anywhere() -> None:
         taken |= cells
 
 
-def test_every_metric_explains_itself_and_the_page_names_no_other() -> None:
+def test_every_metric_has_help_and_the_manual_names_no_unknown_metric() -> None:
     registry = build_registry(EventMetrics(), make_state_metrics(FakeNodeApi(), FakeShipping()))
     families = list(text_string_to_metric_families(generate_latest(registry).decode()))
     assert [family.name for family in families if len(family.documentation.split()) < 3] == []
@@ -114,7 +114,7 @@ def test_every_metric_explains_itself_and_the_page_names_no_other() -> None:
     assert shown and shown <= names
 
 
-# What collectors write into an event themselves. An event of ours with such a field is refused, or changed.
+# Fields that log collectors set themselves. They reject or alter an event that has one.
 THEIRS = {
     *("@timestamp", "@version", "@metadata", "_id", "_index", "_msg", "_source", "_stream", "_tags", "_time"),
     *(
@@ -134,7 +134,7 @@ THEIRS = {
 }
 
 
-def test_no_further_field_has_a_name_that_collectors_use() -> None:
+def test_no_new_event_field_collides_with_log_collector_fields() -> None:
     """The samples for Logstash and Vector deal with those three."""
     schema = json.loads((ROOT / "config" / "events.schema.json").read_text())["$defs"]
     ours = {name for event in schema.values() for name in event.get("properties", {})}
@@ -171,7 +171,7 @@ def test_promtool_finds_nothing_wrong_with_what_a_node_exposes() -> None:
 
 
 class Prometheus:
-    """One that runs, with its HTTP interface."""
+    """A client for the HTTP API of a running Prometheus."""
 
     def __init__(self, port: int) -> None:
         self._url = f"http://{HOST}:{port}"
@@ -184,7 +184,7 @@ class Prometheus:
             ) as answer:
                 return json.load(answer)["data"]
         except urllib.error.HTTPError as error:
-            if error.code == 503:  # it starts still
+            if error.code == 503:  # still starting
                 return None
             raise AssertionError(f"{fields}: {error.read().decode()}") from None
         except (urllib.error.URLError, ConnectionError):
@@ -200,7 +200,7 @@ class Prometheus:
         return list(group["rules"])
 
     def members(self) -> set[tuple[str, ...]]:
-        """Return the name, role and address of each target that a node told it of."""
+        """Return the name, role and address of each target discovered through a node."""
         targets = (self.get("/api/v1/targets", state="active") or {}).get("activeTargets", [])
         found = [target["labels"] for target in targets if target["scrapePool"] == "members"]
         return {tuple(labels.get(key, "") for key in ("name", "role", "instance")) for labels in found}
@@ -208,9 +208,9 @@ class Prometheus:
 
 @contextmanager
 def prometheus(folder: Path, *targets: int) -> Iterator[Prometheus]:
-    """Run one on the files that are shipped, but with these targets, and often.
+    """Run Prometheus with the bundled files, but with these targets and short intervals.
 
-    The first target tells it of the members, by what docs/DISCOVERY.md says.
+    The first target provides service discovery, configured as in docs/DISCOVERY.md.
     """
     shipped = (FOLDER / "prometheus.yml").read_text()
     listed = "".join(f"          - {HOST}:{port}\n" for port in targets)

@@ -1,4 +1,4 @@
-"""The unit for systemd: its own tool finds nothing wrong, and its commands are right."""
+"""The systemd unit passes `systemd-analyze`, and its commands and timeouts are right."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support import fork_server
 from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, free_ports, settings, starting
 
 UNIT = ROOT / "config" / "gossipd.service"
-EXPOSURE_MAX = 1.5  # as systemd-analyze counts it: 0 is a wall, 10 nothing at all
+EXPOSURE_MAX = 1.5  # systemd-analyze's score: 0 is fully sandboxed, 10 not at all
 
 needs_systemd = pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing; apt-get install systemd"
@@ -32,7 +32,7 @@ def values(key: str) -> list[str]:
 
 
 def here(folder: Path) -> Path:
-    """Copy the unit, with the paths of this machine: those that it names have to exist."""
+    """Copy the unit with this host's paths, because the paths that it names must exist."""
     text = UNIT.read_text().replace("/opt/gossipd/.venv/bin/python", sys.executable)
     found = folder / UNIT.name
     found.write_text(text.replace("/opt/gossipd/", f"{ROOT}/"))
@@ -50,7 +50,7 @@ def test_systemd_finds_nothing_wrong(tmp_path: Path) -> None:
 
 
 @needs_systemd
-def test_it_is_hardly_exposed(tmp_path: Path, tell_figure: ReportFigure) -> None:
+def test_exposure_score_is_low(tmp_path: Path, tell_figure: ReportFigure) -> None:
     done = analyze("security", "--offline=true", "--no-pager", str(here(tmp_path)))
     if "unrecognized option" in done.stderr:
         pytest.skip("systemd is older than 250, and cannot tell of a file")
@@ -80,10 +80,10 @@ def test_it_is_restarted_unless_its_settings_are_wrong_and_has_time_to_stop() ->
     assert (values("Type"), values("Restart")) == (["notify"], ["on-failure"])
     assert values("RestartPreventExitStatus") == ["2"]
     assert int(values("TimeoutStopSec")[0]) > 5  # node.shutdown_s
-    assert int(values("WatchdogSec")[0]) > 10  # how long no round may begin before it is not well
+    assert int(values("WatchdogSec")[0]) > 10  # the stall time that makes a node unhealthy
 
 
-def test_a_crash_is_mended_before_people_hear_of_it() -> None:
+def test_crashed_node_restarts_before_an_alert_is_sent() -> None:
     crash = Incident(Address("10.0.0.1", 5001), "", is_silent=False, began_at=0.0, since=0.0, detected_at=0.0)
     assert crash.alert_at > int(values("RestartSec")[0]) + 5, "to start and to join takes a while, too"
 

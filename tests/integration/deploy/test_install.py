@@ -1,4 +1,4 @@
-"""`gossipd install`: the plan by itself, then real installs into a folder that stands for a machine."""
+"""`gossipd install`: resources and settings on their own, then real installs into a directory (`--root`)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.support.processes import DEADLINE_S, HOST, ROOT, free_ports, settings
 SHIPPED = (ROOT / "config" / "gossipd.toml").read_text()
 
 
-# What is there, and what has to be done.
+# Resources and service actions.
 
 
 def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path)
     for item in wanted:
         system.apply(item)
     assert all(map(system.is_up_to_date, wanted))
-    system.locate(layout.CONFIG_DIR).chmod(0o711)  # as its owner likes
+    system.locate(layout.CONFIG_DIR).chmod(0o711)  # the owner may choose this
     system.locate(layout.SECRET_FILE).chmod(0o644)  # anybody could read it
     system.locate(f"{layout.DATA_DIR}/key").touch()  # as root, if a backup came back
     assert [item.path for item in wanted if not system.is_up_to_date(item)] == [
@@ -68,7 +68,7 @@ def test_only_what_differs_is_changed_and_owners_and_modes_count(tmp_path: Path)
         ([layout.COPY_DIR], True, "restart"),
     ],
 )
-def test_the_service_is_disturbed_no_more_than_needed(changed: list[str], is_running: bool, act: str) -> None:
+def test_service_gets_the_least_disruptive_action(changed: list[str], is_running: bool, act: str) -> None:
     assert layout.service_action(changed, is_running) == act
 
 
@@ -112,7 +112,7 @@ def run(root: Path, command: str, capfd: pytest.CaptureFixture[str]) -> list[str
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """A folder with what an installation needs of a machine: its users, and a Python."""
+    """A directory with what an installation needs from a host: a user database and a Python."""
     root = tmp_path_factory.mktemp("machine")
     python = root / "usr" / "bin" / f"python3.{sys.version_info.minor}"
     python.parent.mkdir(parents=True)
@@ -124,7 +124,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     shutil.rmtree(root)
 
 
-def test_an_empty_machine_gets_all_that_a_service_needs(
+def test_empty_host_gets_everything_a_service_needs(
     machine: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["secret"]) == 0
@@ -159,7 +159,7 @@ def test_an_empty_machine_gets_all_that_a_service_needs(
     ("host", "root", "name"),
     [("web-7.example.org", "/", "web-7"), ("localhost", "/", None), ("builder", "/srv/image", None)],
 )
-def test_a_node_is_called_as_its_machine(
+def test_node_name_defaults_to_the_hostname(
     host: str, root: str, name: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: host)
@@ -168,7 +168,7 @@ def test_a_node_is_called_as_its_machine(
     assert (found.get("node.name"), found["node.listen"]) == (name, "10.0.0.7:5001")
 
 
-def test_a_cluster_that_is_half_closed_stays_known_as_such(
+def test_half_secured_cluster_is_marked_in_the_settings(
     machine: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     file, secret = machine / layout.SETTINGS_FILE[1:], tmp_path / "cluster.secret"
@@ -184,7 +184,7 @@ def test_a_cluster_that_is_half_closed_stays_known_as_such(
     assert bootstrap.TRANSITION_COMMENT not in file.read_text() and load_settings(file).tls.mode == "require"
 
 
-def test_a_closed_machine_is_not_opened_again_for_one_that_is_open(
+def test_secured_host_is_not_downgraded_for_an_unsecured_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As after an `install --secret` while that one was off."""
@@ -205,7 +205,7 @@ def test_a_closed_machine_is_not_opened_again_for_one_that_is_open(
     assert told == ["open --close=both", "new --close=both", "open --close=tls", "new --close=tls"]
 
 
-def test_another_cluster_s_secret_is_told_from_a_later_one() -> None:
+def test_foreign_secret_is_distinguished_from_a_rotated_one() -> None:
     first, foreign = generate_secret(), generate_secret()
     both = next_rotation_step([first])
     (later,) = next_rotation_step(next_rotation_step(both))
@@ -225,7 +225,7 @@ def test_an_address_gets_the_usual_port(machine: Path, capfd: pytest.CaptureFixt
     assert load_settings(machine / layout.SETTINGS_FILE[1:]).node.listen == "192.0.2.2:5001"
 
 
-def test_an_address_for_all_interfaces_goes_when_one_is_given(
+def test_advertise_address_is_cleared_with_the_wildcard_listener(
     machine: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     def known_as() -> str:
@@ -284,9 +284,7 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
         node.wait()
 
 
-def test_an_uninstall_keeps_the_data_until_it_is_told_otherwise(
-    machine: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_uninstall_keeps_the_data_unless_purging(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
     by_hand = machine / "opt/gossipd"  # as the first release's manual said
     (by_hand / "config").mkdir()
     for name in ("gossipd.py", "requirements-dns.txt", "of-somebody.sh"):
@@ -299,10 +297,10 @@ def test_an_uninstall_keeps_the_data_until_it_is_told_otherwise(
     assert run(machine, "uninstall", capfd) == ["gossipd isn't installed here"]
 
 
-# Many machines.
+# Several hosts.
 
 
-def test_what_follows_a_program_is_read_whatever_its_size(tmp_path: Path) -> None:
+def test_message_after_an_archive_is_read_for_any_archive_size(tmp_path: Path) -> None:
     """Python's `tarfile` reads blocks, and leaves the last one if it has no more than the archive's end."""
 
     def packed(size: int) -> bytes:
@@ -321,7 +319,7 @@ def test_what_follows_a_program_is_read_whatever_its_size(tmp_path: Path) -> Non
         assert source.read() == b"next\n", f"after {len(program)} bytes"
 
 
-def test_a_table_has_names_tags_and_settings() -> None:
+def test_host_list_has_names_tags_and_settings() -> None:
     text = "root@a web-7 role=web log.level=debug # the new one\n\n# b\nc x.y=1\n"
     first = ("--name", "web-7", "--tag", "role=web", "--set", "log.level=debug")
     assert parse_host_list(text.splitlines()) == [
@@ -346,7 +344,7 @@ exec sh -c "$2"
 """
 
 
-def test_many_machines_get_the_program_and_know_each_other_though_one_is_off(
+def test_hosts_get_the_program_and_seeds_although_one_is_down(
     tmp_path: Path, machine: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The machines are processes here, which only say what they would do to a folder."""
@@ -356,7 +354,7 @@ def test_many_machines_get_the_program_and_know_each_other_though_one_is_off(
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     few = {name: path for name, path in dependency_files().items() if name.startswith("msgspec")}
-    monkeypatch.setattr(program_files, "dependency_files", lambda: few)  # a plan needs no others
+    monkeypatch.setattr(program_files, "dependency_files", lambda: few)  # enough for a dry run
     asked: dict[str, tuple[str, set[str]]] = {}
 
     def args(there: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:

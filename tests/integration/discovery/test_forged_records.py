@@ -1,4 +1,4 @@
-"""Forged words and lying members change nothing of what other programs are told: /sd, DNS and files."""
+"""Forged records and malicious members cannot change service discovery: /sd, DNS and generated files."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.support.metrics import settings_with_seeds
 API = {"role": "api", "http": "8080"}
 
 
-class Told(FakeNodeApi):
-    """What other programs are told by a node of the pure core."""
+class DiscoveryOutputs(FakeNodeApi):
+    """The service discovery outputs of a sans-I/O node."""
 
     def __init__(self, world: NodeHarness) -> None:
         super().__init__()
@@ -68,38 +68,38 @@ class Told(FakeNodeApi):
         return sorted(line for rrset in answer.answer for line in rrset.to_text().splitlines())
 
 
-def cluster() -> tuple[NodeHarness, Told, int]:
-    """Return a node with the members A and B, what it tells, and a stream from A."""
+def cluster() -> tuple[NodeHarness, DiscoveryOutputs, int]:
+    """Return a node with the members A and B, its discovery outputs, and a stream from A."""
     world = NodeHarness()
     for at, peer in enumerate((A, B)):
         world.connect_and_reply(peer, world.record(peer, name=f"web-{at}", tags=API))
     stream, _ = world.open_inbound(A)
-    return world, Told(world), stream
+    return world, DiscoveryOutputs(world), stream
 
 
 def test_prometheus_finds_the_same_in_a_file_as_over_http() -> None:
-    _, told, _ = cluster()
-    targets = json.loads(told._pages.respond("GET", "/sd", "port_tag=http", "").body)
+    _, outputs, _ = cluster()
+    targets = json.loads(outputs._pages.respond("GET", "/sd", "port_tag=http", "").body)
     assert len(targets) == 2
-    assert json.loads(told.file("prometheus")) == targets
+    assert json.loads(outputs.file("prometheus")) == targets
 
 
-def test_a_word_of_a_non_member_changes_no_targets_names_or_files() -> None:
-    world, told, stream = cluster()
-    before = told.all()
+def test_record_from_a_non_member_changes_no_targets_names_or_files() -> None:
+    world, outputs, stream = cluster()
+    before = outputs.all()
     stranger = world.record(OUTSIDER, name="web-1", tags=API, age_s=0)
     out = world.receive(stream, stranger)
-    assert told.all() == before
+    assert outputs.all() == before
     if OUTSIDER in requested_peers(out.effects):
         world.fail(OUTSIDER, TIMED_OUT)
     caller, _ = world.open_inbound(Address(OUTSIDER.host, 9))
     world.receive(caller, stranger, world.record(B, name="x", tags={"role": "x"}, age_s=0, life=99))
-    assert told.all() == before
+    assert outputs.all() == before
 
 
-def test_what_a_lying_member_says_of_others_changes_no_targets_names_or_files() -> None:
-    world, told, stream = cluster()
-    before = told.all()
+def test_malicious_members_claims_change_no_targets_names_or_files() -> None:
+    world, outputs, stream = cluster()
+    before = outputs.all()
     other_key = world.record(B, name="web-9", tags={"role": "api", "http": "6666"}, age_s=0, life=99)
     leaving = world.record(B, age_s=0, life=99, leaving=True)
     for lie in (
@@ -110,7 +110,7 @@ def test_what_a_lying_member_says_of_others_changes_no_targets_names_or_files() 
         encode_suspect(B),
     ):
         world.receive(stream, lie)
-        assert told.all() == before
+        assert outputs.all() == before
     true = world.record(B, name="web-1", tags={"role": "db"}, age_s=0)
     world.receive(world.open_inbound(B)[0], true)
-    assert told.all() != before
+    assert outputs.all() != before

@@ -1,8 +1,8 @@
-"""Debians with a real systemd, sshd and sudo, in a network of their own. They end with this process.
+"""Debian containers with a real systemd, sshd and sudo, on a private network. They end with this process.
 
-with machines(3) as site:
+with container_hosts(3) as site:
     one, two, three = site
-    site.type(f"gossipd install root@{one.ip} ada@{two.ip}")  # an operator, whose key the machines know
+    site.run_as_operator(f"gossipd install root@{one.ip} ada@{two.ip}")
     one.run("systemctl reload gossipd")
     site.lan.cut([two])
     three.cut_power()
@@ -27,7 +27,7 @@ from tests.outside.programs import CACHE_DIR, debian, fetch_once, require_root
 from tests.support.hosts.switch import HostsError, Switch
 from tests.support.processes import GOSSIPD, wait_until
 
-DISK = "1g"  # of each machine, in memory
+DISK = "1g"  # per host, in memory
 BOOT_S = 300.0  # a dozen at once, on two busy cores
 PACKAGES = (
     "systemd,systemd-sysv,dbus,libpam-systemd,python3,python3-venv,openssh-server,sudo,iproute2,curl,procps,"
@@ -69,7 +69,7 @@ _ENVIRONMENT = (
 
 
 class ContainerHost:
-    """One of the machines. What is on its disk stays while it is off."""
+    """One container. Its disk persists while it is powered off."""
 
     def __init__(self, site: ContainerSite, number: int, disk: str) -> None:
         self.number, self.ip, self.name = number, f"10.9.0.{number}", f"m{number}"
@@ -78,11 +78,11 @@ class ContainerHost:
             (self._home / folder).mkdir(parents=True)
         shutil.copy(site.home / "key.pub", self._home / "given/root/.ssh/authorized_keys")
         self._disk, self.site = disk, site
-        self._long_name = f"gossipd-{site.lan.pid}-{self.name}"  # the only one on this computer
+        self._long_name = f"gossipd-{site.lan.pid}-{self.name}"  # unique on this computer
         self._pid = 0  # of its systemd
 
     def plug_in(self) -> None:
-        """Give it power for the first time."""
+        """Create the container and start its first boot, without waiting."""
         own = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
         boot = ["sh", "-c", _BOOT, "sh", str(self._home), self._long_name, str(base_image()), self._disk]
         with (self._home / "console").open("wb") as console:
@@ -118,12 +118,12 @@ class ContainerHost:
         self.wait_booted()
 
     def cut_power(self) -> None:
-        """End all that runs there at once."""
+        """Kill every process in the container at once."""
         os.kill(self._pid, 9)
         wait_until(lambda: not _find_systemd_pid(self._power.pid), f"{self.name} still runs")
 
     def console(self) -> str:
-        """Return what it has shown at its screen."""
+        """Return the container's console output."""
         return (self._home / "console").read_text(errors="replace")
 
     def run(self, line: str, status: int | None = 0, text: str = "") -> str:
@@ -154,7 +154,7 @@ class ContainerHost:
             self.run(f"echo '{name} ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/{name}")
 
     def close(self) -> None:
-        """Take it away for good."""
+        """Destroy the container."""
         self._power.kill()
         self._power.communicate()
         for tree in Path("/sys/fs/cgroup").glob(f"**/{self._long_name}"):
@@ -162,7 +162,7 @@ class ContainerHost:
 
 
 class ContainerSite:
-    """Machines at one switch, and the desk of the operator."""
+    """Containers on one virtual switch, and an operator's workstation whose ssh key they accept."""
 
     def __init__(self, home: Path, count: int, disk: str) -> None:
         self.home = home
@@ -187,7 +187,7 @@ class ContainerSite:
         return iter(self._machines)
 
     def add(self, count: int, disk: str = DISK) -> list[ContainerHost]:
-        """Add machines with nothing but Debian, and wait until they have booted."""
+        """Add plain Debian hosts, and wait until they have booted."""
         first = len(self._machines) + 1
         added = [ContainerHost(self, number, disk) for number in range(first, first + count)]
         self.lan.plug(added)
@@ -199,7 +199,7 @@ class ContainerSite:
         return added
 
     def netns_prefix(self, number: int) -> list[str]:
-        """Return what runs a program of this computer in the network of a machine, put before it."""
+        """Return the command prefix that runs a local program in the network namespace of host `number`."""
         return ["nsenter", f"--net=/proc/{self.lan.pid}/root/run/netns/h{number}"]
 
     def operator_command(self, line: str) -> list[str]:
@@ -221,18 +221,18 @@ class ContainerSite:
         return said
 
     def close(self) -> None:
-        """End all machines and their network."""
+        """Destroy all hosts and their network."""
         for machine in self._machines:
             machine.close()
         self.lan.close()
 
 
-_has_booted = set[str]()  # disks with which a machine has started before
+_has_booted = set[str]()  # disk sizes with which a host has booted
 
 
 @contextmanager
 def container_hosts(count: int = 1, disk: str = DISK) -> Iterator[ContainerSite]:
-    """Start machines; all of them end with the block. Skip the test where none can start."""
+    """Run `count` hosts for the `with` block. Skips the test if containers cannot start here."""
     base_image()
     with tempfile.TemporaryDirectory(prefix="gossipd-", ignore_cleanup_errors=True) as home:
         try:
@@ -258,7 +258,7 @@ def _add_or_skip(site: ContainerSite, count: int, disk: str) -> None:
 
 @cache
 def base_image() -> Path:
-    """Return the files that all machines begin with: a Debian, which is fetched the first time."""
+    """Return the Debian root file system that all hosts start from, downloading it on first use."""
     require_root()
     for program, package in {"systemd-nspawn": "systemd-container", "ssh-keygen": "openssh-client"}.items():
         debian(program, package)
@@ -269,13 +269,13 @@ def base_image() -> Path:
         home,
         ["rm", "-rf", new],
         [debian("mmdebstrap"), *options, "bookworm", new],
-        ["find", new / "etc/ssh", "-name", "ssh_host_*", "-delete"],  # each machine has its own
+        ["find", new / "etc/ssh", "-name", "ssh_host_*", "-delete"],  # each host generates its own
         ["mv", new, home],
     )
 
 
 def _find_systemd_pid(above: int) -> int:
-    """Return the process below this one that is a machine's first, or 0."""
+    """Return the PID of the container's systemd among `above` and its descendants, or 0."""
     with suppress(OSError):
         status = Path(f"/proc/{above}/status").read_text()
         if status.startswith("Name:\tsystemd\n") and status.partition("NSpid:")[2].split("\n")[0].endswith(

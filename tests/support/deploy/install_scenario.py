@@ -1,6 +1,6 @@
-"""Twelve empty machines become a cluster, as an operator would do it: `make hosts-install`, as root.
+"""Turn twelve empty hosts into a cluster as an operator would. Run `make hosts-install`, as root.
 
-One of them is off, and one has a full disk.
+One host is down, and one has a full disk.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ import pytest
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.processes import wait_until
 
-TWELVE, OFF, FULL = 12, 11, 12  # how many, and the numbers of the machines that are off and full
+TWELVE, OFF, FULL = 12, 11, 12  # the count, and the numbers of the host that is down and the full one
 DISK = "400m"
 
 
 class Operator:
-    """Types commands at the desk of a site, and counts them."""
+    """Runs commands as a site's operator, and records them."""
 
     def __init__(self, site: ContainerSite) -> None:
         self._site = site
@@ -37,7 +37,7 @@ class Operator:
 
 
 def expect(machine: ContainerHost, count: int) -> None:
-    """Wait until a machine's node knows so many members that live."""
+    """Wait until a host's node knows `count` live members."""
 
     def members() -> int:
         said = machine.run("gossipd call members", status=None)
@@ -48,7 +48,7 @@ def expect(machine: ContainerHost, count: int) -> None:
 
 
 def by_ssh(site: ContainerSite) -> Sequence[int]:
-    """Install on all machines, and return how many commands the cluster took, and the thirteenth machine."""
+    """Install over ssh. Return the number of commands needed for the cluster, and for a thirteenth host."""
     operator, twelve = Operator(site), site.add(TWELVE, DISK)
     off, full = twelve[OFF - 1], twelve[FULL - 1]
     site.lan.partition([off])
@@ -70,7 +70,7 @@ def by_ssh(site: ContainerSite) -> Sequence[int]:
 
 
 def by_hand(site: ContainerSite, package: Path) -> Sequence[int]:
-    """Do the same with the Debian package, machine by machine."""
+    """Like `by_ssh`, but install the Debian package on each host separately."""
     operator, (first, *others) = Operator(site), site.add(TWELVE + 1, DISK)
     shutil.copy(package, site.home)
     operator.typed.append("make deb")

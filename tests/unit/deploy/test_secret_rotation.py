@@ -1,4 +1,4 @@
-"""`gossipd secret --replace`, while machines fail. `tests/outside/test_secret.py` has real ones."""
+"""`gossipd secret --replace` with failing fake hosts. `tests/outside/test_secret.py` uses real hosts."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.der import parse_certificate
 from gossip.net.tls.secret import issue_pass
 
-BOOT = Lock()  # its paths are those of one machine
+BOOT = Lock()  # the bootstrap module has the paths of one host at a time
 NAMES = ("web-1", "web-2", "guest")
 
 
-class There:
-    """A machine with a real file, whose node accepts what it read last. It stands for a `Remote`, too."""
+class FakeHost:
+    """A fake `BootstrapSession`: a real secret file, and a node that accepts what it last loaded."""
 
-    statuses: ClassVar[dict[str, str]] = {}  # by name, of members that aren't well
+    statuses: ClassVar[dict[str, str]] = {}  # of members that are not ok, by name
     former: ClassVar[list[str]] = []  # the names of members that have another address now
 
     def __init__(self, folder: Path, text: str) -> None:
@@ -62,7 +62,7 @@ class There:
             self.accepts = [identify_secret(each).text for each in parse_secrets(text)]
             self.shows = self.accepts[0]
 
-    def ask(self, **order: Any) -> dict[str, Any]:
+    def request(self, **order: Any) -> dict[str, Any]:
         self.fails()
         if "node" in order and not self.runs:
             return {"problem": "no node answers there", "state": "failed"}
@@ -72,7 +72,7 @@ class There:
             patch.setattr(bootstrap, "SETTINGS_FILE", str(self.settings))
             said = json.dumps([{"value": [self.named]}])
             patch.setattr(bootstrap, "forward_request", lambda node, request: {"ok": True, "lines": [said]})
-            return bootstrap.update_secret(**order)
+            return bootstrap.update_secret(order["new_secret"], order["over"])
 
     def _answer(self, do: str, line: str = "") -> dict[str, Any]:
         if do == "look":
@@ -88,23 +88,23 @@ class There:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, There]:
-    """Two machines with the secret that is in the file `secret`, and one with a pass."""
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, FakeHost]:
+    """Two hosts with the secret from the file `secret`, and one host with a pass."""
     monkeypatch.chdir(tmp_path)
     secret = generate_secret()
     Path("secret").write_text(format_secrets([secret]))
     texts = [format_secrets([secret]), format_secrets([secret]), issue_pass(["10.0.0.2"], [secret])]
-    found = {name: There(tmp_path / name, text) for name, text in zip(NAMES, texts, strict=True)}
+    found = {name: FakeHost(tmp_path / name, text) for name, text in zip(NAMES, texts, strict=True)}
     monkeypatch.setattr(Fleet, "connect", lambda fleet, name, where: found[name.rpartition("@")[2]])
     return found
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_however_often_it_stops_it_goes_on_and_all_understand_each_other(
-    cluster: dict[str, There], seed: int
+def test_rotation_resumes_after_any_failure_and_never_partitions(
+    cluster: dict[str, FakeHost], seed: int
 ) -> None:
     rng, off = Random(seed), set[str]()
-    if seed % 2:  # passes understand each other, too
+    if seed % 2:  # passes are compatible, too
         there, secrets = cluster["web-2"], parse_secrets(Path("secret").read_text())
         there.file.write_text(issue_pass(["10.0.0.1"], secrets))
         there.reload()
@@ -126,8 +126,8 @@ def test_however_often_it_stops_it_goes_on_and_all_understand_each_other(
     assert {there.file.stat().st_mode & 0o777 for there in cluster.values()} == {0o640}
 
 
-def test_nobody_is_locked_out_who_is_not_given_up(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_only_excluded_hosts_are_locked_out(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     before = Path("secret").read_text()
     assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 1
@@ -142,9 +142,7 @@ def test_nobody_is_locked_out_who_is_not_given_up(
 
 
 @pytest.mark.parametrize("step", [1, 2])
-def test_a_machine_that_is_given_up_halfway_does_not_keep_the_new_secret(
-    cluster: dict[str, There], step: int
-) -> None:
+def test_host_excluded_halfway_does_not_keep_the_new_secret(cluster: dict[str, FakeHost], step: int) -> None:
     def fail() -> None:
         if len(cluster["web-2"].accepts) > 1 and cluster["web-2"].shows.startswith(str(step)):
             raise DeployError("it is off")
@@ -160,7 +158,7 @@ def test_a_machine_that_is_given_up_halfway_does_not_keep_the_new_secret(
 
 
 def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     (old,), (new, other) = parse_secrets(Path("secret").read_text()), (generate_secret(2), generate_secret(2))
     for there, copy in (([new], [old]), ([old, new], [old]), ([old, new], [old, other])):
@@ -173,8 +171,8 @@ def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
 @pytest.mark.parametrize(
     ("copied", "reached"), [(1, 1), (1, 2), (1, 3), (2, 1), (2, 2), (2, 3), (3, 2), (3, 3)]
 )
-def test_it_goes_on_from_any_copy_of_the_file_and_never_back(
-    cluster: dict[str, There], reached: int, copied: int, capsys: pytest.CaptureFixture[str]
+def test_rotation_resumes_from_any_copy_of_the_file_and_never_reverts(
+    cluster: dict[str, FakeHost], reached: int, copied: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The file was copied in one step, and the machines have got to another one since."""
     steps = [parse_secrets(Path("secret").read_text())]
@@ -206,8 +204,8 @@ def test_it_goes_on_from_any_copy_of_the_file_and_never_back(
     assert [each.number for each in parse_secrets(Path("copy").read_text())] == [3]
 
 
-def test_who_forgets_a_machine_in_the_last_step_hears_that_it_accepts_the_old_secret(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_host_omitted_in_the_last_step_is_reported_as_accepting_the_old_secret(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fail() -> None:
         text = Path("secret").read_text()
@@ -226,8 +224,8 @@ def test_who_forgets_a_machine_in_the_last_step_hears_that_it_accepts_the_old_se
     assert len(cluster["web-2"].accepts) == 1
 
 
-def test_a_machine_whose_pass_is_too_old_gets_no_secret_instead(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_host_with_an_outdated_pass_never_gets_the_secret(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     for file in (Path("secret"), cluster["web-1"].file, cluster["web-2"].file):  # replaced twice without it
         file.write_text(
@@ -238,7 +236,7 @@ def test_a_machine_whose_pass_is_too_old_gets_no_secret_instead(
     assert "guest  it has another secret; `gossipd install --secret` brings it a new pass" in said
 
 
-def test_it_goes_on_by_the_file_of_a_node_on_this_machine(cluster: dict[str, There]) -> None:
+def test_rotation_resumes_from_the_local_nodes_own_file(cluster: dict[str, FakeHost]) -> None:
     own, calls = str(cluster["web-1"].file), iter(range(99))
 
     def fail() -> None:
@@ -256,8 +254,8 @@ def test_it_goes_on_by_the_file_of_a_node_on_this_machine(cluster: dict[str, The
     assert {each.number for each in parse_secrets(Path(own).read_text())} == {2}
 
 
-def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_one_of_two_concurrent_rotations_changes_nothing(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     before, theirs = (
         Path("secret").read_text(),
@@ -266,7 +264,7 @@ def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
     calls, first = count(), cluster["web-1"]
 
     def fail() -> None:
-        if next(calls) == 3:  # it has been met, and what it has was right
+        if next(calls) == 3:  # the host has passed the initial inspection
             first.file.write_text(theirs)
 
     first.fails = fail
@@ -277,8 +275,8 @@ def test_of_two_people_who_replace_it_at_once_one_has_changed_nothing(
     assert len(cluster["web-2"].accepts) == 1
 
 
-def test_who_interrupts_it_is_told_that_both_secrets_count(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_interruption_warns_that_both_secrets_are_valid(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     def interrupt() -> None:
         if "It isn't everywhere yet" in Path("secret").read_text():
@@ -290,7 +288,7 @@ def test_who_interrupts_it_is_told_that_both_secrets_count(
 
 
 def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
-    cluster: dict[str, There],
+    cluster: dict[str, FakeHost],
 ) -> None:
     there = cluster["web-2"]
     there.file, stale = there.file.with_name("other"), there.file
@@ -301,7 +299,7 @@ def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
     assert stale.read_text() == before != there.file.read_text() == Path("secret").read_text()
 
 
-def test_a_file_as_windows_writes_it_is_as_good_there_as_for_a_node(cluster: dict[str, There]) -> None:
+def test_windows_encodings_are_accepted_as_by_a_node(cluster: dict[str, FakeHost]) -> None:
     for name, encoding in (("web-1", "utf-16"), ("web-2", "utf-8-sig"), ("guest", "utf-16")):
         file = cluster[name].file
         file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
@@ -309,8 +307,8 @@ def test_a_file_as_windows_writes_it_is_as_good_there_as_for_a_node(cluster: dic
     assert {tuple(there.accepts) for there in cluster.values()} == {tuple(cluster["web-1"].accepts)}
 
 
-def test_a_machine_whose_disk_is_full_or_that_has_no_secret_says_so(
-    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_full_disk_or_missing_secret_is_reported(
+    cluster: dict[str, FakeHost], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def rewrite(path: str, text: str) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -323,37 +321,37 @@ def test_a_machine_whose_disk_is_full_or_that_has_no_secret_says_so(
     assert "own is missing; `gossipd install --secret` closes a node\n" in capsys.readouterr().out
 
 
-def test_a_member_that_is_off_and_not_named_is_told_of_at_the_end(
-    cluster: dict[str, There], capsys: pytest.CaptureFixture[str]
+def test_unlisted_dead_member_is_reported_at_the_end(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    There.statuses = {"guest": "dead"}
+    FakeHost.statuses = {"guest": "dead"}
     try:
         assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 0
     finally:
-        There.statuses = {}
+        FakeHost.statuses = {}
     assert capsys.readouterr().out.endswith("as by `gossipd install --secret secret HOST`: guest\n")
 
 
-def test_a_machine_that_has_another_ip_now_is_not_told_of_as_locked_out(
-    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_host_with_a_new_ip_is_not_reported_as_locked_out(
+    cluster: dict[str, FakeHost], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(There, "former", ["guest"])
-    monkeypatch.setattr(There, "statuses", {"10.0.0.3:5001": "dead"})
+    monkeypatch.setattr(FakeHost, "former", ["guest"])
+    monkeypatch.setattr(FakeHost, "statuses", {"10.0.0.3:5001": "dead"})
     assert main(["secret", "--replace", "secret", *NAMES]) == 0
     assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
 
 
-def test_a_machine_whose_node_is_off_gets_the_new_secret_and_is_not_called_locked_out(
-    cluster: dict[str, There], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_host_with_a_stopped_node_gets_the_secret_and_is_not_locked_out(
+    cluster: dict[str, FakeHost], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster["web-2"].runs = False
-    monkeypatch.setattr(There, "statuses", {"web-2": "dead"})
+    monkeypatch.setattr(FakeHost, "statuses", {"web-2": "dead"})
     assert main(["secret", "--replace", "secret", "web-1", "root@web-2", "guest"]) == 0
     assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
     assert cluster["web-2"].file.read_text() == Path("secret").read_text()
 
 
-def test_a_secret_that_stands_twice_in_a_file_counts_once(cluster: dict[str, There]) -> None:
+def test_duplicate_secret_in_a_file_counts_once(cluster: dict[str, FakeHost]) -> None:
     (old,) = parse_secrets(Path("secret").read_text())
     Path("secret").write_text(format_secrets([old, old]))
     assert main(["secret", "--replace", "secret", *NAMES]) == 0
@@ -368,6 +366,6 @@ def test_a_secret_that_stands_twice_in_a_file_counts_once(cluster: dict[str, The
         ("10.0.0.*", ("10.0.0.9",)),
     ],
 )
-def test_a_machine_is_given_up_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
+def test_host_is_excluded_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
     assert matches_host([word], *names)
     assert not matches_host([word], "web-8", "fd00::8", "10.0.1.9")

@@ -1,4 +1,4 @@
-"""DNS: what each name answers, what doesn't fit, what strangers send, and dig."""
+"""The DNS server: lookups, truncation, malformed queries, rate limits, and compatibility with dig."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def member(address: str, name: str = "", **tags: str) -> MemberView:
     return MemberView(str(Address.parse(address)), 0, 1, 0.0, 0.0, name=name, tags=tags)
 
 
-class Shown:
-    """A node that knows these members; the first is itself."""
+class FakeNode:
+    """A fake node that knows these members, of which it is the first."""
 
     def __init__(self, *members: MemberView) -> None:
         self.known, self.version, self.looks = list(members), 1, 0
@@ -73,7 +73,7 @@ SMALL = (
 
 
 def zone_of(*members: MemberView, domain: str = "gossip") -> DnsZone:
-    return DnsZone(domain, Shown(*(members or SMALL)), lambda: None)
+    return DnsZone(domain, FakeNode(*(members or SMALL)), lambda: None)
 
 
 def ask(
@@ -154,13 +154,13 @@ def test_a_service_comes_with_the_addresses_of_its_targets() -> None:
         ("gossip.", "A", Rcode.NOERROR),
     ],
 )
-def test_nothing_is_answered_with_how_long_that_holds(name: str, kind: str, code: Rcode) -> None:
+def test_negative_response_includes_the_soa(name: str, kind: str, code: Rcode) -> None:
     answer = ask(zone_of(), name, kind)
     assert (answer.rcode(), answer.answer, lines(answer.authority)) == (code, [], [SOA])
     assert answer.flags & dns.flags.AA
 
 
-def test_it_answers_for_its_own_domain_only_and_only_questions() -> None:
+def test_only_queries_for_the_own_domain_are_answered() -> None:
     zone = zone_of(domain="Prod.example.org")
     assert lines(ask(zone, "twin.node.prod.EXAMPLE.org").answer)
     for name, kind, rdclass in (
@@ -183,26 +183,26 @@ def test_it_answers_for_its_own_domain_only_and_only_questions() -> None:
 
 
 @pytest.mark.parametrize("flag", [dns.flags.RD, 0])
-def test_it_says_whether_recursion_was_wanted_and_never_that_it_does_it(flag: int) -> None:
+def test_recursion_desired_is_echoed_and_recursion_is_never_offered(flag: int) -> None:
     answer = ask(zone_of(), "twin.node.gossip", flags=flag)
     assert answer.flags == dns.flags.QR | dns.flags.AA | flag
 
 
-def test_a_node_that_joins_says_that_it_cannot_answer_yet() -> None:
+def test_joining_node_returns_servfail() -> None:
     problem: list[str | None] = ["it still joins"]
-    zone = DnsZone("gossip", Shown(*SMALL), lambda: problem[0])
+    zone = DnsZone("gossip", FakeNode(*SMALL), lambda: problem[0])
     assert ask(zone, "nope.role.gossip").rcode() == ask(zone, "web.role.gossip").rcode() == Rcode.SERVFAIL
     assert ask(zone, "example.org").rcode() == Rcode.REFUSED
     problem[0] = None
     assert ask(zone, "web.role.gossip").rcode() == Rcode.NOERROR
 
 
-def test_whoever_comes_or_goes_is_noticed_and_members_are_read_only_then(
+def test_index_is_rebuilt_only_after_membership_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = [100.0]
     monkeypatch.setattr(discovery, "monotonic", lambda: now[0])
-    node = Shown(*SMALL)
+    node = FakeNode(*SMALL)
     zone = DnsZone("gossip", node, lambda: None)
     assert [len(ask(zone, "web.role.gossip").answer) for _ in range(9)] == [2] * 9
     assert node.looks == 1
@@ -227,13 +227,13 @@ CROWD = [
 ]
 
 
-def test_the_order_is_another_each_time() -> None:
+def test_records_are_shuffled() -> None:
     zone = zone_of(*CROWD[:20])
     firsts = {ask(zone, "web.role.gossip").answer[0].to_text() for _ in range(50)}
     assert len(firsts) > 5
 
 
-def test_what_does_not_fit_is_left_out_whole_and_comes_over_tcp() -> None:
+def test_oversized_response_is_truncated_and_available_over_tcp() -> None:
     zone = zone_of(*CROWD)
     for kind, name in (("A", "web.role.gossip"), ("SRV", "_http._tcp.web.role.gossip")):
         for short in (ask(zone, name, kind), ask(zone, name, kind, use_edns=-1)):
@@ -251,20 +251,20 @@ def test_what_does_not_fit_is_left_out_whole_and_comes_over_tcp() -> None:
     assert ask(few, "_http._tcp.web.role.gossip", "SRV", payload=1).flags & dns.flags.TC
 
 
-def test_an_answer_with_a_thousand_members_holds_up_nobody() -> None:
+def test_response_with_a_thousand_members_does_not_block_the_loop() -> None:
     query = dns.message.make_query("_http._tcp.web.role.gossip", "SRV").to_wire()
     assert len(zone_of(*CROWD).answer(query)) > 40_000
     assert relative_cpu_cost(lambda: zone_of(*CROWD).answer, query) < 4
 
 
-# What strangers send.
+# Malformed queries.
 
 QUERY = dns.message.make_query("_http._tcp.web.role.gossip", "SRV", use_edns=0).to_wire()
 
 
 @st.composite
 def damaged(draw: st.DrawFn) -> bytes:
-    """Give a question with some bytes replaced, or the end missing or too long."""
+    """Generate a query with some bytes replaced, or with its end cut off or extended."""
     data = bytearray(QUERY)
     for at, byte in draw(st.lists(st.tuples(st.integers(0, len(data) - 1), st.integers(0, 255)), max_size=6)):
         data[at] = byte
@@ -277,13 +277,13 @@ HEADERS = st.builds(
 
 
 @given(st.one_of(st.binary(max_size=600), damaged(), st.builds(bytes.__add__, HEADERS, st.binary())))
-def test_no_bytes_hurt_or_get_a_long_answer(data: bytes) -> None:
+def test_malformed_queries_cause_no_crash_or_amplification(data: bytes) -> None:
     answer = zone_of().answer(data, 512)
     assert len(answer) <= 512
     assert not answer or (answer[:2] == data[:2] and answer[2] & 0x80)
 
 
-def test_a_question_with_a_long_tail_is_not_read() -> None:
+def test_oversized_query_is_not_parsed() -> None:
     tail = dns.edns.GenericOption(65_001, bytes(900))
     query = dns.message.make_query("web.role.gossip", "A", options=[tail])
     answer = zone_of().answer(query.to_wire(), 1232)
@@ -310,27 +310,27 @@ def dial(port: int) -> socket.socket:
     return socket.create_connection((HOST, port), timeout=WAIT_TIMEOUT_S)
 
 
-def say(sock: socket.socket, query: bytes) -> None:
+def send_message(sock: socket.socket, query: bytes) -> None:
     sock.sendall(struct.pack("!H", len(query)) + query)
 
 
-def hear(sock: socket.socket) -> bytes:
+def receive_message(sock: socket.socket) -> bytes:
     with sock.makefile("rb") as file:
         return bytes(file.read(int.from_bytes(file.read(2), "big")))
 
 
-def test_a_caller_may_ask_several_times_and_one_that_asks_nothing_is_ended() -> None:
+def test_tcp_client_may_send_several_queries_and_is_dropped_when_idle() -> None:
     with serving(*CROWD) as (port, _):
         with dial(port) as sock:
             for byte in struct.pack("!H", len(QUERY)) + QUERY:
                 sock.sendall(bytes((byte,)))
-            assert len(dns.message.from_wire(hear(sock)).answer[0]) == 1000
-            say(sock, QUERY)
-            assert len(hear(sock)) > 40_000
-            say(sock, b"rubbish")
+            assert len(dns.message.from_wire(receive_message(sock)).answer[0]) == 1000
+            send_message(sock, QUERY)
+            assert len(receive_message(sock)) > 40_000
+            send_message(sock, b"rubbish")
             assert sock.recv(1) == b""
         with dial(port) as sock:
-            say(sock, bytes(9000))
+            send_message(sock, bytes(9000))
             with pytest.raises(OSError):
                 assert sock.recv(1), "the connection was ended"
                 pytest.fail("it answered")
@@ -338,14 +338,14 @@ def test_a_caller_may_ask_several_times_and_one_that_asks_nothing_is_ended() -> 
         dial(port)
 
 
-def test_a_crowd_of_idle_callers_keeps_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_clients_do_not_lock_out_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(discovery, "_CLIENTS_MAX", 3)
     with serving() as (port, server):
         idle = [dial(port) for _ in range(5)]
         assert idle[0].recv(1) == idle[1].recv(1) == b""
         with dial(port) as sock:
-            say(sock, QUERY)
-            assert hear(sock)
+            send_message(sock, QUERY)
+            assert receive_message(sock)
         until(lambda: len(server._clients) <= 3, "room")
         for sock in idle:
             sock.close()
@@ -354,7 +354,7 @@ def test_a_crowd_of_idle_callers_keeps_nobody_out(monkeypatch: pytest.MonkeyPatc
         assert sock.recv(1) == b""
 
 
-def test_no_network_gets_much_from_a_sender_that_may_be_forged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_udp_responses_are_rate_limited_per_network(monkeypatch: pytest.MonkeyPatch) -> None:
     with serving(*CROWD[:20]) as (_, server):
         sent: dict[str, list[bytes]] = {}
         monkeypatch.setattr(server, "_datagrams", FakeSocket(sent))
@@ -422,7 +422,7 @@ def test_dig_reads_every_kind_of_answer() -> None:
         ("dns.domain=" + "a." * 50 + "b", "expected a domain of at most 100 characters"),
     ],
 )
-def test_wrong_settings_are_told(given_: str, expected: str) -> None:
+def test_invalid_settings_are_reported(given_: str, expected: str) -> None:
     assert expected in error_of(sets=[given_])
 
 
@@ -433,21 +433,21 @@ def test_without_dnspython_it_says_what_to_install(monkeypatch: pytest.MonkeyPat
     assert error.endswith(" install -r requirements/dns.txt")
 
 
-def test_no_tag_takes_the_name_of_an_address() -> None:
+def test_tag_cannot_claim_another_members_address_name() -> None:
     """Otherwise a member could have the requests for another one."""
     liar = member("10.0.0.66:1", role="web", ADDR="10-0-0-1-5001", **{"x.addr": "y", "5001.Addr": "10-0-0-1"})
     answer = ask(zone_of(*SMALL, liar), "10-0-0-1-5001.addr.gossip")
     assert lines(answer.answer) == ["10-0-0-1-5001.addr.gossip. 0 IN A 10.0.0.1"]
 
 
-def test_long_names_keep_out_of_the_way() -> None:
+def test_names_that_are_invalid_in_dns_do_no_harm() -> None:
     """A label has at most 63 bytes and none is empty, so these can't be asked for."""
     names = ("x" * 64, "..", ".", "a.")
     odd = [member(f"10.0.1.{at}:1", name, role="web") for at, name in enumerate(names, 1)]
     assert len(ask(zone_of(*odd), "web.role.gossip").answer) == 4
 
 
-def test_a_port_in_use_is_told_in_one_line(start: StartDaemon) -> None:
+def test_port_in_use_is_reported_in_one_line(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     node = start(own)
     with serving() as (port, _):
@@ -460,7 +460,7 @@ def test_a_port_in_use_is_told_in_one_line(start: StartDaemon) -> None:
     )
 
 
-def test_members_that_cannot_be_used_are_left_out_unless_nobody_else_is_there() -> None:
+def test_unusable_members_are_omitted_unless_none_would_remain() -> None:
     far = replace(member("10.0.0.4:5001", "far", role="web"), usable=False)
     shaky = replace(member("10.0.0.5:5001", "shaky", role="db"), usable=False)
     zone = zone_of(SMALL[0], far, shaky)

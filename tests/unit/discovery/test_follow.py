@@ -1,4 +1,4 @@
-"""`gossipd.py follow`: when it writes, when it doesn't, and all of it with real nodes."""
+"""`gossipd follow`: when it writes the file and runs the command, with scripted and real nodes."""
 
 from __future__ import annotations
 
@@ -30,25 +30,25 @@ def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) ->
 
 
 class ScriptedNode:
-    """A control socket's other end that shows one look after the other, and then goes away."""
+    """A fake control connection that returns a sequence of `look` replies and then ends."""
 
     address = OWN
 
     def __init__(self, looks: Sequence[Look], written: Callable[[], str], news: int = 0) -> None:
-        self.gone = EndOfScript()
+        self.disconnected_error = EndOfScript()
         self.skipped = 0
         self.seen: list[str] = []  # what was in the file at each look
         self._looks: Iterator[Look] = iter(looks)
         self._written = written
         self._news = news
 
-    def ask(self, do: str) -> Look:
+    def request(self, do: str) -> Look:
         if do == "follow":
             return {}
         self.seen.append(self._written())
         found = next(self._looks, None)
         if found is None:
-            raise self.gone
+            raise self.disconnected_error
         return found
 
     def read(self, timeout_s: float) -> Look:
@@ -59,7 +59,7 @@ class ScriptedNode:
 
 
 class EndOfScript(Exception):
-    """The node has shown all."""
+    """The scripted node has no replies left."""
 
 
 class Bench:
@@ -83,7 +83,7 @@ class Bench:
         self.follower = Follower(self.args, Template(str(self.template), {}))
 
     def show(self, *looks: Look) -> list[str]:
-        """Return what the file has after each look."""
+        """Return the file's content after each `look` reply."""
         node: Any = ScriptedNode(looks, self.text)
         with pytest.raises(EndOfScript):
             self.follower.follow(node)
@@ -113,9 +113,9 @@ def test_a_node_that_is_still_joining_empties_no_file(
     bench: Bench, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert bench.show(look(TWO, THREE)) == ["5001,5002,5003"]
-    # It has started again. `node.join` has names: it says itself that it is joining.
+    # The node has restarted with seeds, so it reports that it is joining.
     assert bench.show(look(incomplete="it knows no other member yet")) == ["5001,5002,5003"]
-    # It has none, and is alone until others call it. What became of the last one it never learns.
+    # Without seeds, it is alone until peers connect. It never learns what became of the last member.
     monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 600.0)
     assert bench.show(*[look()] * 3, look(TWO)) == ["5001,5002,5003"] * 4
     shown = capsys.readouterr().err.splitlines()
@@ -128,7 +128,7 @@ def test_a_node_that_is_still_joining_empties_no_file(
     assert bench.show(look(TWO)) == ["5001,5002"]
 
 
-def test_a_lonely_node_that_knows_of_the_deaths_is_believed(bench: Bench) -> None:
+def test_isolated_node_with_tombstones_is_trusted(bench: Bench) -> None:
     assert bench.show(look(TWO, THREE), look(dead=[TWO, THREE])) == ["5001,5002,5003", "5001"]
 
 
@@ -162,9 +162,7 @@ def test_a_command_that_fails_runs_again_at_the_next_change(
         bench.show(look(TWO, dead=[THREE]))
 
 
-def test_at_the_start_a_file_that_is_right_already_is_told_of(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_up_to_date_file_is_reported_at_startup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for said in ("written", "is up to date"):
         Bench(tmp_path).show(look(TWO), look(TWO))
         (line,) = capsys.readouterr().err.splitlines()
@@ -251,13 +249,13 @@ def test_wrong_usage_is_one_line(args: list[str], error: str, capsys: pytest.Cap
     assert capsys.readouterr().err == f"gossipd: {error}; see --help\n"
 
 
-def test_it_needs_no_package_of_a_node() -> None:
+def test_follow_imports_no_node_dependencies() -> None:
     command = "import gossip.discovery.follow, gossip.discovery.templates, sys; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", command], capture_output=True, text=True, check=True)
     assert not {"gevent", "msgspec", "structlog", "nacl", "prompt_toolkit"} & set(imported.stdout.split())
 
 
-# All of it, as real processes.
+# End to end, with real processes.
 
 
 def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Hooks: when programs run, what they get, and that no program and no member can do harm."""
+"""Hooks: when they run, what they receive, and isolation from faulty programs and malicious members."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3
 
 
 class HookedNode:
-    """A node that is nothing but its hooks, and what it knows of its members."""
+    """A fake node that has only hooks and a member table."""
 
     def __init__(self, folder: Path) -> None:
         self.members = dict[Address, MemberView]()
@@ -68,7 +68,7 @@ class HookedNode:
     def read(self, name: str = "out") -> str:
         return (self.folder / name).read_text()
 
-    # What happens to its members.
+    # Membership changes.
 
     def join(self, address: Address, name: str = "", tags: Mapping[str, str] = MappingProxyType({})) -> None:
         self.set(address, 0, name, tags)
@@ -101,7 +101,7 @@ def refused(ask: Callable[[], object]) -> str:
     return str(caught.value)
 
 
-# What the settings say.
+# Parsing the settings.
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_a_wrong_line_says_what_is_wrong(line: str) -> None:
         parse_hook(line)
 
 
-# When they run.
+# Triggers.
 
 
 def test_a_handler_written_for_serf_runs_unchanged(node: HookedNode) -> None:
@@ -164,14 +164,14 @@ def test_a_handler_written_for_serf_runs_unchanged(node: HookedNode) -> None:
     ]
 
 
-def test_only_news_runs_a_hook(node: HookedNode) -> None:
+def test_only_changes_run_a_hook(node: HookedNode) -> None:
     node.set(WEB)
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_ADDRESS $GOSSIPD_REASON >> out"))
     node.take(ev.MemberDescribed(WEB, "", {}, "first-hand"))  # known from the snapshot, and unchanged
     node.take(ev.MemberBlacklisted(OTHER, "refused", 10.0))  # never was a member
     node.set(OTHER, name="new")
     node.take(ev.MemberAdded(OTHER, 0, 1, "first-hand"))
-    node.take(ev.MemberDescribed(OTHER, "new", {}, "first-hand"))  # the join had it all
+    node.take(ev.MemberDescribed(OTHER, "new", {}, "first-hand"))  # already reported with the join
     del node.members[WEB]
     node.take(ev.StateChanged(WEB, 0, 1, 1, "first-hand"))  # followed by its end
     node.take(ev.MemberBlacklisted(WEB, "timeout", 10.0))
@@ -184,7 +184,7 @@ def test_only_news_runs_a_hook(node: HookedNode) -> None:
     )
 
 
-def test_who_is_forgotten_is_reaped_as_by_serf(node: HookedNode) -> None:
+def test_forgotten_member_triggers_member_reap(node: HookedNode) -> None:
     node.run(f"member-reap={node.script('cat')}")
     for member, name in ((WEB, "web-02"), (OTHER, "back")):
         node.join(member, name)
@@ -209,7 +209,7 @@ def test_each_hook_runs_one_program_at_a_time_in_order(node: HookedNode) -> None
     assert {type(event) for event in node.told} == {ev.HookFinished}, "a hook waited for another one"
 
 
-def test_what_does_not_fit_the_queue_is_skipped_and_told(node: HookedNode) -> None:
+def test_queue_overflow_is_skipped_and_reported(node: HookedNode) -> None:
     hook = node.script("cat >> out")
     node.run(hook, queue_max=2)
     for number in range(5):
@@ -251,7 +251,7 @@ def test_process_1_reaps_orphans_and_still_knows_how_its_programs_end() -> None:
     subprocess.run([sys.executable, "-c", ORPHAN], cwd=ROOT, check=True, timeout=60)
 
 
-# What programs can't do.
+# Faulty programs.
 
 
 def test_a_program_that_takes_too_long_ends_with_its_children(node: HookedNode) -> None:
@@ -272,7 +272,7 @@ def test_a_program_may_ignore_its_input_and_print_without_end(node: HookedNode) 
     )
 
 
-def test_what_a_program_leaves_behind_lives_on(node: HookedNode) -> None:
+def test_background_children_survive_the_hook(node: HookedNode) -> None:
     left = "(until [ -e answered ]; do sleep 0.01; done; touch late) & echo done"
     assert node.run(f"query={node.script(left)}").answer_query(OWN, "x", "") == b"done\n"
     (node.folder / "answered").touch()
@@ -287,7 +287,7 @@ def test_what_a_program_leaves_behind_lives_on(node: HookedNode) -> None:
         ("sh -c 'echo oh; kill -15 $$'", "ended by signal 15"),
     ],
 )
-def test_a_failure_is_told(node: HookedNode, program: str, reason: str) -> None:
+def test_failure_is_reported(node: HookedNode, program: str, reason: str) -> None:
     hooks = node.run(f"query={program}")
     assert refused(lambda: hooks.answer_query(OWN, "x", "")) == f"its hook failed: {reason}"
     (failed,) = node.wait(1)
@@ -302,7 +302,7 @@ def test_closing_ends_what_runs(node: HookedNode) -> None:
     assert not Path(f"/proc/{node.read('pid').strip()}").exists()
 
 
-# What members can't do.
+# Malicious members.
 
 
 def test_a_hostile_name_breaks_neither_columns_nor_variables(node: HookedNode) -> None:
@@ -330,7 +330,7 @@ def test_a_tag_cannot_look_like_two(node: HookedNode) -> None:
     assert node.read() == "web\t10.0.0.2\t\ta\\x2cb\\x3dc=d=e,note=x\\x2crole=db\n"
 
 
-def test_a_member_that_changes_all_the_time_does_not_keep_the_news_of_others_away(node: HookedNode) -> None:
+def test_frequent_updates_of_one_member_do_not_starve_others(node: HookedNode) -> None:
     for member in (WEB, OTHER):
         node.set(member)
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"), queue_max=5)
@@ -355,7 +355,7 @@ def test_a_member_that_changes_all_the_time_does_not_keep_the_news_of_others_awa
     ]
 
 
-def test_only_those_in_accept_from_are_obeyed(node: HookedNode) -> None:
+def test_only_senders_in_accept_from_run_hooks(node: HookedNode) -> None:
     node.set(WEB, name="web-01")  # anybody can take this node's name
     hook = node.script("cat >> out; echo yes")
     hooks = node.run(hook)
@@ -370,7 +370,7 @@ def test_only_those_in_accept_from_are_obeyed(node: HookedNode) -> None:
     assert node.read() == "good\n"
 
 
-# Questions.
+# Queries.
 
 
 def test_the_first_output_is_the_answer(node: HookedNode) -> None:
@@ -379,7 +379,7 @@ def test_the_first_output_is_the_answer(node: HookedNode) -> None:
     assert hooks.answer_query(OWN, "none", "") == b""
 
 
-def test_a_question_does_not_run_a_program_after_its_asker_has_left(node: HookedNode) -> None:
+def test_queued_query_does_not_run_after_its_client_has_left(node: HookedNode) -> None:
     waits = "while [ ! -e go ]; do sleep 0.01; done"
     hooks = node.run(node.script(f"read text; echo $text >> out; {waits}"))
     asking = [gevent.spawn(hooks.answer_query, OWN, "x", text) for text in "abc"]
@@ -396,7 +396,7 @@ def test_without_a_hook_there_is_no_answer(node: HookedNode) -> None:
     )
 
 
-def test_the_time_of_events_grows(node: HookedNode) -> None:
+def test_lamport_time_increases(node: HookedNode) -> None:
     node.run(node.script("echo $SERF_USER_LTIME >> out"))
     for _ in range(3):
         node.send(OWN, "x")
@@ -405,7 +405,7 @@ def test_the_time_of_events_grows(node: HookedNode) -> None:
     assert times == sorted(set(times))
 
 
-def test_a_node_that_is_cut_off_tells_deaths_once_it_knows_who_is_really_dead(node: HookedNode) -> None:
+def test_deaths_are_deferred_during_a_partition(node: HookedNode) -> None:
     hook = node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out")
     node.run(f"member-failed,member-join={hook}")
     node.join(WEB, "web")
@@ -420,7 +420,7 @@ def test_a_node_that_is_cut_off_tells_deaths_once_it_knows_who_is_really_dead(no
     assert node.read() == "member-join web\nmember-join other\nmember-failed other\n"
 
 
-def test_a_member_that_comes_and_goes_runs_no_hook_until_it_is_steady(node: HookedNode) -> None:
+def test_flapping_member_runs_no_hook_until_stable(node: HookedNode) -> None:
     node.run(node.script("echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME >> out"))
     node.join(WEB, "web")
     node.lose(WEB)
@@ -429,7 +429,7 @@ def test_a_member_that_comes_and_goes_runs_no_hook_until_it_is_steady(node: Hook
         node.set(WEB, name="web")
         node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
         node.lose(WEB)
-    node.take(ev.MemberStable(WEB, 60.0, "web"))  # it is as the last hook said
+    node.take(ev.MemberStable(WEB, 60.0, "web"))  # unchanged since the last hook
     node.set(WEB, name="web")
     node.take(ev.MemberRejoined(WEB, 0, 1.0, "web"))
     node.wait(3)
@@ -446,4 +446,4 @@ def test_a_death_held_back_by_a_partition_is_reported_before_the_member_is_forgo
     node.take(ev.PartitionHealed(60.0))
     node.wait(1)
     assert node.read() == "web\n"
-    assert WEB not in {*hooks._members, *hooks._held, *hooks._gone}
+    assert WEB not in {*hooks._members, *hooks._deferred_deaths, *hooks._tombstones}

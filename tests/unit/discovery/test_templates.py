@@ -1,4 +1,4 @@
-"""The templates of `gossipd.py follow`: what they write, and that no member can write anything else."""
+"""The templates of `gossipd follow`: their output, and that members cannot inject anything into it."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def render(tmp_path: Path) -> Render:
     return do
 
 
-# What members say.
+# Values that members choose.
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_tag_ends_no_line_or_word(render: Render, expression: str, value: str)
         render(text, member(2, http=value))
 
 
-def test_what_is_made_to_be_written_is_written(render: Render) -> None:
+def test_explicitly_safe_values_are_written(render: Render) -> None:
     two = member(2, 'a "quoted" name\n', http="80", zone="eu")
     assert render("{{ (members | last).name | tojson }}", two) == '"a \\"quoted\\" name\\n"'
     assert render("{{ 'server a;' | safe }} {{ 1 }} {{ members[1].tags.zone }}", two) == "server a; 1 eu"
@@ -153,7 +153,7 @@ def test_members_are_chosen_by_tags_and_ports(render: Render) -> None:
     assert render("{% for m in dead %}{{ m.name }} {{ m.health }}{% endfor %}", *rows) == "gone dead"
 
 
-def test_members_that_cannot_be_used_are_left_out_unless_nobody_else_is_there(render: Render) -> None:
+def test_unusable_members_are_omitted_unless_none_would_remain(render: Render) -> None:
     far = member(2, "far", role="web") | {"usable": False}
     shaky = member(3, "shaky", role="db") | {"usable": False}
     names = "{{ %s | map(attribute='name') | join(',') }}"
@@ -187,7 +187,7 @@ def test_no_two_members_have_one_hostname(render: Render) -> None:
     assert names == ["first", *spare, "db-1", "node---1-5001", "node-1---5001"]
 
 
-# The templates that come with it. A hostile member is left out, and holds up nobody else.
+# The bundled templates. A malicious member is omitted without affecting the others.
 
 GOOD = (member(2, "web-02", role="web", http="8002", metrics="9102"), member(3, "db", metrics="9103"))
 BAD = tuple(member(20 + n, f"evil{n}", role="web", http=each, metrics=each) for n, each in enumerate(HOSTILE))
@@ -298,7 +298,7 @@ def test_envoy_gets_endpoints(tmp_path: Path) -> None:
     ],
     ids=["usual", "of Windows", "two begins", "no end", "many begins"],
 )
-def test_only_whole_blocks_of_ours_are_taken_out(text: str, others: str) -> None:
+def test_only_complete_managed_blocks_are_stripped(text: str, others: str) -> None:
     assert strip_managed_blocks(text) == others
 
 
@@ -322,7 +322,7 @@ def test_hosts_keeps_the_other_lines_and_gives_nobody_another_name() -> None:
     ]
 
 
-def test_ssh_finds_a_name_as_people_write_it_and_no_jump_host_through_itself() -> None:
+def test_ssh_config_matches_names_as_typed_and_has_no_jump_loop() -> None:
     members = [{**row, "name": name} for row, name in zip(NAMED, ("Web-1", "lan", "*"), strict=False)]
     said = Template("ssh_config", {"jump": "ada@lan:2222"}).render(picture(*members), (), "")
     hosts = [" ".join(block.split()) for block in said.split("Host ")[1:]]

@@ -1,4 +1,4 @@
-"""Which web pages may read a node's answers, and that programs may ask by any name."""
+"""Protection against DNS rebinding and cross-site requests, which must not affect other clients."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def asked(path: str, host: str = "127.0.0.1:81", **headers: str) -> int:
 
 
 @pytest.mark.parametrize("path", ["/", "/metrics", "/members", "/sd", "/readyz", "/page/events"])
-def test_browsers_ask_by_an_ip_or_a_name_in_the_settings(path: str) -> None:
+def test_browsers_must_use_an_ip_or_a_configured_name(path: str) -> None:
     for host in ("127.0.0.1:5101", "[::1]:5101", "localhost:81", "Members.example", "x.example:8"):
         assert asked(path, host, **BROWSER) == 200
     for host in ("", "evil.example:81", "127.0.0.1.evil.example", "members.example\n"):
@@ -27,7 +27,7 @@ def test_browsers_ask_by_an_ip_or_a_name_in_the_settings(path: str) -> None:
         assert asked(path, host, user_agent="Prometheus/3.5.0") == (421 if "page" in path else 200)
 
 
-def test_whoever_watches_the_health_may_use_any_name() -> None:
+def test_healthz_accepts_any_host_name() -> None:
     assert asked("/healthz", "node.example", **BROWSER) == 200
 
 

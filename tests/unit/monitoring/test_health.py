@@ -1,4 +1,4 @@
-"""Whether a node is well, and ready: what it must have done, and what takes it away again."""
+"""NodeHealth: the conditions for liveness, readiness and a complete member list."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.metrics import settings_with_seeds
 ANSWER = PullFinished(PEER, RequestPurpose.JOIN, 1.0, 60, 2, 1, {}, "closed")
 
 
-def beats(health: NodeHealth, seconds: float) -> None:
+def run_ticks(health: NodeHealth, seconds: float) -> None:
     for _ in range(int(seconds / TICK_S)):
         health.tick()
 
@@ -26,20 +26,20 @@ def alone() -> FakeNodeApi:
     return node
 
 
-def test_a_node_is_well_while_rounds_begin() -> None:
+def test_healthy_while_rounds_begin() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds())
     for _ in range(50):
-        beats(health, 3)
+        run_ticks(health, 3)
         node.round += 1
         assert health.why_unhealthy() is None
 
 
 @pytest.mark.parametrize(("interval_s", "patience_s"), [(0.1, 10), (3, 10), (60, 180)])
-def test_it_is_not_when_none_has_begun_for_three_intervals(interval_s: float, patience_s: float) -> None:
+def test_unhealthy_after_three_intervals_without_a_round(interval_s: float, patience_s: float) -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds(interval_s=interval_s))
-    beats(health, 1 + patience_s)
+    run_ticks(health, 1 + patience_s)
     assert health.why_unhealthy() is None
     health.tick()
     assert health.why_unhealthy() == (
@@ -67,22 +67,22 @@ def test_a_node_that_lacks_the_new_secret_says_so() -> None:
     assert health.why_not_ready() == "no member calls it: another secret: …"
 
 
-def test_a_node_that_stops_begins_no_rounds_and_is_well() -> None:
+def test_stopping_node_stays_healthy_without_rounds() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds())
     node.stopping.set()
-    beats(health, 60)
+    run_ticks(health, 60)
     assert health.why_unhealthy() is None
 
 
-def test_a_crash_is_a_problem_for_good() -> None:
+def test_crash_is_permanently_unhealthy() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds())
     node.exit_status = 1
     assert "crashed" in str(health.why_unhealthy())
 
 
-def test_who_is_told_to_join_nobody_is_ready_at_once() -> None:
+def test_node_without_seeds_is_ready_at_once() -> None:
     assert NodeHealth(alone(), settings_with_seeds()).why_not_ready() is None
     assert NodeHealth(alone(), settings_with_seeds(str(OWN))).why_not_ready() is None
     node = alone()
@@ -90,7 +90,7 @@ def test_who_is_told_to_join_nobody_is_ready_at_once() -> None:
     assert NodeHealth(node, settings_with_seeds("me.example.org:5001")).why_not_ready() is None
 
 
-def test_who_is_told_to_join_others_is_ready_once_a_member_has_answered() -> None:
+def test_node_with_seeds_is_ready_once_a_member_replies() -> None:
     node = alone()
     health = NodeHealth(node, settings_with_seeds(str(PEER), "seed.example.org:5001", str(OWN)))
     assert health.why_not_ready() == "it knows no other member yet; node.join has 2 names"
@@ -111,7 +111,7 @@ def test_who_is_told_to_join_others_is_ready_once_a_member_has_answered() -> Non
     assert health.why_not_ready() == "it is stopping"
 
 
-def test_a_node_that_nobody_calls_is_not_ready_but_knows_the_members() -> None:
+def test_node_without_inbound_connections_is_complete_but_not_ready() -> None:
     node = FakeNodeApi()
     node.is_called = False
     health = NodeHealth(node, settings_with_seeds())
@@ -119,7 +119,7 @@ def test_a_node_that_nobody_calls_is_not_ready_but_knows_the_members() -> None:
     assert health.why_incomplete() is None
 
 
-def test_a_node_may_lack_members_until_it_has_checked_all_that_it_heard_of() -> None:
+def test_list_is_incomplete_until_all_candidates_are_probed() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds(str(PEER)))
     assert health.why_incomplete() == health.why_not_ready() is not None
@@ -135,7 +135,7 @@ def test_a_node_may_lack_members_until_it_has_checked_all_that_it_heard_of() -> 
     assert health.why_incomplete() is None
 
 
-def test_liars_that_make_up_members_do_not_keep_a_node_from_telling_those_that_it_knows() -> None:
+def test_invented_candidates_cannot_keep_the_list_incomplete() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds(str(PEER)))
     health.handle_event(ANSWER)
@@ -146,7 +146,7 @@ def test_liars_that_make_up_members_do_not_keep_a_node_from_telling_those_that_i
     assert health.why_incomplete() is None
 
 
-def test_a_node_that_has_lost_all_others_still_knows_itself() -> None:
+def test_list_stays_complete_after_losing_all_peers() -> None:
     node = FakeNodeApi()
     health = NodeHealth(node, settings_with_seeds(str(PEER)))
     health.handle_event(ANSWER)
@@ -158,7 +158,7 @@ def test_a_node_that_has_lost_all_others_still_knows_itself() -> None:
     assert health.why_incomplete() == "it is stopping"
 
 
-def test_a_first_node_that_started_again_tells_nobody_that_it_is_alone() -> None:
+def test_restarted_seed_is_not_discoverable_while_alone() -> None:
     node, others = alone(), FakeNodeApi().others
     health = NodeHealth(node, settings_with_seeds(interval_s=3.0))
     node.round = 9
@@ -190,7 +190,7 @@ def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
     assert health.why_not_ready() == none
 
 
-def test_another_interval_and_another_join_count_from_now_on() -> None:
+def test_changed_interval_and_seeds_take_effect() -> None:
     node = alone()
     settings = settings_with_seeds()
     health = NodeHealth(node, settings)

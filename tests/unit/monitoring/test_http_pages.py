@@ -1,4 +1,4 @@
-"""The pages of the HTTP server, and what it says to requests that are not for one."""
+"""The monitoring endpoints, and their responses to invalid requests."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PATHS = ("/", "/metrics", "/healthz", "/readyz", "/members", "/sd")
 
 
 class Site:
-    """Pages of a node that is made up."""
+    """The endpoints of a fake node."""
 
     def __init__(self, settings: LiveSettings | None = None) -> None:
         self.node, self.counters = FakeNodeApi(), EventMetrics()
@@ -53,7 +53,7 @@ def test_all_pages_are_there(path: str, method: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "OPTIONS", "\xff\x00"])
-def test_nothing_can_be_done_to_one(method: str) -> None:
+def test_only_get_and_head_are_allowed(method: str) -> None:
     page = Site().get("/members", method=method)
     assert page.status == "405 Method Not Allowed"
     assert ("Allow", "GET, HEAD") in page.headers
@@ -61,7 +61,7 @@ def test_nothing_can_be_done_to_one(method: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/nope", "", "/metrics/", "//", "/\xe4\n\x1b[2J" + "x" * 999])
-def test_an_unknown_path_is_told_which_there_are(path: str) -> None:
+def test_unknown_path_lists_the_endpoints(path: str) -> None:
     page = Site().get(path)
     assert page.status == "404 Not Found"
     assert page.body.isascii() and page.body.count(b"\n") == 1 and len(page.body) < 200
@@ -102,7 +102,7 @@ def test_members_are_those_of_the_shell() -> None:
     "query",
     ["state=", "state=10", "state=-1", "state=\u0661", "state=x", "stat=1", "state=1&x=2", "&", "a&" * 99],
 )
-def test_a_query_that_is_no_digit_is_refused_with_what_would_be_right(query: str) -> None:
+def test_invalid_state_filter_is_rejected_with_advice(query: str) -> None:
     page = Site().get("/members", query)
     assert page.status == "400 Bad Request"
     assert page.body.endswith(b": expected nothing, or ?state= and one digit\n")
@@ -171,7 +171,7 @@ def test_tags_choose_targets_and_their_port() -> None:
         ("role=web,http=8080", "no member has this tag; two are written ?role=web&http=8080"),
     ],
 )
-def test_a_wrong_choice_of_targets_is_refused_with_what_would_be_right(query: str, problem: str) -> None:
+def test_invalid_target_filter_is_rejected_with_advice(query: str, problem: str) -> None:
     page = Site().get("/sd", query)
     assert page.status == "400 Bad Request"
     assert page.body.startswith(b"?") and page.body.endswith(f": {problem}\n".encode())
@@ -184,7 +184,7 @@ def test_no_targets_are_listed_before_all_members_are_known() -> None:
     assert page.body == str(site.health.why_not_ready()).encode() + b"\n"
 
 
-def test_a_list_of_a_thousand_targets_holds_up_nobody() -> None:
+def test_listing_a_thousand_targets_does_not_block_the_loop() -> None:
     site = Site()
     tags = {"role": "api", "metrics": "9100", "zone": "eu"}
     sites_members(site, **{f"n{at}": tags for at in range(1000)})

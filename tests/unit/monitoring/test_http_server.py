@@ -1,4 +1,4 @@
-"""The HTTP server on loopback: whole requests, strange ones, slow ones, and bugs of ours."""
+"""The HTTP server on loopback: valid, malformed and slow requests, and crashing handlers."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_a_request_is_answered_and_its_connection_ended() -> None:
         (b"GET / HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n", b"200"),
     ],
 )
-def test_strange_requests_are_answered_and_cost_nothing_else(
+def test_malformed_requests_are_answered_without_side_effects(
     request_: bytes, status: bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with serving(timeout_s=60.0) as port:
@@ -111,7 +111,7 @@ def long_or_short(*request: str) -> HttpResponse:
 
 
 @pytest.mark.parametrize("request_", [b"", LONG], ids=["sends for ever", "never reads"])
-def test_slow_callers_are_ended_at_the_deadline(request_: bytes) -> None:
+def test_slow_clients_are_dropped_at_the_deadline(request_: bytes) -> None:
     with serving(long_or_short, timeout_s=0.4) as port, dial(port) as sock:
         began = monotonic()
         sock.sendall(request_)
@@ -123,7 +123,7 @@ def test_slow_callers_are_ended_at_the_deadline(request_: bytes) -> None:
 
 
 @pytest.mark.parametrize("sent", [[b""], [b"GET / HT"], [LONG], [LONG, b"", b"G"]])
-def test_slow_callers_delay_nobody(sent: list[bytes]) -> None:
+def test_slow_clients_do_not_delay_others(sent: list[bytes]) -> None:
     """The health check of a container waits three seconds; these would hold their places for a minute."""
     with serving(long_or_short, timeout_s=60.0) as port, ExitStack() as held:
         for number in range(40):
@@ -141,7 +141,7 @@ def test_a_long_answer_is_read_to_its_end_while_others_hold_connections() -> Non
         assert len(begun + b"".join(iter(lambda: sock.recv(1_000_000), b""))) > 30_000_000
 
 
-def test_callers_that_go_away_are_nobodys_fault() -> None:
+def test_client_disconnect_is_not_a_crash() -> None:
     def answer(*request: str) -> HttpResponse:
         return HttpResponse("200 OK", bytes(3_000_000))
 
@@ -171,7 +171,7 @@ def test_a_request_that_is_dropped_while_its_page_waits_is_not_a_crash(limit):
             assert dropped.get() == b""
 
 
-def test_a_bug_in_a_page_is_500_and_told_and_the_next_caller_is_served() -> None:
+def test_handler_bug_returns_500_is_reported_and_the_next_client_is_served() -> None:
     crashes: list[Greenlet] = []
 
     def answer(method: str, path: str, query: str, accept: str) -> HttpResponse:
@@ -214,7 +214,7 @@ def test_a_stream_goes_on_beyond_the_deadline_and_ends_with_its_reader() -> None
         until(lambda: ended == ["/long", "/slow"])
 
 
-def test_a_bug_in_a_stream_is_told() -> None:
+def test_bug_in_a_stream_is_reported() -> None:
     crashes: list[Greenlet] = []
 
     def pieces() -> Iterator[bytes]:
@@ -242,7 +242,7 @@ def test_running_out_of_descriptors_passes_and_is_no_bug(
     with serving() as port:
         assert get(port, "/")[0] == 200
     assert next(failures, None) is None
-    assert capsys.readouterr().err == ""  # where gevent would tell the hub of it
+    assert capsys.readouterr().err == ""  # gevent would report it to the hub here
 
 
 def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
@@ -257,7 +257,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         assert get(port, "/healthz") == (200, b"ok\n")
         status, why = get(port, "/readyz")
         assert (status, why[:17]) == (503, b"it knows no other")
-        assert get(port, "/page/icon.svg")[0] == 421  # no browser says so little of where it is
+        assert get(port, "/page/icon.svg")[0] == 421  # no browser sends so few headers
         assert get(port, "/healthz") == (200, b"ok\n")
         assert parse_samples(get(port, "/metrics")[1].decode())["gossipd_ready"] == 0
 
@@ -274,7 +274,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         assert found["gossipd_convergence_lag_seconds_sum"] < 60
         assert found['gossipd_pulls_total{purpose="join",result="answered"}'] >= 1
         assert found["gossipd_callers_accepted_total"] >= 1
-        until(  # the table may still grow by the peer's word
+        until(  # the peer's record may still be added to the table
             lambda: (
                 parse_samples(get(port, "/metrics")[1].decode())["gossipd_table_bytes"]
                 == len(node.daemon._node.table.render())
@@ -311,13 +311,13 @@ def test_a_node_that_joins_lists_all_members_or_none(start: StartDaemon) -> None
         ("0.0.0.0:x", "; the port is a whole number from 1 to 65535, without leading zeros"),
     ],
 )
-def test_where_nobody_can_listen_is_refused_in_one_line(listen: str, expected: str) -> None:
+def test_invalid_listen_address_is_rejected_in_one_line(listen: str, expected: str) -> None:
     message = error_of(sets=[f"http.listen={listen}"])
     assert message == f'--set http.listen={listen}: expected "", :port for loopback, or ip:port{expected}'
 
 
 @pytest.mark.parametrize("listen", ["", ":5101", "127.0.0.1:5101", "[::1]:5101", "0.0.0.0:5101", "[::]:5101"])
-def test_where_it_may_listen(listen: str) -> None:
+def test_valid_listen_addresses(listen: str) -> None:
     assert load_settings(sets=[f"http.listen={listen}"]).http.listen == listen
 
 

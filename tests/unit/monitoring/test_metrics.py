@@ -1,4 +1,4 @@
-"""The metrics: what each event adds to, what a scrape finds, and that strangers cannot make series."""
+"""Metrics: what each event counts, what a scrape returns, and that peers cannot create new series."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_every_event_that_there_is_adds_to_something() -> None:
 
 
 @pytest.mark.parametrize("reason", TlsReason)
-def test_what_tls_fails_of_is_one_result(reason: TlsReason) -> None:
+def test_all_tls_failures_share_one_label(reason: TlsReason) -> None:
     found = added(
         ev.PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, str(reason), 1),
         ev.CandidateRefused(PEER, str(reason)),
@@ -154,7 +154,7 @@ def test_an_event_of_a_later_version_is_no_crash() -> None:
     assert added(type("Later", (ev.Event,), {})()) == {}
 
 
-def test_what_strangers_choose_makes_no_series() -> None:
+def test_peer_supplied_values_create_no_series() -> None:
     made_up = [
         ev.PullFailed(PEER, RequestPurpose.PROBE, 1.0, 0, "eproto", 1),
         ev.CandidateRefused(PEER, '"}x'),
@@ -182,7 +182,7 @@ def test_the_reasons_that_the_code_gives_are_all_known() -> None:
         assert len(reasons) >= 2 and reasons <= set(getattr(counted, name)), (name, reasons)
 
 
-def test_a_bucket_holds_its_upper_bound_and_news_from_the_future_is_new() -> None:
+def test_bucket_includes_its_upper_bound_and_negative_lag_is_zero() -> None:
     counters = new()
     for timestamp in (NOW + 60, NOW - 1, NOW - 2, NOW - 9_999):
         counters.handle_event(ev.StateChanged(PEER, 1, 2, timestamp, "first-hand"))
@@ -203,7 +203,7 @@ def test_a_value_that_was_not_declared_is_other_only_where_that_is_declared() ->
         tally.add("c")
 
 
-def test_a_scrape_looks_up_how_things_stand() -> None:
+def test_scrape_reads_the_current_state() -> None:
     node = FakeNodeApi()
     node.blocked.append(
         tombstone_view(OTHER, "refused", 60.0, 7.5, 2, MemberView(str(OTHER), 1, name="web-1"))
@@ -254,7 +254,7 @@ def test_a_scrape_looks_up_how_things_stand() -> None:
     assert [found[f'gossipd_members{{status="{status}"}}'] for status in statuses] == [0, 2, 0, 1]
 
 
-def test_each_name_is_there_once_and_a_strict_reader_takes_it_all() -> None:
+def test_names_are_unique_and_a_strict_parser_accepts_the_output() -> None:
     counters = new()
     for event, _ in ADDS:
         counters.handle_event(event)

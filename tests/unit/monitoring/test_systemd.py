@@ -1,4 +1,4 @@
-"""What a service manager is told: by a daemon in this process, and by real processes on a real socket."""
+"""The sd_notify messages of an in-process daemon, and of real processes."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ def test_the_manager_is_taken_out_of_the_environment(
 # A daemon in this process.
 
 
-class Told:
-    """A manager's socket, and what came there; each message is a dictionary."""
+class Notifications:
+    """A manager's socket and the messages that it has received, each as a dictionary."""
 
     def __init__(self, path: str) -> None:
         self.messages: list[dict[str, str]] = []
@@ -89,12 +89,12 @@ class Told:
 
 
 @contextmanager
-def listening(path: str) -> Iterator[Told]:
-    told = Told(path)
+def listening(path: str) -> Iterator[Notifications]:
+    notifications = Notifications(path)
     try:
-        yield told
+        yield notifications
     finally:
-        told.close()
+        notifications.close()
 
 
 @contextmanager
@@ -110,48 +110,48 @@ def informing(one: Any, manager: ServiceManager, *join: str) -> Iterator[Systemd
 
 
 @pytest.mark.parametrize("kind", ["path", "abstract"])
-def test_it_is_ready_once_it_listens_and_its_status_tells_of_the_cluster(
+def test_ready_once_listening_and_status_describes_the_cluster(
     start: StartDaemon, tmp_path: Path, kind: str
 ) -> None:
     path = str(tmp_path / "n") if kind == "path" else f"@gossipd-test-{os.getpid()}-{free_ports(1)[0]}"
     port, other = free_ports(2)
     one = start(at(port))
-    with listening(path) as told, informing(one, ServiceManager(path, 0.1), f"{HOST}:{other}"):
-        ready = told.wait_for("READY", "1")
+    with listening(path) as notifications, informing(one, ServiceManager(path, 0.1), f"{HOST}:{other}"):
+        ready = notifications.wait_for("READY", "1")
         assert "not ready: it knows no other member" in ready["STATUS"]
         start(at(other), at(port))
-        told.wait_for("STATUS", "2 members; ready")
-        told.wait_for("WATCHDOG", "1")
+        notifications.wait_for("STATUS", "2 members; ready")
+        notifications.wait_for("WATCHDOG", "1")
         one.daemon.stop()
-        told.wait_for("STOPPING", "1")
-        told.messages.clear()
-        told.wait_for("WATCHDOG", "1")  # until the stop is over
-        assert [message for message in told.messages if message != {"WATCHDOG": "1"}] == []
+        notifications.wait_for("STOPPING", "1")
+        notifications.messages.clear()
+        notifications.wait_for("WATCHDOG", "1")  # until the stop is over
+        assert [message for message in notifications.messages if message != {"WATCHDOG": "1"}] == []
 
 
-def test_without_a_watchdog_only_what_is_new_is_told(start: StartDaemon, tmp_path: Path) -> None:
+def test_only_changes_are_sent_without_a_watchdog(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, ServiceManager(path)) as service:
-        told.wait_for("READY", "1")
+    with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
+        notifications.wait_for("READY", "1")
         service._health.tick()
         service._health.tick(1000)  # as if no round had begun for so long
         service._send(*service._new_status())
-        told.wait_for("STATUS", "not ready: no round began for 1000 s")
-        assert len(told.messages) == 2
-        assert not [message for message in told.messages if "WATCHDOG" in message]
+        notifications.wait_for("STATUS", "not ready: no round began for 1000 s")
+        assert len(notifications.messages) == 2
+        assert not [message for message in notifications.messages if "WATCHDOG" in message]
 
 
-def test_one_that_is_not_well_is_not_said_to_be(start: StartDaemon, tmp_path: Path) -> None:
+def test_unhealthy_node_does_not_feed_the_watchdog(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, ServiceManager(path, 0.02)):
-        told.wait_for("WATCHDOG", "1")
+    with listening(path) as notifications, informing(one, ServiceManager(path, 0.02)):
+        notifications.wait_for("WATCHDOG", "1")
         one.daemon.exit_status = 1
-        told.wait_for("STATUS", "not ready: a part of this process crashed")
-        fed, begun = len(told.messages), one.daemon.status().round
+        notifications.wait_for("STATUS", "not ready: a part of this process crashed")
+        fed, begun = len(notifications.messages), one.daemon.status().round
         with gevent.Timeout(DEADLINE_S):
             while one.daemon.status().round < begun + 2:  # some ten times the watchdog's
                 gevent.sleep(0.005)
-        assert len(told.messages) == fed
+        assert len(notifications.messages) == fed
 
 
 def test_the_watchdog_is_fed_without_a_free_descriptor(
@@ -159,47 +159,48 @@ def test_the_watchdog_is_fed_without_a_free_descriptor(
 ) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
     with (
-        listening(path) as told,
+        listening(path) as notifications,
         informing(one, ServiceManager(path, 0.02)),
         monkeypatch.context() as patched,
     ):
         patched.setattr(socket, "socket", lambda *_: os.open("/dev/null/none", 0))
-        told.messages.clear()
-        told.wait_for("WATCHDOG", "1")
+        notifications.messages.clear()
+        notifications.wait_for("WATCHDOG", "1")
 
 
-def test_a_reload_is_announced_and_its_end_too_whatever_came_of_it(
-    start: StartDaemon, tmp_path: Path
-) -> None:
+def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
-    with listening(path) as told, informing(one, ServiceManager(path)) as service:
-        told.wait_for("READY", "1")
-        told.messages.clear()
+    with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
+        notifications.wait_for("READY", "1")
+        notifications.messages.clear()
         one.daemon.config.reloading = service.reloading
         before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert one.daemon.config.reload().problem == ""
-        told.wait_for("READY", "1")
-        begun, ended = told.messages
+        notifications.wait_for("READY", "1")
+        begun, ended = notifications.messages
         assert begun["RELOADING"] == "1"
         assert before <= int(begun["MONOTONIC_USEC"]) <= time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert ended == {"READY": "1"}
-        told.messages.clear()
+        notifications.messages.clear()
         one.daemon.config.read_along = lambda _: "the file is wrong"
         assert one.daemon.config.reload().problem == "the file is wrong"
-        told.wait_for("READY", "1")
-        assert [sorted(message) for message in told.messages] == [["MONOTONIC_USEC", "RELOADING"], ["READY"]]
+        notifications.wait_for("READY", "1")
+        assert [sorted(message) for message in notifications.messages] == [
+            ["MONOTONIC_USEC", "RELOADING"],
+            ["READY"],
+        ]
 
 
-def test_a_manager_that_is_away_is_told_of_once_and_found_again(start: StartDaemon, tmp_path: Path) -> None:
+def test_unreachable_manager_is_logged_once_and_reconnected(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), tmp_path / "n"
     with informing(one, ServiceManager(str(path), 0.02)):
         with gevent.Timeout(DEADLINE_S):
             while not one.log.of_type(ServiceManagerUnreachable):
                 gevent.sleep(0.005)
-        with listening(str(path)) as told:
-            told.wait_for("READY", "1")
-            told.wait_for("STATUS", "1 member; ready")
-            assert sum("READY" in message for message in told.messages) == 1
+        with listening(str(path)) as notifications:
+            notifications.wait_for("READY", "1")
+            notifications.wait_for("STATUS", "1 member; ready")
+            assert sum("READY" in message for message in notifications.messages) == 1
         path.unlink()
     assert one.log.of_type(ServiceManagerUnreachable)[0] == ServiceManagerUnreachable(
         str(path), "No such file or directory"
@@ -208,7 +209,7 @@ def test_a_manager_that_is_away_is_told_of_once_and_found_again(start: StartDaem
     assert one.daemon.exit_status == 0
 
 
-def test_a_manager_that_does_not_read_holds_nobody_up(start: StartDaemon, tmp_path: Path) -> None:
+def test_manager_that_does_not_read_does_not_block_the_node(start: StartDaemon, tmp_path: Path) -> None:
     one, path = start(at(free_ports(1)[0])), str(tmp_path / "n")
     with (
         socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as full,
@@ -258,7 +259,7 @@ def manager(tmp_path: Path) -> Iterator[Socket]:
     sock.close()
 
 
-def test_a_real_process_tells_its_manager_from_start_to_stop(
+def test_real_process_notifies_its_manager_from_start_to_stop(
     manager: Socket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", manager.path)

@@ -1,4 +1,4 @@
-"""What programs print is shown without passwords, and else as it is. The real ones were run for this."""
+"""Passwords are redacted from program output, and nothing else is. The samples come from real programs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gossip.util.password_redaction import redact_passwords
 PROGRAM = ["psql", "postgres://app:s3cret@db/x", "mysql -pglued-1", "redis://:a%21b%21c@10.0.0.7"]
 
 
-def shown_of(printed: str, monkeypatch: pytest.MonkeyPatch) -> str:
+def redact(printed: str, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr("os.environ", {"API_TOKEN": "abcdef"})
     return redact_passwords(printed, PROGRAM)
 
@@ -17,7 +17,7 @@ def shown_of(printed: str, monkeypatch: pytest.MonkeyPatch) -> str:
 @pytest.mark.parametrize(
     ("printed", "shown"),
     [
-        # What the program was given.
+        # Secrets from the program's arguments and environment.
         ("connection to postgres://app:s3cret@db/x failed", "connection to postgres://…@db/x failed"),
         ("s3cret is no password for app", "… is no password for app"),
         ("invalid password a!b!c", "invalid password …"),
@@ -66,8 +66,8 @@ def shown_of(printed: str, monkeypatch: pytest.MonkeyPatch) -> str:
         ),
     ],
 )
-def test_a_password_is_left_out(printed: str, shown: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert shown_of(printed, monkeypatch) == shown
+def test_password_is_redacted(printed: str, shown: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert redact(printed, monkeypatch) == shown
 
 
 @pytest.mark.parametrize(
@@ -96,8 +96,8 @@ def test_a_password_is_left_out(printed: str, shown: str, monkeypatch: pytest.Mo
         "2 volumes are full",
     ],
 )
-def test_what_people_need_is_left(printed: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert shown_of(printed, monkeypatch) == printed
+def test_diagnostic_text_is_kept(printed: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert redact(printed, monkeypatch) == printed
 
 
 def test_a_port_is_no_password() -> None:
