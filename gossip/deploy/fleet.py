@@ -60,7 +60,7 @@ class ProgressBoard:
             self._draw()
 
     def finish(self, name: str, text: str, details: Sequence[str] = ()) -> None:
-        """Replace a host's progress line with its result and indented `details`; print nothing if no `text`."""
+        """Remove a host's progress line. Unless `text` is empty, print it with `details` indented below."""
         with self._lock:
             del self._in_progress[name]
             if text:

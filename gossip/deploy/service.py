@@ -32,7 +32,7 @@ _POLL_INTERVAL_S = 0.1
 _HTTP_TIMEOUT_S = 5.0
 _TLS_TIMEOUT_S = 5.0
 _TLS_POLL_INTERVAL_S = 0.5
-_NAMES_SHOWN: Final = 3
+_NAMES_MAX: Final = 3
 
 
 def has_systemd() -> bool:
@@ -193,5 +193,5 @@ def _run_json_command(node: ControlClient, line: str) -> Any:
 
 def _abbreviate_names(names: Sequence[str]) -> str:
     """Join the first few names with commas, adding "and N more" for the rest."""
-    more = len(names) - _NAMES_SHOWN
-    return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _NAMES_MAX
+    return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -190,7 +190,7 @@ class InstallTarget:
         run_tool("useradd", *prefix, *options, "--shell", _NO_LOGIN, resource.path)
 
     def _copy_program(self, resource: Resource) -> None:
-        """Copy and compile gossipd and its dependencies in a temporary directory, then rename it into place."""
+        """Copy and compile gossipd and its dependencies in a temporary directory, then move it in place."""
         directory = self.locate(resource.path)
         directory.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".gossipd-", dir=directory.parent) as private:

@@ -152,8 +152,8 @@ class Template:
 
 
 def strip_managed_blocks(text: str) -> str:
-    """Remove each block from `# gossipd: begin` to `# gossipd: end`, inclusive. An unclosed block is kept."""
-    kept = []
+    """Remove each block from `# gossipd: begin` to `# gossipd: end`, inclusive. An unclosed block stays."""
+    parts = []
     position = 0
     for begin in _BEGIN.finditer(text):
         if begin.start() < position:
@@ -161,9 +161,9 @@ def strip_managed_blocks(text: str) -> str:
         end = _END.search(text, begin.end())
         if end is None:
             break
-        kept.append(text[position : begin.start()])
+        parts.append(text[position : begin.start()])
         position = end.end()
-    return "".join(kept) + text[position:]
+    return "".join(parts) + text[position:]
 
 
 def _to_json(value: object) -> SafeText:

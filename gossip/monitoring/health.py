@@ -1,6 +1,6 @@
 """Liveness and readiness of the gossipd process itself. The host's health checks are in `gossip.health`.
 
-Each `why_...` method returns a one-line reason, or None if all is well:
+Each `why_...` method returns a one-line reason, or None if there is no problem:
 
     why_unhealthy          liveness, for /healthz and the systemd watchdog
     why_not_ready          readiness, for /readyz

@@ -193,7 +193,7 @@ def test_secured_host_is_not_downgraded_for_an_unsecured_one(
 
     def run(crew: RemoteInstaller) -> int:
         for machine in crew._hosts:
-            how = {"runs": machine.destination != "new", "is_open": machine.destination == "open"}
+            how = {"is_running": machine.destination != "new", "is_unsecured": machine.destination == "open"}
             crew._facts[machine.destination] = SimpleNamespace(ip="10.0.0.7", **how)  # type: ignore[assignment]
         for machine in crew._hosts:
             words = crew._build_args(machine, crew._facts[machine.destination], [])

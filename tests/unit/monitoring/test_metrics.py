@@ -173,7 +173,7 @@ def test_the_reasons_that_the_code_gives_are_all_known() -> None:
     core = "".join(path.read_text() for path in sorted((ROOT / "gossip" / "core").rglob("*.py")))
     given = {
         "REFUSALS": re.findall(r'return "(table_full)"|"(too_many_on_ip)" if|"(no_own_entry)" if', core),
-        "VERDICTS": re.findall(
+        "TOMBSTONE_REASONS": re.findall(
             r'\.ban\(peer, "(\w+)"|(?:MISBEHAVING|LEFT) = "(\w+)"|failed\(peer, "(\w+)"', core
         ),
     }

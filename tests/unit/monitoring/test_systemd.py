@@ -149,7 +149,7 @@ def test_unhealthy_node_does_not_feed_the_watchdog(start: StartDaemon, tmp_path:
         notifications.wait_for("STATUS", "not ready: a part of this process crashed")
         fed, begun = len(notifications.messages), one.daemon.status().round
         with gevent.Timeout(DEADLINE_S):
-            while one.daemon.status().round < begun + 2:  # some ten times the watchdog's
+            while one.daemon.status().round < begun + 2:  # about ten times the watchdog's
                 gevent.sleep(0.005)
         assert len(notifications.messages) == fed
 
