@@ -160,6 +160,7 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
     both, only_tls = TLS_MODE_BY_PHASE
 
     def build_args(host: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
+        """Return one host's command line for the current `phase`."""
         initial = [f"node.listen={Address(facts.ip, DEFAULT_PORT)}"]
         if seeds and not args.join:
             initial.append(f"node.join={','.join(seeds)}")
@@ -242,6 +243,7 @@ class RemoteInstaller:
             self._fleet.board.update(host.destination, line)
 
         def work() -> None:
+            """Do every step that can raise DeployError."""
             with closing(self._fleet.connect(host.destination, host.destination)) as remote:
                 self._first_connected_at = self._first_connected_at or time.monotonic()
                 self._facts[host.destination] = remote.facts

@@ -320,6 +320,7 @@ class SecretRotation:
 
     @property
     def _failed_hosts(self) -> list[str]:
+        """The destinations of the hosts that have had an error in this run."""
         return [each.destination for each in self._hosts if each.problem]
 
     def _check_unlisted_members(self, without: Sequence[str], *, is_last: bool) -> str:

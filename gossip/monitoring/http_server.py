@@ -109,6 +109,7 @@ def _make_application(
     """
 
     def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
+        """Serve one WSGI request."""
         method, path, query = (environ[key] for key in ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING"))
         response = None if site is None else site(environ)
         if response is None:
@@ -166,6 +167,8 @@ class _ClientPool(Pool):  # type: ignore[misc]
 
 
 class _Server(BackoffServer, WSGIServer):  # type: ignore[misc]
+    """A WSGI server that pauses accepting when descriptors run out. `timeout_s` limits each request."""
+
     max_accept = 1  # serve a complete request before the next client can evict it
     timeout_s: float
 

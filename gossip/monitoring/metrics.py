@@ -255,6 +255,7 @@ class EventMetrics:
         )
 
         def finished(event: ev.PullFinished) -> None:
+            """Count a pull that the peer answered, with its duration, size and rejected lines."""
             pulls.add(event.purpose, ANSWERED)
             durations.observe(event.duration_ms / 1000, ANSWERED)
             size.add(by=event.bytes)
@@ -309,6 +310,7 @@ def _count_event(counter: CounterSeries, event: ev.Event) -> None:
 
 
 def _count_by_reason(counter: CounterSeries, event: Any) -> None:
+    """Increment the series of `counter` that is labelled with the event's `reason`."""
     counter.add(_reason_label(event.reason))
 
 

@@ -258,7 +258,7 @@ def test_unanswered_passphrase_falls_back_to_the_next_key(
 def test_no_node_restarts_after_one_that_is_not_ready_again(
     has_begun: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A refusal stops no other machine, and nothing stops a new one."""
+    """A failure before any change blocks no other host, and nothing blocks a new host."""
 
     def reach(fleet: Fleet, name: str, where: str) -> Mock:
         facts = Mock(is_running=where != "new", programs={"/": "1"}, ip="192.0.2.7", node_address="")
@@ -286,7 +286,7 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
 def test_every_option_is_forwarded_to_the_host(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The help names them all, so none can be forgotten. Files of this machine are read here."""
+    """The options come from --help, so none is missed. Those that name local files are not forwarded."""
     told: list[str] = []
 
     class Recorder(RemoteInstaller):
@@ -359,7 +359,7 @@ def test_a_program_is_unpacked_where_programs_may_run(monkeypatch: pytest.Monkey
 @pytest.mark.skipif(shutil.which("apt-get") is None, reason="needs Debian")
 @pytest.mark.parametrize("lock", ["lib/dpkg/lock-frontend", "lib/dpkg/lock", "cache/apt/archives/lock"])
 def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
-    """It can't be installed: it needs one that nobody has, or is only fetched, into a folder of this test."""
+    """Nothing is installed: a dependency is missing, or apt only downloads to a test directory."""
     is_fetched = "archives" in lock
     for folder in ("var/lib/dpkg", "var/lib/apt/lists", "var/cache/apt/archives", "etc/apt", "new/DEBIAN"):
         (tmp_path / folder).mkdir(parents=True)

@@ -187,7 +187,7 @@ def test_half_secured_cluster_is_marked_in_the_settings(
 def test_secured_host_is_not_downgraded_for_an_unsecured_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As after an `install --secret` while that one was off."""
+    """This happens if the unsecured host was down during an earlier `install --secret`."""
     secret, told = tmp_path / "cluster.secret", list[str]()
     secret.write_text(format_secrets([generate_secret()]))
 
@@ -255,7 +255,7 @@ def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path,
 
 
 def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) -> None:
-    """As the unit starts it, though below a folder and with ports of this test."""
+    """Start it as the unit would, but inside a directory and on this test's ports."""
     unit = (machine / layout.UNIT_FILE[1:]).read_text()
     command = service.manual_start_commands(unit)[1].partition(" -- ")[2]
     for folder in ("opt", "etc", "var"):
@@ -336,7 +336,7 @@ def test_host_list_has_names_tags_and_settings() -> None:
 
 
 LOGIN = """#!/bin/sh
-# As ssh does for a machine; its name is the last word but one.
+# A stand-in for ssh. The destination is the second to last argument.
 while [ $# -gt 2 ]; do shift; done
 [ "$1" != off ] || { echo "ssh: connect to host off port 22: No route to host"; exit 255; }
 export SSH_CONNECTION="10.0.0.1 5000 $1 22"
@@ -347,7 +347,7 @@ exec sh -c "$2"
 def test_hosts_get_the_program_and_seeds_although_one_is_down(
     tmp_path: Path, machine: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The machines are processes here, which only say what they would do to a folder."""
+    """The hosts are local processes that do a dry run on a directory."""
     for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)

@@ -174,7 +174,7 @@ def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
 def test_rotation_resumes_from_any_copy_of_the_file_and_never_reverts(
     cluster: dict[str, FakeHost], reached: int, copied: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The file was copied in one step, and the machines have got to another one since."""
+    """The file was copied at one step, and the hosts have since reached another."""
     steps = [parse_secrets(Path("secret").read_text())]
     for _ in range(3):
         steps.append(next_rotation_step(steps[-1]))
