@@ -1,7 +1,7 @@
-"""One process and its nodes. First comes what a start leaves for later: modules that most nodes never use.
+"""The running node: the daemon that drives the core, its services, reloading, snapshots and the process.
 
-Python's and the packages' modules import all that any program may need. Only `gossipd.py` calls this, so a
-program with the library is left alone.
+This module also holds the lazy import stubs. Only `gossipd.py` installs them, so programs that use the
+library are not affected.
 """
 
 from __future__ import annotations
@@ -14,7 +14,9 @@ from typing import Any
 
 
 def install_lazy_imports() -> None:
-    """Spare a node what is imported for other uses: 10 MiB, and 50 ms of CPU at its start."""
+    """Defer modules that dependencies import but a node rarely uses. Saves 10 MiB and 50 ms of CPU at
+    start-up.
+    """
     # Together 1.4 MiB.
     for name in ("difflib", "json", "msgspec.inspect", "pickle", "pprint", "shutil", "tokenize"):
         sys.modules.setdefault(name, _LazyModule(name))

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/services.py."""
+"""The start-up banner: where the node listens, and what a new user can do next."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 
 def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
+    """Return the lines shown above the shell's first prompt."""
     address = daemon.address
     known_as = f", known as {address}" if settings.node.advertise else ""
     lines = [f"gossipd listens on {settings.node.listen}{known_as}, state {daemon.status().own.state}"]
@@ -35,7 +36,7 @@ def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
 
 
 def describe_exposure(settings: Settings) -> str:
-    """Say what other machines can reach: `:5001` is open to them for gossip, and closed for all else."""
+    """Describe which of gossip, HTTP and DNS other hosts can reach. A bare `:port` exposes only gossip."""
     served = {"gossip": settings.node.listen, "pages": settings.http.listen, "DNS": settings.dns.listen}
     is_open = {what: not is_loopback(parse_listen_address(at)[0]) for what, at in served.items() if at}
     can = " and ".join(what for what, others in is_open.items() if others)
@@ -46,7 +47,7 @@ def describe_exposure(settings: Settings) -> str:
 
 
 def join_command(program: str, address: Address, settings: Settings) -> str:
-    """Return the command that joins another node to the one at this address."""
+    """Return a command line that starts a second node and joins it to the node at `address`."""
     host = f"[{address.host}]" if address.is_ipv6 else address.host
     second = f"{host}:{address.port % 65_535 + 1}" if address.is_loopback else "ITS_IP:5001"
     same = f" --set node.cluster={settings.node.cluster}" if settings.node.cluster else ""
@@ -55,6 +56,7 @@ def join_command(program: str, address: Address, settings: Settings) -> str:
 
 
 def web_ui_url(settings: Settings) -> str:
+    """Return the URL of the web UI. A wildcard in `http.listen` is replaced by the loopback address."""
     host, port = parse_listen_address(settings.http.listen)
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
     return f"http://{Address(host, port)}/"

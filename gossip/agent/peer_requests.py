@@ -1,4 +1,4 @@
-"""Calls to other nodes, one at a time to any peer; questions to many of them; and what the calls lack."""
+"""Serialise outbound requests, so that at most one is in flight to any peer."""
 
 from __future__ import annotations
 
@@ -11,33 +11,34 @@ from gossip.core.wire.address import Address
 
 
 class PeerRequests:
-    """The calls under way; `crashed` gets every greenlet that a bug has stopped."""
+    """A queue of requests for each peer. `on_crash` receives any greenlet that dies of an exception."""
 
     def __init__(self, on_crash: Callable[[Greenlet], None]) -> None:
         self._on_crash = on_crash
         self._latest: dict[Address, Greenlet] = {}
 
     def latest(self, peer: Address) -> Greenlet | None:
-        """Return the last call to a peer that has not ended, or None."""
+        """Return the greenlet of the most recently queued request to `peer`, or None if all have finished."""
         return self._latest.get(peer)
 
     def start(self, peer: Address, request: Callable[[], object]) -> Greenlet:
-        """Make a call after all others to this peer, and return at once; the greenlet has its result."""
+        """Queue `request` behind earlier ones to `peer`. Never blocks; the greenlet's value is the result."""
         greenlet = gevent.spawn(self._run, peer, self._latest.get(peer), request)
         greenlet.link_exception(self._on_crash)
         self._latest[peer] = greenlet
         return greenlet
 
     def finish(self, within_s: float) -> None:
-        """Give the calls some time to end, then end them.
+        """Wait up to `within_s` for the requests to finish, then kill the latest one to each peer.
 
-        A caller that leaves before it has read the table stops a node of Pygossip for good. If a call still
-        isn't over, its peer hangs anyway.
+        The wait matters because Pygossip stops permanently if a client disconnects before it has read the
+        table. A peer that has not replied by then is hanging anyway.
         """
         gevent.joinall(list(self._latest.values()), timeout=within_s)
         gevent.killall(list(self._latest.values()), timeout=1)
 
     def _run(self, peer: Address, earlier: Greenlet | None, call: Callable[[], object]) -> object:
+        """Wait for the `earlier` request to the same peer, then run `request` and return its result."""
         try:
             if earlier is not None:
                 earlier.join()

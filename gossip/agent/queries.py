@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/peer_requests.py."""
+"""Fan a user's query out to members, and answer the built-in `retire` query."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ def query_members(
     timeout_s: float,
     tell: Callable[[QueryResponse], None],
 ) -> None:
-    """Ask these members at once, and `tell` of each as soon as it has answered, or can't or won't.
+    """Query `members` concurrently, and pass each outcome to `on_response` as it arrives. Blocks until done.
 
-    `ask(address, seconds)` returns a member's answer within that time, or raises NoAnswer.
+    `ask(address, seconds)` returns a member's answer within that time, or raises QueryError. All queries
+    share one deadline, `timeout_s` from now.
     """
     began = monotonic()
 
@@ -46,9 +47,11 @@ def query_members(
 
 
 def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: bool) -> bytes:
-    """Forget a machine that is gone for good, as `sender` wishes; raise NoAnswer if this node doesn't.
+    """Remove the tombstone of the decommissioned host whose address is `text`, and return the answer.
 
-    `has_secret`: the sender has shown that it has this cluster's secret.
+    The request is honoured if `sender` is this node, has proved that it has the cluster secret
+    (`has_secret`), or is listed in `hooks.accept_from`. Raise QueryError if it is not, or if the host is
+    neither dead nor has left. An unknown address is reported as such to any sender.
     """
     address = try_parse_address(text)
     row = None if address is None else node.explain(address).row

@@ -1,4 +1,8 @@
-"""The settings of a running node: how they change, and what the user sees of them."""
+"""Change a running node's settings, one at a time (`set`) or by reading the configuration again (`reload`).
+
+A change is validated first and then applied as a whole. Settings that need a restart keep their values and
+are reported as pending.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +36,10 @@ SettingsListener = Callable[[Settings], object]
 
 
 class ConfigReloader:
-    """The settings of one node while it runs. A change applies completely or not at all.
+    """The settings of one running node. A change applies completely or not at all.
 
-    `use` and all followers get the new settings after a change; none may fail. `reread` reads the settings
-    from where the start read them; without it a reload returns to those of the start.
+    After a change, `on_change` and all subscribers receive the new settings; none of them may raise. `reread`
+    loads the settings from their original sources. Without it, a reload restores the initial settings.
     """
 
     def __init__(
@@ -59,13 +63,17 @@ class ConfigReloader:
 
     @property
     def current(self) -> Settings:
+        """The settings in effect."""
         return self.live.current
 
     def subscribe(self, use: SettingsListener) -> None:
-        """Call `use` with the new settings after each change."""
+        """Call `listener` with the new settings after each change. It must not raise."""
         self._subscribers.append(use)
 
     def change(self, text: str) -> ConfigChange:
+        """Apply one `section.key=value`, validated like the file. Errors are returned in the result, not
+        raised.
+        """
         key = text.partition("=")[0].strip()
         if restart := _restart_rule(key):
             how = f" ({restart.instead} does it at once)" if restart.instead else ""
@@ -88,6 +96,7 @@ class ConfigReloader:
             return self._apply(wanted)
 
     def reload(self) -> ConfigChange:
+        """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
         with self._lock, self.reloading():
             try:
                 tuned = self._apply(self._reread(), is_reload=True)
@@ -102,7 +111,7 @@ class ConfigReloader:
         return tuned
 
     def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
-        """Use these settings, except for changes that need a restart."""
+        """Switch to the `wanted` settings, except for those that need a restart, and notify subscribers."""
         changes = [each for each in diff_settings(self.current, wanted) if _restart_rule(each.setting)]
         waiting = tuple(each for each in changes if not self._is_live_secret_change(each))
         settings = with_values(wanted, [(each.setting, each.previous) for each in waiting])
@@ -117,12 +126,12 @@ class ConfigReloader:
         return ConfigChange(changed, waiting)
 
     def _is_live_secret_change(self, change: SettingDifference) -> bool:
-        """Return whether a node that speaks TLS gets other secrets: it reads their files at each reload."""
+        """Return whether `change` alters `tls.secret` while TLS stays on, which needs no restart."""
         has_some = change.previous and change.value
         return change.setting == "tls.secret" and bool(has_some or self.current.tls.cert)
 
     def _adversary_conflict(self, settings: Settings) -> str | None:
-        """Return why this node can't use valid settings now, or None: its attack may not run with them."""
+        """Return why `settings` do not permit the running or configured adversarial strategy, or None."""
         attacks = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
         for strategy in filter(None, attacks):
             if refused := find_unmet_requirement(settings, strategy):
@@ -131,5 +140,6 @@ class ConfigReloader:
 
 
 def _restart_rule(key: str) -> Restart | None:
+    """Return the restart marker of the setting `key`, or None if it is unknown or can change at run time."""
     setting = find_setting_type(key)
     return setting.restart if setting is not None else None

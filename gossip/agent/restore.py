@@ -1,4 +1,9 @@
-"""TODO: split from gossip/agent/snapshot_store.py."""
+"""Restore a snapshot at start-up, and tell a node that has moved from a copy of a running node.
+
+If the snapshot was saved at another address, that address is probed. A node that has moved keeps its key,
+and uses it to sign a leave record for its former address (PROTOCOL.md, section 3). If the original still
+answers, this node is a copy, such as a cloned disk image, and generates a key of its own.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +41,10 @@ _REPLY_BYTES_MAX = 65_536
 
 
 def restore_snapshot(store: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None) -> Snapshot | None:
-    """Return what this node kept, also at another address; `ip` is the one to call from.
+    """Return the snapshot to start from, or None. It may have been saved under a former address.
 
-    Raise StoreError, and release the lock, if its file can't be read.
+    `source_ip` and `tls` are used to probe that address. If the node's own file cannot be read, release the
+    lock and raise SnapshotStoreError.
     """
     if store.path.exists():
         try:
@@ -63,7 +69,11 @@ def restore_snapshot(store: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy
 def _load_and_claim(
     store: SnapshotStore, found_in: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None
 ) -> Snapshot | None:
-    """Return what the node goes on with, after a call to the address that it had; raise StoreError."""
+    """Load the snapshot in `found_in`, and decide whether this node may keep its key.
+
+    Return None if the file is missing or damaged. A copy gets a new key, and leaves the file where it is.
+    Otherwise the file moves to `store`. Raise SnapshotStoreError.
+    """
     try:
         kept = found_in.load()
     except DamagedSnapshotError as damaged:
@@ -86,7 +96,10 @@ def _load_and_claim(
 
 
 def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | None) -> bytes | None:
-    """Return the key of the node that answers at an address: b"" if it shows none, None if nobody answers."""
+    """Return the public key of the node at `address`, b"" if it presents none, or None if it is unreachable.
+
+    The signature of the node's record is not verified.
+    """
     deadline, answer = monotonic() + _PROBE_TIMEOUT_S, b""
     try:
         connection = connect(address, ASK, deadline, source, tls)

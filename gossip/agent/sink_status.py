@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/services.py."""
+"""Report failing log sinks on the local terminal, because the log events about a failure may not arrive."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class SinkStatus:
-    """The sinks that take no events now, and why. `tell` shows a line to the user of this process."""
+    """Track the log sinks that are failing. `failing` maps each to the reason; `print_line` informs the user."""
 
     def __init__(self, log: NodeLog, tell: Callable[[str], None]) -> None:
         self._log = log
@@ -28,6 +28,9 @@ class SinkStatus:
         self.failing: dict[str, str] = {}
 
     def emit(self, event: Event) -> None:
+        """Log an event from a log shipper. If a sink failed, recovered or refused an event, also print a
+        line.
+        """
         self._log.emit(event)
         match event:
             case daemon_events.ShippingFailed(sink, reason):
@@ -44,5 +47,5 @@ class SinkStatus:
 
 
 def logs_to_stdio(log: LogSettings) -> bool:
-    """Return whether the log itself is this process's output, so that everything is told there already."""
+    """Return whether the log goes to stdout or stderr, where a separate warning would be a duplicate."""
     return log.file == "-" or not {"stdout", "stderr"}.isdisjoint(log.sinks)

@@ -1,8 +1,8 @@
-"""The snapshot of a node on disk: `Store` is its file, and `Keeper` saves to it while the node runs.
+"""Persist a node's snapshot: `SnapshotStore` owns the file, and `SnapshotWriter` saves in the background.
 
-The file has two lines: a header with the digest of the second line, and the snapshot as JSON. Only this user
-can read it, because the node's secret key is in it. A crash at any moment leaves a file that loads. A damaged
-file is renamed, never overwritten.
+The file has two lines: a header with the SHA-256 of the second line, and the snapshot as JSON. Its mode is
+0600, because it contains the node's private key. A save writes a temporary file, syncs it and renames it, so
+a crash at any moment leaves a loadable file. A damaged file is renamed, never overwritten.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ _RETRY_S = _SAVE_WAIT_S = 5.0
 
 
 class SnapshotStoreError(Exception):
-    """The data folder can't be used; the text is one line for the user."""
+    """The data directory cannot be used. The message is one line for the user."""
 
 
 class DamagedSnapshotError(Exception):
-    """The file wasn't a usable snapshot, and was renamed to `aside`."""
+    """The file was not a usable snapshot, and has been renamed to `moved_to`."""
 
     def __init__(self, reason: str, aside: Path) -> None:
         super().__init__(reason)
@@ -50,16 +50,18 @@ class DamagedSnapshotError(Exception):
 
 
 class _Header(msgspec.Struct, forbid_unknown_fields=True):
+    """The first line of a snapshot file."""
+
     format: str
     version: int
     sha256: str
 
 
 class SnapshotStore:
-    """The snapshot file of one node; it is locked until `close`."""
+    """The snapshot file of the node at one address, locked against other processes until `close`."""
 
     def __init__(self, directory: str, address: Address) -> None:
-        """Create the folder if it is missing, and lock the file; raise StoreError if that fails."""
+        """Create the directory if it is missing, and take the lock. Raise SnapshotStoreError on failure."""
         self.address = address
         in_use = f"another process runs {address} on it; stop that one, or choose another folder or address"
         with translate_directory_errors("node.data_dir", directory, in_use, SnapshotStoreError):
@@ -70,9 +72,10 @@ class SnapshotStore:
                 self.path.chmod(0o600)  # a backup may have come back without modes
 
     def load(self) -> Snapshot | None:
-        """Return the snapshot, or None if there is no file. It may be from before the node's address changed.
+        """Return the snapshot, or None if there is no file. The snapshot may carry the node's former address.
 
-        Rename a damaged file and raise DamagedFile; raise StoreError if the file can't be read or renamed.
+        Rename a damaged file and raise DamagedSnapshotError. Raise SnapshotStoreError if the file cannot be
+        read or renamed.
         """
         try:
             data = self.path.read_bytes()
@@ -93,7 +96,7 @@ class SnapshotStore:
         raise DamagedSnapshotError(reason, aside)
 
     def adopt(self, other: SnapshotStore) -> None:
-        """Take over another one's file, in one step; raise StoreError."""
+        """Atomically rename the file of `other` to this store's path. Raise SnapshotStoreError."""
         try:
             os.replace(other.path, self.path)
         except OSError as error:
@@ -102,7 +105,7 @@ class SnapshotStore:
             other.path.with_suffix(".lock").unlink()
 
     def save(self, snapshot: Snapshot) -> None:
-        """Write the snapshot, or raise OSError. A crash leaves either the old file or the new one."""
+        """Write the snapshot atomically and durably, or raise OSError. This blocks, so call it in a thread."""
         body = msgspec.json.encode(snapshot)
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")
@@ -124,6 +127,7 @@ class SnapshotStore:
         self._lock.release()
 
     def _parse(self, data: bytes) -> Snapshot:
+        """Decode a file and verify its version, digest and addresses. Raise ValueError or MsgspecError."""
         head, _, body = data.partition(b"\n")
         header = msgspec.json.decode(head, type=_Header)
         if header.format != _FORMAT or header.version != _VERSION:
@@ -140,10 +144,10 @@ class SnapshotStore:
 
 
 class SnapshotWriter:
-    """Saves the snapshots that `take` returns, a second after something changed, and when the node stops.
+    """Save the result of `take_snapshot` a second after a change (debounced), and once more at shutdown.
 
-    A thread writes them, so a slow disk delays nothing else. After a failure the keeper tries again, and logs
-    only the first one. `problem` says why the last one couldn't be saved, or nothing.
+    A thread does the writing, so a slow disk delays nothing else. A failed save is retried, and only the
+    first failure in a row is logged. `last_error` describes why the latest save failed, or is "".
     """
 
     def __init__(
@@ -164,7 +168,7 @@ class SnapshotWriter:
         self.last_error = ""
 
     def schedule_save(self) -> None:
-        """Save soon; after `close` not at all. Never blocks."""
+        """Request a save soon. Never blocks, and does nothing after `close`."""
         if self._is_closing:
             return
         self._is_due = True
@@ -174,7 +178,10 @@ class SnapshotWriter:
             self._saver.link_exception(self._on_crash)
 
     def save(self) -> str:
-        """Save now, and return why that failed, or nothing. Don't wait long for a slow disk."""
+        """Save now, wait up to five seconds, and return `last_error`.
+
+        If the disk is slower than that, the result still describes the previous save.
+        """
         if not self._is_closing:
             self.schedule_save()
             self._waiting.append(saved := Flag())
@@ -183,7 +190,7 @@ class SnapshotWriter:
         return self.last_error
 
     def close(self, within_s: float) -> None:
-        """Save for the last time, within `within_s`, and release the lock."""
+        """Save one last time and release the lock. If that takes over `within_s`, log it and keep the lock."""
         if self._is_closing:
             return
         self.schedule_save()  # this save follows one that is still running
@@ -198,10 +205,12 @@ class SnapshotWriter:
             self._record_result(OSError(f"not within {within_s:.1f} s"))
 
     def abandon(self) -> None:
+        """Release the lock without a final save."""
         self._is_closing = True
         self._store.close()
 
     def _save_while_due(self) -> None:
+        """Wait, save, and repeat for as long as there are unsaved changes or the save fails."""
         while self._is_due:
             self._hurry.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
             self._hurry.clear()
@@ -220,6 +229,7 @@ class SnapshotWriter:
             self._is_due = self._is_due or bool(self.last_error)
 
     def _record_result(self, error: OSError | None) -> None:
+        """Update `last_error`, and log when saving starts to fail or recovers."""
         path, before = str(self._store.path), self.last_error
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
         if error is not None and not before:

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/services.py."""
+"""Errors that prevent the process from starting, with advice for the user."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class StartError(Exception):
-    """The process can't start. The text for the user says what was `found` and, perhaps, what to `do`."""
+    """The process cannot start. The message states the `problem` and, if one is known, the `remedy`."""
 
     def __init__(self, problem: str, remedy: str = "") -> None:
         super().__init__(f"{problem}; {remedy}" if remedy else problem)
@@ -28,7 +28,7 @@ _LISTEN_ERRORS: Final = {
 
 
 def listen_error(key: str, where: str, error: OSError) -> StartError:
-    """Return why a node can't listen where a setting says, and how to give it another value."""
+    """Return the StartError for failing to listen at `address`, which is the value of the setting `key`."""
     listen = where if key == "node.listen" else f"{key} = {where}"
     if error.errno not in _LISTEN_ERRORS:
         return StartError(f"{listen}: cannot listen there ({error.strerror or error})")

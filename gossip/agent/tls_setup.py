@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/reload.py."""
+"""Load and reload a node's TLS policy. The TLS modules are imported only if TLS is on."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 def load_tls(
     settings: TlsSettings, own: Address, emit: Callable[[Event], None], *, allow_invalid_dates: bool = False
 ) -> TlsPolicy | None:
-    """Read the files for TLS, or return None if it is off; raise ConfigError if one can't be used.
+    """Return the node's TLS policy, or None if TLS is off. Raise ConfigError if a file cannot be used.
 
-    `emit` gets events about the certificate, which needn't be valid yet if it `may_wait`: the clock may be
-    wrong.
+    `emit` receives events about the certificate. `allow_invalid_dates` accepts a certificate outside its
+    validity period, because the clock may be wrong.
     """
     if settings.mode == "off":
         return None
@@ -37,7 +37,7 @@ def load_tls(
 
 
 def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
-    """Read the files at a reload, and return what `Tuning.read_along` should."""
+    """Read the TLS files again. Return an error message, the first change in their contents, or None."""
     before, problem = tls.file_summaries, tls.reload(settings.tls)
     changes = (
         SettingDifference(key, before[key], now)

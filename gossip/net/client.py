@@ -1,7 +1,8 @@
-"""One call: connect, say the request if there is one, and read the answer to its end.
+"""The request client: connect to a peer, send one optional request line, and read the reply to its end.
 
-Nothing here judges what the answer says. With `tls`, the settings decide whether the node calls a peer over
-TLS, in plain text, or first one way and then the other.
+Replies are not interpreted here. If the node has a `TlsPolicy`, the policy lists the transports to try (TLS,
+a sealed request, plain text), and the client falls back to the next one when the peer does not speak the
+previous one.
 """
 
 from __future__ import annotations
@@ -68,10 +69,12 @@ def send_request(
     *,
     accepts_sealed: bool = False,
 ) -> RawReply | RequestFailure:
-    """Say `request` (one line without its newline, b"" for nothing) and return what `peer` answers.
+    """Send `request` to `peer` and return the reply, or a failure. Network errors are returned, never raised.
 
-    A fault of the peer never raises an exception. The call comes from the local IP `source`, or from any if
-    that is None. It ends early only after a line that begins with `enough`, if that is given.
+    `request` is one line without its newline; with b"" nothing is sent and the peer replies with its legacy
+    table. A non-empty `stop_prefix` ends reading after the first line that starts with it. `timeout_s` covers
+    all transports together. `source` is the local IP to connect from, or None for any. `accepts_sealed` means
+    that the peer's record advertises sealed requests.
     """
     deadline = monotonic() + timeout_s
     ways = tls.transports_for(peer, request, accepts_sealed=accepts_sealed) if tls is not None else (None,)
@@ -100,7 +103,10 @@ def send_request(
 def connect(
     peer: Address, line: bytes, deadline: float, source: str | None, tls: TlsPolicy | None = None
 ) -> Connection:
-    """Connect to one of our nodes in the way that it understands, and say a line; raise OSError."""
+    """Connect to a native peer, send `line`, and return the open connection. Raise OSError.
+
+    Transports are tried in the order that `tls` gives. `deadline` is a monotonic time.
+    """
     ways = tls.transports_for(peer) if tls is not None else (None,)
     for way in ways[:-1]:
         try:
@@ -119,7 +125,11 @@ def connect_via(
     source: str | None,
     limits: PullSettings,
 ) -> Connection:
-    """Connect in plain text or by TLS (`way`), and say a line if there is one; raise OSError."""
+    """Connect over one transport, and send `line` unless it is empty. Raise OSError.
+
+    A callable `transport` performs the TLS handshake; anything else means plain text. If the peer answers the
+    handshake in plain text, its table is drained within `limits` before PlaintextPeerError is raised.
+    """
     sock = socket.socket(socket.AF_INET6 if peer.is_ipv6 else socket.AF_INET, socket.SOCK_STREAM)
     try:
         _prepare_socket(sock, line, source)
@@ -147,7 +157,10 @@ def _start_request(
     source: str | None,
     limits: PullSettings,
 ) -> Readable:
-    """Do what `dial` does, for a single answer."""
+    """Connect and send one request, and return the object to read its reply from. Raise OSError.
+
+    Like `connect_via`, but uses the cheaper `PlainConnection` when the transport needs no handshake.
+    """
     if callable(transport):
         return connect_via(peer, transport, line, deadline, source, limits)
     line = line if transport is None else transport.line
@@ -164,7 +177,10 @@ def _start_request(
 
 
 def _prepare_socket(sock: Any, line: bytes, source: str | None) -> None:
-    """Let a socket call from an IP, and say a line at once if there is one."""
+    """Bind `sock` to `source`, if given, and let `line` travel with the last packet of the TCP handshake.
+
+    Raise SourceIpLostError if binding fails.
+    """
     if source is not None:
         try:
             bind_source_ip(sock, source)
@@ -175,7 +191,7 @@ def _prepare_socket(sock: Any, line: bytes, source: str | None) -> None:
 
 
 class SourceIpLostError(OSError):
-    """This machine has lost the IP that the node calls from. So it reaches nobody, as without a cable."""
+    """The host no longer has the node's source IP. Every peer is unreachable, as if the cable were pulled."""
 
     def __init__(self, source: str) -> None:
         super().__init__(errno.ENETUNREACH, f"this machine doesn't have the IP {source} any more")
@@ -184,7 +200,10 @@ class SourceIpLostError(OSError):
 def drain_legacy_table(
     connection: Connection, received: bytes, limits: PullSettings, deadline: float
 ) -> None:
-    """Read a classic table to its end: a seed's server stops for good if a caller hangs up first."""
+    """Read and discard the rest of a legacy table that began with `received`. Socket errors are ignored.
+
+    Pygossip's server stops permanently if a client disconnects before it has read the whole table.
+    """
     reader = ReplyReader(limits.max_bytes, limits.max_lines)
     if reader.feed(received) is None:
         with suppress(OSError):
@@ -194,6 +213,11 @@ def drain_legacy_table(
 def _read_result(
     connection: Readable, reader: ReplyReader, quiet_s: float, deadline: float
 ) -> RawReply | RequestFailure:
+    """Read a reply and classify the outcome.
+
+    Socket errors, a timeout or reset before the first whole line, and the peer's two TLS refusal lines become
+    failures. Anything else is returned as a reply, even if it is truncated.
+    """
     try:
         end = _read_reply(connection, reader, quiet_s, deadline)
     except OSError as error:
@@ -212,6 +236,10 @@ def _read_result(
 
 
 def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
+    """Convert a socket or TLS error to a failure, which is marked as local if the peer is not to blame.
+
+    `received` is the number of bytes read before the error.
+    """
     if isinstance(error, TlsError):
         is_ours = error.reason is TlsReason.NAME_UNANSWERED
         return RequestFailure(str(error.reason), received, is_local=is_ours, detail=error.detail)
@@ -225,6 +253,11 @@ def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
 
 
 def _read_reply(connection: Readable, reader: ReplyReader, quiet_s: float, deadline: float) -> ReplyEnd:
+    """Feed `reader` from `connection` until the reply ends, and return why it ended.
+
+    After the first byte, a pause of `quiet_s` also ends the reply. Errors other than timeouts and resets are
+    raised.
+    """
     while True:
         left_s = deadline - monotonic()
         if left_s <= 0:
@@ -244,15 +277,16 @@ def _read_reply(connection: Readable, reader: ReplyReader, quiet_s: float, deadl
 
 
 def _errno_name(error: OSError) -> str:
+    """Return the symbolic errno in lower case, such as "eacces", or "os_error" if there is none."""
     return errno.errorcode.get(error.errno or 0, "os_error").lower()
 
 
 class PlainConnection:
-    """A connection in plain text for one call.
+    """A plaintext connection for one request, which waits on the event loop directly.
 
-    It begins to connect as soon as it is made. What goes wrong on the way is raised by the first wait.
-    gevent's sockets would wait twice, and make some objects for each time-out: too much for a node that calls
-    all others.
+    The constructor starts a non-blocking connect; most connection errors surface at the first send or
+    receive. A gevent socket would wait twice (to connect, then to read) and allocate several objects per
+    timeout, which matters when a node probes all of its peers at once.
     """
 
     def __init__(self, sock: _socket.socket, peer: Address, timeout_s: float) -> None:
@@ -267,11 +301,14 @@ class PlainConnection:
             _raise_for_errno(failed)
 
     def settimeout(self, timeout_s: float, /) -> None:
-        """Wait so long from now on, each time."""
+        """Set the timeout that applies to each later wait."""
         self._timeout_s = timeout_s
 
     def send_line(self, line: bytes) -> None:
-        """Send a line. It fits into the buffer of a new connection."""
+        """Send a line, waiting for the connection if necessary. Raise OSError.
+
+        The line includes its newline, and must fit into the send buffer of a new connection.
+        """
         if self._try_send(line):
             return
         writable = self._loop.io(self._sock.fileno(), _WRITE)
@@ -283,7 +320,7 @@ class PlainConnection:
         self._try_send(line)
 
     def recv(self, size: int, /) -> bytes:
-        """Return what has come, or b"" at the end of the connection; raise OSError."""
+        """Wait for data and return it, or b"" once the peer has closed. Raise OSError or TimeoutError."""
         while True:
             if self._may_be_readable:
                 try:
@@ -301,7 +338,7 @@ class PlainConnection:
         self._sock.close()
 
     def _try_send(self, line: bytes) -> bool:
-        """Return False if the connection isn't there yet."""
+        """Send without waiting. Return False if the connection is not established yet."""
         try:
             self._sock.send(line)
         except (BrokenPipeError, ConnectionResetError):
@@ -313,6 +350,7 @@ class PlainConnection:
         return True
 
     def _wait(self, watcher: Any) -> None:
+        """Block this greenlet until the I/O `watcher` fires, or raise TimeoutError."""
         waiter = Waiter()
         timer = self._loop.timer(self._timeout_s, priority=_LOW_PRIORITY)
         watcher.start(waiter.switch, True)
@@ -327,5 +365,6 @@ class PlainConnection:
 
 
 def _raise_for_errno(number: int) -> None:
+    """Raise the OSError for an errno value, unless the value is 0."""
     if number:
         raise OSError(number, os.strerror(number))

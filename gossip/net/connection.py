@@ -1,4 +1,4 @@
-"""TODO: split from gossip/net/client.py."""
+"""The socket operations that plaintext and TLS connections have in common."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class Readable(Protocol):
-    """What an answer is read from."""
+    """Anything that a reply can be read from."""
 
     def settimeout(self, timeout_s: float, /) -> None: ...
     def recv(self, size: int, /) -> bytes: ...
@@ -17,7 +17,7 @@ class Readable(Protocol):
 
 
 class Connection(Readable, Protocol):
-    """What a socket of gevent and a `TlsStream` have in common."""
+    """A two-way connection: a gevent socket or a `TlsConnection`."""
 
     def recv(self, size: int, flags: int = 0, /) -> bytes: ...
     def sendall(self, data: bytes, /) -> None: ...

@@ -1,10 +1,13 @@
-"""The listener answers each caller at once, in one write, and ends the connection.
+"""The gossip port's listener: answer each client with one write where possible, then close the connection.
 
-If a caller speaks first, its line comes with the last packet of the handshake, so it is there at accept. Only
-Linux can do that: on other systems it comes a moment later, so callers who may be there get that moment. All
-others get the classic table. The accept callback serves both itself, on the raw descriptor, which costs
-little more than in C. If a caller takes longer, because the answer doesn't fit into one write or the node
-lies, it gets a greenlet for a limited time and delays nobody else.
+A client either sends one request line that starts with `#`, or sends nothing and gets the legacy table. A
+Linux client sends its line with the last packet of the TCP handshake, so the line is readable at accept time.
+From other systems the line arrives slightly later, so silent clients that may be on such a system get a short
+grace period.
+
+The accept callback serves both kinds inline, on the raw descriptor, at little more than the cost of a C
+server. If the reply does not fit into one write, or adversarial gossip draws it out, the client gets its own
+greenlet with a deadline and delays nobody else. When the client limit is reached, the oldest is evicted.
 """
 
 from __future__ import annotations
@@ -49,15 +52,15 @@ _IPS_MAX = 4096
 
 
 class Listener(StreamServer):  # type: ignore[misc]
-    """Answers every caller. A misbehaving caller affects only its own connection.
+    """Serve the gossip port in plain text. A misbehaving client affects only its own connection.
 
-    `answer(IP, line)` returns what a caller gets. The line has no newline, and is b"" if the caller said
-    nothing that begins with `#`; a crowd from one IP that says nothing shares an answer. If the answer is
-    None, the caller asks for a stream, and `on_stream(connection, IP, line, the IPs that its certificate is
-    for, or None)` owns the connection from then on. Neither of them may wait.
+    `handle_request(ip, line)` returns the reply. The line has no newline, and is b"" if the client sent no
+    line that starts with `#`. Silent clients from one IP may share a reply within an accept batch. If the
+    reply is None, `on_stream(connection, ip, line, certificate_ips)` takes ownership of the connection;
+    `certificate_ips` is None without TLS. Neither callback may block.
 
-    `on_crash` gets every greenlet that a bug has stopped. `on_exhausted` is called when descriptors or memory
-    run out, once a minute at most.
+    `on_crash` receives any greenlet that dies of an exception. `on_exhausted` is called at most once a minute
+    when file descriptors or memory run out.
     """
 
     def __init__(
@@ -97,19 +100,20 @@ class Listener(StreamServer):  # type: ignore[misc]
         self.apply_settings(settings)
 
     def apply_settings(self, settings: ListenerSettings) -> None:
+        """Apply new limits and timeouts. The backlog of the listening socket does not change."""
         self._timeout_s = settings.answer_timeout_s
         self._send_buffer = settings.send_buffer_bytes or sys.maxsize
         self._max_clients = max(1, min(settings.max_callers, open_files_limit() - _OTHER_DESCRIPTORS))
 
     @property
     def client_counts(self) -> tuple[int, int]:
-        """How many callers are connected now, and how many were accepted since the start; no streams."""
+        """The number of clients being served or lingering (not streams), and the total accepted so far."""
         return len(self._lingering) + len(self._clients), self._accepted
 
     def do_read(self) -> None:
-        """Accept and serve callers while there are any.
+        """Accept and serve a batch of clients; gevent calls this when the listening socket is readable.
 
-        Return after a number of callers or bytes, too, so that other greenlets can run.
+        A batch is limited in clients and in bytes, so that other greenlets can run.
         """
         accept, ready, tables = self.socket._accept, self._ready, self._tables
         tables.clear()
@@ -151,13 +155,13 @@ class Listener(StreamServer):  # type: ignore[misc]
                 return
 
     def close_clients(self) -> None:
-        """Disconnect the remaining callers, but not the streams; call it after `stop`."""
+        """Disconnect the remaining clients, but not the streams. Call this after `stop`."""
         self._silent.close()
         gevent.killall(list(self._clients))
         self._lingering.close()
 
     def _handle_client(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
-        """Serve a caller, or begin to; return how many bytes were written."""
+        """Serve a newly accepted client, or start its grace period. Return the bytes written inline."""
         if has_spoken:
             return self._read_and_serve(sock, host, has_spoken=True)
         if self._should_wait_for_request(host):
@@ -170,11 +174,12 @@ class Listener(StreamServer):  # type: ignore[misc]
         return self._dispatch_reply(sock, host, b"", answer, is_quiet=True)
 
     def _should_wait_for_request(self, host: str) -> bool:
-        """Tell whether to wait a moment for the line of a silent caller.
+        """Return whether a silent client from `host` gets a grace period to send its request line.
 
-        That is so for an IP of which a line has come late, and a few times a second for all others: most have
-        nothing to say. Our own nodes say nothing in their first call. Where this system can't speak at once,
-        neither can the others on this machine.
+        An IP that has sent a late line before always gets one, and so does every IP if this system lacks
+        TCP_DEFER_ACCEPT, because then clients on the same host lack it too. Other IPs get a few per second,
+        since most of them only want the table, and none on first contact, when native peers send nothing
+        either.
         """
         if len(self._silent) >= _SILENT_MAX:
             return False
@@ -190,7 +195,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         return self._waits_this_second[host] <= _WAITS_PER_SECOND
 
     def _serve_after_wait(self, sock: _socket.socket, host: str) -> None:
-        """Serve a caller after its moment to speak."""
+        """Serve a client whose grace period has ended, and remember its IP if a request line arrived late."""
         try:
             first = sock.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
         except BlockingIOError:
@@ -204,7 +209,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._read_and_serve(sock, host, has_spoken=True)
 
     def _read_and_serve(self, sock: _socket.socket, host: str, *, has_spoken: bool) -> int:
-        """Serve a caller by what it has said so far."""
+        """Consume the client's request line, if it has sent one, and reply. Return the bytes written inline."""
         request, is_quiet = b"", True
         if has_spoken:
             try:
@@ -219,7 +224,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         )
 
     def _reply_or_close(self, sock: _socket.socket, host: str, request: bytes) -> ListenerReply | None:
-        """Return the answer for a caller, who is let go if there is none because of a bug."""
+        """Return the handler's reply to `request`. If the handler raises, close `sock` and re-raise."""
         try:
             return self._handle_request(host, request)
         except BaseException:
@@ -229,7 +234,10 @@ class Listener(StreamServer):  # type: ignore[misc]
     def _dispatch_reply(
         self, sock: _socket.socket, host: str, request: bytes, answer: ListenerReply | None, *, is_quiet: bool
     ) -> int:
-        """Answer a caller, or begin to; return how many bytes were written."""
+        """Hand a stream to `on_stream`, write a bytes reply inline, or spawn a greenlet for a stepwise reply.
+
+        Return the bytes written inline. `is_drained` means that the client's input has been read completely.
+        """
         if answer is None:
             self._on_stream(self._to_gevent_socket(sock), host, request, None)
         elif isinstance(answer, bytes):
@@ -239,7 +247,10 @@ class Listener(StreamServer):  # type: ignore[misc]
         return 0
 
     def _send_inline(self, sock: _socket.socket, answer: bytes, *, is_quiet: bool) -> int:
-        """Write an answer, and leave to a greenlet what doesn't fit. `is_quiet`: nothing is left unread."""
+        """Write a reply without blocking, and leave any remainder to a greenlet. Return the bytes written.
+
+        `is_drained` means that no input is unread, so a short reply can be followed by an immediate close.
+        """
         if len(answer) > self._send_buffer and len(self._lingering) + len(self._clients) >= _MANY_CLIENTS:
             try_setsockopt(sock, _socket.SOL_SOCKET, _socket.SO_SNDBUF, self._send_buffer)
         try:
@@ -258,7 +269,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         return sent
 
     def _linger(self, sock: _socket.socket) -> None:
-        """End an answer, and the connection once the caller has ended its side."""
+        """Half-close after a reply, and keep the socket until the client closes or `_LINGER_S` has passed."""
         try:
             sock.shutdown(_socket.SHUT_WR)
         except OSError:  # the caller is gone
@@ -268,11 +279,12 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._lingering.add(sock)
 
     def _free_slot(self) -> None:
+        """Evict clients until there is room for one more."""
         while len(self._lingering) + len(self._clients) >= self._max_clients:
             self._evict_oldest()
 
     def _evict_oldest(self) -> None:
-        """Disconnect the caller that has been here longest. Callers that have their answer go first."""
+        """Disconnect the oldest lingering client or, if there is none, the oldest client still being served."""
         if len(self._lingering):
             self._lingering.end_oldest()
         elif self._clients:
@@ -282,6 +294,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             longest.kill(block=False)
 
     def _back_off(self, error: OSError) -> None:
+        """React to resource exhaustion: pause accepting, evict one client, and report `error` once a minute."""
         self.stop_accepting()
         self._evict_oldest()
         if monotonic() - self._exhausted_logged >= _EXHAUSTED_LOGGED_EVERY_S:
@@ -292,10 +305,13 @@ class Listener(StreamServer):  # type: ignore[misc]
     # Callers that take longer, in a greenlet each.
 
     def _to_gevent_socket(self, sock: _socket.socket) -> socket.socket:
+        """Move the descriptor of a raw socket into a new gevent socket."""
         return socket.socket(self._family, socket.SOCK_STREAM, 0, fileno=sock.detach())
 
     def _spawn_client(self, serve: Callable[..., None], sock: socket.socket, *args: object) -> None:
-        """Run `serve` in a greenlet, and close the socket afterwards, even if the greenlet never began."""
+        """Run `serve(sock, *args)` in a greenlet. Close `sock` afterwards, even if the greenlet never
+        started.
+        """
         self._free_slot()
         greenlet = gevent.spawn(serve, sock, *args)
         self._clients[greenlet] = None
@@ -303,11 +319,12 @@ class Listener(StreamServer):  # type: ignore[misc]
         greenlet.rawlink(lambda _: self._release_client(greenlet, sock))
 
     def _release_client(self, greenlet: Greenlet, sock: socket.socket) -> None:
+        """Free the slot of a finished greenlet and close its socket."""
         self._clients.pop(greenlet, None)
         sock.close()
 
     def _serve(self, sock: socket.socket, answer: ListenerReply, sent: int = 0) -> None:
-        """Send an answer, or the rest of one, until the deadline."""
+        """Send a reply from offset `sent` within the timeout, then linger. Socket errors are ignored."""
         whole = False
         with suppress(OSError):  # the caller is gone, or was too slow
             whole = self._send(sock, answer, sent)
@@ -315,11 +332,15 @@ class Listener(StreamServer):  # type: ignore[misc]
             self._hand_over_to_linger(sock)
 
     def _hand_over_to_linger(self, sock: socket.socket) -> None:
+        """Move the current greenlet's client, whose reply is complete, to the lingering connections."""
         self._clients.pop(gevent.getcurrent(), None)  # to free its place for `_end`
         self._linger(_socket.socket(self._family, _socket.SOCK_STREAM, 0, sock.detach()))
 
     def _send(self, sock: Any, answer: ListenerReply, sent: int = 0) -> bool:
-        """Send an answer; return False if the time is up. Of an answer in one piece, skip `sent` bytes."""
+        """Send a reply and account for its memory. Return False if time ran out between steps; raise OSError.
+
+        For a bytes reply, the first `sent` bytes are skipped.
+        """
         if isinstance(answer, bytes):
             with self._reply_memory.holding([answer]):
                 return self._send_steps(sock, iter([memoryview(answer)[sent:]]))
@@ -328,7 +349,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             return self._send_steps(sock, answer)
 
     def _send_steps(self, sock: Any, steps: Iterator[ReplyStep | memoryview]) -> bool:
-        """Send the steps of an answer; return False if the time is up."""
+        """Send each bytes step and sleep for each numeric one. Return False if time ran out; raise OSError."""
         deadline = monotonic() + self._timeout_s
         for step in steps:
             left_s = deadline - monotonic()
@@ -344,17 +365,18 @@ class Listener(StreamServer):  # type: ignore[misc]
 
 
 def parse_request_line(said: bytes) -> bytes:
-    """Return the whole line that begins with `#` at the start of what a caller said, or b""."""
+    """Return the first line of `received` without its newline, or b"" unless it is whole and starts with `#`."""
     return said[: said.find(b"\n")] if said.startswith(b"#") and b"\n" in said else b""
 
 
 def _drain_and_close(sock: _socket.socket, _: str) -> None:
+    """Discard pending input and close the socket, so that closing does not reset the connection."""
     discard_input(sock)
     sock.close()
 
 
 def discard_input(sock: Any) -> bool:
-    """Read what has come, up to a limit; return whether the other side has ended."""
+    """Discard up to 128 KiB of pending input without blocking. Return whether the peer has closed or reset."""
     try:
         for _ in range(_DISCARD_CHUNKS_MAX):
             if not sock.recv(_CHUNK, _socket.MSG_DONTWAIT):

@@ -1,7 +1,9 @@
-"""Questions from node to node: one connection each, on which the answer comes back.
+"""The transport for user queries: one connection per query, on which the response comes back.
 
-#answer 13        and then so many bytes of UTF-8, or
-#none no hook     why there is no answer
+The client sends a signed `#question` line. The response is one of:
+
+    #answer 13        followed by that many bytes of UTF-8
+    #none no hook     the reason why there is no answer
 """
 
 from __future__ import annotations
@@ -33,13 +35,17 @@ _FIRST_LINE = re.compile(rb"#(?:answer ([0-9]{1,4})|none ([^\n]{1,%d}))\n" % _RE
 
 
 class QueryError(Exception):
-    """There is no answer; the text says why, for the user who asked."""
+    """A query got no answer. The message gives the reason and is shown to the user who asked."""
 
 
 def send_query(
     peer: Address, line: bytes, timeout_s: float, source: str | None, tls: TlsPolicy | None = None
 ) -> str:
-    """Ask a node by a signed line (without its newline), and return its answer; raise NoAnswer."""
+    """Send a signed query line (without its newline) to `peer`, and return the answer. Raise QueryError.
+
+    If the line arrives too late, the peer replies with its legacy table, and the query is sent again. There
+    are three attempts, all within `timeout_s`.
+    """
     deadline = monotonic() + timeout_s
     try:
         for _ in range(_ATTEMPTS):
@@ -55,9 +61,10 @@ def send_query(
 
 
 def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s: float) -> None:
-    """Reply with what `find` returns, or with the NoAnswer that it raises.
+    """Run `handler`, send its result or its QueryError as the response, and close the connection.
 
-    If the caller leaves before, `find` ends: nobody wants a program to run long after the question.
+    If the client disconnects first, the handler is killed, so that a hook does not outlive its query.
+    `timeout_s` limits only the sending, which may raise OSError.
     """
     finding, leaving = gevent.spawn(_run_handler, handler), gevent.spawn(_wait_for_disconnect, connection)
     leaving.link(lambda _: finding.kill(block=False))
@@ -72,6 +79,7 @@ def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s:
 
 
 def _run_handler(find: Callable[[], bytes]) -> bytes | QueryError:
+    """Return the handler's answer, or the QueryError that it raised."""
     try:
         return find()
     except QueryError as none:
@@ -79,13 +87,14 @@ def _run_handler(find: Callable[[], bytes]) -> bytes | QueryError:
 
 
 def _wait_for_disconnect(connection: Connection) -> None:
+    """Block until the client closes the connection or sends anything more."""
     with suppress(OSError):
         connection.settimeout(_HANDLER_TIMEOUT_MAX_S)
         connection.recv(1)
 
 
 def send_response(connection: Connection, answer: bytes | QueryError, timeout_s: float) -> None:
-    """Send an answer, or why there is none, and end the connection."""
+    """Send an answer or an error, truncated to the protocol's limit, and close the connection. Raise OSError."""
     if isinstance(answer, QueryError):
         data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
     else:
@@ -96,7 +105,10 @@ def send_response(connection: Connection, answer: bytes | QueryError, timeout_s:
 
 
 def _read_response(connection: Connection, deadline: float) -> bytes | None:
-    """Read an answer, or return None if the peer sent its table: the question came too late."""
+    """Read a response and return the answer, or None if the peer sent its legacy table instead.
+
+    Raise QueryError for a `#none` response or an early close, and OSError for other socket errors.
+    """
     data = b""
     while True:
         connection.settimeout(seconds_left(deadline))

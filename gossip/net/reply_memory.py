@@ -35,6 +35,7 @@ class ReplyMemory:
             self._release(getcurrent())
 
     def _add(self, sender: Greenlet, buffers: Sequence[bytes]) -> None:
+        """Count the buffers of `sender`, and kill older senders while the total exceeds the limit."""
         self._buffers[sender] = buffers
         for buffer in buffers:
             if not self._references[id(buffer)]:
@@ -46,6 +47,7 @@ class ReplyMemory:
             oldest.kill(block=False)
 
     def _release(self, sender: Greenlet) -> None:
+        """Stop counting the buffers of `sender`. Does nothing if they were already released."""
         for buffer in self._buffers.pop(sender, ()):
             self._references[id(buffer)] -= 1
             if not self._references[id(buffer)]:

@@ -1,4 +1,9 @@
-"""Resolve host names to addresses. One that isn't answered holds up no other, and isn't taken for gone."""
+"""Resolve host names without blocking the event loop.
+
+`getaddrinfo` runs in gevent's thread pool. Concurrent lookups of one name are coalesced (singleflight), so a
+hanging name server ties up one thread per name. A temporary failure is distinguished from a name that does
+not exist, and the last known addresses stay in use meanwhile (serve-stale).
+"""
 
 from __future__ import annotations
 
@@ -22,29 +27,33 @@ _getaddrinfo = get_original("socket", "getaddrinfo")
 
 
 class SharedLookups:
-    """Runs look-ups, only one at a time for each key.
+    """Run at most one lookup per key at a time, and share its result among all who wait for it.
 
-    If a caller gives up, its look-up goes on, and the next caller waits for the same one: it may hang, and
-    holds a thread meanwhile.
+    A lookup continues when its caller gives up, and the next caller joins it, because it may hang and occupy
+    a thread.
     """
 
     def __init__(self) -> None:
         self._in_flight: dict[Hashable, Greenlet] = {}
 
     def result(self, key: Hashable, look_up: Callable[[], Any]) -> Any:
-        """Return the result of a look-up, or raise its OSError. The caller sets a deadline, as a Timeout."""
+        """Wait for the lookup of `key` and return its result, or raise its OSError.
+
+        There is no timeout; wrap the call in a `gevent.Timeout`.
+        """
         found = self.start(key, look_up).get()
         if isinstance(found, OSError):
             raise found
         return found
 
     def start(self, key: Hashable, look_up: Callable[[], Any]) -> Greenlet:
-        """Begin a look-up, unless one is under way. The greenlet's value is its result, or its OSError."""
+        """Start `lookup` unless one is running for `key`. The greenlet's value is the result or an OSError."""
         if key not in self._in_flight:
             self._in_flight[key] = gevent.spawn(self._run, key, look_up)
         return self._in_flight[key]
 
     def _run(self, key: Hashable, look_up: Callable[[], Any]) -> Any:
+        """Run `lookup`, return its result or its OSError, and allow a new lookup for `key`."""
         try:
             return look_up()
         except OSError as error:  # as a value, so that `result` can raise it in each caller
@@ -54,7 +63,7 @@ class SharedLookups:
 
 
 class ResolverCache:
-    """What names stand for, as far as it is known. While no name server answers, the last answer counts."""
+    """The latest result for each `host:port`. A temporary failure does not replace known addresses."""
 
     def __init__(self) -> None:
         self._lookups = SharedLookups()
@@ -63,13 +72,18 @@ class ResolverCache:
     def resolve(
         self, names: Iterable[str], timeout_s: float | None = _DEFAULT_WAIT_S
     ) -> dict[str, list[Address] | str]:
-        """Return what each name stands for, or why it has no address, without those that take longer."""
+        """Look up all `names` concurrently, and map each to its addresses or to an error message.
+
+        After `timeout_s` (None waits for all), a pending name keeps its previous result, or is left out if it
+        has none.
+        """
         names = list(names)
         gevent.get_hub().loop.update_now()  # `joinall` counts from the last time that the event loop ran
         gevent.joinall([self._lookups.start(name, partial(self._refresh, name)) for name in names], timeout_s)
         return {name: self._results[name] for name in names if name in self._results}
 
     def _refresh(self, name: str) -> None:
+        """Resolve `name` and store the addresses or the error message."""
         try:
             found: list[Address] | str = resolve(name)
         except (OSError, AddressError, UnicodeError) as error:
@@ -80,22 +94,23 @@ class ResolverCache:
 
 
 def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[Any]:
-    """Return what `getaddrinfo` returns; raise OSError. It may take as long as the system waits."""
+    """Run `getaddrinfo` in a thread and return its result. Raise OSError. Only the system's timeout applies."""
     with _LOOKUP_SLOTS:
         return run_in_thread(gevent.get_hub().threadpool, partial(_getaddrinfo, host, port, type=kind))
 
 
 def is_temporary_failure(error: Exception) -> bool:
-    """Tell whether nobody could say what a name stands for. If a name server did, that is an answer."""
+    """Return whether a lookup got no answer, as opposed to an invalid name or one that does not exist."""
     return isinstance(error, OSError) and not (
         isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME
     )
 
 
 def resolve(name: str) -> list[Address]:
-    """Return the current addresses of a `host:port`.
+    """Return the current addresses of a `host:port`. A literal IP needs no lookup.
 
-    Raise OSError or AddressError, or UnicodeError if the name can't be sent to a name server.
+    Raise OSError if the lookup fails, AddressError if the text is malformed or no address is usable for
+    gossip, and UnicodeError if the name cannot be encoded for DNS.
     """
     address = try_parse_address(name)
     if address is not None:
@@ -112,5 +127,5 @@ def resolve(name: str) -> list[Address]:
 
 
 def resolve_all(names: Iterable[str]) -> Mapping[str, list[Address] | str]:
-    """Return what each name stands for now, or why it stands for nothing. They are looked up side by side."""
+    """Look up all `names` concurrently, and map each to its addresses or to an error message."""
     return ResolverCache().resolve(names, None)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/net/listener.py."""
+"""Building blocks shared by the gossip, HTTP and DNS servers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ACCEPT_BACKOFF_S = 0.1
 
 
 def open_listening_socket(host: str, port: int, backlog: int) -> socket.socket:
-    """Return a listening socket, or raise OSError. A wildcard IPv6 socket also accepts IPv4 callers."""
+    """Return a listening TCP socket, or raise OSError. The wildcard `::` also accepts IPv4 clients."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -29,20 +29,21 @@ def open_listening_socket(host: str, port: int, backlog: int) -> socket.socket:
 
 
 def parse_listen_address(listen: str) -> tuple[str, int]:
-    """Return the IP and port that a setting such as `http.listen` names; `:port` is one of loopback."""
+    """Split a validated setting such as `http.listen` into IP and port. `:port` means 127.0.0.1."""
     host, _, port = listen.rpartition(":")
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
 class BackoffServer(StreamServer):  # type: ignore[misc]
-    """A server that waits a moment when descriptors run out, because that is no bug.
+    """A server that pauses accepting after a non-fatal error, such as running out of file descriptors.
 
-    `on_crash` gets every greenlet that a bug has stopped.
+    The owner must set `on_crash`, which receives any greenlet that dies of an exception.
     """
 
     on_crash: Callable[[Greenlet], None]
 
     def do_read(self) -> Any:
+        """Accept one connection as gevent does. After a non-fatal error, pause accepting and return None."""
         try:
             return super().do_read()
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Ed25519 signatures by libsodium, as the core wants them (`gossip/core/wire/record.py`)."""
+"""Ed25519 signatures from libsodium, behind the signing interface that the core expects."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ _SECRET_BYTES = 32
 
 @lru_cache(maxsize=8)
 def _key_pair(secret: bytes) -> tuple[bytes, bytes]:
-    """Return the public key of a secret, and both together; that takes as long as to sign."""
+    """Return the public key and libsodium's expanded private key. Cached: deriving costs as much as signing."""
     return crypto_sign_seed_keypair(secret)
 
 
 @lru_cache(maxsize=256)  # a word is checked before its node is asked, and again as that node's answer
 def _verify_cached(key: bytes, message: bytes, signature: bytes) -> bool:
+    """Return whether the signature is valid. A key or signature of the wrong length is invalid."""
     try:
         crypto_sign_open(signature + message, key)
     except (BadSignatureError, ValueError):  # ValueError: a key or signature of another length
@@ -32,7 +33,7 @@ def _verify_cached(key: bytes, message: bytes, signature: bytes) -> bool:
 
 
 class Ed25519:
-    """Signs with the secret that is given and keeps none."""
+    """Sign and verify with Ed25519. A secret is a 32-byte seed, which the caller passes to each method."""
 
     def new_secret(self) -> bytes:
         return os.urandom(_SECRET_BYTES)

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/net/client.py."""
+"""Choose the local IP for outbound connections, so that peers see them come from the node's own address."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ _SELF_TEST_TIMEOUT_S = 0.5  # a packet to this machine itself takes microseconds
 
 
 def choose_source_ip(listen: str, address: Address) -> str:
-    """Return the IP that a node calls from: the one it listens on, or else the one that others know.
+    """Return the IP that a node connects from, given its listen IP and its advertised address.
 
-    If this machine doesn't have that one, because of address translation, the system chooses.
+    A specific listen IP is used as it is. For a wildcard, the advertised IP is used if a datagram sent to it
+    arrives on this host. Otherwise (behind NAT) the wildcard is returned, and the kernel chooses.
     """
     if listen not in ("0.0.0.0", "::"):
         return listen
@@ -34,7 +35,10 @@ def choose_source_ip(listen: str, address: Address) -> str:
 
 
 def source_ip_for(peer: Address, host: str) -> str | None:
-    """Return the IP to call a peer from: `host`, if it can reach the peer."""
+    """Return `host` if it can be the source IP for `peer`, or None to let the kernel choose.
+
+    It cannot if it is a wildcard, if the IP versions differ, or if only one of the two is a loopback address.
+    """
     if host in ("0.0.0.0", "::") or (":" in host) != peer.is_ipv6:
         return None
     return host if Address(host, 1).is_loopback == peer.is_loopback else None

@@ -1,10 +1,15 @@
-"""Streams: connections that stay open, on which both sides send lines whenever they have news.
+"""Streams: long-lived TCP connections on which both peers send lines at any time.
 
-A node has about eight of them, mostly idle, and a machine may run a hundred nodes. So all streams of a
-process share one timer. On Linux a sign of life doesn't even wake the process: the timer finds it.
+Each side sends a heartbeat (an empty line) at every tick. A stream that receives nothing for 60 % of
+`streams.silent_s` is reported as quiet, and after the full time it is closed. Reading is rate-limited by a
+byte budget that each tick refills.
 
-While many lines come, a timer looks for them, too: each piece of news comes on several streams at almost the
-same time, and to wake up costs as much as to take it.
+A node has about eight streams, mostly idle, and a host may run a hundred nodes, so wake-ups are kept rare:
+
+- All streams of a process share one timer.
+- On Linux, SO_RCVLOWAT keeps a heartbeat from waking the process. The next tick reads it instead.
+- Under load the timer polls all streams, and their read watchers are stopped. Each update arrives on several
+  streams at almost the same time, and waking up costs as much as handling the update.
 """
 
 from __future__ import annotations
@@ -56,9 +61,10 @@ def open_stream(
     source: str | None,
     tls: TlsPolicy | None = None,
 ) -> PeerStream:
-    """Call `peer`, say `hello` (one line without its newline), and return the stream once the peer took it.
+    """Connect to `peer`, send `hello` (one line without its newline), and return the stream.
 
-    Raise OSError if it didn't. What the peer answered is the first that `run` delivers.
+    Raise OSError unless the peer replies with a protocol message within `timeout_s`. That reply is the first
+    data that `PeerStream.run` delivers.
     """
     deadline = monotonic() + timeout_s
     connection = connect(peer, hello, deadline, source, tls)
@@ -70,7 +76,10 @@ def open_stream(
 
 
 def _read_greeting(connection: Connection, deadline: float) -> bytes:
-    """Read until there is a whole line besides the cluster's name; raise OSError if it is an entry."""
+    """Read until one whole line has arrived after the optional `#cluster` line, and return all bytes read.
+
+    Raise OSError if the peer closes, sends an overlong line, or replies with its legacy table.
+    """
     data = b""
     while len(data) <= 2 * _LINE_BYTES_MAX:
         connection.settimeout(seconds_left(deadline))
@@ -88,9 +97,10 @@ def _read_greeting(connection: Connection, deadline: float) -> bytes:
 
 
 class PeerStream:
-    """An open stream. It takes over the connection, and `run` closes it: call that once in any case.
+    """An open stream. It takes ownership of `connection`; call `run` exactly once, because `run` closes it.
 
-    Little is read as long as it is not proven who the peer is.
+    `received` holds bytes that were already read from the connection. Until `is_verified()` confirms the
+    peer's identity, the stream gets only a small read budget.
     """
 
     def __init__(
@@ -132,9 +142,9 @@ class PeerStream:
         self._writable = self._loop.io(self._sock.fileno(), _WRITE)
 
     def send(self, data: bytes) -> bool:
-        """Send whole lines without waiting.
+        """Queue whole lines for sending. Never blocks, and does nothing on a closed stream.
 
-        Return False if more than `streams.queue_max_bytes` wait to be sent: then close the stream.
+        Return False if the queue exceeds `streams.queue_max_bytes`; the caller must then close the stream.
         """
         if self._is_closed:
             return True
@@ -148,10 +158,12 @@ class PeerStream:
     def run(
         self, on_lines: Callable[[list[bytes]], object], on_quiet: Callable[[], object] = lambda: None
     ) -> None:
-        """Pass on the lines that come, without their newlines, until the stream ends; tell when it is quiet.
+        """Deliver incoming lines to `on_lines` until the stream ends, then release the socket.
 
-        It ends when either side closes it, when it breaks, after `streams.silent_s` without a heartbeat,
-        when a heartbeat no longer fits into the send queue, and at a line of more than 1,024 bytes.
+        Lines come without newlines, and heartbeats are left out. `on_quiet` is called once per period of
+        silence. The stream ends when either side closes it, when it breaks, after `streams.silent_s` without
+        a heartbeat, when a heartbeat no longer fits into the send queue, and at a line of more than 1,024
+        bytes.
         """
         self._ticker.add(self)
         self._refill_read_budget()
@@ -192,10 +204,11 @@ class PeerStream:
             self._sock.close()
 
     def _has_peer_closed(self) -> bool:
+        """Return whether the peer has sent a TLS close_notify. Always False in plain text."""
         return self._tls is not None and self._tls.has_peer_closed
 
     def _wait_for_data(self) -> bytes | None:
-        """Wait for the next plaintext, which may be empty, or for `_QUIET`; return None at the end."""
+        """Block until there is plaintext (possibly empty) or `_QUIET`, and return it. Return None at the end."""
         self._set_low_water_mark(
             1
             if self._partial_line
@@ -210,27 +223,29 @@ class PeerStream:
         return data
 
     def update_read_watcher(self) -> None:
-        """Have the event loop tell what comes, unless the ticker looks often."""
+        """Stop the read watcher while the ticker polls; otherwise start it if `run` is waiting for data."""
         if self._ticker.is_polling:
             self._readable.stop()
         elif self._is_waiting:
             self._readable.start(self._read)
 
     def poll(self) -> None:
+        """Read available data without blocking, if `run` is waiting for data."""
         if self._is_waiting:
             self._read()
 
     def _set_low_water_mark(self, least: int) -> None:
-        """Let fewer bytes wait for `tick`, where the system can do that."""
+        """Wake the process only once `size` bytes are readable; `tick` reads smaller amounts. Linux only."""
         if least != self._low_water_mark and sys.platform == "linux":
             self._low_water_mark = least
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
 
     def close(self) -> None:
-        """End this side after what was sent so far, without waiting; `run` then returns within a moment.
+        """Flush what the socket accepts and half-close it. Never blocks; `run` returns within about two
+        ticks.
 
-        It first reads what the other side still sends, because closing over unread bytes would reset the
-        connection, and the other side could lose the last lines.
+        Until then `run` discards what the peer still sends. Closing a socket with unread data would reset the
+        connection, and the peer could lose the last lines.
         """
         if self._is_closed:
             return
@@ -244,10 +259,12 @@ class PeerStream:
             self._sock.shutdown(socket.SHUT_WR)
 
     def tick(self) -> bool:
-        """Look for silence, and send a sign of life.
+        """Refill the read budget, poll, count silence, and send a heartbeat or end a stream that has timed
+        out.
 
-        Return whether the other side is quiet, unless `look_again` soon finds a sign that was late.
-        Counting ticks instead of seconds leaves out the time during which this process stood still.
+        Return whether the peer has just become quiet; `confirm_quiet` then allows for a slightly late
+        heartbeat. Silence is counted in ticks, not seconds, so a pause of this process is not held against
+        the peer.
         """
         self._refill_read_budget()
         if self._is_closed:
@@ -265,21 +282,23 @@ class PeerStream:
         return self._is_quiet()
 
     def confirm_quiet(self) -> None:
-        """Tell that the other side is quiet, if nothing has come since the last tick."""
+        """Poll once more, and make `run` call `on_quiet` if nothing has arrived since the last tick."""
         self.poll()
         if self._is_quiet():
             self._wake(_QUIET)
 
     def _is_quiet(self) -> bool:
+        """Return whether the open stream reached the quiet threshold at the latest tick."""
         return self._silent_ticks == self._quiet_ticks and self._is_waiting and not self._is_closed
 
     def _refill_read_budget(self) -> None:
+        """Reset the number of bytes that may be read until the next tick."""
         self._bytes_left = (
             self._verified_bytes_per_tick if self._is_verified() else self._unverified_bytes_per_tick
         )
 
     def _read(self) -> None:
-        """Read what has come, in the event loop, and wake the greenlet unless it is only a sign of life."""
+        """Read available data in the event loop, and wake `run` unless the data is only heartbeats."""
         try:
             size = min(_CHUNK, max(_LINE_BYTES_MAX, self._bytes_left))
             received = self._sock.recv(size, socket.MSG_DONTWAIT)
@@ -300,11 +319,13 @@ class PeerStream:
             self._wake(data)
 
     def _wake(self, data: bytes | None) -> None:
+        """Resume `run` with plaintext, with `_QUIET`, or with None for the end of the stream."""
         self._is_waiting = False
         self._readable.stop()
         self._arrived.switch(data)
 
     def _flush(self) -> None:
+        """Write as much queued data as the socket accepts, and the rest when it becomes writable again."""
         try:
             del self._unsent[: self._sock.send(self._unsent, socket.MSG_DONTWAIT) if self._unsent else 0]
         except BlockingIOError:
@@ -318,9 +339,9 @@ class PeerStream:
 
 
 class _Ticker:
-    """One timer for all streams of this process that tick equally often.
+    """One timer for all streams of this process that have the same tick interval.
 
-    `lines` have come on them since the last tick. If they are many, it `looks_often`.
+    Streams add to `lines` as they receive. If the count is high at a tick, the ticker starts polling.
     """
 
     def __init__(self, every_s: float) -> None:
@@ -343,6 +364,7 @@ class _Ticker:
             self._set_polling(False)
 
     def _tick(self) -> None:
+        """Choose between polling and read watchers, tick every stream, and schedule a recheck of quiet ones."""
         self._set_polling(self.lines > _BUSY_LINES_PER_S * self._every_s)
         self.lines = 0
         quiet = [channel for channel in list(self._streams) if channel.tick()]
@@ -352,6 +374,7 @@ class _Ticker:
             self._recheck_timer.start(self._confirm_quiet, quiet)
 
     def _set_polling(self, is_to: bool) -> None:
+        """Switch all streams between polling on a fast timer and their own read watchers."""
         if is_to == self.is_polling:
             return
         self.is_polling = is_to

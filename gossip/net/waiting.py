@@ -1,4 +1,4 @@
-"""TODO: split from gossip/net/listener.py."""
+"""Wait for input on many sockets with one timer, instead of one greenlet per socket."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ from gossip.util.system import HAS_DEFER_ACCEPT
 
 
 class _Waiting(NamedTuple):
+    """A socket, the label that its owner gave it, and the monotonic time at which its wait ends."""
+
     sock: _socket.socket
     label: str
     deadline: float
 
 
 class WaitingConnections:
-    """Some connections, each with a text about it.
+    """A set of sockets, each of which waits up to `wait_s` for input.
 
-    When something has come, `is_over(sock)` tells whether that ends the wait. `on_end(sock, about)` gets each
-    connection after its wait, also if the time was up.
+    When a socket is readable, `is_over(sock)` decides whether its wait ends. `on_end(sock, label)` takes over
+    each socket after its wait, including after a timeout. Both run in the event loop and must not block.
     """
 
     def __init__(
@@ -46,17 +48,18 @@ class WaitingConnections:
         return len(self._waiting)
 
     def add(self, sock: _socket.socket, label: str = "") -> None:
-        """Wait for something to come on this connection."""
+        """Start waiting for input on `sock`. `label` is passed to `on_end`."""
         if not self._waiting:
             self._timer.start(self._poll)
         self._ready.register(sock.fileno(), select.POLLIN)
         self._waiting[sock.fileno()] = _Waiting(sock, label, monotonic() + self._wait_s)
 
     def end_oldest(self) -> None:
+        """End the wait of the socket that was added first. The set must not be empty."""
         self._end(next(iter(self._waiting)))
 
     def close(self) -> None:
-        """End all waits; don't add any after this."""
+        """End all waits. No socket may be added afterwards."""
         self._timer.stop()
         while self._waiting:
             self.end_oldest()
@@ -69,6 +72,7 @@ class WaitingConnections:
         self._on_end(one.sock, one.label)
 
     def _poll(self) -> None:
+        """End the waits that input has completed or that have timed out."""
         for fd, _ in self._ready.poll(0):
             if self._is_over(self._waiting[fd].sock):
                 self._end(fd)

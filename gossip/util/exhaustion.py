@@ -1,4 +1,4 @@
-"""TODO: split from gossip/util/system.py."""
+"""Recognise resource exhaustion (file descriptors, memory, disk, threads), which is temporary and not a bug."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _NO_THREAD: Final = "can't start new thread"  # the text of Python's RuntimeErro
 
 
 def exhausted_resource(error: BaseException | None) -> str:
-    """Return what was missing if an error or its cause says so, or else ""."""
+    """Return the resource whose exhaustion caused `error`, following `__cause__`, or "" for any other error.
+
+    The names are "descriptors", "memory", "disk" and "threads".
+    """
     while error is not None:
         if isinstance(error, OSError) and error.errno in _RESOURCE_BY_ERRNO:
             return _RESOURCE_BY_ERRNO[error.errno]
@@ -36,11 +39,14 @@ T = TypeVar("T")
 
 
 class ThreadUnavailableError(OSError):
-    """The system starts no thread for now."""
+    """The system cannot start another thread at the moment."""
 
 
 def run_in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
-    """Call a function in a thread of gevent's `pool`; raise its OSError or ValueError, or NoThread."""
+    """Call `function(*args)` in a gevent thread pool and return the result. Only this greenlet blocks.
+
+    Re-raise the function's OSError or ValueError. Raise ThreadUnavailableError if no thread can be started.
+    """
     try:  # if an error were raised there, gevent would print it
         found = pool.apply(wrap_errors((OSError, ValueError), function), args)
     except RuntimeError as failure:

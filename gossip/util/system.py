@@ -1,9 +1,7 @@
-"""What the system can do, and what it can lack for a moment.
+"""Socket options and process limits that differ between Linux, macOS and BSD.
 
-Linux, macOS and BSD differ in what sockets can do. Ask here, never for the name of the system.
-
-An option that only saves something is asked for by `prefer`: an emulator may refuse it, and macOS refuses all
-options once the other side is gone.
+Use these helpers instead of testing the platform's name. Set an option that is only an optimisation with
+`try_setsockopt`: an emulator may reject it, and macOS rejects all options once the peer has disconnected.
 """
 
 from __future__ import annotations
@@ -31,13 +29,16 @@ _FILES_MACOS = 10_240  # macOS calls its limit infinite, and refuses more than O
 
 
 def try_setsockopt(sock: Any, level: int, option: int, value: int) -> None:
-    """Set an option of a socket if the system lets us."""
+    """Set a socket option, and ignore the error if the system rejects it."""
     with suppress(OSError):
         sock.setsockopt(level, option, value)
 
 
 def seconds_left(deadline: float) -> float:
-    """Return the seconds left, or raise TimeoutError: a peer may say a byte now and then for ever."""
+    """Return the seconds until a monotonic `deadline`, or raise TimeoutError if it has passed.
+
+    A timeout per read is not enough, because a peer could trickle bytes forever.
+    """
     left = deadline - monotonic()
     if left <= 0:
         raise TimeoutError("timed out")
@@ -45,23 +46,24 @@ def seconds_left(deadline: float) -> float:
 
 
 def bind_source_ip(sock: Any, ip: str) -> None:
-    """Let a socket call from this IP; raise OSError if the machine doesn't have it."""
+    """Bind an outbound socket to `ip`. Raise OSError if the host does not have that IP."""
     if HAS_DEFER_ACCEPT:  # choose the port when connecting, so that ports don't run out
         try_setsockopt(sock, socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
     sock.bind((ip, 0))
 
 
 def defer_handshake_ack(sock: Any) -> None:
-    """Hold back the last packet of the handshake until there is data for it.
+    """Make a client socket hold back the last packet of the TCP handshake until it has data to send.
 
-    So the listener finds the first line when it accepts. Elsewhere than on Linux it comes a moment later.
+    The listener then finds the request line at accept time. This works only on Linux; elsewhere it does
+    nothing.
     """
     if HAS_DEFER_ACCEPT:
         try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
 
 
 def unacknowledged_bytes(sock: Any) -> int:
-    """Return how many sent bytes the other side's system has not acknowledged; 0 if this one can't tell."""
+    """Return how many sent bytes the peer's TCP has not acknowledged, or 0 if this system cannot report that."""
     with suppress(OSError):
         return _unpack_int(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)))
     with suppress(OSError):
@@ -72,9 +74,9 @@ def unacknowledged_bytes(sock: Any) -> int:
 
 
 def has_peer_closed(sock: Any) -> bool:
-    """Tell whether the other side has closed the connection, though something of it is unread.
+    """Return whether the peer has closed the connection, even if some of its data is still unread.
 
-    Elsewhere than on Linux that shows only later.
+    Only Linux detects this at once. Other systems report it later.
     """
     ended = get_original("select", "poll")()
     ended.register(sock.fileno(), _POLLRDHUP)
@@ -82,12 +84,13 @@ def has_peer_closed(sock: Any) -> bool:
 
 
 def _unpack_int(data: bytes) -> int:
+    """Decode a native C int."""
     number: int = struct.unpack("i", data)[0]
     return number
 
 
 def raise_open_files_limit() -> int:
-    """Raise this process's limit on open files as far as the system allows; return the new limit."""
+    """Raise this process's limit on open files as far as the system allows, and return the new limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for limit in (hard, _FILES_MACOS):
         with suppress(OSError, ValueError):
@@ -97,5 +100,6 @@ def raise_open_files_limit() -> int:
 
 
 def open_files_limit() -> int:
+    """Return this process's soft limit on open files, or `sys.maxsize` if there is none."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return sys.maxsize if soft == resource.RLIM_INFINITY else soft

@@ -1,1 +1,6 @@
-"""TLS on the gossip port. Nodes without it import only `problem`."""
+"""Mutual TLS on the gossip port.
+
+`files` reads the credentials, `identity` builds SSL contexts from them, `connection` runs one TLS connection,
+`policy` decides which transport and which certificates to accept, and `listener` serves clients. A node
+without TLS imports only `errors` and `events`.
+"""

@@ -1,4 +1,4 @@
-"""Find out which IPs a certificate is for: those that it names, and those that its DNS names resolve to."""
+"""Determine which IPs a certificate covers: those that it lists, and those that its DNS names resolve to."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ _NAME_CHARS_MAX = 254  # the longest DNS name, with its final dot
 
 
 class CertificateHosts:
-    """Resolves the DNS names in certificates; remembers addresses for a minute, and failures for a second.
+    """Resolve the DNS names in certificates, caching addresses for a minute and failures for a second.
 
-    While no name server answers, the last addresses count: the machines are as well as before.
+    While no name server answers, the last known addresses stay valid: a DNS outage says nothing about the
+    peers. Certificates are not validated here.
     """
 
     def __init__(self) -> None:
@@ -30,9 +31,10 @@ class CertificateHosts:
         self._lookups = SharedLookups()
 
     def hosts_of(self, cert: Certificate, deadline: float, host: str = "") -> frozenset[str]:
-        """Return the IPs that a valid certificate is for, as far as they are known before the deadline.
+        """Return the IPs that `cert` covers, as far as they can be resolved before the monotonic `deadline`.
 
-        If it was for `host` at the last look-up, don't wait for a new one.
+        If the cached results already include `host`, return them at once and refresh stale ones in the
+        background.
         """
         ips, names = cert.ips, _resolvable_names(cert)
         if all(name in self._cache for name in names):
@@ -45,14 +47,15 @@ class CertificateHosts:
         return ips.union(*(self._cached_or_resolve(name, deadline) for name in names))
 
     def covers(self, cert: Certificate, host: str, deadline: float) -> bool:
-        """Return whether a valid certificate is for an IP; look up names only if it lacks the IP itself."""
+        """Return whether `cert` is valid for the IP `host`. Names are resolved only if the IP is not listed."""
         return host in cert.ips or host in self.hosts_of(cert, deadline, host)
 
     def unresolved_names(self, cert: Certificate) -> list[str]:
-        """Return the names of a certificate that no name server said anything about at the last look-up."""
+        """Return the DNS names of `cert` whose latest lookup gave no usable answer."""
         return [name for name in _resolvable_names(cert) if name in self._unresolved]
 
     def _cached_or_resolve(self, name: str, deadline: float) -> frozenset[str]:
+        """Return the IPs of `name`: cached if fresh, else resolved, or stale if the deadline passes first."""
         now = monotonic()
         until, hosts = self._cache.get(name, (now, frozenset[str]()))
         if until > now or deadline <= now:
@@ -62,7 +65,7 @@ class CertificateHosts:
         return self._store(name, hosts, is_answer=False)
 
     def _resolve(self, name: str) -> frozenset[str]:
-        """Ask the system, and keep what it says. A name that isn't answered stands for what it did before."""
+        """Resolve `name`, and cache and return its IPs. After a temporary failure, keep the previous IPs."""
         try:
             found = resolve(f"{name}:1")
         except (OSError, AddressError, UnicodeError) as error:
@@ -74,6 +77,9 @@ class CertificateHosts:
         return self._store(name, frozenset(address.host for address in found), is_answer=not is_home)
 
     def _store(self, name: str, hosts: frozenset[str], *, is_answer: bool) -> frozenset[str]:
+        """Cache and return `hosts`, evicting the oldest entry if full. `is_answer=False` marks `name`
+        unresolved.
+        """
         while len(self._cache) >= _CACHE_ENTRIES_MAX:
             oldest = next(iter(self._cache))
             del self._cache[oldest]

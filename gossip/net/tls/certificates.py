@@ -1,4 +1,7 @@
-"""Say why a certificate is refused. OpenSSL decides whether one is valid."""
+"""Explain why a certificate was rejected, and identify the cluster secret behind a CA.
+
+OpenSSL decides whether a certificate is valid. This module only turns its verdict into a `TlsError`.
+"""
 
 from __future__ import annotations
 
@@ -31,10 +34,12 @@ _OTHER_ERRORS = {
 
 
 def format_utc(when: datetime) -> str:
+    """Format a datetime that is already in UTC as ISO 8601, to the second."""
     return f"{when:%Y-%m-%dT%H:%M:%SZ}"
 
 
 def wrong_name_error(cert: Certificate, host: str) -> TlsError:
+    """Return the error for a certificate that does not cover the IP `host`."""
     names = [printable(name, TEXT_MAX) for name in (*sorted(cert.ips), *cert.dns)]
     shown = ", ".join(names[:_NAMES_LISTED_MAX]) + (", …" if len(names) > _NAMES_LISTED_MAX else "")
     detail = f"the certificate of {cert.subject} is for {shown or _NO_NAMES}, not for {host}"
@@ -42,13 +47,16 @@ def wrong_name_error(cert: Certificate, host: str) -> TlsError:
 
 
 def unreadable_error(why: object) -> TlsError:
-    """Return the error for a certificate that OpenSSL takes, and this node can't read."""
+    """Return the error for a certificate that this node cannot parse."""
     text = printable(str(why), TEXT_MAX)
     return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read: {text}")
 
 
 def verification_error(number: int, presented: Sequence[bytes], cas: Sequence[Certificate]) -> TlsError:
-    """Translate one of OpenSSL's verification errors, given the certificates that the other side showed."""
+    """Translate OpenSSL's verification error `code`.
+
+    `presented` is the peer's chain in DER, leaf first, and `cas` are the CAs that this node trusts.
+    """
     try:
         chain = [parse_certificate(der) for der in presented]
     except ValueError as error:
@@ -58,7 +66,7 @@ def verification_error(number: int, presented: Sequence[bytes], cas: Sequence[Ce
 
 
 def _error_depth(number: int, chain: Sequence[Certificate]) -> int:
-    """Return how far up the chain an error is, which Python doesn't tell."""
+    """Infer the position in `chain` at which verification failed (0 is the leaf); Python does not report it."""
     now = datetime.now(UTC)
     for depth, cert in enumerate(chain):
         if (
@@ -74,9 +82,9 @@ def _error_depth(number: int, chain: Sequence[Certificate]) -> int:
 def _describe_verification_error(
     number: int, cert: Certificate | None, depth: int, cas: Sequence[Certificate]
 ) -> TlsError:
-    """Translate one of OpenSSL's verification errors.
+    """Build the error for OpenSSL's verification error `code`, found in `cert` at `depth` in the chain.
 
-    OpenSSL found it in `cert`, which is `depth` steps up the chain. `cas` are the CAs that this node trusts.
+    `cert` is None if the peer's chain is unknown. `cas` are the CAs that this node trusts.
     """
     if cert is None:
         return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {number})")
@@ -108,26 +116,29 @@ def _describe_verification_error(
 
 
 class SecretName(NamedTuple):
-    """What the name of a CA tells of its secret."""
+    """The public name of a cluster secret. `number` is its generation, which each rotation increases."""
 
     text: str  # with a part of its key's hash, such as "2 (3fa9c2d1)"
     number: int
 
 
 def parse_secret_name(ca: str) -> SecretName | None:
-    """Return which secret a CA comes from, by its name; None if from none."""
+    """Return the name of the secret behind the CA subject `ca`, or None if the CA is not derived from one."""
     found = _CA_NAME.fullmatch(ca)
     return None if found is None else SecretName(found[1], int(found[2]))
 
 
 def is_newer_secret(ca: str, other: str) -> bool:
-    """Return whether a CA is of a secret that has replaced that of another CA."""
+    """Return whether both CA subjects belong to secrets, and `ca` is of a later generation than `other`."""
     this, former = parse_secret_name(ca), parse_secret_name(other)
     return this is not None and former is not None and this.number > former.number
 
 
 def describe_secret_mismatch(theirs: str, ours: Sequence[str]) -> str:
-    """Say how the secret of another node differs, by the names of its CA and of ours; nothing without any."""
+    """Describe how the peer's secret differs from ours, given the subjects of its CA and of our CAs.
+
+    Return "" if neither side uses a secret.
+    """
     hers, here = parse_secret_name(theirs), [known for name in ours if (known := parse_secret_name(name))]
     if hers is None and not here:
         return ""
@@ -138,5 +149,5 @@ def describe_secret_mismatch(theirs: str, ours: Sequence[str]) -> str:
 
 
 def is_for_any_address(cert: Certificate) -> bool:
-    """Return whether a valid certificate was made by a node that has the secret itself."""
+    """Return whether a verified certificate is valid at any IP, because its owner holds the cluster secret."""
     return cert.has_wildcard and parse_secret_name(cert.issuer) is not None

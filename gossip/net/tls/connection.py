@@ -1,6 +1,6 @@
-"""A TLS connection over a gevent socket, with the socket methods that the caller and the listener use.
+"""A TLS connection over a gevent socket, with the socket methods that the client and the listener use.
 
-OpenSSL only converts bytes and never sees the descriptor. So all waiting is done here, with a deadline.
+OpenSSL works on memory buffers and never sees the descriptor, so all waiting happens here, under a deadline.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _RECORDS = (0x15, 0x16)  # an alert or a handshake: the first byte of a TLS peer
 
 
 class TlsConnection:
-    """One side of a connection. Raises TlsProblem if TLS fails, and other OSErrors like a socket."""
+    """One end of a TLS connection. Methods raise TlsError if TLS fails, and other OSErrors as a socket does.
+
+    Call `handshake` first. A client sends `name` as its SNI.
+    """
 
     certificate: Certificate  # the other side's, valid; set by `handshake`
     certificate_der: bytes  # the same certificate, as it was received
@@ -49,13 +52,13 @@ class TlsConnection:
         self._deadline = inf
 
     def settimeout(self, timeout_s: float) -> None:
-        """Set one deadline for all following calls together, in seconds from now."""
+        """Set one deadline for all later operations together, in seconds from now."""
         self._deadline = monotonic() + timeout_s
 
     def handshake(self) -> None:
-        """Agree on keys, check the other side's certificate, and set `certificate`; raise TlsProblem.
+        """Perform the handshake, verify the peer's chain, and set `certificate`. Raise TlsError or OSError.
 
-        A server may still refuse our certificate after this.
+        Which IPs the certificate covers is not checked. A server may still reject our certificate afterwards.
         """
         while True:
             try:
@@ -77,20 +80,20 @@ class TlsConnection:
 
     @property
     def sealing_key(self) -> bytes:
-        """A key that only both sides know, from what TLS 1.3 says last and never in plain text; else b""."""
+        """A key known only to both ends, derived from TLS 1.3's encrypted Finished message; b"" for TLS 1.2."""
         said = self._tls.get_channel_binding("tls-unique") if self._tls.version() == "TLSv1.3" else None
         return derive_sealing_key(said) if said else b""
 
     def abort(self) -> None:
-        """End an open connection at once, because the other side's certificate isn't accepted any more."""
+        """Shut the connection down at once, because the peer's certificate is no longer accepted."""
         self._is_aborted = True
         with suppress(OSError):  # it has ended already
             self.sock.shutdown(socket.SHUT_RDWR)
 
     def recv(self, size: int, flags: int = 0) -> bytes:
-        """Return data, or b"" after the end; raise ConnectionResetError if the connection was cut off.
+        """Return plaintext, or b"" after close_notify. Raise ConnectionResetError if TCP ends without one.
 
-        With the flag MSG_PEEK the next call returns the same data again.
+        With the flag MSG_PEEK, the next call returns the same data again.
         """
         latest = self._received + HANDSHAKE_BYTES_MAX  # four times the largest record with data
         while not self._peeked:
@@ -113,6 +116,7 @@ class TlsConnection:
         return data
 
     def sendall(self, data: bytes | memoryview) -> None:
+        """Encrypt and send all of `data`, one record at a time, before the deadline."""
         left = memoryview(data)
         while left:
             try:
@@ -122,10 +126,10 @@ class TlsConnection:
             self._flush()
 
     def shutdown(self, how: int) -> None:
-        """End our side, in TLS and in TCP; `how` is SHUT_WR.
+        """Send close_notify and half-close the socket; `how` must be SHUT_WR.
 
-        Read what has come in, because closing with unread bytes would reset the connection, and the other
-        side could lose what we sent.
+        A client also discards pending input. Closing with unread data would reset the connection, and the
+        peer could lose what was sent.
         """
         with suppress(ssl.SSLError):
             self._tls.unwrap()
@@ -136,12 +140,13 @@ class TlsConnection:
             discard_input(self.sock)
 
     def close(self) -> None:
+        """Close the socket without sending close_notify."""
         self.sock.close()
 
     # For a caller that has taken `sock`, and neither waits nor has a deadline.
 
     def encrypt(self, data: bytes) -> bytes:
-        """Return what to send to the other side for it to receive `data`."""
+        """Return the bytes to send for `data`, preceded by any pending TLS output. Never raises."""
         left = memoryview(data)
         while left:
             try:
@@ -151,7 +156,7 @@ class TlsConnection:
         return self._out.read()
 
     def close_notify(self) -> bytes:
-        """Return what to send to the other side as the end."""
+        """Return the bytes to send to end the TLS session."""
         with suppress(ssl.SSLError):
             self._tls.unwrap()
         return self._out.read()
@@ -181,6 +186,7 @@ class TlsConnection:
         return b"".join(parts)
 
     def _read_peer_certificate(self) -> None:
+        """Set `certificate` and `certificate_der`. Raise TlsError if the certificate cannot be parsed."""
         der = self._tls.getpeercert(binary_form=True)
         assert der is not None  # without one the handshake fails
         self.certificate_der = der
@@ -190,7 +196,9 @@ class TlsConnection:
             raise unreadable_error(error) from None
 
     def _read_server_hello(self) -> bytes:
-        """Return the first bytes after our ClientHello; raise TlsProblem if they aren't TLS."""
+        """Read and return the first bytes after our ClientHello. Raise TlsError if there are none, or not
+        TLS.
+        """
         data = b""
         with suppress(ConnectionResetError):
             data = self._fill()
@@ -202,6 +210,9 @@ class TlsConnection:
         return data
 
     def _fill(self) -> bytes:
+        """Read once from the socket into OpenSSL's input, and return the bytes; b"" means that the peer
+        closed.
+        """
         gevent.sleep(0)  # let others run: reading may never wait, and the handshake may be endless
         self.sock.settimeout(seconds_left(self._deadline))
         data: bytes = self.sock.recv(_CHUNK)
@@ -210,18 +221,20 @@ class TlsConnection:
         return data
 
     def _flush(self) -> None:
+        """Send OpenSSL's pending output before the deadline."""
         if data := self._out.read():
             self.sock.settimeout(seconds_left(self._deadline))
             self.sock.sendall(data)
 
     def _fail(self, error: ssl.SSLError) -> TlsError:
-        """Send OpenSSL's alert, and return why the connection failed."""
+        """Try to send OpenSSL's alert, and return the TlsError for the caller to raise."""
         with suppress(OSError):
             self._flush()
         return translate_ssl_error(error, self._tls, self.identity)
 
 
 def translate_ssl_error(error: ssl.SSLError, side: TlsEndpoint, identity: TlsIdentity) -> TlsError:
+    """Convert an OpenSSL error, such as a failed verification or the peer's alert, to a TlsError."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return verification_error(error.verify_code, side.peer_chain, identity.cas)
     text = describe_ssl_error(error)

@@ -34,7 +34,7 @@ _OID_BYTES_MAX: Final = 64
 
 
 class Certificate(Struct, frozen=True):
-    """Whose a certificate is, who signed it, and the IPs and DNS names that it is for, without wildcards."""
+    """A certificate's subject, issuer and validity period, and its IPs and DNS names other than wildcards."""
 
     subject: str
     issuer: str
@@ -46,7 +46,11 @@ class Certificate(Struct, frozen=True):
 
 
 def parse_certificate(der: bytes) -> Certificate:
-    """Return what a certificate says; raise ValueError if it can't be read."""
+    """Parse the names, validity period and addresses of a DER certificate. Raise ValueError if it is
+    malformed.
+
+    The signature is not verified.
+    """
     try:
         ((_, whole),) = _split(der)
         fields = _split(_split(whole)[0][1])

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/net/tls/events.py."""
+"""Why a TLS connection failed: a reason code for programs, and a message for the operator."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ WRONG_SOURCE_PREFIX = b"#tls not from "
 
 
 class TlsReason(StrEnum):
-    """What was wrong. The first ones are about the other side's certificate."""
+    """The reason codes in events and failures. Those up to NO_CERTIFICATE concern the peer's certificate."""
 
     OTHER_SECRET = "tls_other_secret"
     WRONG_CA = "tls_wrong_ca"
@@ -34,9 +34,9 @@ FALLBACK_REASONS: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO
 
 
 class TlsError(OSError):
-    """A TLS connection failed. `reason` is the code, `detail` the full text.
+    """A TLS connection failed. `reason` is the code and `detail` the message.
 
-    The other side is at fault, but for NAME_UNANSWERED.
+    The failure is attributed to the peer, except for NAME_UNANSWERED.
     """
 
     def __init__(self, reason: TlsReason, detail: str) -> None:
@@ -46,7 +46,7 @@ class TlsError(OSError):
 
 
 class PlaintextPeerError(TlsError):
-    """A peer answered a ClientHello in plain text; `received` is the beginning of the answer."""
+    """A peer answered a ClientHello in plain text. `received` is the start of its reply."""
 
     def __init__(self, received: bytes) -> None:
         super().__init__(

@@ -1,4 +1,4 @@
-"""Why a TLS connection failed: a short code for programs, and a sentence for people."""
+"""The log events of TLS. Their docstrings are copied into docs/EVENTS.md."""
 
 from __future__ import annotations
 

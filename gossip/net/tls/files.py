@@ -1,7 +1,8 @@
-"""Read this node's certificate, its key and the CAs.
+"""Read this node's certificate, its private key and the trusted CAs.
 
-They come from three files, from the cluster's secret, or from a pass. If a node has both files and a secret,
-it shows the certificate in its files, and accepts both kinds.
+They come from three PEM files, from the cluster secret, or from a pass (a node certificate issued in advance
+from the secret). A node that has both PEM files and a secret presents the certificate in its files, and
+trusts the CAs of both.
 """
 
 from __future__ import annotations
@@ -49,22 +50,25 @@ main()
 
 
 class TlsFileError(Exception):
-    """One of the files can't be used; the text is one line for the user."""
+    """A TLS file or secret cannot be used. The message is one line for the user."""
 
 
 class LoadedCertificate(Struct, frozen=True):
+    """A certificate in DER, with its parsed fields."""
+
     der: bytes
     parsed: Certificate
 
 
 class Credentials(Struct, frozen=True):
-    """What this node shows, and what it accepts; `key` is in PEM.
+    """The chain that this node presents, its private key in PEM, and the CAs that it trusts.
 
-    An error message about the certificate begins with `where`, and ends with `expected`.
+    An error message about the certificate starts with `origin` and ends with `expected`.
 
-    A pass that was made while a secret was replaced has the CAs of both. `replaced` are those that count only
-    until somebody shows a certificate of the newer one, each after that one's name. `calling` is the key
-    for `sealed.py`, of the secret that signed its certificate.
+    A pass issued during a key rotation contains the CAs of both secrets. `retiring_cas` pairs the subject of
+    the new CA with each old CA, which is trusted only until a peer presents a certificate of the new one.
+    `sealing_key` is the key for sealed requests, or b"" unless the node presents a certificate signed with a
+    secret that it holds.
     """
 
     origin: str
@@ -77,9 +81,9 @@ class Credentials(Struct, frozen=True):
 
 
 def read_credentials(settings: TlsSettings, host: str) -> Credentials:
-    """Return what the settings name; raise TlsFileError, which says which file is wrong.
+    """Read all files named in `settings`. Raise TlsFileError, which names the file at fault.
 
-    `host` is the IP that others know this node by, for which it signs if it has the secret.
+    `host` is the node's advertised IP, for which it issues itself a certificate if it has the secret.
     """
     secrets = [credentials_from_secret(path, host) for path in settings.secret]
     own = secrets[0] if secrets and not settings.cert else _credentials_from_pem_files(settings)
@@ -91,6 +95,7 @@ def read_credentials(settings: TlsSettings, host: str) -> Credentials:
 
 
 def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
+    """Read `tls.cert`, `tls.key` and `tls.ca`. Raise TlsFileError."""
     chain = _read_certificates("tls.cert", settings.cert, settings.mode)
     key = _read_private_key(settings)
     cas = _read_certificates("tls.ca", settings.ca, settings.mode)
@@ -99,6 +104,10 @@ def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
 
 
 def credentials_from_secret(path: str, host: str) -> Credentials:
+    """Read a file that holds cluster secrets or a pass. Raise TlsFileError.
+
+    With secrets, a child process issues a new key and certificate for the IP `host`.
+    """
     where, expected = (
         _describe_setting("tls.secret", path),
         "expected what `gossipd secret` or `gossipd pass` printed",
@@ -124,20 +133,24 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
 
 
 def export_pem(path: str, host: str) -> tuple[str, str]:
-    """Return what a client with another TLS library needs: a key with its certificate, and the CAs to trust.
+    """Return two PEM texts for another TLS client: the key with its certificate, and the CAs to trust.
 
-    `path` is of a secret or a pass, and `host` the client's IP. Raise TlsFileError.
+    `path` is a secret or a pass, and `host` is the client's IP. Raise TlsFileError.
     """
     own = credentials_from_secret(path, host)
     return own.key + encode_pem(own.chain), encode_pem(own.cas)
 
 
 def encode_pem(certificates: Sequence[LoadedCertificate]) -> str:
+    """Return the certificates as concatenated PEM blocks."""
     return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in certificates)
 
 
 def _sign_in_subprocess(secrets: Sequence[Secret], host: str) -> str:
-    """Return a new key and certificate, signed by the first secret, and the CAs of all, in PEM."""
+    """Return PEM with a new key, its certificate signed with the first secret, and the CA of every secret.
+
+    Raise OSError or SubprocessError if the child process fails.
+    """
     folders = "\n".join((str(_PACKAGE), *filter(None, sys.path)))
     get_hub().loop.update_now()  # gevent counts this timeout from the last time that the event loop ran
     child = subprocess.run(
@@ -154,7 +167,7 @@ def _sign_in_subprocess(secrets: Sequence[Secret], host: str) -> str:
 
 
 def _parse_certificates(text: str) -> tuple[LoadedCertificate, ...]:
-    """Return the certificates in a text; raise ValueError if there is none, or one that can't be read."""
+    """Parse all certificates in a PEM text. Raise ValueError if there is none, or if one is malformed."""
     found = [a2b_base64(data) for kind, data in _BLOCK.findall(text) if kind == "CERTIFICATE"]
     if not found or len(found) != text.count("-----BEGIN CERTIFICATE-----"):
         raise ValueError("it has no whole certificate")
@@ -162,15 +175,17 @@ def _parse_certificates(text: str) -> tuple[LoadedCertificate, ...]:
 
 
 def _normalize_pem(data: bytes) -> str:
-    """Return PEM without what a mail or an editor puts around its lines: OpenSSL takes no such key."""
+    """Strip blank lines, indentation and non-ASCII bytes, which mail and editors add and OpenSSL rejects."""
     return "\n".join(filter(None, map(str.strip, data.decode("ascii", "ignore").splitlines())))
 
 
 def _find_private_keys(text: str) -> list[str]:
+    """Return the private key blocks in a PEM text."""
     return [f"{found[0]}\n" for found in _BLOCK.finditer(text) if found[1].endswith("PRIVATE KEY")]
 
 
 def _read_certificates(name: str, path: str, mode: str) -> tuple[LoadedCertificate, ...]:
+    """Read the certificates at `path`. Raise TlsFileError, which mentions the setting `name` and `mode`."""
     try:
         return _parse_certificates(_read_pem_setting(name, path, mode))
     except ValueError:
@@ -181,6 +196,7 @@ def _read_certificates(name: str, path: str, mode: str) -> tuple[LoadedCertifica
 
 
 def _read_private_key(settings: TlsSettings) -> str:
+    """Return the first private key in `tls.key`. Raise TlsFileError if it is missing or encrypted."""
     where = _describe_setting("tls.key", settings.key)
     keys = _find_private_keys(_read_pem_setting("tls.key", settings.key, settings.mode))
     if not keys:
@@ -192,6 +208,7 @@ def _read_private_key(settings: TlsSettings) -> str:
 
 
 def _read_pem_setting(name: str, path: str, mode: str) -> str:
+    """Return the normalised PEM text at `path`. Raise TlsFileError if the path is empty or unreadable."""
     if not path:
         raise TlsFileError(f'{name} = "": expected the path of a PEM file, for tls.mode = "{mode}"')
     try:
@@ -201,4 +218,5 @@ def _read_pem_setting(name: str, path: str, mode: str) -> str:
 
 
 def _describe_setting(name: str, path: str) -> str:
+    """Format `name = "path"` for the start of an error message."""
     return f'{name} = "{printable(path, TEXT_MAX)}"'

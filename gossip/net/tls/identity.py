@@ -1,4 +1,4 @@
-"""This node's certificate and the CAs that it trusts, ready for connections by Python's own `ssl`."""
+"""Build this node's SSL contexts from its credentials, and test them with a handshake in memory."""
 
 from __future__ import annotations
 
@@ -29,12 +29,16 @@ _CURVE = "prime256v1"  # quick, and known to all; the system may prefer one that
 
 
 class TlsEndpoint(ssl.SSLObject):
-    """One side of a connection. `shown` are the certificates that the other side has shown, valid or not."""
+    """One end of a TLS connection. `peer_chain` holds the DER certificates that the peer sent, valid or not."""
 
     peer_chain: tuple[bytes, ...] = ()
 
 
 class TlsIdentity(Struct, frozen=True):
+    """This node's certificate and trusted CAs, with the SSL contexts that use them. A reload builds a new
+    one.
+    """
+
     credentials: Credentials
     chain: tuple[Certificate, ...]  # its certificate, and those above it that go with it
     cert: Certificate
@@ -55,7 +59,10 @@ class TlsIdentity(Struct, frozen=True):
         return any(is_issued_by(certificate, ca.der) for ca in self.credentials.cas)
 
     def finish_rotation(self, peer_cert: Certificate) -> TlsIdentity:
-        """Return what counts once somebody has shown a valid certificate: without the secrets it replaces."""
+        """Finish a key rotation once a peer has presented a verified certificate of the new CA.
+
+        Return an identity that no longer trusts the old CA, or `self` if `peer_cert` retires no CA.
+        """
         ended = [ca for issuer, ca in self.credentials.retiring_cas if issuer == peer_cert.issuer]
         if not ended:
             return self
@@ -66,7 +73,7 @@ class TlsIdentity(Struct, frozen=True):
     def new_endpoint(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *, is_server: bool, name: bytes | None = None
     ) -> TlsEndpoint:
-        """Return one side of a new connection; `name` is what a caller calls the server."""
+        """Return one end of a new connection over memory buffers. A client sends `name` as its SNI."""
         context = self.server_context if is_server else self.client_context
         side = context.wrap_bio(incoming, outgoing, server_side=is_server, server_hostname=name)
         assert isinstance(side, TlsEndpoint)
@@ -74,7 +81,7 @@ class TlsIdentity(Struct, frozen=True):
 
 
 class CertificateDateError(TlsFileError):
-    """The files are right, but not valid now: they have expired, or this machine's clock is wrong."""
+    """The certificate has expired or is not valid yet by this host's clock. `identity` was built regardless."""
 
     def __init__(self, text: str, identity: TlsIdentity) -> None:
         super().__init__(text)
@@ -82,7 +89,10 @@ class CertificateDateError(TlsFileError):
 
 
 def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
-    """Read the files, as `read_files` does, and prove that they fit; raise TlsFileError."""
+    """Read the credentials and verify that they work together. Raise TlsFileError or CertificateDateError.
+
+    `host` is passed to `read_credentials`. Whether the certificate covers it is not checked here.
+    """
     own = read_credentials(settings, host)
     try:
         identity = _build_identity(own)
@@ -106,6 +116,7 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
 
 
 def _build_identity(own: Credentials) -> TlsIdentity:
+    """Build the client and server contexts for `credentials`. Raise ssl.SSLError if OpenSSL rejects them."""
     cas = tuple(ca.parsed for ca in own.cas)
     trusted = frozenset(
         ca.parsed.subject if parse_secret_name(ca.parsed.subject) else ca.der for ca in own.cas
@@ -118,11 +129,12 @@ def _build_identity(own: Credentials) -> TlsIdentity:
 
 
 def describe_ssl_error(error: ssl.SSLError) -> str:
+    """Return OpenSSL's reason code as lower-case words."""
     return printable((error.reason or "no reason given").lower().replace("_", " "), TEXT_MAX)
 
 
 def _build_context(own: Credentials, protocol: int) -> ssl.SSLContext:
-    """Return the settings for one side: both send a certificate, and no session is resumed."""
+    """Return a client or server context that requires the peer's certificate and never resumes a session."""
     context = ssl.SSLContext(protocol)
     context.check_hostname = False  # `policy.py` does
     context.verify_mode = ssl.CERT_REQUIRED
@@ -145,7 +157,10 @@ def _build_context(own: Credentials, protocol: int) -> ssl.SSLContext:
 
 
 def _chain_with_issuer(own: Credentials) -> Sequence[LoadedCertificate]:
-    """Return what to show. OpenSSL would add a missing issuer, and search for it at each handshake."""
+    """Return the chain to present: the configured one, plus the issuing CA if the chain is only a leaf.
+
+    Otherwise OpenSSL would add the issuer itself, and search for it at every handshake.
+    """
     issuer = own.chain[0].parsed.issuer
     above = [ca for ca in own.cas if ca.parsed.subject == issuer and ca != own.chain[0]]
     above.sort(key=lambda ca: ca.parsed.not_after)  # a new CA may have the name of the old one
@@ -154,7 +169,7 @@ def _chain_with_issuer(own: Credentials) -> Sequence[LoadedCertificate]:
 
 @contextmanager
 def _as_file(text: str) -> Iterator[str]:
-    """Give OpenSSL a text that it takes only from a file; on Linux that isn't on a disk."""
+    """Yield a temporary path that holds `text`, for OpenSSL calls that need a file. On Linux it is in memory."""
     if hasattr(os, "memfd_create") and os.path.isdir(_DESCRIPTORS):
         descriptor = os.memfd_create("gossipd")
         try:
@@ -172,12 +187,13 @@ def _as_file(text: str) -> Iterator[str]:
 def _capture_peer_chain(
     side: TlsEndpoint, direction: str, version: int, record: int, kind: int, data: bytes
 ) -> None:
+    """Store the chain from a received Certificate message. OpenSSL calls this for every TLS message."""
     if kind == _CERTIFICATE and record == _HANDSHAKE and direction == "read":
         side.peer_chain = _parse_certificate_message(data, is_new=version == _TLS13)
 
 
 def _parse_certificate_message(message: bytes, *, is_new: bool) -> tuple[bytes, ...]:
-    """Return the certificates in a message of TLS. OpenSSL has not checked it yet."""
+    """Return the DER certificates in a TLS Certificate message, which OpenSSL has not validated yet."""
     found = []
     at = 4 + (1 + message[4] if is_new and len(message) > 4 else 0) + 3
     while at + 3 < len(message):
@@ -190,7 +206,7 @@ def _parse_certificate_message(message: bytes, *, is_new: bool) -> tuple[bytes, 
 
 
 def _self_test(identity: TlsIdentity) -> None:
-    """Shake hands with ourselves: if our certificate fails here, other nodes would refuse it, too."""
+    """Handshake with ourselves, and raise TlsError if peers that trust our CAs would reject our certificate."""
     one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = (
         identity.new_endpoint(one, other, is_server=False),

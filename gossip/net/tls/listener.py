@@ -1,7 +1,8 @@
-"""The listener of a node with TLS. Every caller gets a greenlet.
+"""The listener of a node with TLS, which tells protocols apart by a client's first bytes.
 
-A TLS caller speaks first, and its first byte is 0x16, a handshake. A plain-text caller says a line that
-begins with `#`, or waits for the table.
+A TLS client starts with 0x16, a handshake record. A sealed request starts with `#sealed`, and is answered
+inline if it has already arrived. A plaintext client sends another `#` line or waits for the table. Clients
+that are not answered inline get a greenlet each, and the number of concurrent handshakes is limited.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ _SLOT_POLL_S = 0.01
 
 
 class TlsListener(Listener):
-    """Answers over TLS; with `tls.mode = "prefer"`, it answers callers without TLS in plain text."""
+    """Serve the gossip port over TLS. With `tls.mode = "prefer"`, serve plaintext clients too.
+
+    The arguments after `tls` are those of `Listener`.
+    """
 
     def __init__(self, tls: TlsPolicy, *others: Any) -> None:
         super().__init__(*others)
@@ -41,6 +45,7 @@ class TlsListener(Listener):
         self._handshakes: dict[Greenlet, float] = {}  # when each began, oldest first
 
     def _handle_client(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
+        """Answer a sealed request inline, or spawn a greenlet to negotiate. Return the bytes written inline."""
         if has_spoken:
             with suppress(OSError):  # the greenlet finds out why
                 answer = self._answer_sealed(sock, host)
@@ -50,14 +55,17 @@ class TlsListener(Listener):
         return 0
 
     def _answer_sealed(self, sock: _socket.socket, host: str) -> bytes | None:
-        """Read a request without a handshake and return its answer, b"" if it takes one; None for others."""
+        """Consume a complete `#sealed` line and return its reply, which is b"" if a handshake is needed.
+
+        Return None, and consume nothing, if the client sent anything else.
+        """
         said = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
         if not said.startswith(SEALED) or not said.endswith(b"\n"):
             return None
         return self._tls.answer_sealed(sock.recv(len(said)), host, partial(self._reply_or_close, sock, host))
 
     def _negotiate(self, sock: socket.socket, host: str) -> None:
-        """Answer a caller over TLS or in plain text, as it speaks itself, or refuse it and log why."""
+        """Detect the client's protocol and serve it, or reject the client and log the reason."""
         settings = self._tls.settings
         may_be_plain = settings.mode == "prefer"
         wait_s = settings.hello_wait_s if may_be_plain else settings.handshake_timeout_s
@@ -121,7 +129,7 @@ class TlsListener(Listener):
             self._handshakes.pop(gevent.getcurrent(), None)
 
     def _serve_over_tls(self, stream: TlsConnection, host: str) -> None:
-        """Answer what a caller says first, if it says something within `tls.hello_wait_s`."""
+        """Wait up to `tls.hello_wait_s` for a request line, then send the reply or hand over the stream."""
         stream.settimeout(self._tls.settings.hello_wait_s)
         said = b""
         with suppress(TimeoutError):
@@ -142,6 +150,7 @@ class TlsListener(Listener):
 
 
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
+    """Return the error for a client without TLS. `first` is what it sent: None if silent, b"" if it closed."""
     if first is None:
         what = f"it said nothing for {waited_s:g} s"
     else:
@@ -153,9 +162,9 @@ def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
 
 
 def _send_and_shut_down(sock: socket.socket, text: bytes, timeout_s: float = 0.0) -> None:
-    """End a connection in such a way that the last text or alert arrives.
+    """Send `text`, half-close, and discard input so that no reset destroys the text or an earlier alert.
 
-    Without a time, the text has to fit the buffer of a new connection.
+    Errors are ignored. Without a timeout, the text must fit into the send buffer of a new connection.
     """
     with suppress(OSError):
         sock.settimeout(timeout_s)

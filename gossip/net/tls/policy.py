@@ -1,12 +1,12 @@
-"""How one node uses TLS: which certificate it shows, how it calls a peer, and which callers it refuses.
+"""One node's TLS policy: which certificate it presents, how it connects to a peer, and whom it rejects.
 
-- `require` means TLS or nothing. `prefer` means TLS with nodes that speak it and plain text with the others,
-  so it guarantees nothing.
-- A peer's certificate must be for the IP that this node called. A caller's certificate must be for the IP
-  that it names when it asks for a stream. Every caller with a certificate of the CA gets the table.
-- Who has the cluster's secret itself can be called at any IP. Who has a pass can also call only from its IP.
-- A connection ends as soon as a new one like it would be refused: after a reload, or when its certificate
-  expires.
+- `tls.mode = "require"` allows only TLS. `"prefer"` falls back to plain text for peers without TLS, so it
+  guarantees nothing.
+- A server's certificate must cover the IP that this node connected to. A client's certificate must cover the
+  IP that the client claims when it opens a stream. Any client with a certificate of the CA can read the table.
+- A node that holds the cluster secret is accepted at any IP. A node with a pass is accepted only at the IPs
+  in the pass, as a client too.
+- An open connection is aborted once its certificate is no longer accepted, after a reload or on expiry.
 """
 
 from __future__ import annotations
@@ -63,9 +63,10 @@ Transport = Callable[[socket.socket, Address, float], TlsConnection | SealedRepl
 
 
 class TlsPolicy:
-    """The TLS of one node. `emit` logs an event. Raises TlsFileError if a file can't be used.
+    """The TLS state of one node. The constructor raises TlsFileError if a file cannot be used.
 
-    With `may_wait`, certificates that aren't valid now are taken: a machine may boot before its clock is set.
+    `emit` logs an event, and `wall` returns the Unix time. With `allow_invalid_dates`, the node starts even
+    if its certificate is outside its validity period, because a host may boot before its clock is set.
     """
 
     def __init__(
@@ -93,7 +94,10 @@ class TlsPolicy:
         self._activate(self._load(settings, may_wait=allow_invalid_dates))
 
     def reload(self, settings: TlsSettings) -> str | None:
-        """Read the files again, for new connections; if one can't be used, return why."""
+        """Read the files again, and abort connections that are no longer trusted. Return None on success.
+
+        If a file cannot be used, keep the current identity, log the error and return its message.
+        """
         try:
             identity = self._load(settings)
         except TlsFileError as error:
@@ -105,19 +109,19 @@ class TlsPolicy:
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """The names of the secrets that it accepts, its own first."""
+        """The names of the cluster secrets that this node accepts, its own first."""
         names = (parse_secret_name(ca.subject) for ca in self._identity.cas)
         return tuple(known.text for known in names if known)
 
     @property
     def file_summaries(self) -> dict[str, tuple[str, ...]]:
-        """What is in the files of each setting, as people compare it."""
+        """A short description of the files behind each TLS setting, for reporting what a reload changed."""
         until = (f"good until {format_utc(self._identity.cert.not_after)}",) if self.settings.cert else ()
         cas = tuple(ca.subject for ca in self._identity.cas if parse_secret_name(ca.subject) is None)
         return {"tls.secret": self.secrets, "tls.cert": until, "tls.ca": cas}
 
     def peer_uses_tls(self, peer: Address) -> bool:
-        """Return whether a peer has spoken TLS when it was called last."""
+        """Return whether `peer` used TLS or a sealed request when it last answered this node."""
         return peer in self._tls_peers
 
     # Calling.
@@ -125,9 +129,12 @@ class TlsPolicy:
     def transports_for(
         self, peer: Address, request: bytes = b"", *, accepts_sealed: bool = False
     ) -> Sequence[Transport | None]:
-        """Return the ways to call a peer, in the order to try them; None is plain text.
+        """Return the transports to try for `peer`, in order. None stands for plain text.
 
-        A peer may answer a request without a handshake, and `takes_sealed` if its word says so.
+        `request` is sealed if there is a key for the peer. It is sent as a line of its own if the peer's
+        record advertises that (`accepts_sealed`) or the peer has answered one before, and otherwise inside
+        the ClientHello. As a side effect, check certificate expiry and abort connections that are no longer
+        trusted.
         """
         self._check_expiry()
         self._abort_untrusted()
@@ -148,14 +155,16 @@ class TlsPolicy:
         return [None, *ways] if is_plain else [*ways, None]
 
     def forget_plaintext(self, peer: Address) -> None:
-        """Call a peer by TLS next time, even if it has just answered in plain text."""
+        """Try TLS first for the next request to `peer`, even if it has just answered in plain text."""
         self._plain_until.pop(peer, None)
 
     def record_outcome(self, peer: Address, tried: Sequence[Transport | None], *, is_answered: bool) -> None:
-        """Remember how a peer was called last. For a while, try first what it answered.
+        """Remember which of the `tried` transports worked (the last, if `is_answered`), to try it first next
+        time.
 
-        A word may say that a node reads lines without a handshake, and be wrong: it has a pass, or a liar
-        brought the word.
+        A fallback to plain text, or from a sealed line to a handshake, is remembered for `tls.plain_again_s`.
+        A record can advertise sealed requests wrongly: the peer has only a pass, or a malicious member
+        relayed it.
         """
         now, is_plain = monotonic(), tried[-1] is None and is_answered
         if is_answered and not is_plain:
@@ -174,9 +183,10 @@ class TlsPolicy:
     def client_handshake(
         self, sock: socket.socket, peer: Address, deadline: float, request: SealedRequest | None = None
     ) -> TlsConnection | SealedReplyReader:
-        """Shake hands with a peer, and check that its certificate is for its IP; raise TlsProblem.
+        """Handshake with `peer`, and verify that its certificate covers its IP. Raise TlsError or OSError.
 
-        If it answers the request at once, that is all.
+        A sealed `request` travels in the ClientHello. If the peer answers it directly, return a reader for
+        that reply instead of a TLS connection.
         """
         name = request.name if request is not None else None
         stream = TlsConnection(sock, self._identity, is_server=False, name=name)
@@ -200,6 +210,7 @@ class TlsPolicy:
         return self._track_connection(stream, peer.host)
 
     def _remember_tls_peer(self, peer: Address) -> None:
+        """Mark `peer` as the most recent TLS peer, and evict the least recent one if the table is full."""
         self._tls_peers[peer] = self._tls_peers.pop(peer, 0.0)
         if len(self._tls_peers) > _TLS_PEERS_MAX:
             del self._tls_peers[next(iter(self._tls_peers))]
@@ -207,11 +218,14 @@ class TlsPolicy:
     # Answering.
 
     def answer_sealed(self, said: bytes, host: str, answer: Callable[[bytes], object]) -> bytes:
-        """Return what to answer to a line or ClientHello without a handshake, or b"". See `sealed.py`."""
+        """Return the encrypted reply to a sealed request in a line or a ClientHello, or b"" if there is none."""
         return answer_sealed_request(self._sealing_key_for(host), said, answer)
 
     def server_handshake(self, sock: socket.socket, host: str, deadline: float) -> TlsConnection:
-        """Shake hands with a caller from `host`; raise TlsProblem if that fails."""
+        """Handshake with a client that connected from `host`. Raise TlsError on any failure.
+
+        A pass must cover `host`. Certificates of other CAs are not checked against the IP here.
+        """
         stream = TlsConnection(sock, self._identity, is_server=True)
         stream.settimeout(deadline - monotonic())
         try:
@@ -237,7 +251,7 @@ class TlsPolicy:
         return self._track_connection(stream, host)
 
     def log_refusal(self, caller: str, problem: TlsError) -> None:
-        """Log that a caller (an IP) was refused, unless the log has said so in the last minute."""
+        """Log that a client was rejected, at most once a minute for each IP and reason."""
         key, now = (caller, str(problem.reason)), monotonic()
         if self._logged_until.get(key, 0.0) > now:
             return
@@ -249,7 +263,7 @@ class TlsPolicy:
         self._emit(TlsRefused(*key, problem.detail))
 
     def _verify_host(self, cert: Certificate, host: str, deadline: float) -> None:
-        """Raise TlsProblem if a certificate isn't for an IP."""
+        """Raise TlsError unless `cert` covers the IP `host`. May resolve names until `deadline`."""
         if is_for_any_address(cert) or self.certificate_hosts.covers(cert, host, deadline):
             return
         if names := self.certificate_hosts.unresolved_names(cert):
@@ -258,12 +272,17 @@ class TlsPolicy:
         raise wrong_name_error(cert, host)
 
     def _sealing_key_for(self, host: str) -> bytes:
-        """Return the key for calls without a handshake to and from an IP; b"" if it takes one first."""
+        """Return the key for sealed requests to and from `host`, or b"" if a handshake must come first."""
         key, until = self._sealing_keys.get(host, (b"", 0.0))
         return key if self._wall() < until else self._identity.credentials.sealing_key
 
     def _track_connection(self, stream: TlsConnection, host: str) -> TlsConnection:
-        """Note an open connection; raise TlsProblem if a reload has come during its handshake."""
+        """Register a connection after its handshake, and return it. Raise TlsError if it is no longer
+        trusted.
+
+        The peer's certificate may finish a key rotation, and the handshake may yield a sealing key for
+        `host`.
+        """
         if not self._is_still_trusted(stream):
             raise TlsError(TlsReason.HANDSHAKE, "this node has just changed what it accepts")
         self._connections.add(stream)
@@ -277,7 +296,7 @@ class TlsPolicy:
         return stream
 
     def _is_still_trusted(self, stream: TlsConnection) -> bool:
-        """Return whether the peer's certificate, which was valid at the handshake, still is."""
+        """Return whether the peer's certificate, accepted at the handshake, is still trusted and unexpired."""
         if stream.identity is not self._identity:
             if not self._identity.still_trusts(stream.certificate_der, stream.identity):
                 return False
@@ -285,6 +304,7 @@ class TlsPolicy:
         return self._wall() < stream.certificate.not_after.timestamp()
 
     def _abort_untrusted(self) -> None:
+        """Abort every open connection whose peer certificate has expired or lost its CA."""
         for stream in [each for each in self._connections if not self._is_still_trusted(each)]:
             self._connections.discard(stream)
             stream.abort()
@@ -292,11 +312,11 @@ class TlsPolicy:
     # This node's certificate.
 
     def certificate_expiry(self) -> float:
-        """Return when the certificate in use expires, in seconds since 1970."""
+        """Return when this node's certificate expires, as a Unix time."""
         return self._identity.cert.not_after.timestamp()
 
     def certificate_problem(self) -> str | None:
-        """Return why others refuse this node's certificate now, by this machine's clock, or None."""
+        """Return a message if this node's chain is outside its validity period by the local clock, else None."""
         now = datetime.fromtimestamp(self._wall(), UTC)
         for cert in self._identity.chain:
             if not cert.not_before <= now < cert.not_after:
@@ -311,6 +331,10 @@ class TlsPolicy:
         return None
 
     def _load(self, settings: TlsSettings, *, may_wait: bool = False) -> TlsIdentity:
+        """Load an identity and verify that it covers this node's IP. Raise TlsFileError.
+
+        If the certificate's names cannot be resolved for now, log a warning and accept it.
+        """
         host = self._address.host
         try:
             identity = load_identity(settings, host)
@@ -333,6 +357,9 @@ class TlsPolicy:
         return identity
 
     def _activate(self, identity: TlsIdentity) -> None:
+        """Switch to `identity`: drop per-peer sealing keys, abort untrusted connections, and log the
+        certificate.
+        """
         self._identity = identity
         self._sealing_keys.clear()
         self._abort_untrusted()
@@ -344,7 +371,11 @@ class TlsPolicy:
         self._check_expiry()
 
     def _check_expiry(self) -> None:
-        """Take new files for a certificate that expires soon, or warn once a day. Called at each pull."""
+        """If the chain expires soon, switch to renewed files, or else warn once a day.
+
+        Called for each request, but does its work at most every ten minutes. "Soon" is within 14 days or a
+        third of the certificate's lifetime, whichever is shorter.
+        """
         now = self._wall()
         if abs(now - self._expiry_checked_at) < _EXPIRY_CHECK_INTERVAL_S:  # a clock may be set back by years
             return

@@ -1,7 +1,7 @@
-"""Calls without a handshake, between nodes that show themselves by the same secret.
+"""Sealed requests: encrypted requests without a TLS handshake, between nodes that share a key.
 
-PROTOCOL.md, section 6, has the reason and the lines. With a node that can't read them, the handshake goes on,
-or the next call begins with one.
+PROTOCOL.md, section 6, gives the rationale and the format. If the peer cannot decrypt a request, the
+handshake continues, or the next attempt starts with one.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ _CHUNK: Final = 65_536
 
 
 def derive_sealing_key(secret: bytes) -> bytes:
-    """Return the key by which nodes with a secret call each other."""
+    """Derive the key for sealed requests from a shared secret."""
     return hmac.digest(secret, _PURPOSE, "sha256")
 
 
 class SealedRequest(NamedTuple):
-    """A request on its way, encrypted, and what it takes to read the answer."""
+    """An encrypted request, with the keys needed to decrypt its reply."""
 
     text: bytes
     key: bytes
@@ -58,28 +58,28 @@ class SealedRequest(NamedTuple):
 
     @property
     def line(self) -> bytes:
-        """The request for a node that takes it, without its newline."""
+        """The request as a `#sealed` line, without its newline."""
         return SEALED + self.text
 
     @property
     def name(self) -> bytes | None:
-        """The request as the name of a server; None if it is too long for that."""
+        """The request as an SNI host name for a ClientHello, or None if it is too long for that."""
         name = self.text + b".gossipd"
         return name if len(name) <= _NAME_BYTES else None
 
     def reply_reader(self, source: Readable, received: bytes = b"") -> SealedReplyReader:
-        """Return the connection on which the answer comes, of which something may have come already."""
+        """Wrap `source` to decrypt the reply. `received` is the part of the reply that was already read."""
         return SealedReplyReader(source, self, received)
 
     def decrypt_reply(self, answer: bytes) -> bytes:
-        """Return what a whole answer says; raise CryptoError."""
+        """Decrypt a complete reply. Raise CryptoError."""
         theirs = answer[len(SEALED) : -_SIZE_BYTES + _HEAD_BYTES]
         key = _answer_key(self.key, crypto_scalarmult(self.private_key, theirs), theirs)
         return crypto_secretbox_open(answer[_HEAD_BYTES:], _NONCE, key)
 
 
 def seal_request(key: bytes, request: bytes) -> SealedRequest:
-    """Encrypt a request to nodes with this key."""
+    """Encrypt a request for nodes that have `key`."""
     own = os.urandom(_KEY_BYTES)
     public = crypto_scalarmult_base(own)
     text = request if len(request) < _KEY_BYTES else zlib.compress(request, 1)
@@ -88,10 +88,10 @@ def seal_request(key: bytes, request: bytes) -> SealedRequest:
 
 
 def answer_sealed_request(key: bytes, received: bytes, answer: Callable[[bytes], object]) -> bytes:
-    """Return what to answer to a caller's first line or ClientHello, or b"" if it takes a handshake.
+    """Return the encrypted reply to a client's first line or ClientHello, or b"" if a handshake is needed.
 
-    `key` is of the secret by which this node shows itself, b"" if by none. `answer` returns what this node
-    answers to a request. What isn't just bytes takes longer, and is worth a handshake.
+    `key` is the sealing key, or b"" if there is none. `answer` maps the decrypted request to its reply. A
+    reply other than plain bytes takes longer to send, and is left to a TLS connection.
     """
     found = (_LINE.match(received) or _NAME.search(received)) if key else None
     if found is None:
@@ -123,7 +123,7 @@ def _answer_key(key: bytes, shared: bytes, callee: bytes) -> bytes:
 
 
 class SealedReplyReader:
-    """A connection on which the answer to a request comes."""
+    """A read-only connection that decrypts the reply to a sealed request."""
 
     def __init__(self, source: Readable, request: SealedRequest, received: bytes) -> None:
         self._source = source
@@ -136,17 +136,17 @@ class SealedReplyReader:
         self._until = monotonic() + timeout_s
 
     def sendall(self, data: bytes, /) -> None:
-        """Do nothing: the request is on its way."""
+        """Do nothing: the request has already been sent."""
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
-        """Return what the answer says, then b""; raise TlsProblem if it is none."""
+        """Return the decrypted reply, then b"". Raise TlsError if the peer sent no valid sealed reply."""
         if self._request is not None:
             self._text, self._request = self._read(self._request), None
         data, self._text = self._text[:size], self._text[size:]
         return data
 
     def shutdown(self, how: int, /) -> None:
-        """Do nothing: the peer ends it."""
+        """Do nothing: the peer closes the connection."""
 
     def close(self) -> None:
         self._source.close()

@@ -1,12 +1,12 @@
-"""Every node makes the same CA from the cluster's secret, and signs its own certificate with it.
+"""Derive a CA from the cluster secret, and issue node certificates with it.
 
-A pass is a key with a certificate, made beforehand from the secret. It can't sign, and is for its addresses
-only. What a node signs for itself is good at any address, because it could sign for any: so it works behind
-address translation, and with several IPs. Nothing expires, for all of it ends with the secret, and a
-machine's clock may be wrong.
+Every node that holds the secret derives the same CA key, and signs its own certificate. Such a certificate is
+valid at any address, since its owner could sign one for any address anyway; this makes NAT and multi-homed
+hosts work. A pass is a key and certificate issued in advance. It cannot sign, and is valid only for the
+addresses that it lists. Nothing expires: rotating the secret revokes everything, and clocks may be wrong.
 
-A node runs this file as a child process (see `files.py`), so it imports little. `cryptography` computes with
-keys; what it has besides would take three times as long to import as the certificates here to be written.
+A node runs this module in a child process (see `files.py`), so it imports little. `cryptography` does the key
+operations; importing its X.509 support would take three times as long as encoding the certificates here.
 """
 
 from __future__ import annotations
@@ -43,13 +43,15 @@ _TIMES: Final = b"\x30\x20\x17\x0d700101000000Z\x18\x0f99991231235959Z"  # from 
 
 
 class CertificateAndKey(NamedTuple):
+    """A certificate in DER, and its private key."""
+
     cert: bytes  # in DER
     key: ec.EllipticCurvePrivateKey
 
 
 @cache
 def derive_ca(secret: Secret) -> CertificateAndKey:
-    """Return the CA of a secret; its key is the same at every node."""
+    """Return the CA of a secret. Its key and subject are the same on every node."""
     derived = int.from_bytes(_hkdf(secret.key), "big")
     key = ec.derive_private_key(derived % (_P256_ORDER - 1) + 1, ec.SECP256R1())
     return CertificateAndKey(
@@ -58,6 +60,10 @@ def derive_ca(secret: Secret) -> CertificateAndKey:
 
 
 def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) -> CertificateAndKey:
+    """Generate a key, and a certificate for `hosts` (IPs or DNS names) signed by the secret's CA.
+
+    Unless `is_pass`, the certificate also carries the wildcard that makes it valid at any address.
+    """
     ca, key = derive_ca(secret).key, ec.generate_private_key(ec.SECP256R1())
     names = [_general_name(host) for host in (hosts if is_pass else (*hosts, _ANY_ADDRESS))]
     alternatives = _der(_SEQUENCE, _ALT_NAME, _der(_BYTES, _der(_SEQUENCE, *names)))
@@ -68,7 +74,7 @@ def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) ->
 
 
 def issue_pass(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True) -> str:
-    """Return a pass as the text of a file: a key, its certificate, and the CA of each secret."""
+    """Return the PEM text of a pass: a key, its certificate from the first secret, and each secret's CA."""
     own = issue_certificate(secrets[0], hosts, is_pass=is_pass)
     blocks = [_pem("CERTIFICATE", cert) for cert in (own.cert, *(derive_ca(each).cert for each in secrets))]
     return "".join(
@@ -77,13 +83,14 @@ def issue_pass(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool
 
 
 def _hkdf(key: bytes) -> bytes:
-    """Derive from a key by HKDF-SHA256 (RFC 5869), without salt."""
+    """Derive the CA's key material with HKDF-SHA256 (RFC 5869), without salt."""
     extracted = hmac.digest(bytes(32), key, "sha256")
     first = hmac.digest(extracted, _PURPOSE + b"\1", "sha256")
     return (first + hmac.digest(extracted, first + _PURPOSE + b"\2", "sha256"))[:_DERIVED_BYTES]
 
 
 def _ca_name(secret: Secret, key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return the CA's subject in DER: the secret's generation and a fingerprint of the CA's key."""
     return _distinguished_name(
         f"gossipd secret {secret.number} ({sha256(_public_point(key)).hexdigest()[:8]})"
     )
@@ -96,6 +103,7 @@ def _build_certificate(
     key: ec.EllipticCurvePrivateKey,
     extensions: bytes,
 ) -> bytes:
+    """Return an X.509 v3 certificate for `key`, signed by `signer`. Names, extensions and result are DER."""
     unsigned = _der(
         _SEQUENCE,
         _der(_VERSION, _integer(2)),
@@ -112,16 +120,18 @@ def _build_certificate(
 
 
 def _basic_constraints(below: int | None) -> bytes:
-    """Say that it is a CA with so many CAs below it, or none for None."""
+    """Encode the basicConstraints extension: a CA with this path length, or a leaf for None."""
     said = b"" if below is None else _TRUE + _integer(below)
     return _der(_SEQUENCE, _CONSTRAINTS, _TRUE, _der(_BYTES, _der(_SEQUENCE, said)))
 
 
 def _distinguished_name(text: str) -> bytes:
+    """Encode a distinguished name that has only the common name `text`."""
     return _der(_SEQUENCE, _der(_SET, _der(_SEQUENCE, _COMMON_NAME, _der(_TEXT, text.encode()))))
 
 
 def _general_name(host: str) -> bytes:
+    """Encode an IP or a DNS name as an entry of subjectAltName."""
     try:
         return _der(_IP, ip_address(host).packed)
     except ValueError:
@@ -129,22 +139,25 @@ def _general_name(host: str) -> bytes:
 
 
 def _encode_private_key(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """Return a private key as PKCS #8 has it."""
+    """Encode a private key as PKCS #8."""
     secret = _der(_BYTES, key.private_numbers().private_value.to_bytes(32, "big"))
     inner = _der(_SEQUENCE, _integer(1), secret, _der(_PUBLIC, _der(_BITS, b"\0", _public_point(key))))
     return _der(_SEQUENCE, _integer(0), _der(_SEQUENCE, _EC_KEY, _P256), _der(_BYTES, inner))
 
 
 def _public_point(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return the public key as an uncompressed curve point."""
     numbers = key.public_key().public_numbers()
     return b"\x04" + numbers.x.to_bytes(32, "big") + numbers.y.to_bytes(32, "big")
 
 
 def _integer(number: int) -> bytes:
+    """Encode a non-negative DER INTEGER."""
     return _der(_INTEGER, number.to_bytes(number.bit_length() // 8 + 1, "big"))
 
 
 def _der(tag: int, *parts: bytes) -> bytes:
+    """Encode one DER element: the tag, the length, and the concatenated `parts`."""
     data = b"".join(parts)
     if len(data) < 0x80:
         return bytes((tag, len(data))) + data
@@ -153,12 +166,13 @@ def _der(tag: int, *parts: bytes) -> bytes:
 
 
 def _pem(kind: str, data: bytes) -> str:
+    """Wrap DER `data` in a PEM block labelled `kind`."""
     text = b64encode(data).decode()
     lines = (text[at : at + _LINE] for at in range(0, len(text), _LINE))
     return "\n".join((f"-----BEGIN {kind}-----", *lines, f"-----END {kind}-----", ""))
 
 
 def main() -> None:
-    """Read secrets from standard input, and write what a node shows that has them at the IP in `argv`."""
+    """Run the signing child: read secrets from stdin, and write credentials for the IP in `argv` to stdout."""
     shown = issue_pass(sys.argv[1:], parse_secrets(sys.stdin.read()), is_pass=False)
     os.write(sys.stdout.fileno(), shown.encode())
