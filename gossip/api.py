@@ -1,4 +1,8 @@
-"""A running node, as commands and what serves it to others see it; `Daemon` in `gossip/agent/` is one."""
+"""The API of a running node, as protocols, and the results that it returns.
+
+Commands use `NodeApi`, and services in the node's process use `RunningNode`. `gossip.agent.daemon.Daemon`
+implements both; the protocols let those layers work without importing it.
+"""
 
 from __future__ import annotations
 
@@ -22,59 +26,113 @@ if TYPE_CHECKING:
 
 
 class ConfigApi(Protocol):
+    """The settings of a running node."""
+
     @property
-    def current(self) -> Settings: ...
-    def change(self, text: str) -> ConfigChange: ...  # `section.key=value`; the rules of the file apply
-    def reload(self) -> ConfigChange: ...  # reads them as at the start, and so undoes each `change`
+    def current(self) -> Settings:
+        """The settings in effect."""
+
+    def change(self, text: str) -> ConfigChange:
+        """Apply one `section.key=value`, validated like the file. Errors are returned, not raised."""
+
+    def reload(self) -> ConfigChange:
+        """Read the configuration again from its original sources, undoing every `change`."""
 
 
 class NodeApi(Protocol):
-    """A running node, as commands see it."""
+    """What commands can read from a running node and do with it."""
 
     @property
-    def config(self) -> ConfigApi: ...
-    @property
-    def failing_sinks(self) -> Mapping[str, str]: ...  # collectors that take no events now, and why
-    @property
-    def save_error(self) -> str: ...  # why `node.data_dir` takes nothing now, or ""
-    @property
-    def secrets(self) -> Sequence[str]: ...  # the names of those that it accepts, its own first
-    @property
-    def history(self) -> History: ...  # what happened to the members within a day
+    def config(self) -> ConfigApi:
+        """The node's settings."""
 
-    # What it knows.
-    def status(self) -> NodeStatus: ...
-    def members(self) -> Sequence[MemberView]: ...  # the node itself first, then by address
-    def blacklist(self) -> Sequence[MemberView]: ...  # those that are gone, and those blocked, by address
-    def convergence(self) -> ConvergenceView | None: ...  # None before the first change of a state
-    def explain(self, address: Address) -> MemberReport: ...
-    def plaintext_members(self) -> Sequence[Address] | None: ...  # who lives without TLS; None if it has none
-    def certificate_problem(self) -> str | None: ...  # why others refuse its certificate now
-    def strategies(self) -> Mapping[str, str]: ...  # what each attack does, the configured one first
+    @property
+    def failing_sinks(self) -> Mapping[str, str]:
+        """The log sinks that are failing now, each with the reason."""
 
-    # What it says about itself.
-    def set_state(self, state: int) -> Entry: ...
-    def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]: ...  # all tags; "" removes one
-    def set_adversary(self, strategy: str | None) -> str | None: ...  # what must change before it may lie
-    def drain(self, why: str | None) -> None: ...  # None ends that
-    def save(self) -> str: ...  # what has changed; returns why it can't, or ""
-    def run_health_checks(
-        self,
-    ) -> Mapping[str, str | None]: ...  # makes them now; None for those that succeed
+    @property
+    def save_error(self) -> str:
+        """Why the latest snapshot could not be saved in `node.data_dir`, or ""."""
 
-    # What it does with others.
-    def resolve(self, name: str) -> Address | None: ...  # of a `host:port`, if a name server knows it
-    def join(self, address: Address) -> JoinReport: ...  # waits until the pull's time-out at most
-    def read_table(
-        self, address: Address
-    ) -> TableReadResult: ...  # reads any table, and believes nothing in it
-    def block(self, address: Address) -> bool: ...  # False if it was blocked already
-    def unblock(self, address: Address) -> bool: ...  # False if it wasn't on the blacklist
-    def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]: ...  # call the result to end it
-    def stop(self) -> None: ...  # only begins to stop
+    @property
+    def secrets(self) -> Sequence[str]:
+        """The names of the cluster secrets that the node accepts, its own first."""
+
+    @property
+    def history(self) -> History:
+        """What happened to the members during the last day."""
+
+    # Reading the node's view.
+
+    def status(self) -> NodeStatus:
+        """Return a summary of the node's own state and of its membership."""
+
+    def members(self) -> Sequence[MemberView]:
+        """Return all members: this node first, then the others by address."""
+
+    def blacklist(self) -> Sequence[MemberView]:
+        """Return the tombstones (dead, departed, misbehaving and blocked nodes), by address."""
+
+    def convergence(self) -> ConvergenceView | None:
+        """Return how far the latest state change has spread, or None before the first change."""
+
+    def explain(self, address: Address) -> MemberReport:
+        """Return everything that the node knows about `address`, and how it learned that."""
+
+    def plaintext_members(self) -> Sequence[Address] | None:
+        """Return the members not known to use TLS, or None if this node has TLS off."""
+
+    def certificate_problem(self) -> str | None:
+        """Return a message if the node's certificate has expired or is not valid yet, else None."""
+
+    def strategies(self) -> Mapping[str, str]:
+        """Map each adversarial strategy to its description, the configured one first."""
+
+    # Changing the node itself.
+
+    def set_state(self, state: int) -> Entry:
+        """Announce a new state, from 0 to 9, and return the node's entry."""
+
+    def set_tags(self, changes: Mapping[str, str]) -> Mapping[str, str]:
+        """Change some tags, and return all of them. An empty value removes a tag."""
+
+    def set_adversary(self, strategy: str | None) -> str | None:
+        """Start an adversarial strategy, or stop with None. Return the unmet requirement if it cannot run."""
+
+    def drain(self, why: str | None) -> None:
+        """Take this host out of service for the reason `why`, or put it back with None."""
+
+    def save(self) -> str:
+        """Save the snapshot now, waiting a few seconds at most. Return `save_error`."""
+
+    def run_health_checks(self) -> Mapping[str, str | None]:
+        """Run all local health checks now. Map each name to its failure, or to None if it passes."""
+
+    # Acting on other nodes.
+
+    def resolve(self, name: str) -> Address | None:
+        """Return the first address of a `host:port`, or None if it cannot be resolved. May block."""
+
+    def join(self, address: Address) -> JoinReport:
+        """Pull from `address` now, and wait until the request finishes or times out."""
+
+    def read_table(self, address: Address) -> TableReadResult:
+        """Fetch the table of any address for display, and wait for it. Nothing in it is merged."""
+
+    def block(self, address: Address) -> bool:
+        """Ban `address` until `unblock`. Return False if it was already blocked."""
+
+    def unblock(self, address: Address) -> bool:
+        """Remove the tombstone of `address`, whatever its status. Return False if there was none."""
+
+    def watch(self, watcher: Callable[[Event], None]) -> Callable[[], None]:
+        """Call `watcher`, which must not block, with every event. Return a function that unsubscribes it."""
+
+    def stop(self) -> None:
+        """Ask the node to stop gracefully, and return at once."""
 
     def send_event(self, name: str, text: str, tags: Mapping[str, str]) -> None:
-        """Send an event to all members with these tags; raise ValueError, with a line for the user."""
+        """Broadcast a user event to the members with `tags`. Raise ValueError with a message for the user."""
 
     def ask(
         self,
@@ -85,67 +143,77 @@ class NodeApi(Protocol):
         tell: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        """Ask all members with these tags, or `only` one of them.
+        """Query all members that have `tags`, or `only` one of them, and block until all are done.
 
-        `tell` of each as soon as it has answered, or can't or won't. Raise ValueError, with a line for the
-        user, if the question can't be asked.
+        `tell` receives one response per member as soon as it answers, refuses or times out. Raise ValueError,
+        with a message for the user, if the query is invalid.
         """
 
 
 class RunningNode(NodeApi, Protocol):
-    """What else those see that run in the node's own process: HTTP, DNS, the page, the service manager."""
+    """The wider interface for services in the node's own process: HTTP, DNS, the web UI and systemd."""
 
-    stopping: Flag
-    exit_status: int
+    stopping: Flag  # set once the node has been asked to stop
+    exit_status: int  # becomes 1 after an internal error
 
     @property
-    def address(self) -> Address: ...
+    def address(self) -> Address:
+        """The node's advertised address."""
+
     @property
-    def is_up(self) -> bool: ...  # whether it answers callers
-    def stats(self) -> NodeStats: ...  # those for monitoring that `status` doesn't have
-    def dead(self) -> Sequence[MemberView]: ...  # whom it found dead last, a bounded number
-    def tell(self, event: Event) -> None: ...  # logs it, and shows it to all watchers
-    def send_to_notifiers(self, name: str, text: str) -> None: ...  # at all nodes with `notify.urls`
+    def is_up(self) -> bool:
+        """Whether the node has opened its gossip port."""
 
+    def stats(self) -> NodeStats:
+        """Return the numbers for monitoring that `status` does not include."""
 
-# What a node returns to the commands of the shell that change or fetch something.
+    def dead(self) -> Sequence[MemberView]:
+        """Return a bounded number of the members most recently declared dead."""
+
+    def tell(self, event: Event) -> None:
+        """Publish an event: log it, and pass it to all watchers."""
+
+    def send_to_notifiers(self, name: str, text: str) -> None:
+        """Broadcast an internal event to all nodes that have `notify.urls`. Raise ValueError if refused."""
 
 
 class JoinReport(Struct, frozen=True):
-    """The result of pulling from an address that the user named, as `join --json` shows it."""
+    """The result of `join`. The field names are the released keys of `join --json`."""
 
     address: str
-    failure: str | None = None  # None if the node answered
-    state: int | None = None  # None if it isn't a member
-    entries: int = 0  # in its table
+    failure: str | None = None  # None if the peer replied
+    state: int | None = None  # None if the peer is not a member
+    entries: int = 0  # in the peer's table
     is_blacklisted: bool = False
-    against: str | None = None  # why it isn't a member although it answered, as in PullFinished
+    against: str | None = None  # why the peer was not admitted although it replied, as in PullFinished
     detail: str | None = None
 
 
 class ConfigChange(Struct, frozen=True):
-    """The result of changing settings."""
+    """The result of changing or reloading settings."""
 
     changed: tuple[SettingDifference, ...] = ()
-    needs_restart: tuple[SettingDifference, ...] = ()  # for a restart
-    problem: str = ""  # why nothing changed
-    is_misuse: bool = False  # the request itself was wrong, and would be on any node
+    needs_restart: tuple[SettingDifference, ...] = ()  # not applied
+    problem: str = ""  # if set, nothing was changed
+    is_misuse: bool = False  # the request is malformed, and would fail on any node
 
 
 class TableReadResult(Struct, frozen=True):
-    """The result of the command `pull`: a table that was read only to show it."""
+    """The result of the `pull` command: a table that was fetched only for display."""
 
     address: Address
     duration_ms: float
     bytes: int
-    failure: str | None = None  # if it is None, there is an `inspection`
+    failure: str | None = None  # None if there is an `inspection`
     end: str = ""  # why reading stopped
     inspection: TableInspection | None = None
 
 
 class QueryResponse(Struct, frozen=True):
+    """One member's answer to a query, or the reason why there is none."""
+
     member: Address
-    name: str  # or "" if it has none
+    name: str  # the member's name, or ""
     text: str
     problem: str = ""  # why there is no answer
     took_s: float = 0.0
@@ -154,9 +222,15 @@ class QueryResponse(Struct, frozen=True):
 def build_join_report(
     finished: PullFinished | PullFailed, state: int | None, is_blacklisted: bool
 ) -> JoinReport:
-    """Return the result of a finished pull; `state` is what this node believes about the peer now."""
+    """Summarise a finished pull. `state` is the peer's state in this node's table, or None if absent."""
     if isinstance(finished, PullFailed):
         failure = f"{finished.reason}: {finished.detail}" if finished.detail else finished.reason
         return JoinReport(str(finished.peer), failure, state, is_blacklisted=is_blacklisted)
-    found = (finished.entries, is_blacklisted, finished.against, finished.detail)
-    return JoinReport(str(finished.peer), None, state, *found)
+    return JoinReport(
+        address=str(finished.peer),
+        state=state,
+        entries=finished.entries,
+        is_blacklisted=is_blacklisted,
+        against=finished.against,
+        detail=finished.detail,
+    )

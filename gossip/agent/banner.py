@@ -4,19 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from gossip.agent.daemon import Daemon
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address, is_loopback
 from gossip.net.server import parse_listen_address
 from gossip.util.program import program_command
-
-if TYPE_CHECKING:
-    pass
-
-
-# What a new user sees first: where the node listens, and what to do next.
 
 
 def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
@@ -37,22 +30,27 @@ def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
 
 def describe_exposure(settings: Settings) -> str:
     """Describe which of gossip, HTTP and DNS other hosts can reach. A bare `:port` exposes only gossip."""
-    served = {"gossip": settings.node.listen, "pages": settings.http.listen, "DNS": settings.dns.listen}
-    is_open = {what: not is_loopback(parse_listen_address(at)[0]) for what, at in served.items() if at}
-    can = " and ".join(what for what, others in is_open.items() if others)
-    not_ = " or ".join(what for what, others in is_open.items() if not others)
-    if not can:
+    listeners = {"gossip": settings.node.listen, "pages": settings.http.listen, "DNS": settings.dns.listen}
+    is_exposed = {
+        service: not is_loopback(parse_listen_address(listen)[0])
+        for service, listen in listeners.items()
+        if listen
+    }
+    exposed = " and ".join(service for service in is_exposed if is_exposed[service])
+    local = " or ".join(service for service in is_exposed if not is_exposed[service])
+    if not exposed:
         return "other machines can't reach it"
-    return f"other machines can reach its {can}{not_ and f', but not its {not_}'}"
+    exception = f", but not its {local}" if local else ""
+    return f"other machines can reach its {exposed}{exception}"
 
 
 def join_command(program: str, address: Address, settings: Settings) -> str:
     """Return a command line that starts a second node and joins it to the node at `address`."""
     host = f"[{address.host}]" if address.is_ipv6 else address.host
     second = f"{host}:{address.port % 65_535 + 1}" if address.is_loopback else "ITS_IP:5001"
-    same = f" --set node.cluster={settings.node.cluster}" if settings.node.cluster else ""
-    same += "".join(f" --secret {shlex.quote(path)}" for path in settings.tls.secret)
-    return f"{program} --listen {second} --join {address}{same}"
+    cluster_options = f" --set node.cluster={settings.node.cluster}" if settings.node.cluster else ""
+    cluster_options += "".join(f" --secret {shlex.quote(path)}" for path in settings.tls.secret)
+    return f"{program} --listen {second} --join {address}{cluster_options}"
 
 
 def web_ui_url(settings: Settings) -> str:

@@ -1,6 +1,11 @@
-"""One running node: connects the core, which decides, with clocks, sockets and greenlets, which act.
+"""The daemon: drives the sans-I/O protocol core with real clocks, sockets and greenlets.
 
-`Daemon` passes to the core what happens, carries out the effects that the core returns, and logs its events.
+Every input (a timer, a reply, lines on a stream, a user's command) goes to a handler of the core's `Node`,
+which returns events and effects. `Daemon._execute` publishes the events and carries out the effects: it sets
+timers, sends requests, and opens or closes streams. The outcome of each effect comes back as another input.
+The core's handlers do no I/O, so they need no locks.
+
+Optional features plug in through `Daemon.register`; see `gossip.agent.features`.
 """
 
 from __future__ import annotations
@@ -8,11 +13,11 @@ from __future__ import annotations
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import count
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import gevent
 from gevent import Greenlet
@@ -20,6 +25,7 @@ from gevent.event import Event as Flag
 from msgspec.structs import replace
 
 from gossip.agent.exhaustion import exhaustion_reporter
+from gossip.agent.features import Feature, FeatureSet
 from gossip.agent.peer_requests import PeerRequests
 from gossip.agent.queries import handle_retire, query_members
 from gossip.agent.reload import ConfigReloader
@@ -46,28 +52,31 @@ from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.monitoring.health import NodeHealth
 from gossip.net.client import send_request
+from gossip.net.connection import Connection
 from gossip.net.listener import Listener
 from gossip.net.queries import QueryError, send_query, send_response, serve_query
 from gossip.net.resolver import ResolverCache, resolve_all
 from gossip.net.server import open_listening_socket
 from gossip.net.signatures import Ed25519
 from gossip.net.source_ip import choose_source_ip, source_ip_for
-from gossip.net.stream import Connection, PeerStream, open_stream
+from gossip.net.stream import PeerStream, open_stream
 from gossip.util.exhaustion import exhausted_resource
 from gossip.util.slices import enable_time_slicing, in_slices
 
 if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
 
-_REQUEST_GRACE_S = 1.0
+_REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
 PENDING_QUERIES_MAX = 1024  # from other members, waiting for a hook or a program to answer
-_JOIN_RETRY_DELAYS_S = (0.1, 0.2, 0.4, 0.8, 1.6)  # the pauses after the start
+_JOIN_RETRY_DELAYS_S = (0.1, 0.2, 0.4, 0.8, 1.6)
 
 
 class Daemon:
-    """One running node.
+    """One node, and the implementation of `gossip.api.RunningNode`.
 
-    With `node.data_dir`, the constructor locks that folder, and raises StoreError if it can't.
+    Call `start`, wait for `stopping`, then call `shut_down` and `features.close`. `reread` loads the settings
+    for a reload. The constructor raises ConfigError if a TLS file is unusable. With `node.data_dir` it locks
+    and loads the snapshot, and raises SnapshotStoreError if it cannot.
     """
 
     def __init__(
@@ -80,26 +89,24 @@ class Daemon:
         self._log = log
         self.config = ConfigReloader(settings, reread, self._apply_settings, self.status, log)
         self._settings = self.config.live
-        host, port = split_host_port(settings.node.listen)
-        self._host, self._port = host.strip("[]"), port
+        host, self._port = split_host_port(settings.node.listen)
+        self._host = host.strip("[]")
         address = advertised_address(settings)
         self._source_ip = choose_source_ip(self._host, address)
         self.tls = load_tls(settings.tls, address, log.emit, allow_invalid_dates=True)
         if self.tls is not None:
-            self.config.read_along = partial(reload_tls, self.tls)
+            self.config.add_reload_hook(partial(reload_tls, self.tls))
         store = SnapshotStore(settings.node.data_dir, address) if settings.node.data_dir else None
-        kept = restore_snapshot(store, log, self._source_ip, self.tls) if store is not None else None
+        snapshot = restore_snapshot(store, log, self._source_ip, self.tls) if store is not None else None
         self._rng = rng or SystemRandom()
-        self._node = self._create_node(address, kept)
+        self._node = self._create_node(address, snapshot)
         log.set_name_lookup(address, lambda member: self._node.membership.name_of(member) or "")
-        self.history = self._restore_history(address, kept)
-        reported = kept.alert_state if kept is not None else {}
-        self.reported: Callable[[], Mapping[str, Any]] = lambda: reported  # what people know of outages
-        self.finish_messages: Callable[[float], None] = lambda within_s: None  # to people
+        self.history = self._restore_history(address, snapshot)
+        self.features = FeatureSet(saved_alert_state=snapshot.alert_state if snapshot is not None else {})
         self._snapshot_writer = (
             None if store is None else SnapshotWriter(store, self._snapshot, log, self.report_crash)
         )
-        self._listeners: dict[Address, Listener] = {}  # at its address and, if it lies, at its aliases
+        self._listeners: dict[Address, Listener] = {}  # the node's address, and any adversarial aliases
         self._timers: dict[Timer, Greenlet] = {}
         self._requests = PeerRequests(self.report_crash)
         self._queued_reads: dict[Address, Greenlet] = {}  # table reads that have not begun yet
@@ -109,59 +116,88 @@ class Daemon:
         self._resolver = ResolverCache()
         self._joining: Greenlet | None = None
         self._watchers: list[Callable[[Event], None]] = []
-        self._is_down = self._is_silent = False
-        self.run_health_checks: Callable[[], Mapping[str, str | None]] = dict  # without any: an empty one
-        self.answer_question: Callable[[Address, str, str], bytes] = _no_hook  # of a sender, by name and text
-        self.failing_sinks: Mapping[str, str] = {}  # the collectors that take no events, and why
-        self.report_exhaustion = exhaustion_reporter(log.emit)  # takes what is missing for now
-        self.servers = ExitStack()  # closes what serves this node to others
+        self._is_down = False
+        self._is_silent = False  # shut down without announcing the leave
+        self.report_exhaustion = exhaustion_reporter(log.emit)
         self.stopping = Flag()
         self.exit_status = 0
 
-    def _create_node(self, address: Address, kept: Snapshot | None = None) -> Node:
-        return Node(self._settings.current, address, self._rng, Ed25519(), _now(), kept)
+    def register(self, feature: Feature) -> None:
+        """Plug a feature into this node for the rest of its life. `Feature` documents the callbacks."""
+        self.features.add(feature)
+        if feature.on_event is not None:
+            self.watch(feature.on_event)
+        if feature.on_settings is not None:
+            self.config.subscribe(feature.on_settings)
+        if feature.on_reload is not None:
+            self.config.add_reload_hook(feature.on_reload)
+        if feature.around_reload is not None:
+            self.config.add_reload_context(feature.around_reload)
 
-    def _restore_history(self, address: Address, kept: Snapshot | None) -> History:
-        happened = kept.history if kept is not None else ()
-        members = [each.entry.address for each in kept.members] if kept is not None else []
-        words = self._node.membership.last_record_of
-        return History(address, words, time.time(), happened, members, self._was_member)
+    def _create_node(self, address: Address, snapshot: Snapshot | None = None) -> Node:
+        """Create the protocol core, from a snapshot or with no prior state."""
+        return Node(self._settings.current, address, self._rng, Ed25519(), _now(), snapshot)
+
+    def _restore_history(self, address: Address, snapshot: Snapshot | None) -> History:
+        """Create the member history, continuing that of the snapshot if there is one."""
+        return History(
+            address,
+            get_record=self._node.membership.last_record_of,
+            started_at=time.time(),
+            restored=snapshot.history if snapshot is not None else (),
+            members=[member.entry.address for member in snapshot.members] if snapshot is not None else [],
+            was_member=self._was_member,
+        )
 
     def _was_member(self, address: Address) -> bool:
-        row = self._node.views.tombstone(address, _now())
-        return row is None or row.state is not None
+        """Return False only if `address` has a tombstone without a state, so it never was a member."""
+        tombstone = self._node.views.tombstone(address, _now())
+        return tombstone is None or tombstone.state is not None
 
     def _snapshot(self) -> Snapshot:
-        return replace(self._node.snapshot(_now()), history=tuple(self.history), alert_state=self.reported())
+        """Return the core's snapshot, together with the member history and the state of alerting."""
+        snapshot = self._node.snapshot(_now())
+        return replace(snapshot, history=tuple(self.history), alert_state=self.features.alert_state())
 
     # Start and stop.
 
     def start(self) -> None:
-        """Start to listen and to gossip; raise OSError if the node can't listen at its address."""
+        """Start listening and gossiping. If the node cannot listen, release the snapshot and raise OSError."""
         try:
             self._open_listener(self.address, self._port)
         except OSError:
             if self._snapshot_writer is not None:
                 self._snapshot_writer.abandon()
             raise
-        settings, own = self._settings.current, self._node.local_record.entry
-        started = settings.node.listen, settings.gossip.trust, own.state, own.timestamp
-        self._log.emit(daemon_events.ListenerStarted(*started))
+        settings = self._settings.current
+        entry = self._node.local_record.entry
+        self._log.emit(
+            daemon_events.ListenerStarted(
+                listen=settings.node.listen,
+                trust=settings.gossip.trust,
+                state=entry.state,
+                timestamp=entry.timestamp,
+            )
+        )
         self.history.append("restarted" if any(self.history) else "started", self.address, time.time())
         self._execute(self._node.handle_start(_now()))
         if settings.node.join:
             self._spawn(self._retry_join)
 
     def stop(self) -> None:
+        """Set `stopping` and return at once. The daemon's owner then calls `shut_down`."""
         self.stopping.set()
 
     def crash(self) -> None:
-        """Stop without a word to the others, who will find this node dead."""
+        """Stop without announcing the leave, so that peers detect this node as dead."""
         self._is_silent = True
         self.stop()
 
     def shut_down(self) -> None:
-        """End the rounds, tell a few members, and save the snapshot, all within `node.shutdown_s`."""
+        """Stop gracefully: cancel timers, announce the leave, close connections, and save the snapshot.
+
+        The steps share `node.shutdown_s`. A second call does nothing.
+        """
         if self._is_down:
             return
         self._is_down = True
@@ -169,15 +205,15 @@ class Daemon:
         shutdown_s = self._settings.current.node.shutdown_s
         deadline = time.monotonic() + shutdown_s
         save_s = min(1.0, shutdown_s / 4) if self._snapshot_writer is not None else 0.0
-        self.finish_messages(shutdown_s / 2)
+        self.features.before_shutdown(shutdown_s / 2)
         for listener in list(self._listeners.values()):
             listener.stop()
-        rounds = [*self._timers.values(), self._joining]
-        gevent.killall([greenlet for greenlet in rounds if greenlet is not None])
+        background = [*self._timers.values(), self._joining]
+        gevent.killall([greenlet for greenlet in background if greenlet is not None])
         if not self._is_silent:
             self._execute(self._node.handle_stop(_now()))
-        for number in list(self._streams):
-            self._close_stream(number)
+        for stream_id in list(self._streams):
+            self._close_stream(stream_id)
         self._requests.finish(min(_REQUEST_GRACE_S, deadline - save_s - time.monotonic()))
         for listener in list(self._listeners.values()):
             listener.close_clients()
@@ -186,7 +222,7 @@ class Daemon:
         self._log.flush()  # so that `node_stopped` is the last line
         self._log.emit(daemon_events.NodeStopped(self.status().round, self.exit_status))
 
-    # What others see of a node, and can tell it: `gossip/api.py` describes it.
+    # The node's API. `gossip/api.py` gives the contracts.
 
     @property
     def is_up(self) -> bool:
@@ -201,20 +237,27 @@ class Daemon:
         return () if self.tls is None else self.tls.secrets
 
     def plaintext_members(self) -> Sequence[Address] | None:
-        if self.tls is None or self.tls.settings.mode == "require":
-            return None if self.tls is None else ()
-        speaks, others = (
-            self.tls.peer_uses_tls,
-            (view.entry.address for view in self.members() if not view.is_own),
-        )
-        return [address for address in others if not speaks(address)]
+        """Return the members not known to use TLS, or None if this node has TLS off."""
+        if self.tls is None:
+            return None
+        if self.tls.settings.mode == "require":
+            return ()
+        peers = [view.entry.address for view in self.members() if not view.is_own]
+        return [peer for peer in peers if not self.tls.peer_uses_tls(peer)]
+
+    @property
+    def failing_sinks(self) -> Mapping[str, str]:
+        return self.features.failing_sinks()
+
+    def run_health_checks(self) -> Mapping[str, str | None]:
+        return self.features.run_health_checks()
 
     def certificate_problem(self) -> str | None:
         return None if self.tls is None else self.tls.certificate_problem()
 
     @cached_property
     def health(self) -> NodeHealth:
-        """Whether this node is healthy. It knows of what happens from the first look on."""
+        """This node's liveness and readiness. It is created on first use, and sees only later events."""
         health = NodeHealth(self, self._settings)
         self.watch(health.handle_event)
         return health
@@ -224,6 +267,7 @@ class Daemon:
         return lambda: self._watchers.remove(watcher)
 
     def tell(self, event: Event) -> None:
+        """Publish an event: log it, add it to the member history, and pass it to all watchers."""
         self._log.emit(event)
         self.history.handle_event(event, time.time())
         for watcher in self._watchers:
@@ -234,16 +278,18 @@ class Daemon:
 
     def stats(self) -> NodeStats:
         listener = self._listeners.get(self.address)
-        return self._node.views.stats(*((0, 0) if listener is None else listener.client_counts))
+        connected, accepted = (0, 0) if listener is None else listener.client_counts
+        return self._node.views.stats(connected, accepted)
 
     def members(self) -> Sequence[MemberView]:
         return list(in_slices(self._node.views.iter_members(_now())))
 
     def member(self, address: Address) -> MemberView | None:
+        """Return the view of one member, which may be this node, or None if `address` is not a member."""
         return self._node.views.member(address, _now())
 
     def alert_senders(self, fingerprint: str) -> Sequence[Address]:
-        """Return this node, then the others that send messages to the recipient with this mark."""
+        """Return this node, then the other members that send alerts to the receiver with `fingerprint`."""
         return self._node.views.alert_senders(fingerprint)
 
     def blacklist(self) -> Sequence[MemberView]:
@@ -256,16 +302,17 @@ class Daemon:
         return self._node.views.convergence(_now())
 
     def join(self, address: Address) -> JoinReport:
-        gone = self._node.membership.tombstones
-        if gone.is_blocked(address):
+        """Pull from `address` now, wait for the outcome, and report it. A blocked address is not contacted."""
+        tombstones = self._node.membership.tombstones
+        if tombstones.is_blocked(address):
             return JoinReport(str(address), "blocked by hand", is_blacklisted=True)
         self._execute(self._node.connect(address, _now()))
-        under_way = self._requests.latest(address)
-        finished = under_way.get() if under_way is not None else None
-        if not isinstance(finished, PullFinished | PullFailed):  # the call never began, or was killed
+        request = self._requests.latest(address)
+        finished = request.get() if request is not None else None
+        if not isinstance(finished, PullFinished | PullFailed):  # the request never started, or was killed
             return JoinReport(str(address), "the node is stopping")
         entry = self._node.table.entry_of(address)
-        return build_join_report(finished, None if entry is None else entry.state, address in gone)
+        return build_join_report(finished, None if entry is None else entry.state, address in tombstones)
 
     def resolve(self, name: str) -> Address | None:
         found = resolve_all([name])[name]
@@ -280,11 +327,10 @@ class Daemon:
         return self._node.local_record.tags
 
     def set_adversary(self, strategy: str | None) -> str | None:
-        refusal = (
-            controller.find_unmet_requirement(self._settings.current, strategy)
-            if strategy is not None
-            else None
-        )
+        """Start an adversarial strategy, or stop with None. Return the unmet requirement if it cannot start."""
+        refusal = None
+        if strategy is not None:
+            refusal = controller.find_unmet_requirement(self._settings.current, strategy)
         if refusal is None:
             self._execute(self._node.adversary.set_strategy(strategy))
         return refusal
@@ -293,7 +339,7 @@ class Daemon:
         return controller.list_strategies(self._settings.current.adversary)
 
     def set_check_result(self, name: str, failure: str | None) -> None:
-        """Take why a check of this machine fails, or None if it doesn't."""
+        """Record the result of a local health check: why it fails, or None if it passes."""
         self._execute(self._node.set_health_check_result(name, failure, _now()))
 
     def save(self) -> str:
@@ -321,10 +367,12 @@ class Daemon:
         tell: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        self._node.messages.create_query(self.address, name, text, _now())  # find out whether it can be asked
-        asked = [view for view in self.members() if matches_tags(view.tags, tags)]
-        asked = [view for view in asked if only in (None, view.entry.address)]
-        query_members(asked, partial(self._query_member, name, text), timeout_s, tell)
+        """Query the matching members, and pass each response to `tell`. See `NodeApi.ask`."""
+        self._node.messages.create_query(self.address, name, text, _now())  # raises if the query is invalid
+        targets = [view for view in self.members() if matches_tags(view.tags, tags)]
+        if only is not None:
+            targets = [view for view in targets if view.entry.address == only]
+        query_members(targets, partial(self._query_member, name, text), timeout_s, tell)
 
     def block(self, address: Address) -> bool:
         return bool(self._execute(self._node.block(address, _now())).events)
@@ -333,36 +381,42 @@ class Daemon:
         return bool(self._execute(self._node.unblock(address, _now())).events)
 
     def explain(self, address: Address) -> MemberReport:
-        story, history = self._node.views.explain(address, _now()), self.history
+        """Return the core's report on `address`, together with its member history."""
         return replace(
-            story, history=tuple(history.entries_for(address)), healthy_since=history.healthy_since(address)
+            self._node.views.explain(address, _now()),
+            history=tuple(self.history.entries_for(address)),
+            healthy_since=self.history.healthy_since(address),
         )
 
     def read_table(self, address: Address) -> TableReadResult:
         """Read a peer's table. Callers share a read that is still queued, so the queue cannot grow."""
         if address not in self._queued_reads:
             self._queued_reads[address] = self._requests.start(address, partial(self._read_table, address))
-        reading = self._queued_reads[address].get()
-        return (
-            reading
-            if isinstance(reading, TableReadResult)
-            else TableReadResult(address, 0.0, 0, "the node is stopping")
-        )
+        result = self._queued_reads[address].get()
+        if isinstance(result, TableReadResult):
+            return result
+        return TableReadResult(address, duration_ms=0.0, bytes=0, failure="the node is stopping")
 
     def _apply_settings(self, settings: Settings) -> None:
+        """Pass changed settings to the core and the listeners."""
         self._execute(self._node.apply_settings(settings, _now()))
         for listener in self._listeners.values():
             listener.apply_settings(settings.listener)
 
-    # What the core decides.
+    # Effects and timers.
 
     def _execute(self, out: Output) -> Output:
+        """Publish the events of a core handler, start its effects in order, and return `out`.
+
+        Effects that need I/O run in their own greenlets. A stopping node starts no requests, streams or
+        timers.
+        """
         for event in out.events:
             self.tell(event)
         for effect in out.effects:
             match effect:
-                case effects.SendLines(number, data):
-                    self._send(number, data)
+                case effects.SendLines(stream_id, data):
+                    self._send(stream_id, data)
                 case SendRequest() if self.stopping.is_set():
                     self._node.abandon_request(effect.peer, _now())
                 case SendRequest():
@@ -370,8 +424,8 @@ class Daemon:
                 case effects.OpenStream(peer, hello):
                     if not self.stopping.is_set():
                         self._spawn(self._dial, peer, hello)
-                case effects.CloseStream(number):
-                    self._close_stream(number)
+                case effects.CloseStream(stream_id):
+                    self._close_stream(stream_id)
                 case effects.ListenOnAliases(addresses):
                     self._listen_at_aliases(() if self.stopping.is_set() else addresses)
                 case effects.SaveSnapshot():
@@ -385,7 +439,7 @@ class Daemon:
         return out
 
     def _set_timer(self, timer: Timer, at: float) -> None:
-        """Set a timer to a time of the monotonic clock; this replaces an earlier time."""
+        """Schedule `timer` for the monotonic time `at`, replacing any earlier schedule."""
         earlier = self._timers.pop(timer, None)
         if earlier is not None and earlier is not gevent.getcurrent():
             earlier.kill(block=False)
@@ -395,15 +449,15 @@ class Daemon:
     def _on_timer(self, timer: Timer) -> None:
         self._execute(self._node.handle_timer(timer, _now()))
 
-    # Calls and streams.
+    # Requests, streams and queries.
 
-    def _run_request(self, order: SendRequest) -> PullFinished | PullFailed | None:
-        """Make a call that the core ordered, and return how it ended."""
-        peer = order.peer
+    def _run_request(self, effect: SendRequest) -> PullFinished | PullFailed | None:
+        """Send a request for the core, hand it the reply or failure, and return the event that reports it."""
+        peer = effect.peer
         self._node.mark_request_started(peer, _now())
         result = None
         try:
-            result = self._send_request(order)
+            result = self._send_request(effect)
         finally:
             if result is None:  # a bug, or the node is stopping
                 self._node.abandon_request(peer, _now())
@@ -411,57 +465,87 @@ class Daemon:
             return self._execute(self._node.handle_request_failure(peer, result, _now())).finished
         return self._execute(self._node.handle_reply(peer, result, _now())).finished
 
-    def _send_request(self, order: SendRequest) -> RawReply | RequestFailure:
-        source, limits = source_ip_for(order.peer, self._source_ip), self._settings.current.pull
-        how = (order.payload, order.stop_prefix, limits, order.timeout_s, source, self.tls)
-        return send_request(order.peer, *how, accepts_sealed=order.accepts_sealed)
+    def _send_request(self, effect: SendRequest) -> RawReply | RequestFailure:
+        """Perform the network exchange of a request, without involving the core. The demo overrides this."""
+        return send_request(
+            effect.peer,
+            request=effect.payload,
+            stop_prefix=effect.stop_prefix,
+            limits=self._settings.current.pull,
+            timeout_s=effect.timeout_s,
+            source=source_ip_for(effect.peer, self._source_ip),
+            tls=self.tls,
+            accepts_sealed=effect.accepts_sealed,
+        )
 
     def _read_table(self, peer: Address) -> TableReadResult:
-        """Read a table that a user wants to see. It is read to its end, even if the user stops waiting."""
+        """Fetch and inspect a table without merging it. It is read to its end even if the user stops waiting."""
         del self._queued_reads[peer]
-        began, limits = time.monotonic(), self._settings.current.pull
+        began = time.monotonic()
+        limits = self._settings.current.pull
         if self.tls is not None:
             self.tls.forget_plaintext(peer)
         result = send_request(
-            peer, b"", b"", limits, limits.pull_timeout_s, source_ip_for(peer, self._source_ip), self.tls
+            peer,
+            request=b"",
+            stop_prefix=b"",
+            limits=limits,
+            timeout_s=limits.pull_timeout_s,
+            source=source_ip_for(peer, self._source_ip),
+            tls=self.tls,
         )
         duration_ms = round(1000 * (time.monotonic() - began), 3)
         if isinstance(result, RequestFailure):
-            why = f"{result.reason}: {result.detail}" if result.detail else result.reason
-            return TableReadResult(peer, duration_ms, result.received, why)
+            failure = f"{result.reason}: {result.detail}" if result.detail else result.reason
+            return TableReadResult(peer, duration_ms, result.received, failure)
         enable_time_slicing()
         inspection = self._node.handlers.inspect(peer, result, _now(), in_slices)
-        return TableReadResult(peer, duration_ms, len(result.data), None, result.end, inspection)
+        return TableReadResult(peer, duration_ms, len(result.data), end=result.end, inspection=inspection)
 
     def _dial(self, peer: Address, hello: bytes) -> None:
-        """Keep a stream that this node dials, until it ends."""
-        now, source = self._settings.current, source_ip_for(peer, self._source_ip)
+        """Open an outbound stream and run it until it ends, or report the failure to the core."""
+        settings = self._settings.current
+        source = source_ip_for(peer, self._source_ip)
         try:
-            channel = open_stream(peer, hello, now.streams, now.pull.pull_timeout_s, source, self.tls)
+            stream = open_stream(
+                peer, hello, settings.streams, settings.pull.pull_timeout_s, source, self.tls
+            )
         except OSError:
             self._on_dial_failed(peer)
             return
-        number = next(self._stream_ids)
-        self._run_stream(number, channel, lambda: self._node.handle_outbound_stream(number, peer, _now()))
+        stream_id = next(self._stream_ids)
+        self._run_stream(
+            stream_id, stream, lambda: self._node.handle_outbound_stream(stream_id, peer, _now())
+        )
 
     def _on_dial_failed(self, peer: Address) -> None:
         if not self.stopping.is_set():
             self._execute(self._node.handle_dial_failure(peer, _now()))
 
     def _on_stream(
-        self, connection: Connection, caller: str, hello: bytes, vouched: frozenset[str] | None = None
+        self,
+        connection: Connection,
+        client_ip: str,
+        hello: bytes,
+        certificate_ips: frozenset[str] | None = None,
     ) -> None:
-        """Keep a stream that a caller asked for, until it ends, or answer its question."""
+        """Take over an inbound connection from the listener, and serve its stream or query in a greenlet.
+
+        `certificate_ips` are the IPs that the client's certificate covers, or None without TLS.
+        """
         if hello.startswith(QUERY_PREFIX):
-            self._spawn(self._serve_query, connection, caller, hello, vouched)
+            self._spawn(self._serve_query, connection, client_ip, hello, certificate_ips)
             return
-        number = next(self._stream_ids)
-        is_proven = partial(self._node.is_stream_authenticated, number)
-        channel = PeerStream(connection, self._settings.current.streams, is_verified=is_proven)
-        take = partial(self._node.handle_inbound_stream, number, caller, hello, certificate_ips=vouched)
-        self._spawn(self._run_stream, number, channel, lambda: take(now=_now()))
+        stream_id = next(self._stream_ids)
+        is_verified = partial(self._node.is_stream_authenticated, stream_id)
+        stream = PeerStream(connection, self._settings.current.streams, is_verified=is_verified)
+        announce = partial(
+            self._node.handle_inbound_stream, stream_id, client_ip, hello, certificate_ips=certificate_ips
+        )
+        self._spawn(self._run_stream, stream_id, stream, lambda: announce(now=_now()))
 
     def _query_member(self, name: str, text: str, peer: Address, timeout_s: float) -> str:
+        """Return the answer of one member, which may be this node, within `timeout_s`. Raise QueryError."""
         if peer == self.address:
             with gevent.Timeout(timeout_s, QueryError(f"no answer within {timeout_s:.2g} s")):
                 return self._answer_query(peer, name, text).decode("utf-8", "replace")
@@ -471,92 +555,99 @@ class Daemon:
         return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls)
 
     def _answer_query(self, sender: Address, name: str, text: str, *, has_secret: bool = False) -> bytes:
-        is_ours = name == RETIRE_QUERY
-        return (
-            handle_retire(self, sender, text, has_secret)
-            if is_ours
-            else self.answer_question(sender, name, text)
-        )
+        """Answer an authenticated query: `retire` is built in, others go to features. Raise QueryError."""
+        if name == RETIRE_QUERY:
+            return handle_retire(self, sender, text, has_secret)
+        return self.features.answer_query(sender, name, text)
 
     def _serve_query(
-        self, connection: Connection, caller: str, line: bytes, vouched: frozenset[str] | None
+        self, connection: Connection, client_ip: str, line: bytes, certificate_ips: frozenset[str] | None
     ) -> None:
-        out, now = (
-            self._execute(self._node.handle_query(caller, line, _now(), vouched)),
-            self._settings.current,
-        )
-        asked = next((event for event in out.events if isinstance(event, QueryReceived)), None)
-        if asked is None or self.stopping.is_set():
+        """Have the core verify an inbound query, then answer it. A rejected query's connection is just
+        closed.
+        """
+        out = self._execute(self._node.handle_query(client_ip, line, _now(), certificate_ips))
+        settings = self._settings.current
+        query = next((event for event in out.events if isinstance(event, QueryReceived)), None)
+        if query is None or self.stopping.is_set():
             connection.close()
             return
-        has_secret = vouched is not None and bool(now.tls.secret)
-        find = partial(self._answer_query, asked.sender, asked.name, asked.text, has_secret=has_secret)
+        has_secret = certificate_ips is not None and bool(settings.tls.secret)
+        handler = partial(self._answer_query, query.sender, query.name, query.text, has_secret=has_secret)
         self._pending_queries += 1
         try:
-            with suppress(OSError):  # the caller is gone
+            with suppress(OSError):  # the client has disconnected
                 if self._pending_queries > PENDING_QUERIES_MAX:
                     busy = QueryError(f"it is busy with {PENDING_QUERIES_MAX} other queries")
-                    send_response(connection, busy, now.listener.answer_timeout_s)
+                    send_response(connection, busy, settings.listener.answer_timeout_s)
                 else:
-                    serve_query(connection, find, now.listener.answer_timeout_s)
+                    serve_query(connection, handler, settings.listener.answer_timeout_s)
         finally:
             self._pending_queries -= 1
 
-    def _run_stream(self, number: int, channel: PeerStream, begin: Callable[[], Output]) -> None:
-        self._streams[number] = channel
+    def _run_stream(self, stream_id: int, stream: PeerStream, begin: Callable[[], Output]) -> None:
+        """Register a stream, announce it to the core with `begin`, and feed the core its lines until it ends."""
+        self._streams[stream_id] = stream
         if self.stopping.is_set():
-            self._close_stream(number)  # it was being opened when the node closed all others
+            self._close_stream(stream_id)  # it was still connecting when shutdown closed the other streams
         else:
             self._execute(begin())
-        channel.run(
-            lambda lines: self._execute(self._node.handle_stream_lines(number, lines, _now())),
-            lambda: self._execute(self._node.handle_missed_heartbeat(number, _now())),
+        stream.run(
+            lambda lines: self._execute(self._node.handle_stream_lines(stream_id, lines, _now())),
+            lambda: self._execute(self._node.handle_missed_heartbeat(stream_id, _now())),
         )
-        self._end_stream(number)
+        self._end_stream(stream_id)
 
-    def _send(self, number: int, data: bytes) -> None:
-        channel = self._streams.get(number)
-        if channel is not None and not channel.send(data):  # it reads too slowly
-            self._spawn(self._end_stream, number)
+    def _send(self, stream_id: int, data: bytes) -> None:
+        """Queue data on a stream, if it is still open. End the stream if its send queue overflows."""
+        stream = self._streams.get(stream_id)
+        if stream is not None and not stream.send(data):  # the peer reads too slowly
+            self._spawn(self._end_stream, stream_id)
 
-    def _end_stream(self, number: int) -> None:
-        if self._close_stream(number) and not self.stopping.is_set():
-            self._execute(self._node.handle_stream_end(number, _now()))
+    def _end_stream(self, stream_id: int) -> None:
+        """Close a stream that failed or ended, and notify the core unless it was closed already."""
+        if self._close_stream(stream_id) and not self.stopping.is_set():
+            self._execute(self._node.handle_stream_end(stream_id, _now()))
 
-    def _close_stream(self, number: int) -> bool:
-        channel = self._streams.pop(number, None)
-        if channel is not None:
-            channel.close()
-        return channel is not None
+    def _close_stream(self, stream_id: int) -> bool:
+        """Close a stream without notifying the core. Return whether it was open."""
+        stream = self._streams.pop(stream_id, None)
+        if stream is not None:
+            stream.close()
+        return stream is not None
 
     def _retry_join(self) -> None:
-        """Join before the next round if nobody answered: of nodes that start together, one is first."""
+        """Retry `node.join` with back-off just after the start, until there is another member.
+
+        When nodes start together, the first finds nobody, and should not have to wait for the next round.
+        """
         for pause_s in _JOIN_RETRY_DELAYS_S:
             if self.stopping.wait(pause_s) or self.status().members > 1:
                 return
             self._begin_join()
 
     def _begin_join(self) -> None:
-        # Resolving a name may take longer than a round, so do it once at a time.
+        """Start `_join` unless it is still running; resolving a name may take longer than a round."""
         if self._joining is None or self._joining.ready():
             self._joining = self._spawn(self._join)
 
     def _join(self) -> None:
-        found = self._resolver.resolve(self._settings.current.node.join)
+        """Resolve the names in `node.join`, log those that fail, and pass the addresses to the core."""
+        resolved = self._resolver.resolve(self._settings.current.node.join)
         addresses: list[Address] = []
-        for name, meant in found.items():
-            if isinstance(meant, str):
-                self._log.emit(daemon_events.JoinUnresolved(name, meant))
+        for name, result in resolved.items():
+            if isinstance(result, str):
+                self._log.emit(daemon_events.JoinUnresolved(name, result))
             else:
-                addresses += meant
-        self._execute(self._node.handle_join(addresses, _now(), found))
+                addresses += result
+        self._execute(self._node.handle_join(addresses, _now(), resolved))
 
     # Listeners.
 
     def _listen_at_aliases(self, aliases: Sequence[Address]) -> None:
-        """Listen at exactly these aliases, besides the node's address; log those whose port is in use."""
-        gone = set(self._listeners) - {self.address, *aliases}
-        for listener in [self._listeners.pop(address) for address in gone]:
+        """Listen at exactly these adversarial aliases, besides the node's address. Log those that fail."""
+        obsolete = set(self._listeners) - {self.address, *aliases}
+        for listener in [self._listeners.pop(address) for address in obsolete]:
             listener.stop()
             listener.close_clients()
         for alias in aliases:
@@ -567,14 +658,15 @@ class Daemon:
                     self._log.emit(daemon_events.AliasSkipped(alias, str(error.strerror)))
 
     def _open_listener(self, address: Address, port: int) -> None:
-        """Answer callers at `port`, which others know as `address`."""
+        """Start a listener on the local `port`, which peers know as `address`. Raise OSError."""
         self._listeners[address] = self._listen_at(self._host, port)
         self._listeners[address].start()
 
     def _listen_at(self, host: str, port: int) -> Listener:
+        """Bind a plaintext or TLS listener, and return it without starting it. Raise OSError."""
         settings = self._settings.current.listener
-        sock, made = open_listening_socket(host, port, settings.backlog), listener_factory(self.tls)
-        return made(
+        sock = open_listening_socket(host, port, settings.backlog)
+        return listener_factory(self.tls)(
             sock,
             settings,
             self._handle_request,
@@ -583,44 +675,45 @@ class Daemon:
             self._on_listener_exhausted,
         )
 
-    def _handle_request(self, caller: str, request: bytes) -> bytes | Iterator[ReplyStep] | None:
-        return self._node.reply_to(caller, request, _now())
+    def _handle_request(self, client_ip: str, request: bytes) -> bytes | Iterator[ReplyStep] | None:
+        """Return the core's reply to an inbound request line, or None if the line opens a stream or query."""
+        return self._node.reply_to(client_ip, request, _now())
 
     def _on_listener_exhausted(self, error: OSError) -> None:
         self._log.emit(daemon_events.ListenerExhausted(str(error)))
 
-    # Bugs. Every greenlet is linked to one of these, so none can die unnoticed.
+    # Crashes. Every greenlet is linked to one of these handlers, so none can die unnoticed.
 
     def _spawn(self, function: Callable[..., object], *args: object) -> Greenlet:
+        """Start a greenlet whose exception, if any, goes to `report_crash`."""
         greenlet = gevent.spawn(function, *args)
         greenlet.link_exception(self.report_crash)
         return greenlet
 
     def report_crash(self, greenlet: Greenlet) -> None:
-        """Log a greenlet that a bug has stopped; the exit status will be 1. Lacking something is no bug."""
-        if missing := exhausted_resource(greenlet.exception):
-            self.report_exhaustion(missing)
+        """Log a greenlet's exception and set the exit status to 1. Resource exhaustion is only reported as
+        such.
+        """
+        if resource := exhausted_resource(greenlet.exception):
+            self.report_exhaustion(resource)
             return
         self.exit_status = 1
         trace = "".join(traceback.format_exception(greenlet.exception))
         self._log.emit(daemon_events.GreenletCrashed(str(greenlet), trace))
 
     def _on_timer_crash(self, greenlet: Greenlet) -> None:
-        """Stop the node, because it can't go on without its timers."""
+        """Report the crash and stop the node, which cannot work without its timers."""
         self.report_crash(greenlet)
         self.stop()
 
 
 def listener_factory(tls: TlsPolicy | None) -> Callable[..., Listener]:
+    """Return a callable with the arguments of `Listener` that creates a TLS listener if `tls` is given."""
     if tls is None:
         return Listener
     from gossip.net.tls.listener import TlsListener
 
     return partial(TlsListener, tls)
-
-
-def _no_hook(sender: Address, name: str, text: str) -> bytes:
-    raise QueryError(f"it has no hook for {name}")
 
 
 def _now() -> Instant:

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/agent/peer_requests.py."""
+"""Log resource exhaustion once when it begins and once when it ends, however often it is hit in between."""
 
 from __future__ import annotations
 
@@ -10,24 +10,25 @@ from gevent import Greenlet
 from gossip.core.events import Event
 from gossip.log.daemon_events import ResourceExhaustionBegan, ResourceExhaustionEnded
 
-# Tells once that this process lacks something, and again when it hasn't lacked it for a while.
-
-_RECOVERY_S = 10.0  # parts try again more often than that
+_RECOVERY_S = 10.0  # longer than any component's retry interval, so a lasting shortfall is one episode
 
 
 def exhaustion_reporter(emit: Callable[[Event], None]) -> Callable[[str], None]:
-    """Return what takes the name of something that is missing, at once; `emit` logs an event."""
-    ends: dict[str, Greenlet] = {}
+    """Return a non-blocking function to call with a resource's name each time that resource runs out.
 
-    def end(lacking: str) -> None:
-        del ends[lacking]
-        emit(ResourceExhaustionEnded(lacking))
+    It passes an event to `emit` at the first call, and another after ten seconds without a call.
+    """
+    recovery_timers: dict[str, Greenlet] = {}
 
-    def meet(lacking: str) -> None:
-        if lacking in ends:
-            ends[lacking].kill(block=False)
+    def log_recovery(resource: str) -> None:
+        del recovery_timers[resource]
+        emit(ResourceExhaustionEnded(resource))
+
+    def report(resource: str) -> None:
+        if resource in recovery_timers:
+            recovery_timers[resource].kill(block=False)
         else:
-            emit(ResourceExhaustionBegan(lacking))
-        ends[lacking] = gevent.spawn_later(_RECOVERY_S, end, lacking)
+            emit(ResourceExhaustionBegan(resource))
+        recovery_timers[resource] = gevent.spawn_later(_RECOVERY_S, log_recovery, resource)
 
-    return meet
+    return report

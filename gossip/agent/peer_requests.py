@@ -37,12 +37,12 @@ class PeerRequests:
         gevent.joinall(list(self._latest.values()), timeout=within_s)
         gevent.killall(list(self._latest.values()), timeout=1)
 
-    def _run(self, peer: Address, earlier: Greenlet | None, call: Callable[[], object]) -> object:
+    def _run(self, peer: Address, earlier: Greenlet | None, request: Callable[[], object]) -> object:
         """Wait for the `earlier` request to the same peer, then run `request` and return its result."""
         try:
             if earlier is not None:
                 earlier.join()
-            return call()
+            return request()
         finally:
-            if self._latest.get(peer) is gevent.getcurrent():  # and not a later one
+            if self._latest.get(peer) is gevent.getcurrent():  # no later request is queued
                 del self._latest[peer]

@@ -13,8 +13,6 @@ from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address, is_in_networks, try_parse_address
 from gossip.net.queries import QueryError
 
-# Asks members what a user wants to know, and lets the functions of programs answer what others ask.
-
 _CONCURRENT_QUERIES_MAX = 256
 
 
@@ -22,7 +20,7 @@ def query_members(
     members: Sequence[MemberView],
     ask: Callable[[Address, float], str],
     timeout_s: float,
-    tell: Callable[[QueryResponse], None],
+    on_response: Callable[[QueryResponse], None],
 ) -> None:
     """Query `members` concurrently, and pass each outcome to `on_response` as it arrives. Blocks until done.
 
@@ -32,18 +30,20 @@ def query_members(
     began = monotonic()
 
     def ask_one(view: MemberView) -> None:
-        address, text, problem = view.entry.address, "", ""
+        address = view.entry.address
+        text = ""
+        problem = ""
         try:
             text = ask(address, max(0.001, began + timeout_s - monotonic()))
-        except QueryError as none:
-            problem = str(none)
-        tell(QueryResponse(address, view.name or "", text, problem, round(monotonic() - began, 3)))
+        except QueryError as error:
+            problem = str(error)
+        on_response(QueryResponse(address, view.name or "", text, problem, round(monotonic() - began, 3)))
 
     pool = Pool(_CONCURRENT_QUERIES_MAX)
     try:
         pool.map(ask_one, members)
     finally:
-        pool.kill()  # the user has stopped waiting
+        pool.kill()  # cancel the remaining queries if the caller was interrupted
 
 
 def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: bool) -> bytes:
@@ -57,8 +57,8 @@ def handle_retire(node: RunningNode, sender: Address, text: str, has_secret: boo
     row = None if address is None else node.explain(address).row
     if address is not None and row is None:
         return RETIRE_UNKNOWN.encode()
-    is_obeyed = has_secret or sender == node.address
-    if not is_obeyed and not is_in_networks(sender.host, node.config.current.hooks.accept_from):
+    is_trusted = has_secret or sender == node.address
+    if not is_trusted and not is_in_networks(sender.host, node.config.current.hooks.accept_from):
         why = f"without a common secret, hooks.accept_from there must have {sender.host}"
         raise QueryError(f"still lists it: {why}")
     if address is None or row is None or row.tombstone_status is None:

@@ -7,8 +7,7 @@ are reported as pending.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING
+from contextlib import AbstractContextManager, ExitStack
 
 from gevent.lock import BoundedSemaphore
 
@@ -28,11 +27,9 @@ from gossip.core.views.models import NodeStatus
 from gossip.log.daemon_events import ReloadRefused, SettingsReloaded
 from gossip.log.logger import NodeLog
 
-if TYPE_CHECKING:
-    pass
-
-
 SettingsListener = Callable[[Settings], object]
+ReloadHook = Callable[[Settings], str | SettingDifference | None]
+ReloadContext = Callable[[], AbstractContextManager[None]]
 
 
 class ConfigReloader:
@@ -50,25 +47,35 @@ class ConfigReloader:
         status: Callable[[], NodeStatus],
         log: NodeLog,
     ) -> None:
-        self.live = LiveSettings(settings)  # for parts that only look at them
+        self.live = LiveSettings(settings)  # shared with components that only read the settings
         self._reread = reread or (lambda: settings)
         self._subscribers = [on_change]
         self._status = status
         self._log = log
-        self._lock = BoundedSemaphore()  # because a reload can block
-        self.reloading: Callable[[], AbstractContextManager[None]] = nullcontext  # around each reload
-        # Reads other files at each reload. It returns what has changed in them, None, or why the reload must
-        # change nothing.
-        self.read_along: Callable[[Settings], str | SettingDifference | None] = lambda _: None
+        self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
+        self._reload_hooks: list[ReloadHook] = []
+        self._reload_contexts: list[ReloadContext] = []
 
     @property
     def current(self) -> Settings:
         """The settings in effect."""
         return self.live.current
 
-    def subscribe(self, use: SettingsListener) -> None:
+    def subscribe(self, listener: SettingsListener) -> None:
         """Call `listener` with the new settings after each change. It must not raise."""
-        self._subscribers.append(use)
+        self._subscribers.append(listener)
+
+    def add_reload_hook(self, hook: ReloadHook) -> None:
+        """Call `hook` with the new settings during each reload, before they apply, to read further files.
+
+        The hook returns None, a change that it found in its files, or an error message that cancels the
+        reload. Hooks run newest first, until one returns something other than None.
+        """
+        self._reload_hooks.append(hook)
+
+    def add_reload_context(self, context: ReloadContext) -> None:
+        """Hold the context manager that `context` returns for the duration of each reload."""
+        self._reload_contexts.append(context)
 
     def change(self, text: str) -> ConfigChange:
         """Apply one `section.key=value`, validated like the file. Errors are returned in the result, not
@@ -97,45 +104,58 @@ class ConfigReloader:
 
     def reload(self) -> ConfigChange:
         """Read and apply the configuration again, undoing every `change`. Log and return the outcome."""
-        with self._lock, self.reloading():
+        with self._lock, ExitStack() as contexts:
+            for context in self._reload_contexts:
+                contexts.enter_context(context())
             try:
-                tuned = self._apply(self._reread(), is_reload=True)
+                result = self._apply(self._reread(), is_reload=True)
             except ConfigError as error:
-                tuned = ConfigChange(problem=str(error))
-        if tuned.problem:
-            self._log.emit(ReloadRefused(tuned.problem))
+                result = ConfigChange(problem=str(error))
+        if result.problem:
+            self._log.emit(ReloadRefused(result.problem))
         else:
-            changed = tuple(each.setting for each in tuned.changed)
-            waiting = tuple(each.setting for each in tuned.needs_restart)
-            self._log.emit(SettingsReloaded(changed, waiting))
-        return tuned
+            changed = tuple(each.setting for each in result.changed)
+            needs_restart = tuple(each.setting for each in result.needs_restart)
+            self._log.emit(SettingsReloaded(changed, needs_restart))
+        return result
 
     def _apply(self, wanted: Settings, *, is_reload: bool = False) -> ConfigChange:
         """Switch to the `wanted` settings, except for those that need a restart, and notify subscribers."""
         changes = [each for each in diff_settings(self.current, wanted) if _restart_rule(each.setting)]
-        waiting = tuple(each for each in changes if not self._is_live_secret_change(each))
-        settings = with_values(wanted, [(each.setting, each.previous) for each in waiting])
-        found = self._adversary_conflict(settings) or (self.read_along(settings) if is_reload else None)
-        if isinstance(found, str):
-            return ConfigChange(problem=found)
-        changed = (*diff_settings(self.current, settings), *([found] if found else []))
+        needs_restart = tuple(each for each in changes if not self._is_live_secret_change(each))
+        settings = with_values(wanted, [(each.setting, each.previous) for each in needs_restart])
+        if conflict := self._adversary_conflict(settings):
+            return ConfigChange(problem=conflict)
+        file_change = self._run_reload_hooks(settings) if is_reload else None
+        if isinstance(file_change, str):
+            return ConfigChange(problem=file_change)
+        changed = tuple(diff_settings(self.current, settings))
+        if file_change is not None:
+            changed += (file_change,)
         self.live.current = settings
         if changed:
-            for use in self._subscribers:
-                use(settings)
-        return ConfigChange(changed, waiting)
+            for listener in self._subscribers:
+                listener(settings)
+        return ConfigChange(changed, needs_restart)
+
+    def _run_reload_hooks(self, settings: Settings) -> str | SettingDifference | None:
+        """Run the reload hooks, newest first, and return the first result other than None."""
+        for hook in reversed(self._reload_hooks):
+            if (result := hook(settings)) is not None:
+                return result
+        return None
 
     def _is_live_secret_change(self, change: SettingDifference) -> bool:
         """Return whether `change` alters `tls.secret` while TLS stays on, which needs no restart."""
-        has_some = change.previous and change.value
-        return change.setting == "tls.secret" and bool(has_some or self.current.tls.cert)
+        keeps_a_secret = change.previous and change.value
+        return change.setting == "tls.secret" and bool(keeps_a_secret or self.current.tls.cert)
 
     def _adversary_conflict(self, settings: Settings) -> str | None:
         """Return why `settings` do not permit the running or configured adversarial strategy, or None."""
-        attacks = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
-        for strategy in filter(None, attacks):
-            if refused := find_unmet_requirement(settings, strategy):
-                return f"while this node lies ({strategy}): expected {refused}"
+        strategies = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
+        for strategy in filter(None, strategies):
+            if requirement := find_unmet_requirement(settings, strategy):
+                return f"while this node lies ({strategy}): expected {requirement}"
         return None
 
 

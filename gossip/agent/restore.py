@@ -31,16 +31,13 @@ if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
 
 
-# A start at another address than before: the same node has moved, or this is a copy of one that lives.
-#
-# The same node keeps its key, and with it may say that it has left its former address (PROTOCOL.md, section
-# 3). A copy must not, so it makes a key of its own.
-
-_PROBE_TIMEOUT_S = 3.0  # time for a second try if the first packet is lost
+_PROBE_TIMEOUT_S = 3.0  # allows for a retransmission if the first packet is lost
 _REPLY_BYTES_MAX = 65_536
 
 
-def restore_snapshot(store: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None) -> Snapshot | None:
+def restore_snapshot(
+    store: SnapshotStore, log: NodeLog, source_ip: str, tls: TlsPolicy | None
+) -> Snapshot | None:
     """Return the snapshot to start from, or None. It may have been saved under a former address.
 
     `source_ip` and `tls` are used to probe that address. If the node's own file cannot be read, release the
@@ -48,26 +45,29 @@ def restore_snapshot(store: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy
     """
     if store.path.exists():
         try:
-            return _load_and_claim(store, store, log, ip, tls)
+            return _load_and_claim(store, store, log, source_ip, tls)
         except SnapshotStoreError:
             store.close()
             raise
     former = find_files_of_former_address(store.directory, store.address, store.path.suffix)
-    # What people decided belongs to the folder. With another port, too, it can only be this node's.
-    alone = [*store.directory.glob(f"*{store.path.suffix}")]
-    address = Address.from_file_name((former or alone)[0].stem) if former or len(alone) == 1 else None
+    # Operator overrides belong to the directory. If it holds a single snapshot, that is this node's, even if
+    # the port has changed too.
+    snapshots = list(store.directory.glob(f"*{store.path.suffix}"))
+    if not former and len(snapshots) != 1:
+        return None
+    address = Address.from_file_name((former or snapshots)[0].stem)
     if address is None:
         return None
     try:
         with closing(SnapshotStore(str(store.directory), address)) as other:
-            return _load_and_claim(store, other, log, ip, tls)
+            return _load_and_claim(store, other, log, source_ip, tls)
     except SnapshotStoreError as error:
         log.emit(daemon_events.OwnKeyGenerated(address, str(error)))
         return None
 
 
 def _load_and_claim(
-    store: SnapshotStore, found_in: SnapshotStore, log: NodeLog, ip: str, tls: TlsPolicy | None
+    store: SnapshotStore, found_in: SnapshotStore, log: NodeLog, source_ip: str, tls: TlsPolicy | None
 ) -> Snapshot | None:
     """Load the snapshot in `found_in`, and decide whether this node may keep its key.
 
@@ -75,24 +75,26 @@ def _load_and_claim(
     Otherwise the file moves to `store`. Raise SnapshotStoreError.
     """
     try:
-        kept = found_in.load()
+        snapshot = found_in.load()
     except DamagedSnapshotError as damaged:
         log.emit(daemon_events.SnapshotDamaged(str(found_in.path), str(damaged.moved_to), str(damaged)))
         return None
-    if kept is None:
+    if snapshot is None:
         return None
-    former, here, signatures = kept.address, replace(kept, address=store.address), Ed25519()
+    former = snapshot.address
+    relocated = replace(snapshot, address=store.address)
+    signatures = Ed25519()
     has_moved = former != store.address
-    key = _probe_public_key(former, source_ip_for(former, ip), tls) if has_moved else None
-    if key is not None and key in (b"", signatures.public_key(kept.identity.secret)):
+    key = _probe_public_key(former, source_ip_for(former, source_ip), tls) if has_moved else None
+    if key is not None and key in (b"", signatures.public_key(snapshot.identity.secret)):
         log.emit(daemon_events.OwnKeyGenerated(former, "that node answers"))
-        return replace(here, identity=Identity(signatures.new_secret(), 0, kept.identity.overrides))
+        return replace(relocated, identity=Identity(signatures.new_secret(), 0, snapshot.identity.overrides))
     if found_in is not store:
         store.adopt(found_in)
     if has_moved:
         log.emit(daemon_events.AddressChanged(former))
-    # With the former address, the node takes its leave from there; not if another one has got that.
-    return kept if key is None else here
+    # Keeping the former address makes the core send a leave record for it. Skip that if another node has it.
+    return snapshot if key is None else relocated
 
 
 def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | None) -> bytes | None:
@@ -100,7 +102,8 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
 
     The signature of the node's record is not verified.
     """
-    deadline, answer = monotonic() + _PROBE_TIMEOUT_S, b""
+    deadline = monotonic() + _PROBE_TIMEOUT_S
+    reply = b""
     try:
         connection = connect(address, ASK, deadline, source, tls)
     except (TlsError, ConnectionResetError):
@@ -108,11 +111,11 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
     except OSError:
         return None
     with closing(connection), suppress(OSError):
-        while len(answer) < _REPLY_BYTES_MAX and (left_s := deadline - monotonic()) > 0:
+        while len(reply) < _REPLY_BYTES_MAX and (left_s := deadline - monotonic()) > 0:
             connection.settimeout(left_s)
             chunk = connection.recv(_REPLY_BYTES_MAX)
             if not chunk:
                 break
-            answer += chunk
-    words = map(parse_record, answer.split(b"\n"))
-    return next((word.key for word in words if word is not None and word.address == address), b"")
+            reply += chunk
+    records = map(parse_record, reply.split(b"\n"))
+    return next((record.key for record in records if record is not None and record.address == address), b"")

@@ -1,4 +1,8 @@
-"""What serves a node to others: HTTP, DNS, the control socket, the user's programs, the service manager."""
+"""Start a node's optional services, and register each with the daemon as a `Feature`.
+
+The services are HTTP, DNS, the control socket, hooks, health checks, alerts and systemd notification. Most
+are imported only if they are configured.
+"""
 
 from __future__ import annotations
 
@@ -12,20 +16,21 @@ import gevent
 
 from gossip.agent.banner import join_command
 from gossip.agent.daemon import Daemon
+from gossip.agent.features import Feature
 from gossip.agent.start_error import StartError, listen_error
 from gossip.control import sockets
 from gossip.control.protocol import QueryReply
 from gossip.control.server import ControlServer
 from gossip.core.events import Event, MemberUnhealthy
 from gossip.core.settings import Settings
-from gossip.core.user_messages import describe_size_error
+from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.log.router import LogRouter
 from gossip.monitoring.systemd import SystemdNotifier, pop_service_manager
-from gossip.net.queries import MAX_ANSWER_BYTES, QueryError
+from gossip.net.queries import QueryError
 from gossip.util.program import default_program_command
 
 if TYPE_CHECKING:
@@ -36,96 +41,103 @@ if TYPE_CHECKING:
 
 
 def open_http(
-    first: Daemon,
+    daemon: Daemon,
     settings: Settings,
     log: NodeLog,
-    outlet: LogRouter | None = None,
+    router: LogRouter | None = None,
     open_site: Callable[[], WebSite] | None = None,
 ) -> HttpServer | None:
-    """Serve a node's metrics, health and members at `http.listen`, or return None if that is empty."""
+    """Serve metrics, health, members and the web UI at `http.listen`. Return None if that is empty.
+
+    `router` supplies the log's metrics. `open_site` creates a web UI other than the default one. Raise
+    StartError if the server cannot listen.
+    """
     if not settings.http.listen:
         return None
-    # These imports take 90 ms and 6 MiB, so a node without HTTP does without them.
+    # These imports cost 90 ms and 6 MiB, which a node without HTTP avoids.
     from gossip.monitoring.cross_site import reject_cross_site
     from gossip.monitoring.http_pages import HttpEndpoints
     from gossip.monitoring.http_server import HttpServer
     from gossip.monitoring.metrics import EventMetrics, StateMetrics, build_registry
     from gossip.web.site import WebSite
 
-    health, counters = first.health, EventMetrics()
-    is_watched = pop_service_manager(dict(os.environ), os.getpid()) is not None  # then that beats
-    sources = StateMetrics(
-        first,
-        settings=lambda: first.config.current,
+    health = daemon.health
+    event_metrics = EventMetrics()
+    # Under systemd, the notifier ticks the health state. The copy leaves the environment for it to consume.
+    has_service_manager = pop_service_manager(dict(os.environ), os.getpid()) is not None
+    state_metrics = StateMetrics(
+        daemon,
+        settings=lambda: daemon.config.current,
         is_ready=lambda: health.why_not_ready() is None,
-        lines_dropped=lambda: 0 if outlet is None else outlet.dropped,
-        shipping=lambda: () if outlet is None else outlet.shipper_views(),
-        certificate_expiry=lambda: None if first.tls is None else first.tls.certificate_expiry(),
+        lines_dropped=lambda: 0 if router is None else router.dropped,
+        shipping=lambda: () if router is None else router.shipper_views(),
+        certificate_expiry=lambda: None if daemon.tls is None else daemon.tls.certificate_expiry(),
     )
     site = cache(
         open_site
         or partial(
-            WebSite, [first], invitation=join_command(default_program_command(), first.address, settings)
+            WebSite, [daemon], invitation=join_command(default_program_command(), daemon.address, settings)
         )
     )
-    pages = HttpEndpoints(first, health, build_registry(counters, sources), counters.http_responses.add)
+    endpoints = HttpEndpoints(
+        daemon, health, build_registry(event_metrics, state_metrics), event_metrics.http_responses.add
+    )
 
-    def for_browsers(environ: Mapping[str, Any]) -> HttpResponse | None:
-        """Answer a browser, and leave other callers to the plain pages."""
+    def serve_browser(environ: Mapping[str, Any]) -> HttpResponse | None:
+        """Reject cross-site requests and serve the web UI. Return None to fall through to the HTTP API."""
         path, accept = environ["PATH_INFO"], environ.get("HTTP_ACCEPT", "")
-        page = reject_cross_site(environ, first.config.current.http.names)
-        if page is None and (path.startswith("/page/") or (path == "/" and "text/html" in accept)):
-            page = site().answer(environ)
-        if page is not None:
-            counters.http_responses.add(page.status[:3])
-        return page
+        response = reject_cross_site(environ, daemon.config.current.http.names)
+        if response is None and (path.startswith("/page/") or (path == "/" and "text/html" in accept)):
+            response = site().answer(environ)
+        if response is not None:
+            event_metrics.http_responses.add(response.status[:3])
+        return response
 
     try:
-        server = HttpServer(pages.respond, settings.http, first.report_crash, for_browsers)
+        server = HttpServer(endpoints.respond, settings.http, daemon.report_crash, serve_browser)
     except OSError as error:
         raise listen_error("http.listen", settings.http.listen, error) from None
-    first.watch(counters.handle_event)
 
-    def on_beat(late_s: float) -> None:
-        if not is_watched:
+    def on_tick(late_s: float) -> None:
+        if not has_service_manager:
             health.tick()
-        counters.loop_lag.observe(late_s)
+        event_metrics.loop_lag.observe(late_s)
 
-    server.start(on_beat)
-    first.servers.callback(server.close)
+    server.start(on_tick)
+    daemon.register(Feature(on_event=event_metrics.handle_event, close=server.close))
     log.emit(daemon_events.HttpOpened(server.address))
     return server
 
 
-def open_dns(first: Daemon, settings: Settings, log: NodeLog) -> DnsServer | None:
-    """Serve a node's members over DNS at `dns.listen`, or return None if that is empty."""
+def open_dns(daemon: Daemon, settings: Settings, log: NodeLog) -> DnsServer | None:
+    """Serve the members over DNS at `dns.listen`. Return None if that is empty. Raise StartError."""
     if not settings.dns.listen:
         return None
     from gossip.discovery.dns import DnsServer, DnsZone
 
-    zone = DnsZone(settings.dns.domain, first, first.health.why_not_discoverable)
+    zone = DnsZone(settings.dns.domain, daemon, daemon.health.why_not_discoverable)
     try:
-        server = DnsServer(zone, settings.dns, first.report_crash)
+        server = DnsServer(zone, settings.dns, daemon.report_crash)
     except OSError as error:
         raise listen_error("dns.listen", settings.dns.listen, error) from None
     server.start()
-    first.servers.callback(server.close)
+    daemon.register(Feature(close=server.close))
     log.emit(daemon_events.DnsOpened(settings.dns.listen, settings.dns.domain))
     return server
 
 
-def open_control_socket(first: Daemon, settings: Settings, log: NodeLog, *, is_required: bool) -> None:
-    """Serve a node's control socket, if it has one.
+def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_required: bool) -> None:
+    """Serve the control socket, unless `control.socket` is empty.
 
-    A path that can't be used raises StartError if the user chose it, or a program needs it; otherwise it is
-    only logged.
+    If the path is unusable, raise StartError when the user chose it or it `is_required`; otherwise only log
+    that.
     """
     chosen = settings.control.socket
     if not chosen:
         return
     try:
         if chosen == "auto":
-            sock, path = sockets.listen_for(first.address)
+            sock, path = sockets.listen_for(daemon.address)
         else:
             path = Path(os.path.expanduser(chosen))
             sock = sockets.listen_at(path, is_default=False)
@@ -135,114 +147,123 @@ def open_control_socket(first: Daemon, settings: Settings, log: NodeLog, *, is_r
         log.emit(daemon_events.ControlUnavailable(str(error)))
         return
     control = ControlServer(
-        sock, path, first, first.config.live, first.report_crash, first.health.why_incomplete
+        sock, path, daemon, daemon.config.live, daemon.report_crash, daemon.health.why_incomplete
     )
     control.start()
-    first.servers.callback(control.close)
-    let_programs_answer(first, control)
+    answer_query = partial(forward_query_to_programs, daemon, control)
+    daemon.register(Feature(on_event=control.publish, answer_query=answer_query, close=control.close))
     log.emit(daemon_events.ControlOpened(str(path)))
-    first.watch(control.publish)
-    first.stopping.rawlink(lambda _: control.begin_stop())
+    daemon.stopping.rawlink(lambda _: control.begin_stop())
 
 
-def open_programs(first: Daemon, settings: Settings, open_files: int) -> None:
-    """Open what may run the user's programs: hooks, checks of this machine, and messages to people.
+def open_programs(daemon: Daemon, settings: Settings, open_files: int) -> None:
+    """Start the features that run the user's programs: hooks, health checks and alerts.
 
-    Checks and messages begin once there are some in the settings. A program may open as many files as this
-    process might when it was started.
+    Health checks and alerts start when they are first configured, which may be after a reload. `open_files`
+    is the limit on open files for child processes: the one that this process had before it raised its own.
     """
     if settings.hooks.run:
-        from gossip.discovery.hooks import Hooks
+        _open_hooks(daemon, open_files)
+    unopened = {"checks": _open_checks, "notify": _open_notifier}
+    configurers: list[Callable[[Settings], None]] = []
 
-        members, gone = first.members(), filter_former_members(first.blacklist())
-        own = (first.config.live, first.address)
-        hooks = Hooks(
-            *own,
-            first.member,
-            members,
-            first.tell,
-            first.report_crash,
-            first.report_exhaustion,
-            gone,
-            open_files,
-        )
-        first.servers.callback(hooks.close)
-        first.watch(hooks.handle_event)
-        first.answer_question = hooks.answer_query
-    parts = {"checks": _open_checks, "notify": _open_notifier}
-    following: list[Callable[[Settings], None]] = []
-
-    def use(changed: Settings) -> None:
+    def apply_settings(changed: Settings) -> None:
         wanted = {"checks": changed.checks, "notify": changed.notify.urls}
-        for part in [name for name in parts if wanted[name]]:
-            following.append(parts.pop(part)(first, open_files))
-        for follow in following:
-            follow(changed)
+        for name in [name for name in unopened if wanted[name]]:
+            open_feature = unopened.pop(name)
+            configurers.append(open_feature(daemon, open_files))
+        for configure in configurers:
+            configure(changed)
 
-    use(settings)
-    first.config.subscribe(use)
+    apply_settings(settings)
+    daemon.register(Feature(on_settings=apply_settings))
     if os.getpid() == 1:  # in a container: hooks, health checks and `docker exec` leave processes behind
         from gossip.util.child_process import reap_orphans
 
         reap_orphans()
 
 
-def _open_checks(first: Daemon, open_files: int) -> Callable[[Settings], None]:
+def _open_hooks(daemon: Daemon, open_files: int) -> None:
+    """Register the programs in `hooks.run`, which receive events and answer queries."""
+    from gossip.discovery.hooks import Hooks
+
+    hooks = Hooks(
+        daemon.config.live,
+        daemon.address,
+        find_member=daemon.member,
+        members=daemon.members(),
+        emit=daemon.tell,
+        on_crash=daemon.report_crash,
+        on_exhaustion=daemon.report_exhaustion,
+        tombstones=filter_former_members(daemon.blacklist()),
+        open_files=open_files,
+    )
+    daemon.register(Feature(on_event=hooks.handle_event, answer_query=hooks.answer_query, close=hooks.close))
+
+
+def _open_checks(daemon: Daemon, open_files: int) -> Callable[[Settings], None]:
+    """Register the health checker, and return the function that applies settings to it."""
     from gossip.health.checks import HealthChecker
 
-    checks = HealthChecker(first.set_check_result, first.report_exhaustion, first.report_crash, open_files)
+    checks = HealthChecker(daemon.set_check_result, daemon.report_exhaustion, daemon.report_crash, open_files)
 
-    def hurry(event: Event) -> None:
-        if isinstance(event, MemberUnhealthy) and event.member != first.address:
+    def expedite(event: Event) -> None:
+        """Run a check early when the check of the same name fails on another member."""
+        if isinstance(event, MemberUnhealthy) and event.member != daemon.address:
             checks.expedite(event.failing)
 
-    first.servers.callback(checks.close)
-    first.watch(hurry)
-    first.run_health_checks = checks.run_all
+    daemon.register(Feature(on_event=expedite, run_health_checks=checks.run_all, close=checks.close))
     return lambda settings: checks.configure(settings.checks, settings.health)
 
 
-def _open_notifier(first: Daemon, open_files: int) -> Callable[[Settings], None]:
+def _open_notifier(daemon: Daemon, open_files: int) -> Callable[[Settings], None]:
+    """Register alerting with its saved state, and return the function that applies settings to it."""
     from gossip.alerts.notifier import Notifier
 
-    notifier = Notifier(first, first.report_crash, open_files, first.reported())
-    first.servers.callback(notifier.close)
-    first.reported, first.finish_messages = notifier.snapshot, notifier.finish
-    first.watch(notifier.handle_event)
+    notifier = Notifier(daemon, daemon.report_crash, open_files, daemon.features.alert_state())
+    daemon.register(
+        Feature(
+            on_event=notifier.handle_event,
+            alert_state=notifier.snapshot,
+            before_shutdown=notifier.finish,
+            close=notifier.close,
+        )
+    )
     return lambda settings: notifier.configure(settings.notify.urls)
 
 
-def open_systemd_notifier(first: Daemon, log: NodeLog) -> None:
-    """Report a node's state to the service manager, if the environment names one."""
+def open_systemd_notifier(daemon: Daemon, log: NodeLog) -> None:
+    """Report the node's state to the service manager, if the environment names one."""
     if manager := pop_service_manager(os.environ, os.getpid()):
-        service = SystemdNotifier(first, first.health, manager, log)
-        first.config.reloading = service.reloading
-        service.start().link_exception(first.report_crash)
-        first.servers.callback(service.close)
+        service = SystemdNotifier(daemon, daemon.health, manager, log)
+        service.start().link_exception(daemon.report_crash)
+        daemon.register(Feature(around_reload=service.reloading, close=service.close))
 
 
-def let_programs_answer(node: Daemon, control: ControlServer) -> None:
-    """Ask programs on the node's control socket first, and hooks only if none of them answers this."""
-    ask_hooks = node.answer_question
+def forward_query_to_programs(
+    node: Daemon, control: ControlServer, sender: Address, name: str, text: str
+) -> bytes | None:
+    """Pass a query to the programs on the control socket that handle it, and return the first valid answer.
 
-    def answer(sender: Address, name: str, text: str) -> bytes:
-        if not control.handles_query(name):
-            return ask_hooks(sender, name, text)
-        if sender != node.address and not is_in_networks(sender.host, node.config.current.hooks.accept_from):
-            raise QueryError(f"it accepts nothing from {sender}")
-        replies, problems = control.forward_query(str(sender), name, text), list[str]()
-        try:
-            with gevent.iwait(replies) as ended:
-                for each in ended:
-                    reply: QueryReply = each.get()
-                    said = reply.text.encode("utf-8", "replace")
-                    problem = reply.problem or describe_size_error("its answer", said, MAX_ANSWER_BYTES)
-                    if not problem:
-                        return said
-                    problems.append(problem)
-        finally:
-            for each in replies:
-                each.set(QueryReply(0, problem="nobody waits for it any more"))
-        raise QueryError(problems[0])
-
-    node.answer_question = answer
+    Return None if no program handles `name`, so that hooks get the query. Raise QueryError if all programs
+    fail, or if `sender` is neither this node nor in `hooks.accept_from`. There is no timeout.
+    """
+    if not control.handles_query(name):
+        return None
+    if sender != node.address and not is_in_networks(sender.host, node.config.current.hooks.accept_from):
+        raise QueryError(f"it accepts nothing from {sender}")
+    pending = control.forward_query(str(sender), name, text)
+    problems: list[str] = []
+    try:
+        with gevent.iwait(pending) as completed:
+            for result in completed:
+                reply: QueryReply = result.get()
+                answer = reply.text.encode("utf-8", "replace")
+                problem = reply.problem or describe_size_error("its answer", answer, MAX_ANSWER_BYTES)
+                if not problem:
+                    return answer
+                problems.append(problem)
+    finally:
+        for result in pending:
+            result.set(QueryReply(0, problem="nobody waits for it any more"))
+    raise QueryError(problems[0])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from gossip.config.sinks import is_local_sink
 from gossip.core.events import Event
@@ -12,19 +11,13 @@ from gossip.core.text import printable
 from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 
-if TYPE_CHECKING:
-    pass
-
-
-# Tells people on this machine when a sink takes no events: what the log says of that doesn't arrive.
-
 
 class SinkStatus:
-    """Track the log sinks that are failing. `failing` maps each to the reason; `print_line` informs the user."""
+    """Track failing log sinks. `failing` maps each to the reason; `print_line` informs the user."""
 
-    def __init__(self, log: NodeLog, tell: Callable[[str], None]) -> None:
+    def __init__(self, log: NodeLog, print_line: Callable[[str], None]) -> None:
         self._log = log
-        self.print_line = tell
+        self.print_line = print_line
         self.failing: dict[str, str] = {}
 
     def emit(self, event: Event) -> None:
@@ -35,8 +28,8 @@ class SinkStatus:
         match event:
             case daemon_events.ShippingFailed(sink, reason):
                 self.failing[sink] = printable(reason)
-                fate = "are lost" if is_local_sink(sink) else "wait in the spool"
-                self.print_line(f"{sink} takes no events: {printable(reason)}; they {fate}")
+                consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
+                self.print_line(f"{sink} takes no events: {printable(reason)}; they {consequence}")
             case daemon_events.ShippingResumed(sink):
                 self.failing.pop(sink, None)
                 self.print_line(f"{sink} takes events again")

@@ -12,7 +12,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import gevent
 import msgspec
@@ -27,14 +26,11 @@ from gossip.log import daemon_events
 from gossip.log.logger import NodeLog
 from gossip.util.exhaustion import run_in_thread
 
-if TYPE_CHECKING:
-    pass
-
-
 _FORMAT = "gossipd snapshot"
 _VERSION = 2
 _SAVE_DELAY_S = 1.0
-_RETRY_S = _SAVE_WAIT_S = 5.0
+_RETRY_S = 5.0  # after a failed save
+_SAVE_WAIT_S = 5.0  # how long `SnapshotWriter.save` waits for the disk
 
 
 class SnapshotStoreError(Exception):
@@ -44,9 +40,9 @@ class SnapshotStoreError(Exception):
 class DamagedSnapshotError(Exception):
     """The file was not a usable snapshot, and has been renamed to `moved_to`."""
 
-    def __init__(self, reason: str, aside: Path) -> None:
+    def __init__(self, reason: str, moved_to: Path) -> None:
         super().__init__(reason)
-        self.moved_to = aside
+        self.moved_to = moved_to
 
 
 class _Header(msgspec.Struct, forbid_unknown_fields=True):
@@ -68,8 +64,8 @@ class SnapshotStore:
             self.directory = Path(directory).expanduser()
             self.path = self.directory / f"{address.file_name}.json"
             self._lock = FileLock(self.path.with_suffix(".lock"))
-            with suppress(OSError):  # another user's file, or none
-                self.path.chmod(0o600)  # a backup may have come back without modes
+            with suppress(OSError):  # the file is missing, or belongs to another user
+                self.path.chmod(0o600)  # restoring a backup may have loosened the mode
 
     def load(self) -> Snapshot | None:
         """Return the snapshot, or None if there is no file. The snapshot may carry the node's former address.
@@ -88,12 +84,12 @@ class SnapshotStore:
         except (ValueError, msgspec.MsgspecError) as error:
             reason = str(error)
         try:
-            aside = quarantine_file(self.path)
+            moved_to = quarantine_file(self.path)
         except OSError as error:
             raise SnapshotStoreError(
                 f"{self.path}: damaged, cannot be set aside ({error.strerror})"
             ) from None
-        raise DamagedSnapshotError(reason, aside)
+        raise DamagedSnapshotError(reason, moved_to)
 
     def adopt(self, other: SnapshotStore) -> None:
         """Atomically rename the file of `other` to this store's path. Raise SnapshotStoreError."""
@@ -101,7 +97,7 @@ class SnapshotStore:
             os.replace(other.path, self.path)
         except OSError as error:
             raise SnapshotStoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
-        with suppress(OSError):  # a power cut may undo the renaming, and the next start do it again
+        with suppress(OSError):  # not synced: if a power cut undoes the rename, the next start repeats it
             other.path.with_suffix(".lock").unlink()
 
     def save(self, snapshot: Snapshot) -> None:
@@ -109,18 +105,18 @@ class SnapshotStore:
         body = msgspec.json.encode(snapshot)
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")
-        temporary.unlink(missing_ok=True)  # somebody may have opened the one that a crash left
+        temporary.unlink(missing_ok=True)  # another user may hold open a file that a crash left behind
         fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with os.fdopen(fd, "wb") as file:
             file.write(header + b"\n" + body + b"\n")
             file.flush()
             os.fsync(file.fileno())
         os.replace(temporary, self.path)
-        folder = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(folder)
+            os.fsync(directory_fd)
         finally:
-            os.close(folder)
+            os.close(directory_fd)
 
     def close(self) -> None:
         """Release the lock; a second call does nothing."""
@@ -138,7 +134,7 @@ class SnapshotStore:
         snapshot = msgspec.json.decode(body, type=Snapshot)
         addresses = [member.entry.address for member in snapshot.members]
         addresses += [record.address for record in snapshot.tombstones]
-        for address in [*addresses, *(happening.member for happening in snapshot.history)]:
+        for address in [*addresses, *(entry.member for entry in snapshot.history)]:
             Address.parse(str(address))
         return snapshot
 
@@ -161,9 +157,10 @@ class SnapshotWriter:
         self._take_snapshot = take_snapshot
         self._log = log
         self._on_crash = on_crash
-        self._is_due = self._is_closing = False
-        self._hurry = Flag()  # ends the wait before a save
-        self._waiting: list[Flag] = []  # for the next one
+        self._is_due = False
+        self._is_closing = False
+        self._skip_delay = Flag()  # ends the delay before a save
+        self._waiting: list[Flag] = []  # each is set when the next save has finished
         self._saver: Greenlet | None = None
         self.last_error = ""
 
@@ -172,7 +169,7 @@ class SnapshotWriter:
         if self._is_closing:
             return
         self._is_due = True
-        # One save at a time, or a disk that hangs would use up all threads.
+        # Run one save at a time, or a hanging disk would use up all threads.
         if self._saver is None or self._saver.ready():
             self._saver = gevent.spawn(self._save_while_due)
             self._saver.link_exception(self._on_crash)
@@ -185,7 +182,7 @@ class SnapshotWriter:
         if not self._is_closing:
             self.schedule_save()
             self._waiting.append(saved := Flag())
-            self._hurry.set()
+            self._skip_delay.set()
             saved.wait(_SAVE_WAIT_S)
         return self.last_error
 
@@ -193,9 +190,9 @@ class SnapshotWriter:
         """Save one last time and release the lock. If that takes over `within_s`, log it and keep the lock."""
         if self._is_closing:
             return
-        self.schedule_save()  # this save follows one that is still running
+        self.schedule_save()  # runs after any save that is still in progress
         self._is_closing = True
-        self._hurry.set()
+        self._skip_delay.set()
         assert self._saver is not None
         self._saver.join(within_s)
         if self._saver.ready():
@@ -212,10 +209,12 @@ class SnapshotWriter:
     def _save_while_due(self) -> None:
         """Wait, save, and repeat for as long as there are unsaved changes or the save fails."""
         while self._is_due:
-            self._hurry.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
-            self._hurry.clear()
-            is_last, waiting = self._is_closing, self._waiting
-            self._is_due, self._waiting = False, []  # a change from here on needs another save
+            self._skip_delay.wait(_RETRY_S if self.last_error else _SAVE_DELAY_S)
+            self._skip_delay.clear()
+            is_last = self._is_closing
+            waiting = self._waiting
+            self._waiting = []
+            self._is_due = False  # a change from here on needs another save
             problem = None
             try:
                 run_in_thread(gevent.get_hub().threadpool, self._store.save, self._take_snapshot())
@@ -230,9 +229,10 @@ class SnapshotWriter:
 
     def _record_result(self, error: OSError | None) -> None:
         """Update `last_error`, and log when saving starts to fail or recovers."""
-        path, before = str(self._store.path), self.last_error
+        path = str(self._store.path)
+        previous_error = self.last_error
         self.last_error = "" if error is None else f"{path}: {describe_error(error)}"
-        if error is not None and not before:
+        if error is not None and not previous_error:
             self._log.emit(daemon_events.SnapshotFailed(path, describe_error(error)))
-        elif error is None and before:
+        elif error is None and previous_error:
             self._log.emit(daemon_events.SnapshotRecovered(path))

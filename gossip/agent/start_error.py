@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import errno
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from gossip.control import sockets
 from gossip.util.program import option_for_setting, program_command
-
-if TYPE_CHECKING:
-    pass
 
 
 class StartError(Exception):
@@ -17,7 +14,8 @@ class StartError(Exception):
 
     def __init__(self, problem: str, remedy: str = "") -> None:
         super().__init__(f"{problem}; {remedy}" if remedy else problem)
-        self.problem, self.remedy = problem, remedy
+        self.problem = problem
+        self.remedy = remedy
 
 
 _LISTEN_ERRORS: Final = {
@@ -27,16 +25,16 @@ _LISTEN_ERRORS: Final = {
 }
 
 
-def listen_error(key: str, where: str, error: OSError) -> StartError:
+def listen_error(key: str, address: str, error: OSError) -> StartError:
     """Return the StartError for failing to listen at `address`, which is the value of the setting `key`."""
-    listen = where if key == "node.listen" else f"{key} = {where}"
+    listen = address if key == "node.listen" else f"{key} = {address}"
     if error.errno not in _LISTEN_ERRORS:
         return StartError(f"{listen}: cannot listen there ({error.strerror or error})")
-    found, do = _LISTEN_ERRORS[error.errno]
-    name = sockets.local_target_at(where) if error.errno == errno.EADDRINUSE else ""
-    there = (
+    problem, remedy = _LISTEN_ERRORS[error.errno]
+    name = sockets.local_target_at(address) if error.errno == errno.EADDRINUSE else ""
+    occupant = (
         f"your node {name}, open its shell with `{program_command()} attach {name}`"
         if name
         else "what listens there"
     )
-    return StartError(f"{listen}: {found}", f"{do.format(there)} {option_for_setting(key)}")
+    return StartError(f"{listen}: {problem}", f"{remedy.format(occupant)} {option_for_setting(key)}")

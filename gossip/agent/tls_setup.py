@@ -14,11 +14,12 @@ if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
 
 
-# The secret, or the certificate, key and CA. The libraries for TLS are imported only if it is on.
-
-
 def load_tls(
-    settings: TlsSettings, own: Address, emit: Callable[[Event], None], *, allow_invalid_dates: bool = False
+    settings: TlsSettings,
+    address: Address,
+    emit: Callable[[Event], None],
+    *,
+    allow_invalid_dates: bool = False,
 ) -> TlsPolicy | None:
     """Return the node's TLS policy, or None if TLS is off. Raise ConfigError if a file cannot be used.
 
@@ -31,17 +32,18 @@ def load_tls(
     from gossip.net.tls.policy import TlsPolicy
 
     try:
-        return TlsPolicy(settings, own, emit, allow_invalid_dates=allow_invalid_dates)
+        return TlsPolicy(settings, address, emit, allow_invalid_dates=allow_invalid_dates)
     except TlsFileError as error:
         raise ConfigError(str(error)) from None
 
 
 def reload_tls(tls: TlsPolicy, settings: Settings) -> str | SettingDifference | None:
     """Read the TLS files again. Return an error message, the first change in their contents, or None."""
-    before, problem = tls.file_summaries, tls.reload(settings.tls)
+    before = tls.file_summaries
+    problem = tls.reload(settings.tls)
     changes = (
-        SettingDifference(key, before[key], now)
-        for key, now in tls.file_summaries.items()
-        if now != before[key]
+        SettingDifference(key, before[key], after)
+        for key, after in tls.file_summaries.items()
+        if after != before[key]
     )
     return problem or next(changes, None)

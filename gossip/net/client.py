@@ -37,8 +37,9 @@ if TYPE_CHECKING:
 
 
 _CHUNK = 65_536
-_READ, _WRITE = 1, 2  # events of libev
-_LOW_PRIORITY = -1  # after a pause, what has come counts before the time that is up
+_READ = 1  # libev's event masks
+_WRITE = 2
+_LOW_PRIORITY = -1  # after a pause of this process, deliver pending data before an expired timeout
 _NOT_CONNECTED_YET = frozenset({errno.EAGAIN, errno.ENOTCONN})
 _LOCAL_ERRORS = {
     errno.EMFILE: "no_descriptors",
@@ -77,12 +78,14 @@ def send_request(
     that the peer's record advertises sealed requests.
     """
     deadline = monotonic() + timeout_s
-    ways = tls.transports_for(peer, request, accepts_sealed=accepts_sealed) if tls is not None else (None,)
+    transports = (
+        tls.transports_for(peer, request, accepts_sealed=accepts_sealed) if tls is not None else (None,)
+    )
     tried: list[Transport | None] = []
-    for way in ways:
-        tried.append(way)
+    for transport in transports:
+        tried.append(transport)
         try:
-            connection = _start_request(peer, way, request, deadline, source, limits)
+            connection = _start_request(peer, transport, request, deadline, source, limits)
         except OSError as error:
             result: RawReply | RequestFailure = failure_from_error(error)
         else:
@@ -95,7 +98,7 @@ def send_request(
                 )
         if not isinstance(result, RequestFailure) or result.reason not in FALLBACK_REASONS:
             break
-    if tls is not None:  # a peer that is away may use TLS when it comes back
+    if tls is not None:  # record failures too: a peer that is down may use TLS when it returns
         tls.record_outcome(peer, tried, is_answered=isinstance(result, RawReply))
     return result
 
@@ -107,14 +110,14 @@ def connect(
 
     Transports are tried in the order that `tls` gives. `deadline` is a monotonic time.
     """
-    ways = tls.transports_for(peer) if tls is not None else (None,)
-    for way in ways[:-1]:
+    transports = tls.transports_for(peer) if tls is not None else (None,)
+    for transport in transports[:-1]:
         try:
-            return connect_via(peer, way, line, deadline, source, PullSettings())
-        except TlsError as problem:
-            if problem.reason not in FALLBACK_REASONS:
+            return connect_via(peer, transport, line, deadline, source, PullSettings())
+        except TlsError as error:
+            if error.reason not in FALLBACK_REASONS:
                 raise
-    return connect_via(peer, ways[-1], line, deadline, source, PullSettings())
+    return connect_via(peer, transports[-1], line, deadline, source, PullSettings())
 
 
 def connect_via(
@@ -137,7 +140,7 @@ def connect_via(
         sock.connect((peer.host, peer.port))
         connection = transport(sock, peer, deadline) if callable(transport) else sock
         if line:
-            with suppress(ConnectionError):  # a node that did not wait for the line has answered nevertheless
+            with suppress(ConnectionError):  # the peer may have replied and closed without reading the line
                 connection.sendall(line + b"\n")
         return connection
     except PlaintextPeerError as plain:
@@ -224,15 +227,14 @@ def _read_result(
         return failure_from_error(error, reader.size)
     if end in (ReplyEnd.TIMEOUT, ReplyEnd.RESET) and not reader.has_line:
         return RequestFailure(str(end), reader.size)
-    pulled = reader.to_reply(end)
-    if pulled.data.startswith(TLS_REQUIRED_LINE):
+    reply = reader.to_reply(end)
+    if reply.data.startswith(TLS_REQUIRED_LINE):
         return RequestFailure(str(TlsReason.REQUIRED), reader.size, detail=_TLS_ONLY)
-    if pulled.data.startswith(WRONG_SOURCE_PREFIX):
-        ip = printable(
-            pulled.data.splitlines()[0].removeprefix(WRONG_SOURCE_PREFIX).decode("ascii", "replace"), 45
-        )
+    if reply.data.startswith(WRONG_SOURCE_PREFIX):
+        line = reply.data.splitlines()[0]
+        ip = printable(line.removeprefix(WRONG_SOURCE_PREFIX).decode("ascii", "replace"), 45)
         return RequestFailure(str(TlsReason.REJECTED), reader.size, detail=_OTHER_IP.format(ip))
-    return pulled
+    return reply
 
 
 def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
@@ -241,8 +243,8 @@ def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
     `received` is the number of bytes read before the error.
     """
     if isinstance(error, TlsError):
-        is_ours = error.reason is TlsReason.NAME_UNANSWERED
-        return RequestFailure(str(error.reason), received, is_local=is_ours, detail=error.detail)
+        is_local = error.reason is TlsReason.NAME_UNANSWERED
+        return RequestFailure(str(error.reason), received, is_local=is_local, detail=error.detail)
     if isinstance(error, TimeoutError):
         return RequestFailure("timeout", received)
     if isinstance(error, SourceIpLostError):
@@ -296,9 +298,9 @@ class PlainConnection:
         self._timeout_s = timeout_s
         self._may_be_readable = False
         self._readable: Any = None
-        failed = sock.connect_ex((peer.host, peer.port))
-        if failed != errno.EINPROGRESS:
-            _raise_for_errno(failed)
+        error_code = sock.connect_ex((peer.host, peer.port))
+        if error_code != errno.EINPROGRESS:
+            _raise_for_errno(error_code)
 
     def settimeout(self, timeout_s: float, /) -> None:
         """Set the timeout that applies to each later wait."""
@@ -342,7 +344,7 @@ class PlainConnection:
         try:
             self._sock.send(line)
         except (BrokenPipeError, ConnectionResetError):
-            pass  # a node that did not wait for the line has answered nevertheless
+            pass  # the peer may have replied and closed without reading the line
         except OSError as error:
             if error.errno in _NOT_CONNECTED_YET:
                 return False
@@ -356,15 +358,15 @@ class PlainConnection:
         watcher.start(waiter.switch, True)
         timer.start(waiter.switch, False)
         try:
-            has_come = waiter.get()
+            is_ready = waiter.get()
         finally:
             watcher.stop()
             timer.close()
-        if not has_come:
+        if not is_ready:
             raise TimeoutError("timed out")
 
 
-def _raise_for_errno(number: int) -> None:
+def _raise_for_errno(error_code: int) -> None:
     """Raise the OSError for an errno value, unless the value is 0."""
-    if number:
-        raise OSError(number, os.strerror(number))
+    if error_code:
+        raise OSError(error_code, os.strerror(error_code))

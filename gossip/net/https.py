@@ -19,9 +19,9 @@ def system_tls_context() -> ssl.SSLContext:
 
 
 @lru_cache(maxsize=1)
-def _load_context(bundle: str | None, changed: float) -> ssl.SSLContext:
+def _load_context(bundle: str | None, mtime: float) -> ssl.SSLContext:
     """Load the system's CAs, which takes up to 35 ms. The arguments serve only as the cache key."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # that of `ssl.create_default_context` isn't gevent's
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # `create_default_context` would not return gevent's
     context.load_default_certs()
     return context
 
@@ -34,7 +34,7 @@ def start_tls(sock: Any, host: str, context: ssl.SSLContext) -> Any:
     tls = context.wrap_socket(sock, server_hostname=host, do_handshake_on_connect=False)
     try:
         tls.do_handshake()
-    except BaseException:  # a timeout, too: nobody else has this socket yet
+    except BaseException:  # including a timeout: the caller has no reference to this socket yet
         tls.close()
         raise
     return tls

@@ -37,17 +37,21 @@ from gossip.util.system import HAS_DEFER_ACCEPT, open_files_limit, try_setsockop
 
 ListenerReply = bytes | Iterator[ReplyStep]
 StreamHandler = Callable[[Any, str, bytes, frozenset[str] | None], None]
-_CHUNK, _DISCARD_CHUNKS_MAX = 16_384, 8
-_CLIENTS_PER_BATCH, _BYTES_PER_BATCH = 100, 1024 * 1024
+_CHUNK = 16_384
+_DISCARD_CHUNKS_MAX = 8
+_CLIENTS_PER_BATCH = 100
+_BYTES_PER_BATCH = 1024 * 1024
 _EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
-_MANY_CLIENTS = 256  # with this many held callers or more, the system buffers less for each
+_MANY_CLIENTS = 256  # from this many connected clients on, each gets a smaller send buffer
 _EXHAUSTED_LOGGED_EVERY_S = 60.0
-_OTHER_DESCRIPTORS = 128  # for pulls, streams, files and the event loop
-_FIRST_FLIGHT = 14_000  # bytes that TCP sends without waiting for the other side
-_LINGER_POLL_S, _LINGER_S = 0.01, 1.0  # the time that a caller has to end its side
-_REQUEST_POLL_S, _REQUEST_WAIT_S = 0.001, 0.01  # the time that a caller has for its line, if it may come late
-_SILENT_MAX = 256  # callers who have that time at once
-_WAITS_PER_SECOND = 2  # a second, for an IP of which no line has come late so far
+_OTHER_DESCRIPTORS = 128  # reserved for requests, streams, files and the event loop
+_FIRST_FLIGHT = 14_000  # TCP's initial congestion window: bytes sent without waiting for an ACK
+_LINGER_S = 1.0  # how long a client has to close its side after the reply
+_LINGER_POLL_S = 0.01
+_REQUEST_WAIT_S = 0.01  # the grace period for a late request line
+_REQUEST_POLL_S = 0.001
+_SILENT_MAX = 256  # clients in their grace period at once
+_WAITS_PER_SECOND = 2  # grace periods for an IP that has never sent a late line
 _IPS_MAX = 4096
 
 
@@ -79,23 +83,31 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._on_crash = on_crash
         self._on_exhausted = on_exhausted
         self._exhausted_logged = -_EXHAUSTED_LOGGED_EVERY_S
-        self._clients: dict[Greenlet, None] = {}
+        self._clients: dict[Greenlet, None] = {}  # an ordered set, oldest first
         self._reply_memory = ReplyMemory()
         self._accepted = 0
-        self._tables: dict[str, bytes] = {}  # of this turn: what each IP gets that says nothing
+        self._tables: dict[str, bytes] = {}  # the reply to silent clients in this accept batch, by IP
         self._ready = get_original("select", "poll")()  # gevent's version would switch to other greenlets
         self._ready.register(sock.fileno(), select.POLLIN)
-        # If something comes after a close, the system resets the connection, and what is still on its way to
-        # the caller is lost. So a caller that speaks late, or says more than a line, is heard out.
+        # Data that arrives after a close makes the kernel reset the connection, which destroys the part of
+        # the reply still in transit. So a client that may send more gets a lingering close.
         self._lingering = WaitingConnections(
-            self.loop, _LINGER_POLL_S, _LINGER_S, discard_input, _drain_and_close
+            self.loop,
+            poll_interval_s=_LINGER_POLL_S,
+            wait_s=_LINGER_S,
+            is_over=discard_input,
+            on_end=_drain_and_close,
         )
         self._silent = WaitingConnections(
-            self.loop, _REQUEST_POLL_S, _REQUEST_WAIT_S, lambda _: True, self._serve_after_wait
+            self.loop,
+            poll_interval_s=_REQUEST_POLL_S,
+            wait_s=_REQUEST_WAIT_S,
+            is_over=lambda _: True,
+            on_end=self._serve_after_wait,
         )
-        self._known_ips: set[str] = set()  # that have called without a word
-        self._late_ips: set[str] = set()
-        self._waits_this_second: Counter[str] = Counter()  # in this second, by IP
+        self._known_ips: set[str] = set()  # have connected without sending anything
+        self._late_ips: set[str] = set()  # have sent a request line during a grace period
+        self._waits_this_second: Counter[str] = Counter()  # grace periods requested, by IP
         self._second = 0
         self.apply_settings(settings)
 
@@ -115,7 +127,10 @@ class Listener(StreamServer):  # type: ignore[misc]
 
         A batch is limited in clients and in bytes, so that other greenlets can run.
         """
-        accept, ready, tables = self.socket._accept, self._ready, self._tables
+        # Local names save attribute lookups in the loop.
+        accept = self.socket._accept
+        ready = self._ready
+        tables = self._tables
         tables.clear()
         written = 0
         for _ in range(_CLIENTS_PER_BATCH):
@@ -129,29 +144,30 @@ class Listener(StreamServer):  # type: ignore[misc]
                     return
                 if self.is_fatal_error(error):
                     raise
-                continue  # this caller left while it waited
+                continue  # this client disconnected while it was in the backlog
             self._accepted += 1
-            # One system call tells whether this caller has said something, and whether the next one is there.
+            # One poll shows whether this client has sent data, and whether another is waiting to be accepted.
             ready.register(fd, select.POLLIN)
-            found = ready.poll(0)  # in the order of registration
+            readable = ready.poll(0)  # in the order of registration
             ready.unregister(fd)
-            has_spoken = bool(found) and found[-1][0] == fd
+            has_input = bool(readable) and readable[-1][0] == fd
             sock = _socket.socket(self._family, _socket.SOCK_STREAM, 0, fd)
             host = address[0].removeprefix("::ffff:")
-            table = None if has_spoken else tables.get(host)
+            table = None if has_input else tables.get(host)
             if table is None:
-                written += self._handle_client(sock, host, has_spoken)
-            else:  # the way of most callers in a crowd: a method would take 1 µs more
+                written += self._handle_client(sock, host, has_input)
+            else:  # the common case under load, inlined because a method call would add 1 µs
                 try:
                     sent = sock.send(table, _socket.MSG_DONTWAIT)
                 except OSError:
-                    sent = 0  # the next try tells why
+                    sent = 0  # `_send_inline` tries again and handles the error
                 if sent == len(table):
                     sock.close()
                 else:
-                    self._send_inline(sock, table[sent:], is_quiet=True)
+                    self._send_inline(sock, table[sent:], is_drained=True)
                 written += len(table)
-            if written > _BYTES_PER_BATCH or len(found) == has_spoken:
+            is_backlog_empty = len(readable) == int(has_input)  # the listening socket was not readable
+            if written > _BYTES_PER_BATCH or is_backlog_empty:
                 return
 
     def close_clients(self) -> None:
@@ -160,18 +176,18 @@ class Listener(StreamServer):  # type: ignore[misc]
         gevent.killall(list(self._clients))
         self._lingering.close()
 
-    def _handle_client(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
+    def _handle_client(self, sock: _socket.socket, host: str, has_input: bool) -> int:
         """Serve a newly accepted client, or start its grace period. Return the bytes written inline."""
-        if has_spoken:
-            return self._read_and_serve(sock, host, has_spoken=True)
+        if has_input:
+            return self._read_and_serve(sock, host, has_input=True)
         if self._should_wait_for_request(host):
             self._silent.add(sock, host)
             return 0
-        answer = self._reply_or_close(sock, host, b"")
-        has_no_chance = self._waits_this_second[host] > _WAITS_PER_SECOND
-        if has_no_chance and isinstance(answer, bytes) and len(answer) <= _FIRST_FLIGHT:
-            self._tables[host] = answer
-        return self._dispatch_reply(sock, host, b"", answer, is_quiet=True)
+        reply = self._reply_or_close(sock, host, b"")
+        is_out_of_waits = self._waits_this_second[host] > _WAITS_PER_SECOND
+        if is_out_of_waits and isinstance(reply, bytes) and len(reply) <= _FIRST_FLIGHT:
+            self._tables[host] = reply
+        return self._dispatch_reply(sock, host, b"", reply, is_drained=True)
 
     def _should_wait_for_request(self, host: str) -> bool:
         """Return whether a silent client from `host` gets a grace period to send its request line.
@@ -199,29 +215,33 @@ class Listener(StreamServer):  # type: ignore[misc]
         try:
             first = sock.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
         except BlockingIOError:
-            self._read_and_serve(sock, host, has_spoken=False)
+            self._read_and_serve(sock, host, has_input=False)
             return
-        except OSError:  # the caller is gone
+        except OSError:  # the client has disconnected
             sock.close()
             return
         if first == b"#" and len(self._late_ips) < _IPS_MAX:
             self._late_ips.add(host)
-        self._read_and_serve(sock, host, has_spoken=True)
+        self._read_and_serve(sock, host, has_input=True)
 
-    def _read_and_serve(self, sock: _socket.socket, host: str, *, has_spoken: bool) -> int:
+    def _read_and_serve(self, sock: _socket.socket, host: str, *, has_input: bool) -> int:
         """Consume the client's request line, if it has sent one, and reply. Return the bytes written inline."""
-        request, is_quiet = b"", True
-        if has_spoken:
+        request = b""
+        is_drained = True
+        if has_input:
             try:
-                said = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
-                request = parse_request_line(said)
-                is_quiet = not said or (bool(request) and len(sock.recv(len(request) + 1)) == len(said))
-            except OSError:  # the caller is gone
+                received = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
+                request = parse_request_line(received)
+                if request:
+                    consumed = sock.recv(len(request) + 1)
+                    is_drained = len(consumed) == len(received)
+                else:
+                    is_drained = not received
+            except OSError:  # the client has disconnected
                 sock.close()
                 return 0
-        return self._dispatch_reply(
-            sock, host, request, self._reply_or_close(sock, host, request), is_quiet=is_quiet
-        )
+        reply = self._reply_or_close(sock, host, request)
+        return self._dispatch_reply(sock, host, request, reply, is_drained=is_drained)
 
     def _reply_or_close(self, sock: _socket.socket, host: str, request: bytes) -> ListenerReply | None:
         """Return the handler's reply to `request`. If the handler raises, close `sock` and re-raise."""
@@ -229,40 +249,46 @@ class Listener(StreamServer):  # type: ignore[misc]
             return self._handle_request(host, request)
         except BaseException:
             sock.close()
-            raise  # gevent reports it, and goes on
+            raise  # gevent reports the error and keeps accepting
 
     def _dispatch_reply(
-        self, sock: _socket.socket, host: str, request: bytes, answer: ListenerReply | None, *, is_quiet: bool
+        self,
+        sock: _socket.socket,
+        host: str,
+        request: bytes,
+        reply: ListenerReply | None,
+        *,
+        is_drained: bool,
     ) -> int:
         """Hand a stream to `on_stream`, write a bytes reply inline, or spawn a greenlet for a stepwise reply.
 
         Return the bytes written inline. `is_drained` means that the client's input has been read completely.
         """
-        if answer is None:
+        if reply is None:
             self._on_stream(self._to_gevent_socket(sock), host, request, None)
-        elif isinstance(answer, bytes):
-            return self._send_inline(sock, answer, is_quiet=is_quiet)
+        elif isinstance(reply, bytes):
+            return self._send_inline(sock, reply, is_drained=is_drained)
         else:
-            self._spawn_client(self._serve, self._to_gevent_socket(sock), answer)
+            self._spawn_client(self._serve, self._to_gevent_socket(sock), reply)
         return 0
 
-    def _send_inline(self, sock: _socket.socket, answer: bytes, *, is_quiet: bool) -> int:
+    def _send_inline(self, sock: _socket.socket, reply: bytes, *, is_drained: bool) -> int:
         """Write a reply without blocking, and leave any remainder to a greenlet. Return the bytes written.
 
         `is_drained` means that no input is unread, so a short reply can be followed by an immediate close.
         """
-        if len(answer) > self._send_buffer and len(self._lingering) + len(self._clients) >= _MANY_CLIENTS:
+        if len(reply) > self._send_buffer and len(self._lingering) + len(self._clients) >= _MANY_CLIENTS:
             try_setsockopt(sock, _socket.SOL_SOCKET, _socket.SO_SNDBUF, self._send_buffer)
         try:
-            sent = sock.send(answer, _socket.MSG_DONTWAIT)
+            sent = sock.send(reply, _socket.MSG_DONTWAIT)
         except BlockingIOError:
             sent = 0
-        except OSError:  # the caller is gone
+        except OSError:  # the client has disconnected
             sock.close()
             return 0
-        if sent < len(answer):
-            self._spawn_client(self._serve, self._to_gevent_socket(sock), answer, sent)
-        elif is_quiet and sent <= _FIRST_FLIGHT:
+        if sent < len(reply):
+            self._spawn_client(self._serve, self._to_gevent_socket(sock), reply, sent)
+        elif is_drained and sent <= _FIRST_FLIGHT:
             sock.close()
         else:
             self._linger(sock)
@@ -272,7 +298,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         """Half-close after a reply, and keep the socket until the client closes or `_LINGER_S` has passed."""
         try:
             sock.shutdown(_socket.SHUT_WR)
-        except OSError:  # the caller is gone
+        except OSError:  # the client has disconnected
             sock.close()
             return
         self._free_slot()
@@ -288,10 +314,10 @@ class Listener(StreamServer):  # type: ignore[misc]
         if len(self._lingering):
             self._lingering.end_oldest()
         elif self._clients:
-            # Delete it now, not when the greenlet ends: each caller in a burst must evict another one.
-            longest = next(iter(self._clients))
-            del self._clients[longest]
-            longest.kill(block=False)
+            # Delete it now, not when the greenlet ends: each client in a burst must evict a different one.
+            oldest = next(iter(self._clients))
+            del self._clients[oldest]
+            oldest.kill(block=False)
 
     def _back_off(self, error: OSError) -> None:
         """React to resource exhaustion: pause accepting, evict one client, and report `error` once a minute."""
@@ -302,7 +328,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             self._on_exhausted(error)
         gevent.spawn_later(ACCEPT_BACKOFF_S, self._start_accepting_if_started).link_exception(self._on_crash)
 
-    # Callers that take longer, in a greenlet each.
+    # Slow clients, each served in its own greenlet.
 
     def _to_gevent_socket(self, sock: _socket.socket) -> socket.socket:
         """Move the descriptor of a raw socket into a new gevent socket."""
@@ -323,30 +349,30 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._clients.pop(greenlet, None)
         sock.close()
 
-    def _serve(self, sock: socket.socket, answer: ListenerReply, sent: int = 0) -> None:
+    def _serve(self, sock: socket.socket, reply: ListenerReply, sent: int = 0) -> None:
         """Send a reply from offset `sent` within the timeout, then linger. Socket errors are ignored."""
-        whole = False
-        with suppress(OSError):  # the caller is gone, or was too slow
-            whole = self._send(sock, answer, sent)
-        if whole:
+        is_complete = False
+        with suppress(OSError):  # the client has disconnected, or was too slow
+            is_complete = self._send(sock, reply, sent)
+        if is_complete:
             self._hand_over_to_linger(sock)
 
     def _hand_over_to_linger(self, sock: socket.socket) -> None:
         """Move the current greenlet's client, whose reply is complete, to the lingering connections."""
-        self._clients.pop(gevent.getcurrent(), None)  # to free its place for `_end`
+        self._clients.pop(gevent.getcurrent(), None)  # free this slot, or `_linger` might evict a client
         self._linger(_socket.socket(self._family, _socket.SOCK_STREAM, 0, sock.detach()))
 
-    def _send(self, sock: Any, answer: ListenerReply, sent: int = 0) -> bool:
+    def _send(self, sock: Any, reply: ListenerReply, sent: int = 0) -> bool:
         """Send a reply and account for its memory. Return False if time ran out between steps; raise OSError.
 
         For a bytes reply, the first `sent` bytes are skipped.
         """
-        if isinstance(answer, bytes):
-            with self._reply_memory.holding([answer]):
-                return self._send_steps(sock, iter([memoryview(answer)[sent:]]))
+        if isinstance(reply, bytes):
+            with self._reply_memory.holding([reply]):
+                return self._send_steps(sock, iter([memoryview(reply)[sent:]]))
         # Other iterators come from adversarial gossip, and generate their steps on demand.
-        with self._reply_memory.holding(answer.pieces if isinstance(answer, BufferedReply) else ()):
-            return self._send_steps(sock, answer)
+        with self._reply_memory.holding(reply.pieces if isinstance(reply, BufferedReply) else ()):
+            return self._send_steps(sock, reply)
 
     def _send_steps(self, sock: Any, steps: Iterator[ReplyStep | memoryview]) -> bool:
         """Send each bytes step and sleep for each numeric one. Return False if time ran out; raise OSError."""
@@ -358,15 +384,15 @@ class Listener(StreamServer):  # type: ignore[misc]
             if isinstance(step, bytes | memoryview):
                 sock.settimeout(left_s)
                 sock.sendall(step)
-                gevent.sleep(0)  # sending to a fast reader never waits, and the answer may be endless
+                gevent.sleep(0)  # yield: sending to a fast reader never blocks, and the reply may be endless
             else:
                 gevent.sleep(min(step, left_s))
         return True
 
 
-def parse_request_line(said: bytes) -> bytes:
+def parse_request_line(received: bytes) -> bytes:
     """Return the first line of `received` without its newline, or b"" unless it is whole and starts with `#`."""
-    return said[: said.find(b"\n")] if said.startswith(b"#") and b"\n" in said else b""
+    return received[: received.find(b"\n")] if received.startswith(b"#") and b"\n" in received else b""
 
 
 def _drain_and_close(sock: _socket.socket, _: str) -> None:

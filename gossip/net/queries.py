@@ -18,7 +18,7 @@ import gevent
 
 from gossip.core.settings import PullSettings
 from gossip.core.text import printable
-from gossip.core.user_messages import MAX_ANSWER_BYTES as MAX_ANSWER_BYTES
+from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.wire.address import Address
 from gossip.net.client import connect, drain_legacy_table
 from gossip.net.connection import Connection
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _REASON_BYTES = 200
 _CHUNK = 16_384
 _ATTEMPTS = 3
-_HANDLER_TIMEOUT_MAX_S = 86_400.0  # no program may run longer
+_HANDLER_TIMEOUT_MAX_S = 86_400.0  # no hook may run longer
 _FIRST_LINE = re.compile(rb"#(?:answer ([0-9]{1,4})|none ([^\n]{1,%d}))\n" % _REASON_BYTES)
 
 
@@ -66,24 +66,25 @@ def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s:
     If the client disconnects first, the handler is killed, so that a hook does not outlive its query.
     `timeout_s` limits only the sending, which may raise OSError.
     """
-    finding, leaving = gevent.spawn(_run_handler, handler), gevent.spawn(_wait_for_disconnect, connection)
-    leaving.link(lambda _: finding.kill(block=False))
+    handling = gevent.spawn(_run_handler, handler)
+    disconnect = gevent.spawn(_wait_for_disconnect, connection)
+    disconnect.link(lambda _: handling.kill(block=False))
     try:
-        found = finding.get()
+        result = handling.get()
     finally:
-        leaving.kill()
-    if isinstance(found, gevent.GreenletExit):
+        disconnect.kill()
+    if isinstance(result, gevent.GreenletExit):
         connection.close()
     else:
-        send_response(connection, found, timeout_s)
+        send_response(connection, result, timeout_s)
 
 
-def _run_handler(find: Callable[[], bytes]) -> bytes | QueryError:
+def _run_handler(handler: Callable[[], bytes]) -> bytes | QueryError:
     """Return the handler's answer, or the QueryError that it raised."""
     try:
-        return find()
-    except QueryError as none:
-        return none
+        return handler()
+    except QueryError as error:
+        return error
 
 
 def _wait_for_disconnect(connection: Connection) -> None:
@@ -117,14 +118,14 @@ def _read_response(connection: Connection, deadline: float) -> bytes | None:
         except ConnectionResetError:
             chunk = b""
         data += chunk
-        first = _FIRST_LINE.match(data)
-        if first is not None and first[2] is not None:
-            raise QueryError(printable(first[2].decode("utf-8", "replace")))
-        if first is not None and len(data) - first.end() >= int(first[1]):
-            return data[first.end() :][: int(first[1])]
+        header = _FIRST_LINE.match(data)
+        if header is not None and header[2] is not None:
+            raise QueryError(printable(header[2].decode("utf-8", "replace")))
+        if header is not None and len(data) - header.end() >= int(header[1]):
+            return data[header.end() :][: int(header[1])]
         if not chunk:
             why = "its answer was cut off" if data else "it refused the question; its log says why"
             raise QueryError(why)
-        if first is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
+        if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
             drain_legacy_table(connection, data, PullSettings(), deadline)
             return None

@@ -20,9 +20,9 @@ from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, AddressError, split_host_port, try_parse_address
 from gossip.util.exhaustion import run_in_thread
 
-_LOOKUP_SLOTS = BoundedSemaphore(8)  # look-ups; the hub has ten threads, and others need some, too
+_LOOKUP_SLOTS = BoundedSemaphore(8)  # gevent's pool has ten threads, and other work needs some too
 _NO_SUCH_NAME = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
-_DEFAULT_WAIT_S = 0.2  # most name servers answer within that
+_DEFAULT_WAIT_S = 0.2  # most name servers answer within this time
 _getaddrinfo = get_original("socket", "getaddrinfo")
 
 
@@ -36,26 +36,26 @@ class SharedLookups:
     def __init__(self) -> None:
         self._in_flight: dict[Hashable, Greenlet] = {}
 
-    def result(self, key: Hashable, look_up: Callable[[], Any]) -> Any:
+    def result(self, key: Hashable, lookup: Callable[[], Any]) -> Any:
         """Wait for the lookup of `key` and return its result, or raise its OSError.
 
         There is no timeout; wrap the call in a `gevent.Timeout`.
         """
-        found = self.start(key, look_up).get()
+        found = self.start(key, lookup).get()
         if isinstance(found, OSError):
             raise found
         return found
 
-    def start(self, key: Hashable, look_up: Callable[[], Any]) -> Greenlet:
+    def start(self, key: Hashable, lookup: Callable[[], Any]) -> Greenlet:
         """Start `lookup` unless one is running for `key`. The greenlet's value is the result or an OSError."""
         if key not in self._in_flight:
-            self._in_flight[key] = gevent.spawn(self._run, key, look_up)
+            self._in_flight[key] = gevent.spawn(self._run, key, lookup)
         return self._in_flight[key]
 
-    def _run(self, key: Hashable, look_up: Callable[[], Any]) -> Any:
+    def _run(self, key: Hashable, lookup: Callable[[], Any]) -> Any:
         """Run `lookup`, return its result or its OSError, and allow a new lookup for `key`."""
         try:
-            return look_up()
+            return lookup()
         except OSError as error:  # as a value, so that `result` can raise it in each caller
             return error
         finally:
@@ -101,9 +101,8 @@ def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[An
 
 def is_temporary_failure(error: Exception) -> bool:
     """Return whether a lookup got no answer, as opposed to an invalid name or one that does not exist."""
-    return isinstance(error, OSError) and not (
-        isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME
-    )
+    is_unknown_name = isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME
+    return isinstance(error, OSError) and not is_unknown_name
 
 
 def resolve(name: str) -> list[Address]:
@@ -116,7 +115,7 @@ def resolve(name: str) -> list[Address]:
     if address is not None:
         return [address]
     host, port = split_host_port(name)
-    host.encode("idna")
+    host.encode("idna")  # raises UnicodeError for a name that DNS cannot carry
     found = lookup_host(host.strip("[]"), port)
     hosts = dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found)
     known = [try_parse_address(str(Address(host, port))) for host in hosts]

@@ -50,7 +50,6 @@ class BackoffServer(StreamServer):  # type: ignore[misc]
             if self.is_fatal_error(error):
                 raise
             self.stop_accepting()
-            gevent.spawn_later(ACCEPT_BACKOFF_S, self._start_accepting_if_started).link_exception(
-                self.on_crash
-            )
+            resume = gevent.spawn_later(ACCEPT_BACKOFF_S, self._start_accepting_if_started)
+            resume.link_exception(self.on_crash)
             return None

@@ -22,7 +22,7 @@ def _key_pair(secret: bytes) -> tuple[bytes, bytes]:
     return crypto_sign_seed_keypair(secret)
 
 
-@lru_cache(maxsize=256)  # a word is checked before its node is asked, and again as that node's answer
+@lru_cache(maxsize=256)  # a record is verified before its node is probed, and again in the node's reply
 def _verify_cached(key: bytes, message: bytes, signature: bytes) -> bool:
     """Return whether the signature is valid. A key or signature of the wrong length is invalid."""
     try:
@@ -43,8 +43,8 @@ class Ed25519:
         return key
 
     def sign(self, secret: bytes, message: bytes) -> bytes:
-        _, both = _key_pair(secret)
-        return crypto_sign(message, both)[:crypto_sign_BYTES]
+        _, private_key = _key_pair(secret)
+        return crypto_sign(message, private_key)[:crypto_sign_BYTES]
 
     def verify(self, key: bytes, message: bytes, signature: bytes) -> bool:
         return _verify_cached(key, message, signature)

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
 
 from gevent import socket
 
 from gossip.core.wire.address import Address
 
-if TYPE_CHECKING:
-    pass
-
-_SELF_TEST_TIMEOUT_S = 0.5  # a packet to this machine itself takes microseconds
+_SELF_TEST_TIMEOUT_S = 0.5  # a packet to this host itself takes microseconds
 
 
 def choose_source_ip(listen: str, address: Address) -> str:
@@ -26,7 +22,7 @@ def choose_source_ip(listen: str, address: Address) -> str:
     family = socket.AF_INET6 if address.is_ipv6 else socket.AF_INET
     with suppress(OSError), closing(socket.socket(family, socket.SOCK_DGRAM)) as sock:
         sock.bind((address.host, 0))
-        sock.connect(sock.getsockname())  # with net.ipv4.ip_nonlocal_bind, any IP can be bound
+        sock.connect(sock.getsockname())  # binding proves nothing if net.ipv4.ip_nonlocal_bind is set
         sock.settimeout(_SELF_TEST_TIMEOUT_S)
         sock.send(b".")
         sock.recv(1)

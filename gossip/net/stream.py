@@ -29,7 +29,7 @@ from gevent.hub import Waiter
 from gossip.core.settings import PullSettings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.net.client import connect, drain_legacy_table
-from gossip.net.connection import Connection as Connection
+from gossip.net.connection import Connection
 from gossip.net.tls.errors import TlsError
 from gossip.util.system import seconds_left, try_setsockopt
 
@@ -38,19 +38,20 @@ if TYPE_CHECKING:
     from gossip.net.tls.policy import TlsPolicy
 
 _CHUNK = 16_384
-_READ, _WRITE = 1, 2  # events of libev
+_READ = 1  # libev's event masks
+_WRITE = 2
 _LINE_BYTES_MAX = 1024
 _HEARTBEAT = b"\n"
-_SHORTEST_LINE = 12
-_TLS_OVERHEAD_BYTES = 22  # what TLS adds to a sign of life, at most 29
+_SHORTEST_LINE = 12  # bytes; fewer than this can only be heartbeats or an incomplete line
+_TLS_OVERHEAD_BYTES = 22  # what a TLS record adds to a heartbeat; up to 29 with some ciphers
 _HEARTBEAT_INTERVAL_S = 1.0
-_HEARTBEATS_PER_TIMEOUT = 2.5  # a sign that comes a little late must not end a stream
+_HEARTBEATS_PER_TIMEOUT = 2.5  # at least; a slightly late heartbeat must not end a stream
 _LINGER_TICKS = 2  # how long a closed stream waits for the peer to close its side
-_QUIET = b"quiet"  # wakes the greenlet without any data
+_QUIET = b"quiet"  # a sentinel, compared by identity, that wakes `run` without data
 _QUIET_FRACTION = 0.6  # of `streams.silent_s`
-_LATE_TICKS = 0.05  # a sign that was due at the moment of a tick may come a little later
-_BUSY_LINES_PER_S = 200  # a second; people and machines that change now and then cause fewer
-_POLL_INTERVAL_S = 0.02  # while so many come
+_LATE_TICKS = 0.05  # grace for a heartbeat that was due just at a tick
+_BUSY_LINES_PER_S = 200  # poll above this rate; ordinary membership changes cause fewer lines
+_POLL_INTERVAL_S = 0.02
 
 
 def open_stream(
@@ -87,11 +88,11 @@ def _read_greeting(connection: Connection, deadline: float) -> bytes:
         if not chunk:
             raise ConnectionResetError("it ended the connection")
         data += chunk
-        said = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
-        if said and not said.startswith(b"#"):
+        payload = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
+        if payload and not payload.startswith(b"#"):
             drain_legacy_table(connection, data, PullSettings(), deadline)
             raise OSError("it answered with its table: the hello came too late")
-        if b"\n" in said:
+        if b"\n" in payload:
             return data
     raise OSError("its first line has no end")
 
@@ -111,32 +112,35 @@ class PeerStream:
         is_verified: Callable[[], bool] = lambda: True,
     ) -> None:
         self._tls = None if isinstance(connection, socket.socket) else cast("TlsConnection", connection)
-        ours = connection if self._tls is None else self._tls.sock
-        assert isinstance(ours, socket.socket)
-        try_setsockopt(ours, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # A plain socket: gevent's is made for waiting, and here only the event loop waits.
-        self._sock = _socket.socket(ours.family, ours.type, ours.proto, ours.detach())
+        gevent_sock = connection if self._tls is None else self._tls.sock
+        assert isinstance(gevent_sock, socket.socket)
+        try_setsockopt(gevent_sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Use a raw socket: gevent's would block the greenlet, and here only the event loop waits.
+        self._sock = _socket.socket(
+            gevent_sock.family, gevent_sock.type, gevent_sock.proto, gevent_sock.detach()
+        )
         if self._tls is not None:
-            self._tls.sock = self._sock  # so that it can end it
-        self._partial_line = received  # what has come since the last whole line
+            self._tls.sock = self._sock  # so that the TLS policy can abort the connection
+        self._partial_line = received  # bytes not yet split into lines
         self._unsent = bytearray()
         self._unsent_max = settings.queue_max_bytes
         tick_s = min(_HEARTBEAT_INTERVAL_S, settings.silent_s / _HEARTBEATS_PER_TIMEOUT)
         self._ticker = _shared_ticker(tick_s)
-        # What a tick finds may have come up to a tick before.
+        # Data found at a tick may have arrived up to one tick earlier.
         self._silent_ticks_max = ceil(settings.silent_s / tick_s)
         self._quiet_ticks = round(_QUIET_FRACTION * settings.silent_s / tick_s + 0.5)
         self._silent_ticks = 0
         self._is_verified = is_verified
-        self._verified_bytes_per_tick = self._bytes_left = round(settings.read_bytes_a_second * tick_s)
-        # All callers that may be anybody get as much as one member.
+        self._verified_bytes_per_tick = round(settings.read_bytes_a_second * tick_s)
+        self._bytes_left = self._verified_bytes_per_tick
+        # All unverified clients together get the budget of one member.
         self._unverified_bytes_per_tick = self._verified_bytes_per_tick // max(1, settings.accepted_max)
         self._is_throttled = False
-        self._is_waiting = False  # for data
+        self._is_waiting = False  # `run` is waiting for data
         self._is_closed = False
         self._linger_ticks_left = _LINGER_TICKS
         self._arrived = Waiter()
-        self._low_water_mark = 1  # as many bytes wake this process
+        self._low_water_mark = 1  # the socket's SO_RCVLOWAT
         self._loop = get_hub().loop
         self._readable = self._loop.io(self._sock.fileno(), _READ)
         self._writable = self._loop.io(self._sock.fileno(), _WRITE)
@@ -149,7 +153,7 @@ class PeerStream:
         if self._is_closed:
             return True
         if not self._unsent:
-            self._loop.run_callback(self._flush)  # one write for all lines that are sent until then
+            self._loop.run_callback(self._flush)  # coalesce all lines queued until then into one write
         self._unsent += data if self._tls is None else self._tls.encrypt(data)
         if len(self._unsent) > self._unsent_max:
             self._flush()
@@ -168,7 +172,7 @@ class PeerStream:
         self._ticker.add(self)
         self._refill_read_budget()
         try:
-            if self._is_closed:  # refused
+            if self._is_closed:  # the stream was rejected before it ran
                 return
             data: bytes | None = b"" if self._tls is None else self._tls.decrypt(b"")
             while data is not None:
@@ -178,13 +182,13 @@ class PeerStream:
                     or len(self._partial_line) > _LINE_BYTES_MAX
                 ):
                     return
-                news = [line for line in lines if line]
-                if news and not self._is_closed:
-                    self._ticker.lines += len(news)
-                    on_lines(news)
+                messages = [line for line in lines if line]
+                if messages and not self._is_closed:
+                    self._ticker.lines += len(messages)
+                    on_lines(messages)
                 if self._has_peer_closed():
                     return
-                if self._bytes_left <= 0:  # one peer must not keep this node busy
+                if self._bytes_left <= 0:  # wait for the next tick: one peer must not keep this node busy
                     self._is_throttled = True
                     self._arrived.get()
                     self._arrived.clear()
@@ -194,7 +198,7 @@ class PeerStream:
                 while data is _QUIET:
                     on_quiet()
                     data = self._wait_for_data()
-        except TlsError:  # what came with the first line is not TLS
+        except TlsError:  # the bytes buffered along with the first line are not valid TLS
             return
         finally:
             self.close()
@@ -209,13 +213,12 @@ class PeerStream:
 
     def _wait_for_data(self) -> bytes | None:
         """Block until there is plaintext (possibly empty) or `_QUIET`, and return it. Return None at the end."""
-        self._set_low_water_mark(
-            1
-            if self._partial_line
-            else _SHORTEST_LINE
-            if self._tls is None
-            else _SHORTEST_LINE + _TLS_OVERHEAD_BYTES
-        )
+        if self._partial_line:
+            self._set_low_water_mark(1)
+        elif self._tls is None:
+            self._set_low_water_mark(_SHORTEST_LINE)
+        else:
+            self._set_low_water_mark(_SHORTEST_LINE + _TLS_OVERHEAD_BYTES)
         self._is_waiting = True
         self.update_read_watcher()
         data: bytes | None = self._arrived.get()
@@ -234,11 +237,11 @@ class PeerStream:
         if self._is_waiting:
             self._read()
 
-    def _set_low_water_mark(self, least: int) -> None:
+    def _set_low_water_mark(self, size: int) -> None:
         """Wake the process only once `size` bytes are readable; `tick` reads smaller amounts. Linux only."""
-        if least != self._low_water_mark and sys.platform == "linux":
-            self._low_water_mark = least
-            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
+        if size != self._low_water_mark and sys.platform == "linux":
+            self._low_water_mark = size
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
     def close(self) -> None:
         """Flush what the socket accepts and half-close it. Never blocks; `run` returns within about two
@@ -255,7 +258,7 @@ class PeerStream:
         self._is_closed = True
         self._unsent.clear()
         self._writable.stop()
-        with suppress(OSError):  # the other side is gone
+        with suppress(OSError):  # the peer has disconnected
             self._sock.shutdown(socket.SHUT_WR)
 
     def tick(self) -> bool:
@@ -273,7 +276,8 @@ class PeerStream:
             self._is_throttled = False
             self._arrived.switch(b"")
         self.poll()
-        self._silent_ticks += self._is_waiting
+        if self._is_waiting:
+            self._silent_ticks += 1
         is_over = self._silent_ticks > self._silent_ticks_max or self._linger_ticks_left <= 0
         if is_over and self._is_waiting:
             self._wake(None)
@@ -327,7 +331,9 @@ class PeerStream:
     def _flush(self) -> None:
         """Write as much queued data as the socket accepts, and the rest when it becomes writable again."""
         try:
-            del self._unsent[: self._sock.send(self._unsent, socket.MSG_DONTWAIT) if self._unsent else 0]
+            if self._unsent:
+                sent = self._sock.send(self._unsent, socket.MSG_DONTWAIT)
+                del self._unsent[:sent]
         except BlockingIOError:
             pass
         except OSError:
@@ -347,18 +353,19 @@ class _Ticker:
     def __init__(self, every_s: float) -> None:
         self._every_s = every_s
         self._timer = get_hub().loop.timer(every_s, repeat=every_s)
+        # Placeholders that are never started, so that there is always a timer to close.
         self._recheck_timer = self._poll_timer = get_hub().loop.timer(0)
         self._streams: set[PeerStream] = set()
         self.lines = 0
         self.is_polling = False
 
-    def add(self, channel: PeerStream) -> None:
+    def add(self, stream: PeerStream) -> None:
         if not self._streams:
             self._timer.start(self._tick)
-        self._streams.add(channel)
+        self._streams.add(stream)
 
-    def discard(self, channel: PeerStream) -> None:
-        self._streams.discard(channel)
+    def discard(self, stream: PeerStream) -> None:
+        self._streams.discard(stream)
         if not self._streams:
             self._timer.stop()
             self._set_polling(False)
@@ -367,32 +374,32 @@ class _Ticker:
         """Choose between polling and read watchers, tick every stream, and schedule a recheck of quiet ones."""
         self._set_polling(self.lines > _BUSY_LINES_PER_S * self._every_s)
         self.lines = 0
-        quiet = [channel for channel in list(self._streams) if channel.tick()]
+        quiet = [stream for stream in list(self._streams) if stream.tick()]
         if quiet:
-            self._recheck_timer.close()  # a timer of libev keeps its first delay
+            self._recheck_timer.close()  # replace it: a libev timer does not reset its delay on restart
             self._recheck_timer = get_hub().loop.timer(_LATE_TICKS * self._every_s)
             self._recheck_timer.start(self._confirm_quiet, quiet)
 
-    def _set_polling(self, is_to: bool) -> None:
+    def _set_polling(self, is_polling: bool) -> None:
         """Switch all streams between polling on a fast timer and their own read watchers."""
-        if is_to == self.is_polling:
+        if is_polling == self.is_polling:
             return
-        self.is_polling = is_to
+        self.is_polling = is_polling
         self._poll_timer.close()
-        if is_to:
+        if is_polling:
             self._poll_timer = get_hub().loop.timer(_POLL_INTERVAL_S, repeat=_POLL_INTERVAL_S)
             self._poll_timer.start(self._poll_all)
-        for channel in self._streams:
-            channel.update_read_watcher()
+        for stream in self._streams:
+            stream.update_read_watcher()
 
     def _poll_all(self) -> None:
-        for channel in list(self._streams):
-            channel.poll()
+        for stream in list(self._streams):
+            stream.poll()
 
     def _confirm_quiet(self, quiet: list[PeerStream]) -> None:
-        for channel in quiet:
-            if channel in self._streams:
-                channel.confirm_quiet()
+        for stream in quiet:
+            if stream in self._streams:
+                stream.confirm_quiet()
 
 
 _shared_ticker = cache(_Ticker)

@@ -40,9 +40,9 @@ class WaitingConnections:
         self._wait_s = wait_s
         self._is_over = is_over
         self._on_end = on_end
-        # gevent's versions are made for waiting. `poll` takes longer with many connections.
+        # Use the unpatched versions, because gevent's may switch greenlets. epoll (Linux) scales better.
         self._ready = get_original("select", "epoll" if HAS_DEFER_ACCEPT else "poll")()
-        self._waiting: dict[int, _Waiting] = {}  # by descriptor, the longest first
+        self._waiting: dict[int, _Waiting] = {}  # by descriptor, oldest first
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -67,9 +67,9 @@ class WaitingConnections:
             self._ready.close()
 
     def _end(self, fd: int) -> None:
-        one = self._waiting.pop(fd)
+        waiting = self._waiting.pop(fd)
         self._ready.unregister(fd)
-        self._on_end(one.sock, one.label)
+        self._on_end(waiting.sock, waiting.label)
 
     def _poll(self) -> None:
         """End the waits that input has completed or that have timed out."""

@@ -1,4 +1,4 @@
-"""Recognise resource exhaustion (file descriptors, memory, disk, threads), which is temporary and not a bug."""
+"""Recognise resource exhaustion (descriptors, memory, disk, threads), which is temporary and not a bug."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 from gevent.util import wrap_errors
 
-EXHAUSTION_RETRY_S: Final = 0.5  # how long a part waits before it tries again
+EXHAUSTION_RETRY_S: Final = 0.5  # how long a component waits before it tries again
 _RESOURCE_BY_ERRNO: Final = {
     errno.EMFILE: "descriptors",
     errno.ENFILE: "descriptors",
@@ -47,12 +47,12 @@ def run_in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
 
     Re-raise the function's OSError or ValueError. Raise ThreadUnavailableError if no thread can be started.
     """
-    try:  # if an error were raised there, gevent would print it
-        found = pool.apply(wrap_errors((OSError, ValueError), function), args)
+    try:  # return errors as values, because gevent prints any that are raised in the thread
+        result = pool.apply(wrap_errors((OSError, ValueError), function), args)
     except RuntimeError as failure:
         if not exhausted_resource(failure):
             raise
         raise ThreadUnavailableError(errno.EAGAIN, "no thread can be started now") from failure
-    if isinstance(found, OSError | ValueError):
-        raise found
-    return found  # type: ignore[no-any-return]
+    if isinstance(result, OSError | ValueError):
+        raise result
+    return result  # type: ignore[no-any-return]

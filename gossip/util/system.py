@@ -19,13 +19,13 @@ from typing import Any, Final
 from gevent import socket
 from gevent.monkey import get_original
 
-# Only Linux has this option. Its number, and those below, mean something else elsewhere.
+# Only Linux has this option. The numeric options below mean something else on other systems.
 HAS_DEFER_ACCEPT: Final = hasattr(socket, "TCP_DEFER_ACCEPT")
 _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
 _IP_BIND_ADDRESS_NO_PORT = 24  # linux/in.h
 _SO_NWRITE = 0x1024  # sys/socket.h of macOS
 _FIONWRITE = 0x4004_6677  # sys/filio.h of FreeBSD
-_FILES_MACOS = 10_240  # macOS calls its limit infinite, and refuses more than OPEN_MAX
+_FILES_MACOS = 10_240  # macOS reports an infinite hard limit, but rejects more than OPEN_MAX
 
 
 def try_setsockopt(sock: Any, level: int, option: int, value: int) -> None:
@@ -47,7 +47,7 @@ def seconds_left(deadline: float) -> float:
 
 def bind_source_ip(sock: Any, ip: str) -> None:
     """Bind an outbound socket to `ip`. Raise OSError if the host does not have that IP."""
-    if HAS_DEFER_ACCEPT:  # choose the port when connecting, so that ports don't run out
+    if HAS_DEFER_ACCEPT:  # Linux: choose the port at connect time, so that ephemeral ports do not run out
         try_setsockopt(sock, socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
     sock.bind((ip, 0))
 
@@ -78,9 +78,9 @@ def has_peer_closed(sock: Any) -> bool:
 
     Only Linux detects this at once. Other systems report it later.
     """
-    ended = get_original("select", "poll")()
-    ended.register(sock.fileno(), _POLLRDHUP)
-    return bool(ended.poll(0))
+    poller = get_original("select", "poll")()
+    poller.register(sock.fileno(), _POLLRDHUP)
+    return bool(poller.poll(0))
 
 
 def _unpack_int(data: bytes) -> int:

@@ -11,7 +11,7 @@ from gossip.core.wire.address import AddressError
 from gossip.net.resolver import SharedLookups, is_temporary_failure, resolve
 from gossip.net.tls.der import Certificate
 
-_NAMES_RESOLVED_MAX = 4  # per certificate, because each look-up may take a while
+_NAMES_RESOLVED_MAX = 4  # per certificate, because each lookup may be slow
 _CACHE_TTL_S = 60.0
 _NEGATIVE_TTL_S = 1.0  # shorter than a round: after five failed pulls the peer is blacklisted
 _CACHE_ENTRIES_MAX = 4096
@@ -26,7 +26,7 @@ class CertificateHosts:
     """
 
     def __init__(self) -> None:
-        self._cache: dict[str, tuple[float, frozenset[str]]] = {}
+        self._cache: dict[str, tuple[float, frozenset[str]]] = {}  # name -> (monotonic expiry, IPs)
         self._unresolved: set[str] = set()
         self._lookups = SharedLookups()
 
@@ -36,7 +36,8 @@ class CertificateHosts:
         If the cached results already include `host`, return them at once and refresh stale ones in the
         background.
         """
-        ips, names = cert.ips, _resolvable_names(cert)
+        ips = cert.ips
+        names = _resolvable_names(cert)
         if all(name in self._cache for name in names):
             known = ips.union(*(self._cache[name][1] for name in names))
             if host in known:
@@ -72,9 +73,9 @@ class CertificateHosts:
             if is_temporary_failure(error):
                 return self._store(name, self._cache.get(name, (0.0, frozenset()))[1], is_answer=False)
             found = []
-        # On Debian, /etc/hosts says 127.0.1.1 of the machine's own name. That is no answer for others.
-        is_home = name != "localhost" and any(address.is_loopback for address in found)
-        return self._store(name, frozenset(address.host for address in found), is_answer=not is_home)
+        # Debian's /etc/hosts maps the host's own name to 127.0.1.1, which is not what other hosts see.
+        is_local_alias = name != "localhost" and any(address.is_loopback for address in found)
+        return self._store(name, frozenset(address.host for address in found), is_answer=not is_local_alias)
 
     def _store(self, name: str, hosts: frozenset[str], *, is_answer: bool) -> frozenset[str]:
         """Cache and return `hosts`, evicting the oldest entry if full. `is_answer=False` marks `name`
@@ -84,9 +85,12 @@ class CertificateHosts:
             oldest = next(iter(self._cache))
             del self._cache[oldest]
             self._unresolved.discard(oldest)
-        (self._unresolved.discard if is_answer else self._unresolved.add)(name)
-        kept_s = _CACHE_TTL_S if hosts and is_answer else _NEGATIVE_TTL_S
-        self._cache[name] = (monotonic() + kept_s, hosts)
+        if is_answer:
+            self._unresolved.discard(name)
+        else:
+            self._unresolved.add(name)
+        ttl_s = _CACHE_TTL_S if hosts and is_answer else _NEGATIVE_TTL_S
+        self._cache[name] = (monotonic() + ttl_s, hosts)
         return hosts
 
 

@@ -18,10 +18,13 @@ _CA_NAME: Final = re.compile(r"CN=gossipd secret (([0-9]+) \([0-9a-f]{8}\))", re
 _NAMES_LISTED_MAX = 4
 _NO_NAMES = "no IP and no name (wildcards and the CN do not count)"
 
-# The numbers of openssl/x509_vfy.h.
-_NOT_YET_VALID, _EXPIRED, _WRONG_PURPOSE = 9, 10, 26
-_WRONG_CA = frozenset({2, 7, 18, 19, 20, 21, 30})  # no issuer found, or its key did not sign this
-_SELF_SIGNED_IN_CHAIN, _CA_ERRORS = 19, (24, 25, 79)
+# Verification error codes, from openssl/x509_vfy.h.
+_NOT_YET_VALID = 9
+_EXPIRED = 10
+_SELF_SIGNED_IN_CHAIN = 19
+_WRONG_PURPOSE = 26
+_WRONG_CA = frozenset({2, 7, 18, 19, 20, 21, 30})  # no issuer was found, or its key did not sign the leaf
+_CA_ERRORS = (24, 25, 79)
 _OTHER_ERRORS = {
     24: "it is no CA",
     25: "its CA may not have that many below it",
@@ -41,8 +44,8 @@ def format_utc(when: datetime) -> str:
 def wrong_name_error(cert: Certificate, host: str) -> TlsError:
     """Return the error for a certificate that does not cover the IP `host`."""
     names = [printable(name, TEXT_MAX) for name in (*sorted(cert.ips), *cert.dns)]
-    shown = ", ".join(names[:_NAMES_LISTED_MAX]) + (", …" if len(names) > _NAMES_LISTED_MAX else "")
-    detail = f"the certificate of {cert.subject} is for {shown or _NO_NAMES}, not for {host}"
+    listed = ", ".join(names[:_NAMES_LISTED_MAX]) + (", …" if len(names) > _NAMES_LISTED_MAX else "")
+    detail = f"the certificate of {cert.subject} is for {listed or _NO_NAMES}, not for {host}"
     return TlsError(TlsReason.WRONG_NAME, detail)
 
 
@@ -52,7 +55,7 @@ def unreadable_error(why: object) -> TlsError:
     return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read: {text}")
 
 
-def verification_error(number: int, presented: Sequence[bytes], cas: Sequence[Certificate]) -> TlsError:
+def verification_error(code: int, presented: Sequence[bytes], cas: Sequence[Certificate]) -> TlsError:
     """Translate OpenSSL's verification error `code`.
 
     `presented` is the peer's chain in DER, leaf first, and `cas` are the CAs that this node trusts.
@@ -61,64 +64,66 @@ def verification_error(number: int, presented: Sequence[bytes], cas: Sequence[Ce
         chain = [parse_certificate(der) for der in presented]
     except ValueError as error:
         return unreadable_error(error)
-    depth = _error_depth(number, chain)
-    return _describe_verification_error(number, chain[depth] if chain else None, depth, cas)
+    depth = _error_depth(code, chain)
+    return _describe_verification_error(code, chain[depth] if chain else None, depth, cas)
 
 
-def _error_depth(number: int, chain: Sequence[Certificate]) -> int:
+def _error_depth(code: int, chain: Sequence[Certificate]) -> int:
     """Infer the position in `chain` at which verification failed (0 is the leaf); Python does not report it."""
     now = datetime.now(UTC)
     for depth, cert in enumerate(chain):
         if (
-            (number == _EXPIRED and cert.not_after < now)
-            or (number == _NOT_YET_VALID and cert.not_before > now)
-            or (number == _SELF_SIGNED_IN_CHAIN and depth and cert.subject == cert.issuer)
-            or (number in _CA_ERRORS and depth)
+            (code == _EXPIRED and cert.not_after < now)
+            or (code == _NOT_YET_VALID and cert.not_before > now)
+            or (code == _SELF_SIGNED_IN_CHAIN and depth and cert.subject == cert.issuer)
+            or (code in _CA_ERRORS and depth)
         ):
             return depth
     return 0
 
 
 def _describe_verification_error(
-    number: int, cert: Certificate | None, depth: int, cas: Sequence[Certificate]
+    code: int, cert: Certificate | None, depth: int, cas: Sequence[Certificate]
 ) -> TlsError:
     """Build the error for OpenSSL's verification error `code`, found in `cert` at `depth` in the chain.
 
     `cert` is None if the peer's chain is unknown. `cas` are the CAs that this node trusts.
     """
     if cert is None:
-        return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {number})")
+        return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {code})")
     subject = f"{cert.subject}, a CA in its chain" if depth else cert.subject
-    whose = f"the certificate of {subject}, issued by {cert.issuer},"
+    description = f"the certificate of {subject}, issued by {cert.issuer},"
     clock = f"this clock says {format_utc(datetime.now(UTC))}"
-    if number == _EXPIRED:
-        return TlsError(TlsReason.EXPIRED, f"{whose} expired on {format_utc(cert.not_after)}; {clock}")
-    if number == _NOT_YET_VALID:
+    if code == _EXPIRED:
+        return TlsError(TlsReason.EXPIRED, f"{description} expired on {format_utc(cert.not_after)}; {clock}")
+    if code == _NOT_YET_VALID:
         since = format_utc(cert.not_before)
-        return TlsError(TlsReason.NOT_YET_VALID, f"{whose} is valid from {since} on; {clock}")
-    if number == _WRONG_PURPOSE:
+        return TlsError(TlsReason.NOT_YET_VALID, f"{description} is valid from {since} on; {clock}")
+    if code == _WRONG_PURPOSE:
         needs = "needs extendedKeyUsage serverAuth and clientAuth, or none"
-        return TlsError(TlsReason.WRONG_PURPOSE, f"{whose} is not for this side of a connection: it {needs}")
-    if number in _WRONG_CA:
+        return TlsError(
+            TlsReason.WRONG_PURPOSE, f"{description} is not for this side of a connection: it {needs}"
+        )
+    if code in _WRONG_CA:
         if other := describe_secret_mismatch(cert.issuer, [ca.subject for ca in cas]):
             return TlsError(TlsReason.OTHER_SECRET, other)
         trusted = [ca.subject for ca in cas]
-        ours = "; ".join(trusted[:_NAMES_LISTED_MAX])
+        our_cas = "; ".join(trusted[:_NAMES_LISTED_MAX])
         if cert.issuer in trusted:
             until = format_utc(cas[trusted.index(cert.issuer)].not_after)
-            ours = f"a CA of that name with another key, until {until}"
-        return TlsError(TlsReason.WRONG_CA, f"{whose} is not from our CA; tls.ca holds {ours}")
-    why = f"{_OTHER_ERRORS.get(number, 'a verification error')} (OpenSSL {number})"
-    return TlsError(TlsReason.BAD_CERTIFICATE, f"{whose} is not valid: {why}")
+            our_cas = f"a CA of that name with another key, until {until}"
+        return TlsError(TlsReason.WRONG_CA, f"{description} is not from our CA; tls.ca holds {our_cas}")
+    why = f"{_OTHER_ERRORS.get(code, 'a verification error')} (OpenSSL {code})"
+    return TlsError(TlsReason.BAD_CERTIFICATE, f"{description} is not valid: {why}")
 
 
-# The CA of a cluster's secret is named after it. So a certificate tells which secret made it.
+# A CA derived from a cluster secret is named after it, so a certificate's issuer identifies the secret.
 
 
 class SecretName(NamedTuple):
     """The public name of a cluster secret. `number` is its generation, which each rotation increases."""
 
-    text: str  # with a part of its key's hash, such as "2 (3fa9c2d1)"
+    text: str  # the generation and a key fingerprint, such as "2 (3fa9c2d1)"
     number: int
 
 
@@ -130,22 +135,26 @@ def parse_secret_name(ca: str) -> SecretName | None:
 
 def is_newer_secret(ca: str, other: str) -> bool:
     """Return whether both CA subjects belong to secrets, and `ca` is of a later generation than `other`."""
-    this, former = parse_secret_name(ca), parse_secret_name(other)
+    this = parse_secret_name(ca)
+    former = parse_secret_name(other)
     return this is not None and former is not None and this.number > former.number
 
 
-def describe_secret_mismatch(theirs: str, ours: Sequence[str]) -> str:
+def describe_secret_mismatch(peer_ca: str, local_cas: Sequence[str]) -> str:
     """Describe how the peer's secret differs from ours, given the subjects of its CA and of our CAs.
 
     Return "" if neither side uses a secret.
     """
-    hers, here = parse_secret_name(theirs), [known for name in ours if (known := parse_secret_name(name))]
-    if hers is None and not here:
+    peer_secret = parse_secret_name(peer_ca)
+    local_secrets = [known for name in local_cas if (known := parse_secret_name(name))]
+    if peer_secret is None and not local_secrets:
         return ""
-    said = f"another secret: that node has {hers.text if hers else 'none'}, this one has "
-    said += " and ".join(known.text for known in here) or "none"
-    is_newer = hers and here and hers.number > max(known.number for known in here)
-    return f"{said}, and lacks the new one" if is_newer else said
+    message = f"another secret: that node has {peer_secret.text if peer_secret else 'none'}, this one has "
+    message += " and ".join(known.text for known in local_secrets) or "none"
+    is_newer = (
+        peer_secret and local_secrets and peer_secret.number > max(known.number for known in local_secrets)
+    )
+    return f"{message}, and lacks the new one" if is_newer else message
 
 
 def is_for_any_address(cert: Certificate) -> bool:

@@ -21,10 +21,10 @@ from gossip.net.tls.identity import TlsEndpoint, TlsIdentity, describe_ssl_error
 from gossip.net.tls.sealed import derive_sealing_key
 from gossip.util.system import seconds_left, try_setsockopt
 
-_CHUNK = 16_384  # 5 ms of work, if it is full of key updates
-HANDSHAKE_BYTES_MAX = 65_536  # a chain of certificates takes a few thousand
-_CERTIFICATE_ALERTS = ("certificate", "unknown ca", "access denied")  # words in alerts about certificates
-_RECORDS = (0x15, 0x16)  # an alert or a handshake: the first byte of a TLS peer
+_CHUNK = 16_384  # at worst (all key updates) this takes 5 ms to process
+HANDSHAKE_BYTES_MAX = 65_536  # a certificate chain takes a few thousand bytes
+_CERTIFICATE_ALERTS = ("certificate", "unknown ca", "access denied")  # substrings of OpenSSL's alert names
+_RECORDS = (0x15, 0x16)  # an alert or a handshake record: the first byte from a TLS peer
 
 
 class TlsConnection:
@@ -33,22 +33,23 @@ class TlsConnection:
     Call `handshake` first. A client sends `name` as its SNI.
     """
 
-    certificate: Certificate  # the other side's, valid; set by `handshake`
+    certificate: Certificate  # the peer's verified certificate; set by `handshake`
     certificate_der: bytes  # the same certificate, as it was received
 
     def __init__(
         self, sock: socket.socket, identity: TlsIdentity, *, is_server: bool, name: bytes | None = None
     ) -> None:
         try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock = sock  # or what has taken its place
+        self.sock = sock  # a new owner of the descriptor replaces this with its own socket object
         self.identity = identity
         self._is_server = is_server
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._in = ssl.MemoryBIO()
+        self._out = ssl.MemoryBIO()
         self._tls = identity.new_endpoint(self._in, self._out, is_server=is_server, name=name)
         self._peeked = b""
         self._received = 0
         self._is_aborted = False
-        self.has_peer_closed = False  # `unseal` has seen the peer's close_notify
+        self.has_peer_closed = False  # `decrypt` has seen the peer's close_notify
         self._deadline = inf
 
     def settimeout(self, timeout_s: float) -> None:
@@ -64,7 +65,7 @@ class TlsConnection:
             try:
                 self._tls.do_handshake()
                 if self._is_server:
-                    self._flush()  # a caller's last flight goes with its first line
+                    self._flush()  # a client instead sends its last flight with its first line
                 self._read_peer_certificate()
                 self._tls.peer_chain = ()
                 return
@@ -81,13 +82,13 @@ class TlsConnection:
     @property
     def sealing_key(self) -> bytes:
         """A key known only to both ends, derived from TLS 1.3's encrypted Finished message; b"" for TLS 1.2."""
-        said = self._tls.get_channel_binding("tls-unique") if self._tls.version() == "TLSv1.3" else None
-        return derive_sealing_key(said) if said else b""
+        finished = self._tls.get_channel_binding("tls-unique") if self._tls.version() == "TLSv1.3" else None
+        return derive_sealing_key(finished) if finished else b""
 
     def abort(self) -> None:
         """Shut the connection down at once, because the peer's certificate is no longer accepted."""
         self._is_aborted = True
-        with suppress(OSError):  # it has ended already
+        with suppress(OSError):  # already disconnected
             self.sock.shutdown(socket.SHUT_RDWR)
 
     def recv(self, size: int, flags: int = 0) -> bytes:
@@ -95,7 +96,7 @@ class TlsConnection:
 
         With the flag MSG_PEEK, the next call returns the same data again.
         """
-        latest = self._received + HANDSHAKE_BYTES_MAX  # four times the largest record with data
+        received_max = self._received + HANDSHAKE_BYTES_MAX  # four times the largest record with data
         while not self._peeked:
             try:
                 self._peeked = self._tls.read(_CHUNK)
@@ -106,7 +107,7 @@ class TlsConnection:
                 break
             except ssl.SSLError as error:
                 raise self._fail(error) from None
-            if self._received > latest:
+            if self._received > received_max:
                 raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes without data")
             if not self._fill() or self._is_aborted:
                 raise ConnectionResetError("the connection ended without TLS saying so")
@@ -143,7 +144,7 @@ class TlsConnection:
         """Close the socket without sending close_notify."""
         self.sock.close()
 
-    # For a caller that has taken `sock`, and neither waits nor has a deadline.
+    # Non-blocking methods, for an owner (`PeerStream`) that does its own I/O on `sock`.
 
     def encrypt(self, data: bytes) -> bytes:
         """Return the bytes to send for `data`, preceded by any pending TLS output. Never raises."""
@@ -152,7 +153,7 @@ class TlsConnection:
             try:
                 left = left[self._tls.write(left) :]
             except ssl.SSLError:
-                break  # the connection has failed, as `unseal` will say
+                break  # the connection has failed, which `decrypt` will report
         return self._out.read()
 
     def close_notify(self) -> bytes:
@@ -172,7 +173,8 @@ class TlsConnection:
         if self.has_peer_closed:
             return b""
         self._in.write(data)
-        parts, self._peeked = [self._peeked], b""
+        parts = [self._peeked]
+        self._peeked = b""
         try:
             while part := self._tls.read(_CHUNK):
                 parts.append(part)
@@ -192,7 +194,7 @@ class TlsConnection:
         self.certificate_der = der
         try:
             self.certificate = parse_certificate(der)
-        except ValueError as error:  # OpenSSL accepts more
+        except ValueError as error:  # OpenSSL accepts more than our parser does
             raise unreadable_error(error) from None
 
     def _read_server_hello(self) -> bytes:
@@ -213,7 +215,7 @@ class TlsConnection:
         """Read once from the socket into OpenSSL's input, and return the bytes; b"" means that the peer
         closed.
         """
-        gevent.sleep(0)  # let others run: reading may never wait, and the handshake may be endless
+        gevent.sleep(0)  # yield: reading may never block, and a peer can prolong the handshake
         self.sock.settimeout(seconds_left(self._deadline))
         data: bytes = self.sock.recv(_CHUNK)
         self._received += len(data)
@@ -233,19 +235,24 @@ class TlsConnection:
         return translate_ssl_error(error, self._tls, self.identity)
 
 
-def translate_ssl_error(error: ssl.SSLError, side: TlsEndpoint, identity: TlsIdentity) -> TlsError:
+def translate_ssl_error(error: ssl.SSLError, endpoint: TlsEndpoint, identity: TlsIdentity) -> TlsError:
     """Convert an OpenSSL error, such as a failed verification or the peer's alert, to a TlsError."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return verification_error(error.verify_code, side.peer_chain, identity.cas)
+        return verification_error(error.verify_code, endpoint.peer_chain, identity.cas)
     text = describe_ssl_error(error)
     if "alert" in text:
-        own, said = identity.cert, text.partition("alert ")[2]
-        if "unknown ca" in said and (secret := parse_secret_name(own.issuer)):
+        own = identity.cert
+        alert = text.partition("alert ")[2]
+        if "unknown ca" in alert and (secret := parse_secret_name(own.issuer)):
             return TlsError(TlsReason.OTHER_SECRET, f"another secret: that node doesn't know {secret.text}")
-        whose = f"{own.subject}, issued by {own.issuer}, until {format_utc(own.not_after)}"
-        ours = any(word in said for word in _CERTIFICATE_ALERTS)
-        what = f"does not accept our certificate ({whose})" if ours else "refuses the handshake"
-        return TlsError(TlsReason.REJECTED, f"it {what}: {said}")
+        description = f"{own.subject}, issued by {own.issuer}, until {format_utc(own.not_after)}"
+        is_about_certificate = any(part in alert for part in _CERTIFICATE_ALERTS)
+        what = (
+            f"does not accept our certificate ({description})"
+            if is_about_certificate
+            else "refuses the handshake"
+        )
+        return TlsError(TlsReason.REJECTED, f"it {what}: {alert}")
     if "did not return a certificate" in text:
         return TlsError(TlsReason.NO_CERTIFICATE, "it showed no certificate; its tls.cert must be set")
     return TlsError(TlsReason.HANDSHAKE, f"the handshake failed: {text}")

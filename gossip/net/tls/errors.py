@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-# A listener that requires TLS sends this to a plain-text caller, which skips it as a comment in the table.
+# A listener that requires TLS sends this to a plaintext client. Pygossip skips it as a comment in the table.
 TLS_REQUIRED_LINE = b"#tls required\n"
-# A caller whose pass isn't for its IP gets this, with the IP, which address translation may hide from it.
+# Sent to a client whose pass does not cover its IP, followed by that IP, which NAT may hide from the client.
 WRONG_SOURCE_PREFIX = b"#tls not from "
 
 
@@ -18,18 +18,19 @@ class TlsReason(StrEnum):
     EXPIRED = "tls_expired"
     NOT_YET_VALID = "tls_not_yet_valid"
     WRONG_NAME = "tls_wrong_name"
-    NAME_UNANSWERED = "tls_name_unanswered"  # no name server says whether it is for that IP
+    NAME_UNANSWERED = "tls_name_unanswered"  # the certificate's DNS names cannot be resolved for now
     WRONG_PURPOSE = "tls_wrong_purpose"
     BAD_CERTIFICATE = "tls_bad_certificate"
     NO_CERTIFICATE = "tls_no_certificate"
-    REJECTED = "tls_rejected"  # the other side does not accept ours
+    REJECTED = "tls_rejected"  # the peer does not accept our certificate
     PLAIN_PEER = "tls_plain_peer"
-    NO_ANSWER = "tls_no_answer"  # to a ClientHello: the peer is stopping, or it speaks plain text
+    NO_ANSWER = "tls_no_answer"  # to a ClientHello: the peer is stopping, or does not support TLS
     PLAIN_CLIENT = "tls_plain_caller"
-    REQUIRED = "tls_required"  # this node speaks plain text, and the peer TLS only
+    REQUIRED = "tls_required"  # this node used plain text, and the peer accepts only TLS
     HANDSHAKE = "tls_handshake"
 
 
+# Failures after which the client tries its next transport.
 FALLBACK_REASONS: frozenset[str] = frozenset({TlsReason.PLAIN_PEER, TlsReason.NO_ANSWER, TlsReason.REQUIRED})
 
 

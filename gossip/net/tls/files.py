@@ -36,8 +36,8 @@ from gossip.util.text_file import SECRET_MAX, UnreadableError, read_pem, read_te
 _PACKAGE: Final = Path(__file__).resolve().parents[2]
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 _SIGNING_TIMEOUT_S: Final = 60.0
-# `cryptography` would take 10 MiB of this node's memory for as long as it runs, so a child signs. It takes no
-# other package called gossip, nor any file in the folder that the node was started in.
+# Importing `cryptography` would cost the node 10 MiB for as long as it runs, so a child process signs. The
+# child imports this very package: no other one named gossip, and nothing from the working directory.
 _CHILD: Final = """
 import sys
 from types import ModuleType
@@ -86,12 +86,12 @@ def read_credentials(settings: TlsSettings, host: str) -> Credentials:
     `host` is the node's advertised IP, for which it issues itself a certificate if it has the secret.
     """
     secrets = [credentials_from_secret(path, host) for path in settings.secret]
-    own = secrets[0] if secrets and not settings.cert else _credentials_from_pem_files(settings)
-    cas = [ca for each in (own, *secrets) for ca in each.cas]
+    credentials = secrets[0] if secrets and not settings.cert else _credentials_from_pem_files(settings)
+    cas = [ca for each in (credentials, *secrets) for ca in each.cas]
     if settings.ca and not settings.cert:
         cas += _read_certificates("tls.ca", settings.ca, settings.mode)
-    replaced = tuple(pair for each in secrets for pair in each.retiring_cas)
-    return replace(own, cas=tuple(dict.fromkeys(cas)), retiring_cas=replaced)
+    retiring_cas = tuple(pair for each in secrets for pair in each.retiring_cas)
+    return replace(credentials, cas=tuple(dict.fromkeys(cas)), retiring_cas=retiring_cas)
 
 
 def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
@@ -100,7 +100,8 @@ def _credentials_from_pem_files(settings: TlsSettings) -> Credentials:
     key = _read_private_key(settings)
     cas = _read_certificates("tls.ca", settings.ca, settings.mode)
     expected = f"expected a valid certificate from a CA in {_describe_setting('tls.ca', settings.ca)}"
-    return Credentials(_describe_setting("tls.cert", settings.cert), expected, chain, key, cas)
+    origin = _describe_setting("tls.cert", settings.cert)
+    return Credentials(origin=origin, expected=expected, chain=chain, key=key, cas=cas)
 
 
 def credentials_from_secret(path: str, host: str) -> Credentials:
@@ -108,28 +109,33 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
 
     With secrets, a child process issues a new key and certificate for the IP `host`.
     """
-    where, expected = (
-        _describe_setting("tls.secret", path),
-        "expected what `gossipd secret` or `gossipd pass` printed",
-    )
+    origin = _describe_setting("tls.secret", path)
+    expected = "expected what `gossipd secret` or `gossipd pass` printed"
     text = ""
     try:
         text = read_text(path, SECRET_MAX)
-        held = () if PASS_PREFIX in text else parse_secrets(text)
-        shown = _sign_in_subprocess(held, host) if held else _normalize_pem(text.encode())
-        (key,), (own, *cas) = _find_private_keys(shown), _parse_certificates(shown)
+        secrets = () if PASS_PREFIX in text else parse_secrets(text)
+        pem = _sign_in_subprocess(secrets, host) if secrets else _normalize_pem(text.encode())
+        (key,) = _find_private_keys(pem)
+        leaf, *cas = _parse_certificates(pem)
     except (UnreadableError, ValueError) as error:
         why = error if isinstance(error, UnreadableError) or PASS_PREFIX not in text else "is no whole pass"
-        raise TlsFileError(f"{where}: {why}; {expected}") from None
+        raise TlsFileError(f"{origin}: {why}; {expected}") from None
     except (OSError, subprocess.SubprocessError) as error:
-        raise TlsFileError(f"{where}: the process that signs by it failed: {error}") from None
-    issuer = own.parsed.issuer
-    is_kept = (
-        bool(held) or ROTATION_UNFINISHED_COMMENT in text
-    )  # `secret --replace` makes another pass at the end
-    replaced = tuple((issuer, ca) for ca in cas if not is_kept and is_newer_secret(issuer, ca.parsed.subject))
-    calling = derive_sealing_key(held[0].key) if held else b""
-    return Credentials(where, expected, (own,), key, tuple(cas), replaced, calling)
+        raise TlsFileError(f"{origin}: the process that signs by it failed: {error}") from None
+    issuer = leaf.parsed.issuer
+    # While a rotation is unfinished the old CA stays trusted; `secret --replace` issues a final pass later.
+    keeps_old_cas = bool(secrets) or ROTATION_UNFINISHED_COMMENT in text
+    retiring = [] if keeps_old_cas else [ca for ca in cas if is_newer_secret(issuer, ca.parsed.subject)]
+    return Credentials(
+        origin=origin,
+        expected=expected,
+        chain=(leaf,),
+        key=key,
+        cas=tuple(cas),
+        retiring_cas=tuple((issuer, ca) for ca in retiring),
+        sealing_key=derive_sealing_key(secrets[0].key) if secrets else b"",
+    )
 
 
 def export_pem(path: str, host: str) -> tuple[str, str]:
@@ -137,8 +143,8 @@ def export_pem(path: str, host: str) -> tuple[str, str]:
 
     `path` is a secret or a pass, and `host` is the client's IP. Raise TlsFileError.
     """
-    own = credentials_from_secret(path, host)
-    return own.key + encode_pem(own.chain), encode_pem(own.cas)
+    credentials = credentials_from_secret(path, host)
+    return credentials.key + encode_pem(credentials.chain), encode_pem(credentials.cas)
 
 
 def encode_pem(certificates: Sequence[LoadedCertificate]) -> str:
@@ -151,18 +157,18 @@ def _sign_in_subprocess(secrets: Sequence[Secret], host: str) -> str:
 
     Raise OSError or SubprocessError if the child process fails.
     """
-    folders = "\n".join((str(_PACKAGE), *filter(None, sys.path)))
+    search_path = "\n".join((str(_PACKAGE), *filter(None, sys.path)))
     get_hub().loop.update_now()  # gevent counts this timeout from the last time that the event loop ran
     child = subprocess.run(
-        [sys.executable, "-I", "-S", "-c", _CHILD, folders, host],
+        [sys.executable, "-I", "-S", "-c", _CHILD, search_path, host],
         input=format_secrets(secrets).encode(),
         capture_output=True,
         timeout=_SIGNING_TIMEOUT_S,
         check=False,
     )
     if child.returncode:
-        said = child.stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
-        raise OSError(f"it ended with {printable(said, TEXT_MAX)}")
+        last_line = child.stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
+        raise OSError(f"it ended with {printable(last_line, TEXT_MAX)}")
     return str(child.stdout, "ascii")
 
 
@@ -197,13 +203,13 @@ def _read_certificates(name: str, path: str, mode: str) -> tuple[LoadedCertifica
 
 def _read_private_key(settings: TlsSettings) -> str:
     """Return the first private key in `tls.key`. Raise TlsFileError if it is missing or encrypted."""
-    where = _describe_setting("tls.key", settings.key)
+    origin = _describe_setting("tls.key", settings.key)
     keys = _find_private_keys(_read_pem_setting("tls.key", settings.key, settings.mode))
     if not keys:
         block = "-----BEGIN PRIVATE KEY-----"
-        raise TlsFileError(f"{where}: no private key in PEM; expected {block}")
+        raise TlsFileError(f"{origin}: no private key in PEM; expected {block}")
     if "ENCRYPTED" in keys[0]:
-        raise TlsFileError(f"{where}: is encrypted; expected a key without a password")
+        raise TlsFileError(f"{origin}: is encrypted; expected a key without a password")
     return keys[0]
 
 

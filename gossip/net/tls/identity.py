@@ -20,12 +20,13 @@ from gossip.net.tls.files import Credentials, LoadedCertificate, TlsFileError, e
 from gossip.net.tls.issuer import is_issued_by
 
 _FLIGHTS_MAX = 8  # a handshake takes three
-_HANDSHAKE, _CERTIFICATE = 22, 11  # a record, and a message in it
+_HANDSHAKE = 22  # a TLS record type
+_CERTIFICATE = 11  # a handshake message type
 _TLS13 = 0x0304
 _DESCRIPTORS = "/proc/self/fd"
-_UNUSABLE_KEY = "EE_KEY_TOO_SMALL"  # or of a kind that nobody knows
+_UNUSABLE_KEY = "EE_KEY_TOO_SMALL"  # OpenSSL also reports this for a key of an unknown type
 _KEY_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH")
-_CURVE = "prime256v1"  # quick, and known to all; the system may prefer one that takes 20 times as long
+_CURVE = "prime256v1"  # fast and universally supported; the system's default may be 20 times slower
 
 
 class TlsEndpoint(ssl.SSLObject):
@@ -40,10 +41,10 @@ class TlsIdentity(Struct, frozen=True):
     """
 
     credentials: Credentials
-    chain: tuple[Certificate, ...]  # its certificate, and those above it that go with it
+    chain: tuple[Certificate, ...]  # what this node presents: `cert`, then its issuers
     cert: Certificate
     cas: tuple[Certificate, ...]
-    trusted: frozenset[str | bytes]  # a secret's CA by its name, as each node makes its own; others in DER
+    trusted: frozenset[str | bytes]  # CAs in DER; a secret's CA by subject, as its DER differs at each load
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
 
@@ -63,21 +64,21 @@ class TlsIdentity(Struct, frozen=True):
 
         Return an identity that no longer trusts the old CA, or `self` if `peer_cert` retires no CA.
         """
-        ended = [ca for issuer, ca in self.credentials.retiring_cas if issuer == peer_cert.issuer]
-        if not ended:
+        retired = [ca for issuer, ca in self.credentials.retiring_cas if issuer == peer_cert.issuer]
+        if not retired:
             return self
-        left = (pair for pair in self.credentials.retiring_cas if pair[0] != peer_cert.issuer)
-        cas = tuple(ca for ca in self.credentials.cas if ca not in ended)
-        return _build_identity(replace(self.credentials, cas=cas, retiring_cas=tuple(left)))
+        remaining = (pair for pair in self.credentials.retiring_cas if pair[0] != peer_cert.issuer)
+        cas = tuple(ca for ca in self.credentials.cas if ca not in retired)
+        return _build_identity(replace(self.credentials, cas=cas, retiring_cas=tuple(remaining)))
 
     def new_endpoint(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *, is_server: bool, name: bytes | None = None
     ) -> TlsEndpoint:
         """Return one end of a new connection over memory buffers. A client sends `name` as its SNI."""
         context = self.server_context if is_server else self.client_context
-        side = context.wrap_bio(incoming, outgoing, server_side=is_server, server_hostname=name)
-        assert isinstance(side, TlsEndpoint)
-        return side
+        endpoint = context.wrap_bio(incoming, outgoing, server_side=is_server, server_hostname=name)
+        assert isinstance(endpoint, TlsEndpoint)
+        return endpoint
 
 
 class CertificateDateError(TlsFileError):
@@ -93,39 +94,44 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
 
     `host` is passed to `read_credentials`. Whether the certificate covers it is not checked here.
     """
-    own = read_credentials(settings, host)
+    credentials = read_credentials(settings, host)
     try:
-        identity = _build_identity(own)
+        identity = _build_identity(credentials)
         _self_test(identity)
     except ssl.SSLError as error:
         if error.reason in _KEY_MISMATCH:
-            pair = (
-                f'tls.key = "{settings.key}": is not the key of {own.origin} ({own.chain[0].parsed.subject})'
-            )
+            pair = f'tls.key = "{settings.key}": is not the key of {credentials.origin} ({credentials.chain[0].parsed.subject})'
             raise TlsFileError(f"{pair}; expected that of the first certificate in the file") from None
         if error.reason == _UNUSABLE_KEY:
             unfit = f"its key cannot be used ({describe_ssl_error(error)})"
-            raise TlsFileError(f"{own.origin}: {unfit}; expected a P-256 or RSA key") from None
-        raise TlsFileError(f"{own.origin}: OpenSSL does not take it: {describe_ssl_error(error)}") from None
+            raise TlsFileError(f"{credentials.origin}: {unfit}; expected a P-256 or RSA key") from None
+        raise TlsFileError(
+            f"{credentials.origin}: OpenSSL does not take it: {describe_ssl_error(error)}"
+        ) from None
     except TlsError as problem:
-        why = f"{own.origin}: {problem.detail}; {own.expected}"
+        why = f"{credentials.origin}: {problem.detail}; {credentials.expected}"
         if problem.reason in (TlsReason.EXPIRED, TlsReason.NOT_YET_VALID):
             raise CertificateDateError(f"{why}, or set the clock", identity) from None
         raise TlsFileError(why) from None
     return identity
 
 
-def _build_identity(own: Credentials) -> TlsIdentity:
+def _build_identity(credentials: Credentials) -> TlsIdentity:
     """Build the client and server contexts for `credentials`. Raise ssl.SSLError if OpenSSL rejects them."""
-    cas = tuple(ca.parsed for ca in own.cas)
+    cas = tuple(ca.parsed for ca in credentials.cas)
     trusted = frozenset(
-        ca.parsed.subject if parse_secret_name(ca.parsed.subject) else ca.der for ca in own.cas
+        ca.parsed.subject if parse_secret_name(ca.parsed.subject) else ca.der for ca in credentials.cas
     )
-    calling, answering = (
-        _build_context(own, each) for each in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)
+    chain = tuple(each.parsed for each in _chain_with_issuer(credentials))
+    return TlsIdentity(
+        credentials=credentials,
+        chain=chain,
+        cert=chain[0],
+        cas=cas,
+        trusted=trusted,
+        client_context=_build_context(credentials, ssl.PROTOCOL_TLS_CLIENT),
+        server_context=_build_context(credentials, ssl.PROTOCOL_TLS_SERVER),
     )
-    shown = tuple(each.parsed for each in _chain_with_issuer(own))
-    return TlsIdentity(own, shown, shown[0], cas, trusted, calling, answering)
 
 
 def describe_ssl_error(error: ssl.SSLError) -> str:
@@ -133,10 +139,10 @@ def describe_ssl_error(error: ssl.SSLError) -> str:
     return printable((error.reason or "no reason given").lower().replace("_", " "), TEXT_MAX)
 
 
-def _build_context(own: Credentials, protocol: int) -> ssl.SSLContext:
+def _build_context(credentials: Credentials, protocol: int) -> ssl.SSLContext:
     """Return a client or server context that requires the peer's certificate and never resumes a session."""
     context = ssl.SSLContext(protocol)
-    context.check_hostname = False  # `policy.py` does
+    context.check_hostname = False  # `policy.py` checks the peer's IP instead
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust all of tls.ca, roots or not
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -145,26 +151,26 @@ def _build_context(own: Credentials, protocol: int) -> ssl.SSLContext:
         context.num_tickets = 0
     else:
         context.set_ecdh_curve(_CURVE)
-    context.load_verify_locations(cadata=b"".join(ca.der for ca in own.cas))
-    with _as_file(own.key + encode_pem(_chain_with_issuer(own))) as path:
+    context.load_verify_locations(cadata=b"".join(ca.der for ca in credentials.cas))
+    with _as_file(credentials.key + encode_pem(_chain_with_issuer(credentials))) as path:
         context.load_cert_chain(path)
     context.sslobject_class = TlsEndpoint
-    # Python has no public way to see a certificate that is refused. Without this one, errors would say less.
-    spy = vars(ssl.SSLContext.__base__).get("_msg_callback")
-    if spy is not None:
-        spy.__set__(context, _capture_peer_chain)
+    # Python has no public API for a rejected certificate. Without this callback, errors are only less exact.
+    msg_callback = vars(ssl.SSLContext.__base__).get("_msg_callback")
+    if msg_callback is not None:
+        msg_callback.__set__(context, _capture_peer_chain)
     return context
 
 
-def _chain_with_issuer(own: Credentials) -> Sequence[LoadedCertificate]:
+def _chain_with_issuer(credentials: Credentials) -> Sequence[LoadedCertificate]:
     """Return the chain to present: the configured one, plus the issuing CA if the chain is only a leaf.
 
     Otherwise OpenSSL would add the issuer itself, and search for it at every handshake.
     """
-    issuer = own.chain[0].parsed.issuer
-    above = [ca for ca in own.cas if ca.parsed.subject == issuer and ca != own.chain[0]]
-    above.sort(key=lambda ca: ca.parsed.not_after)  # a new CA may have the name of the old one
-    return own.chain if len(own.chain) > 1 else (*own.chain, *above[-1:])
+    issuer = credentials.chain[0].parsed.issuer
+    issuers = [ca for ca in credentials.cas if ca.parsed.subject == issuer and ca != credentials.chain[0]]
+    issuers.sort(key=lambda ca: ca.parsed.not_after)  # a new CA may have the name of the old one
+    return credentials.chain if len(credentials.chain) > 1 else (*credentials.chain, *issuers[-1:])
 
 
 @contextmanager
@@ -185,38 +191,40 @@ def _as_file(text: str) -> Iterator[str]:
 
 
 def _capture_peer_chain(
-    side: TlsEndpoint, direction: str, version: int, record: int, kind: int, data: bytes
+    endpoint: TlsEndpoint, direction: str, version: int, record: int, kind: int, data: bytes
 ) -> None:
     """Store the chain from a received Certificate message. OpenSSL calls this for every TLS message."""
     if kind == _CERTIFICATE and record == _HANDSHAKE and direction == "read":
-        side.peer_chain = _parse_certificate_message(data, is_new=version == _TLS13)
+        endpoint.peer_chain = _parse_certificate_message(data, is_tls13=version == _TLS13)
 
 
-def _parse_certificate_message(message: bytes, *, is_new: bool) -> tuple[bytes, ...]:
+def _parse_certificate_message(message: bytes, *, is_tls13: bool) -> tuple[bytes, ...]:
     """Return the DER certificates in a TLS Certificate message, which OpenSSL has not validated yet."""
     found = []
-    at = 4 + (1 + message[4] if is_new and len(message) > 4 else 0) + 3
+    # Skip the message header (4 bytes), TLS 1.3's request context, and the length of the list (3 bytes).
+    at = 4 + (1 + message[4] if is_tls13 and len(message) > 4 else 0) + 3
     while at + 3 < len(message):
         size = int.from_bytes(message[at : at + 3], "big")
         found.append(message[at + 3 : at + 3 + size])
         at += 3 + size
-        if is_new:
+        if is_tls13:  # skip the certificate's extensions
             at += 2 + int.from_bytes(message[at : at + 2], "big")
     return tuple(found)
 
 
 def _self_test(identity: TlsIdentity) -> None:
     """Handshake with ourselves, and raise TlsError if peers that trust our CAs would reject our certificate."""
-    one, other = ssl.MemoryBIO(), ssl.MemoryBIO()
-    sides = (
-        identity.new_endpoint(one, other, is_server=False),
-        identity.new_endpoint(other, one, is_server=True),
+    to_client = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    endpoints = (
+        identity.new_endpoint(to_client, to_server, is_server=False),
+        identity.new_endpoint(to_server, to_client, is_server=True),
     )
     for flight in range(_FLIGHTS_MAX):
-        side = sides[flight % 2]
+        endpoint = endpoints[flight % 2]
         try:
-            side.do_handshake()
+            endpoint.do_handshake()
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLCertVerificationError as error:
-            raise verification_error(error.verify_code, side.peer_chain, identity.cas) from None
+            raise verification_error(error.verify_code, endpoint.peer_chain, identity.cas) from None

@@ -26,7 +26,7 @@ from gossip.net.tls.sealed import SEALED
 from gossip.util.system import has_peer_closed
 
 _HANDSHAKE = b"\x16"
-_CLIENT_HELLO_BYTES = 2048  # half of that is usual
+_CLIENT_HELLO_BYTES = 2048  # about twice the usual size
 HANDSHAKES_MAX = 512  # in progress at once; a client without a certificate can make each hold about 170 KiB
 _HANDSHAKE_GRACE_S = 1.0  # a handshake younger than this is never aborted to make room
 _SLOT_POLL_S = 0.01
@@ -38,19 +38,19 @@ class TlsListener(Listener):
     The arguments after `tls` are those of `Listener`.
     """
 
-    def __init__(self, tls: TlsPolicy, *others: Any) -> None:
-        super().__init__(*others)
+    def __init__(self, tls: TlsPolicy, *listener_args: Any) -> None:
+        super().__init__(*listener_args)
         self._tls = tls
         self._admission = BoundedSemaphore(1)
         self._handshakes: dict[Greenlet, float] = {}  # when each began, oldest first
 
-    def _handle_client(self, sock: _socket.socket, host: str, has_spoken: bool) -> int:
+    def _handle_client(self, sock: _socket.socket, host: str, has_input: bool) -> int:
         """Answer a sealed request inline, or spawn a greenlet to negotiate. Return the bytes written inline."""
-        if has_spoken:
-            with suppress(OSError):  # the greenlet finds out why
-                answer = self._answer_sealed(sock, host)
-                if answer is not None:
-                    return self._send_inline(sock, answer, is_quiet=True)
+        if has_input:
+            with suppress(OSError):  # `_negotiate` meets the error again and handles it
+                reply = self._answer_sealed(sock, host)
+                if reply is not None:
+                    return self._send_inline(sock, reply, is_drained=True)
         self._spawn_client(self._negotiate, self._to_gevent_socket(sock), host)
         return 0
 
@@ -59,49 +59,52 @@ class TlsListener(Listener):
 
         Return None, and consume nothing, if the client sent anything else.
         """
-        said = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
-        if not said.startswith(SEALED) or not said.endswith(b"\n"):
+        received = sock.recv(MAX_REQUEST_BYTES, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
+        if not received.startswith(SEALED) or not received.endswith(b"\n"):
             return None
-        return self._tls.answer_sealed(sock.recv(len(said)), host, partial(self._reply_or_close, sock, host))
+        return self._tls.answer_sealed(
+            sock.recv(len(received)), host, partial(self._reply_or_close, sock, host)
+        )
 
     def _negotiate(self, sock: socket.socket, host: str) -> None:
         """Detect the client's protocol and serve it, or reject the client and log the reason."""
         settings = self._tls.settings
         may_be_plain = settings.mode == "prefer"
         wait_s = settings.hello_wait_s if may_be_plain else settings.handshake_timeout_s
-        first: bytes | None = None  # while it waits
+        first: bytes | None = None  # stays None if the client sends nothing in time
         sock.settimeout(wait_s)
         try:
             with suppress(TimeoutError):
                 first = sock.recv(_CLIENT_HELLO_BYTES, socket.MSG_PEEK)
         except OSError:
-            return  # reset: the caller is gone
-        is_tls, is_sealed = ((first or b"").startswith(begin) for begin in (_HANDSHAKE, SEALED))
+            return  # the client reset the connection
+        is_tls = (first or b"").startswith(_HANDSHAKE)
+        is_sealed = (first or b"").startswith(SEALED)
         if may_be_plain and not (is_tls or is_sealed):
             self._clients.pop(gevent.getcurrent(), None)
             raw = _socket.socket(self._family, _socket.SOCK_STREAM, 0, sock.detach())
-            self._read_and_serve(raw, host, has_spoken=first is not None)
+            self._read_and_serve(raw, host, has_input=first is not None)
             return
         try:
             if not (is_tls or is_sealed):
                 raise _plaintext_client_error(first, wait_s)
-            answer = self._tls.answer_sealed(first or b"", host, partial(self._handle_request, host))
-            if answer or is_sealed:
-                _send_and_shut_down(sock, answer, self._timeout_s)
+            reply = self._tls.answer_sealed(first or b"", host, partial(self._handle_request, host))
+            if reply or is_sealed:
+                _send_and_shut_down(sock, reply, self._timeout_s)
                 return
             slot_deadline = monotonic() + settings.handshake_timeout_s
-            with self._admission:  # those that have begun go on first
+            with self._admission:  # admit one at a time, and let handshakes in progress run first
                 gevent.sleep(0)
                 self._wait_for_handshake_slot(slot_deadline)
-            if has_peer_closed(sock):  # it has waited for too long, so a handshake would be in vain
+            if has_peer_closed(sock):  # the client gave up while it was queued
                 return
-            stream = self._handshake(sock, host)
-        except TlsError as problem:
-            self._tls.log_refusal(host, problem)
+            connection = self._handshake(sock, host)
+        except TlsError as error:
+            self._tls.log_refusal(host, error)
             _send_and_shut_down(sock, b"" if is_tls else TLS_REQUIRED_LINE)
             return
-        with suppress(OSError):  # the caller is gone, or was too slow
-            self._serve_over_tls(stream, host)
+        with suppress(OSError):  # the client has disconnected, or was too slow
+            self._serve_over_tls(connection, host)
 
     def _wait_for_handshake_slot(self, deadline: float) -> None:
         """Wait until another handshake may begin; raise TlsProblem if no slot is free by the deadline.
@@ -128,25 +131,26 @@ class TlsListener(Listener):
         finally:
             self._handshakes.pop(gevent.getcurrent(), None)
 
-    def _serve_over_tls(self, stream: TlsConnection, host: str) -> None:
+    def _serve_over_tls(self, connection: TlsConnection, host: str) -> None:
         """Wait up to `tls.hello_wait_s` for a request line, then send the reply or hand over the stream."""
-        stream.settimeout(self._tls.settings.hello_wait_s)
-        said = b""
+        connection.settimeout(self._tls.settings.hello_wait_s)
+        received = b""
         with suppress(TimeoutError):
-            said = stream.recv(MAX_REQUEST_BYTES, socket.MSG_PEEK)
-        request = parse_request_line(said)
+            received = connection.recv(MAX_REQUEST_BYTES, socket.MSG_PEEK)
+        request = parse_request_line(received)
         if request:
-            stream.recv(len(request) + 1)
-        answer = self._handle_request(host, request)
-        if answer is None:
-            vouched = self._tls.certificate_hosts.hosts_of(
-                stream.certificate, monotonic() + self._timeout_s, host
+            connection.recv(len(request) + 1)
+        reply = self._handle_request(host, request)
+        if reply is None:
+            deadline = monotonic() + self._timeout_s
+            certificate_ips = self._tls.certificate_hosts.hosts_of(connection.certificate, deadline, host)
+            connection.sock = socket.socket(
+                self._family, socket.SOCK_STREAM, 0, fileno=connection.sock.detach()
             )
-            stream.sock = socket.socket(self._family, socket.SOCK_STREAM, 0, fileno=stream.sock.detach())
-            self._on_stream(stream, host, request, vouched)
-        elif self._send(stream, answer):
-            stream.shutdown(socket.SHUT_WR)
-            self._hand_over_to_linger(stream.sock)
+            self._on_stream(connection, host, request, certificate_ips)
+        elif self._send(connection, reply):
+            connection.shutdown(socket.SHUT_WR)
+            self._hand_over_to_linger(connection.sock)
 
 
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:

@@ -49,16 +49,15 @@ from gossip.net.tls.sealed import (
 )
 
 _DAY_S = 86_400.0
-_EXPIRY_CHECK_INTERVAL_S = (
-    600.0  # some certificates live for hours, and what renews them may not know of this node
-)
+_EXPIRY_CHECK_INTERVAL_S = 600.0  # some certificates last only hours, and are renewed without a reload
 _WARN_DAYS = 14
-_SEALED_CONFIRMED = -1.0  # is a line in vain: the peer has answered without a handshake
+_SEALED_CONFIRMED = -1.0  # in `_tls_peers`: the peer has answered a sealed request
 _PLAIN_PEERS_MAX = 4096
 _TLS_PEERS_MAX = 16_384
 _REFUSAL_LOGGED_EVERY_S = 60.0
 _REFUSALS_MAX = 1024
 
+# How to reach a peer: a function that performs the handshake on a connected socket, or a sealed request line.
 Transport = Callable[[socket.socket, Address, float], TlsConnection | SealedReplyReader] | SealedRequest
 
 
@@ -84,14 +83,13 @@ class TlsPolicy:
         self._wall = wall
         self.certificate_hosts = CertificateHosts()
         self._connections = WeakSet[TlsConnection]()
-        self._sealing_keys: dict[
-            str, tuple[bytes, float]
-        ] = {}  # from handshakes, by IP, and until when they count
-        self._plain_until: dict[Address, float] = {}
-        # Those that answered so last, the latest last, and until when a line without a handshake is in vain.
+        # By IP: a sealing key derived from a handshake, and the Unix time at which it expires.
+        self._sealing_keys: dict[str, tuple[bytes, float]] = {}
+        self._plain_until: dict[Address, float] = {}  # until when to try plain text first
+        # Peers that last answered over TLS, least recent first, and until when to avoid sealed lines to each.
         self._tls_peers: dict[Address, float] = {}
         self._logged_until: dict[tuple[str, str], float] = {}
-        self._activate(self._load(settings, may_wait=allow_invalid_dates))
+        self._activate(self._load(settings, allow_invalid_dates=allow_invalid_dates))
 
     def reload(self, settings: TlsSettings) -> str | None:
         """Read the files again, and abort connections that are no longer trusted. Return None on success.
@@ -124,7 +122,7 @@ class TlsPolicy:
         """Return whether `peer` used TLS or a sealed request when it last answered this node."""
         return peer in self._tls_peers
 
-    # Calling.
+    # The client side.
 
     def transports_for(
         self, peer: Address, request: bytes = b"", *, accepts_sealed: bool = False
@@ -140,19 +138,20 @@ class TlsPolicy:
         self._abort_untrusted()
         key = self._sealing_key_for(peer.host)
         sealed = seal_request(key, request) if request and key else None
-        ways: list[Transport | None] = [self.client_handshake]
+        transports: list[Transport | None] = [self.client_handshake]
         if sealed is not None:
-            vain_until = self._tls_peers.get(peer, 0.0)
-            is_line = vain_until <= monotonic() and (accepts_sealed or vain_until == _SEALED_CONFIRMED)
-            ways = (
-                [sealed, self.client_handshake]
-                if is_line
-                else [partial(self.client_handshake, request=sealed)]
+            avoid_until = self._tls_peers.get(peer, 0.0)
+            use_sealed_line = avoid_until <= monotonic() and (
+                accepts_sealed or avoid_until == _SEALED_CONFIRMED
             )
+            if use_sealed_line:
+                transports = [sealed, self.client_handshake]
+            else:
+                transports = [partial(self.client_handshake, request=sealed)]
         if self.settings.mode == "require":
-            return ways
+            return transports
         is_plain = self._plain_until.get(peer, 0.0) > monotonic()
-        return [None, *ways] if is_plain else [*ways, None]
+        return [None, *transports] if is_plain else [*transports, None]
 
     def forget_plaintext(self, peer: Address) -> None:
         """Try TLS first for the next request to `peer`, even if it has just answered in plain text."""
@@ -166,10 +165,11 @@ class TlsPolicy:
         A record can advertise sealed requests wrongly: the peer has only a pass, or a malicious member
         relayed it.
         """
-        now, is_plain = monotonic(), tried[-1] is None and is_answered
+        now = monotonic()
+        is_plain = tried[-1] is None and is_answered
         if is_answered and not is_plain:
             self._remember_tls_peer(peer)
-            if any(isinstance(way, SealedRequest) for way in tried[:-1]):
+            if any(isinstance(transport, SealedRequest) for transport in tried[:-1]):
                 self._tls_peers[peer] = now + self.settings.plain_again_s
         if is_plain and self._plain_until.get(peer, 0.0) > now:
             return
@@ -189,11 +189,11 @@ class TlsPolicy:
         that reply instead of a TLS connection.
         """
         name = request.name if request is not None else None
-        stream = TlsConnection(sock, self._identity, is_server=False, name=name)
+        connection = TlsConnection(sock, self._identity, is_server=False, name=name)
         until = min(deadline, monotonic() + self.settings.handshake_timeout_s)
-        stream.settimeout(until - monotonic())
+        connection.settimeout(until - monotonic())
         try:
-            stream.handshake()
+            connection.handshake()
         except PlaintextPeerError as plain:
             if request is None or not plain.received.startswith(SEALED):
                 raise
@@ -201,13 +201,15 @@ class TlsPolicy:
                 self._tls_peers[peer] = _SEALED_CONFIRMED
             return request.reply_reader(sock, plain.received)
         try:
-            self._verify_host(stream.certificate, peer.host, until)
+            self._verify_host(connection.certificate, peer.host, until)
         except TlsError:
             with suppress(OSError):
-                sock.sendall(stream.encrypt(b""))  # the end of the handshake, so that the peer isn't to blame
+                sock.sendall(
+                    connection.encrypt(b"")
+                )  # finish the handshake, so that the peer logs no failure
             raise
         self._remember_tls_peer(peer)
-        return self._track_connection(stream, peer.host)
+        return self._track_connection(connection, peer.host)
 
     def _remember_tls_peer(self, peer: Address) -> None:
         """Mark `peer` as the most recent TLS peer, and evict the least recent one if the table is full."""
@@ -215,21 +217,21 @@ class TlsPolicy:
         if len(self._tls_peers) > _TLS_PEERS_MAX:
             del self._tls_peers[next(iter(self._tls_peers))]
 
-    # Answering.
+    # The server side.
 
-    def answer_sealed(self, said: bytes, host: str, answer: Callable[[bytes], object]) -> bytes:
+    def answer_sealed(self, received: bytes, host: str, answer: Callable[[bytes], object]) -> bytes:
         """Return the encrypted reply to a sealed request in a line or a ClientHello, or b"" if there is none."""
-        return answer_sealed_request(self._sealing_key_for(host), said, answer)
+        return answer_sealed_request(self._sealing_key_for(host), received, answer)
 
     def server_handshake(self, sock: socket.socket, host: str, deadline: float) -> TlsConnection:
         """Handshake with a client that connected from `host`. Raise TlsError on any failure.
 
         A pass must cover `host`. Certificates of other CAs are not checked against the IP here.
         """
-        stream = TlsConnection(sock, self._identity, is_server=True)
-        stream.settimeout(deadline - monotonic())
+        connection = TlsConnection(sock, self._identity, is_server=True)
+        connection.settimeout(deadline - monotonic())
         try:
-            stream.handshake()
+            connection.handshake()
         except TlsError:
             raise
         except OSError as error:
@@ -237,30 +239,29 @@ class TlsPolicy:
             if isinstance(error, TimeoutError):
                 why = f"the handshake took longer than {self.settings.handshake_timeout_s:g} s"
             raise TlsError(TlsReason.HANDSHAKE, why) from None
-        if parse_secret_name(stream.certificate.issuer):  # a pass may have been stolen
+        if parse_secret_name(connection.certificate.issuer):  # a pass may have been stolen
             try:
-                self._verify_host(stream.certificate, host, deadline)
+                self._verify_host(connection.certificate, host, deadline)
             except TlsError as problem:
                 if problem.reason is TlsReason.WRONG_NAME:
+                    notice = WRONG_SOURCE_PREFIX + host.encode() + b"\n"
                     with suppress(OSError):
-                        sock.sendall(
-                            stream.encrypt(WRONG_SOURCE_PREFIX + host.encode() + b"\n")
-                            + stream.close_notify()
-                        )
+                        sock.sendall(connection.encrypt(notice) + connection.close_notify())
                 raise
-        return self._track_connection(stream, host)
+        return self._track_connection(connection, host)
 
-    def log_refusal(self, caller: str, problem: TlsError) -> None:
+    def log_refusal(self, client_ip: str, problem: TlsError) -> None:
         """Log that a client was rejected, at most once a minute for each IP and reason."""
-        key, now = (caller, str(problem.reason)), monotonic()
+        key = (client_ip, str(problem.reason))
+        now = monotonic()
         if self._logged_until.get(key, 0.0) > now:
             return
         if len(self._logged_until) >= _REFUSALS_MAX:
             self._logged_until = {key: until for key, until in self._logged_until.items() if until > now}
             if len(self._logged_until) >= _REFUSALS_MAX:
-                return  # somebody calls from very many addresses
+                return  # too many distinct clients: drop the event to bound memory and log volume
         self._logged_until[key] = now + _REFUSAL_LOGGED_EVERY_S
-        self._emit(TlsRefused(*key, problem.detail))
+        self._emit(TlsRefused(client_ip, str(problem.reason), problem.detail))
 
     def _verify_host(self, cert: Certificate, host: str, deadline: float) -> None:
         """Raise TlsError unless `cert` covers the IP `host`. May resolve names until `deadline`."""
@@ -276,38 +277,38 @@ class TlsPolicy:
         key, until = self._sealing_keys.get(host, (b"", 0.0))
         return key if self._wall() < until else self._identity.credentials.sealing_key
 
-    def _track_connection(self, stream: TlsConnection, host: str) -> TlsConnection:
+    def _track_connection(self, connection: TlsConnection, host: str) -> TlsConnection:
         """Register a connection after its handshake, and return it. Raise TlsError if it is no longer
         trusted.
 
         The peer's certificate may finish a key rotation, and the handshake may yield a sealing key for
         `host`.
         """
-        if not self._is_still_trusted(stream):
+        if not self._is_still_trusted(connection):
             raise TlsError(TlsReason.HANDSHAKE, "this node has just changed what it accepts")
-        self._connections.add(stream)
-        if (identity := self._identity.finish_rotation(stream.certificate)) is not self._identity:
+        self._connections.add(connection)
+        if (identity := self._identity.finish_rotation(connection.certificate)) is not self._identity:
             self._activate(identity)
-        cert = stream.certificate
+        cert = connection.certificate
         if host in cert.ips and not (self._identity.credentials.sealing_key and is_for_any_address(cert)):
-            self._sealing_keys[host] = stream.sealing_key, cert.not_after.timestamp()
+            self._sealing_keys[host] = connection.sealing_key, cert.not_after.timestamp()
         if len(self._sealing_keys) > _TLS_PEERS_MAX:
             del self._sealing_keys[next(iter(self._sealing_keys))]
-        return stream
+        return connection
 
-    def _is_still_trusted(self, stream: TlsConnection) -> bool:
+    def _is_still_trusted(self, connection: TlsConnection) -> bool:
         """Return whether the peer's certificate, accepted at the handshake, is still trusted and unexpired."""
-        if stream.identity is not self._identity:
-            if not self._identity.still_trusts(stream.certificate_der, stream.identity):
+        if connection.identity is not self._identity:
+            if not self._identity.still_trusts(connection.certificate_der, connection.identity):
                 return False
-            stream.identity = self._identity  # verify once per change, not at every request
-        return self._wall() < stream.certificate.not_after.timestamp()
+            connection.identity = self._identity  # verify once per change, not at every request
+        return self._wall() < connection.certificate.not_after.timestamp()
 
     def _abort_untrusted(self) -> None:
         """Abort every open connection whose peer certificate has expired or lost its CA."""
-        for stream in [each for each in self._connections if not self._is_still_trusted(each)]:
-            self._connections.discard(stream)
-            stream.abort()
+        for connection in [each for each in self._connections if not self._is_still_trusted(each)]:
+            self._connections.discard(connection)
+            connection.abort()
 
     # This node's certificate.
 
@@ -320,17 +321,17 @@ class TlsPolicy:
         now = datetime.fromtimestamp(self._wall(), UTC)
         for cert in self._identity.chain:
             if not cert.not_before <= now < cert.not_after:
-                is_old = now >= cert.not_after
+                is_expired = now >= cert.not_after
                 when = (
                     f"expired on {format_utc(cert.not_after)}"
-                    if is_old
+                    if is_expired
                     else f"is valid from {format_utc(cert.not_before)} on"
                 )
                 clock = f"this machine's clock says {format_utc(now)}"
                 return f"the certificate of {cert.subject} {when}, and {clock}: replace it, or set the clock"
         return None
 
-    def _load(self, settings: TlsSettings, *, may_wait: bool = False) -> TlsIdentity:
+    def _load(self, settings: TlsSettings, *, allow_invalid_dates: bool = False) -> TlsIdentity:
         """Load an identity and verify that it covers this node's IP. Raise TlsFileError.
 
         If the certificate's names cannot be resolved for now, log a warning and accept it.
@@ -339,16 +340,14 @@ class TlsPolicy:
         try:
             identity = load_identity(settings, host)
         except CertificateDateError as error:
-            if not may_wait:
+            if not allow_invalid_dates:
                 raise
             identity = error.identity
             self._emit(TlsCertificateOutOfDate(str(error)))
-        if not self.certificate_hosts.covers(
-            identity.cert, host, monotonic() + self.settings.handshake_timeout_s
-        ):
-            if names := self.certificate_hosts.unresolved_names(
-                identity.cert
-            ):  # a machine may boot before its name server
+        deadline = monotonic() + self.settings.handshake_timeout_s
+        if not self.certificate_hosts.covers(identity.cert, host, deadline):
+            # A host may boot before its name server.
+            if names := self.certificate_hosts.unresolved_names(identity.cert):
                 self._emit(TlsNamesUnanswered(tuple(names), host))
                 return identity
             why = f"{identity.credentials.origin}: {wrong_name_error(identity.cert, host).detail}"
@@ -363,10 +362,17 @@ class TlsPolicy:
         self._identity = identity
         self._sealing_keys.clear()
         self._abort_untrusted()
-        cert, cas = identity.cert, tuple(ca.subject for ca in identity.cas)
-        names = (*sorted(cert.ips), *cert.dns)
-        shown = (cert.subject, cert.issuer, names, format_utc(cert.not_after), cas)
-        self._emit(TlsCertificate(self.settings.mode, *shown))
+        cert = identity.cert
+        self._emit(
+            TlsCertificate(
+                mode=self.settings.mode,
+                subject=cert.subject,
+                issuer=cert.issuer,
+                names=(*sorted(cert.ips), *cert.dns),
+                not_after=format_utc(cert.not_after),
+                ca=tuple(ca.subject for ca in identity.cas),
+            )
+        )
         self._expiry_checked_at = self._warned_at = -inf
         self._check_expiry()
 
@@ -380,11 +386,12 @@ class TlsPolicy:
         if abs(now - self._expiry_checked_at) < _EXPIRY_CHECK_INTERVAL_S:  # a clock may be set back by years
             return
         self._expiry_checked_at = now
-        days = {cert: (cert.not_after.timestamp() - now) / _DAY_S for cert in self._identity.chain}
-        thirds = {
-            cert: (cert.not_after - cert.not_before) / timedelta(days=3) for cert in days
-        }  # of their lives
-        expiring = {cert: left for cert, left in days.items() if left < min(_WARN_DAYS, thirds[cert])}
+        expiring: dict[Certificate, float] = {}
+        for cert in self._identity.chain:
+            days_left = (cert.not_after.timestamp() - now) / _DAY_S
+            third_of_lifetime_days = (cert.not_after - cert.not_before) / timedelta(days=3)
+            if days_left < min(_WARN_DAYS, third_of_lifetime_days):
+                expiring[cert] = days_left
         if expiring:
             with suppress(TlsFileError):
                 identity = self._load(self.settings)
@@ -393,5 +400,7 @@ class TlsPolicy:
                     return
         if expiring and abs(now - self._warned_at) >= _DAY_S:
             self._warned_at = now
-            for cert, left in expiring.items():
-                self._emit(TlsCertificateExpiring(cert.subject, format_utc(cert.not_after), round(left, 1)))
+            for cert, days_left in expiring.items():
+                self._emit(
+                    TlsCertificateExpiring(cert.subject, format_utc(cert.not_after), round(days_left, 1))
+                )

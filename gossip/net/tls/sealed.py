@@ -73,18 +73,18 @@ class SealedRequest(NamedTuple):
 
     def decrypt_reply(self, answer: bytes) -> bytes:
         """Decrypt a complete reply. Raise CryptoError."""
-        theirs = answer[len(SEALED) : -_SIZE_BYTES + _HEAD_BYTES]
-        key = _answer_key(self.key, crypto_scalarmult(self.private_key, theirs), theirs)
+        peer_key = answer[len(SEALED) : -_SIZE_BYTES + _HEAD_BYTES]
+        key = _answer_key(self.key, crypto_scalarmult(self.private_key, peer_key), peer_key)
         return crypto_secretbox_open(answer[_HEAD_BYTES:], _NONCE, key)
 
 
 def seal_request(key: bytes, request: bytes) -> SealedRequest:
     """Encrypt a request for nodes that have `key`."""
-    own = os.urandom(_KEY_BYTES)
-    public = crypto_scalarmult_base(own)
+    private_key = os.urandom(_KEY_BYTES)
+    public = crypto_scalarmult_base(private_key)
     text = request if len(request) < _KEY_BYTES else zlib.compress(request, 1)
     box = crypto_secretbox(text, _NONCE, _request_key(key, public))
-    return SealedRequest(urlsafe_b64encode(public + box).rstrip(b"="), key, own)
+    return SealedRequest(urlsafe_b64encode(public + box).rstrip(b"="), key, private_key)
 
 
 def answer_sealed_request(key: bytes, received: bytes, answer: Callable[[bytes], object]) -> bytes:
@@ -96,30 +96,32 @@ def answer_sealed_request(key: bytes, received: bytes, answer: Callable[[bytes],
     found = (_LINE.match(received) or _NAME.search(received)) if key else None
     if found is None:
         return b""
-    own = os.urandom(_KEY_BYTES)
+    private_key = os.urandom(_KEY_BYTES)
     try:
         sealed = urlsafe_b64decode(found[1] + b"==")
-        theirs, box = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
-        request = crypto_secretbox_open(box, _NONCE, _request_key(key, theirs))
+        peer_key, box = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
+        request = crypto_secretbox_open(box, _NONCE, _request_key(key, peer_key))
         if not request.startswith(b"#"):
             request = zlib.decompressobj().decompress(request, MAX_REQUEST_BYTES)
-        shared = crypto_scalarmult(own, theirs)  # not for keys with which everybody knows the result
+        shared = crypto_scalarmult(
+            private_key, peer_key
+        )  # not for keys with which everybody knows the result
     except (CryptoError, ValueError, zlib.error):
         return b""
     text = answer(request) if request.startswith((ASK, PULL)) else None
     if not isinstance(text, bytes):
         return b""
-    public = crypto_scalarmult_base(own)
+    public = crypto_scalarmult_base(private_key)
     box = crypto_secretbox(text, _NONCE, _answer_key(key, shared, public))
     return b"".join((SEALED, public, len(box).to_bytes(_SIZE_BYTES, "big"), box))
 
 
-def _request_key(key: bytes, caller: bytes) -> bytes:
-    return hmac.digest(key, b"request" + caller, "sha256")
+def _request_key(key: bytes, client_key: bytes) -> bytes:
+    return hmac.digest(key, b"request" + client_key, "sha256")
 
 
-def _answer_key(key: bytes, shared: bytes, callee: bytes) -> bytes:
-    return hmac.digest(key, b"answer" + shared + callee, "sha256")
+def _answer_key(key: bytes, shared: bytes, server_key: bytes) -> bytes:
+    return hmac.digest(key, b"answer" + shared + server_key, "sha256")
 
 
 class SealedReplyReader:

@@ -27,12 +27,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from gossip.config.secret_file import Secret, parse_secrets
 
 _P256_ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-_DERIVED_BYTES: Final = 48  # 16 more than the order has, so that all keys are equally likely
+_DERIVED_BYTES: Final = 48  # 16 more than the group order has, so that the modulo bias is negligible
 _PURPOSE: Final = b"gossipd CA"
 _ANY_ADDRESS: Final = "*"
-_LINE: Final = 64
+_LINE: Final = 64  # characters per line of PEM
 
-# The tags of DER, and what it calls things.
+# DER tags and object identifiers.
 _BOOLEAN, _INTEGER, _BITS, _BYTES, _TEXT, _SEQUENCE, _SET = 1, 2, 3, 4, 12, 48, 49
 _VERSION, _PUBLIC, _EXTENSIONS, _DNS, _IP = 0xA0, 0xA1, 0xA3, 0x82, 0x87
 _COMMON_NAME, _CONSTRAINTS, _ALT_NAME = (bytes.fromhex(f"060355{each}") for each in ("0403", "1d13", "1d11"))
@@ -54,9 +54,11 @@ def derive_ca(secret: Secret) -> CertificateAndKey:
     """Return the CA of a secret. Its key and subject are the same on every node."""
     derived = int.from_bytes(_hkdf(secret.key), "big")
     key = ec.derive_private_key(derived % (_P256_ORDER - 1) + 1, ec.SECP256R1())
-    return CertificateAndKey(
-        _build_certificate(_ca_name(secret, key), key, _ca_name(secret, key), key, _basic_constraints(0)), key
+    name = _ca_name(secret, key)
+    cert = _build_certificate(
+        issuer=name, signer=key, subject=name, key=key, extensions=_basic_constraints(0)
     )
+    return CertificateAndKey(cert, key)
 
 
 def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) -> CertificateAndKey:
@@ -64,13 +66,19 @@ def issue_certificate(secret: Secret, hosts: Sequence[str], *, is_pass: bool) ->
 
     Unless `is_pass`, the certificate also carries the wildcard that makes it valid at any address.
     """
-    ca, key = derive_ca(secret).key, ec.generate_private_key(ec.SECP256R1())
+    ca_key = derive_ca(secret).key
+    key = ec.generate_private_key(ec.SECP256R1())
     names = [_general_name(host) for host in (hosts if is_pass else (*hosts, _ANY_ADDRESS))]
     alternatives = _der(_SEQUENCE, _ALT_NAME, _der(_BYTES, _der(_SEQUENCE, *names)))
     extensions = _basic_constraints(None) + alternatives
-    return CertificateAndKey(
-        _build_certificate(_ca_name(secret, ca), ca, _distinguished_name(hosts[0][:64]), key, extensions), key
+    cert = _build_certificate(
+        issuer=_ca_name(secret, ca_key),
+        signer=ca_key,
+        subject=_distinguished_name(hosts[0][:64]),
+        key=key,
+        extensions=extensions,
     )
+    return CertificateAndKey(cert, key)
 
 
 def issue_pass(hosts: Sequence[str], secrets: Sequence[Secret], *, is_pass: bool = True) -> str:
@@ -119,10 +127,10 @@ def _build_certificate(
     return _der(_SEQUENCE, unsigned, _ECDSA_SHA256, _der(_BITS, b"\0", signature))
 
 
-def _basic_constraints(below: int | None) -> bytes:
+def _basic_constraints(path_length: int | None) -> bytes:
     """Encode the basicConstraints extension: a CA with this path length, or a leaf for None."""
-    said = b"" if below is None else _TRUE + _integer(below)
-    return _der(_SEQUENCE, _CONSTRAINTS, _TRUE, _der(_BYTES, _der(_SEQUENCE, said)))
+    fields = b"" if path_length is None else _TRUE + _integer(path_length)
+    return _der(_SEQUENCE, _CONSTRAINTS, _TRUE, _der(_BYTES, _der(_SEQUENCE, fields)))
 
 
 def _distinguished_name(text: str) -> bytes:
@@ -174,5 +182,5 @@ def _pem(kind: str, data: bytes) -> str:
 
 def main() -> None:
     """Run the signing child: read secrets from stdin, and write credentials for the IP in `argv` to stdout."""
-    shown = issue_pass(sys.argv[1:], parse_secrets(sys.stdin.read()), is_pass=False)
-    os.write(sys.stdout.fileno(), shown.encode())
+    pem = issue_pass(sys.argv[1:], parse_secrets(sys.stdin.read()), is_pass=False)
+    os.write(sys.stdout.fileno(), pem.encode())
