@@ -162,7 +162,7 @@ class Daemon:
     # Start and stop.
 
     def start(self) -> None:
-        """Start listening and gossiping. If the node cannot listen, release the snapshot and raise OSError."""
+        """Start listening and gossiping. If listening fails, release the snapshot lock and raise OSError."""
         try:
             self._open_listener(self.address, self._port)
         except OSError:
@@ -302,7 +302,7 @@ class Daemon:
         return self._node.views.convergence(_now())
 
     def join(self, address: Address) -> JoinReport:
-        """Pull from `address` now, wait for the outcome, and report it. A blocked address is not contacted."""
+        """Pull from `address` now, and wait for the outcome. A blocked address is not contacted."""
         tombstones = self._node.membership.tombstones
         if tombstones.is_blocked(address):
             return JoinReport(str(address), "blocked by hand", is_blacklisted=True)
@@ -327,7 +327,7 @@ class Daemon:
         return self._node.local_record.tags
 
     def set_adversary(self, strategy: str | None) -> str | None:
-        """Start an adversarial strategy, or stop with None. Return the unmet requirement if it cannot start."""
+        """Start an adversarial strategy, or stop with None. Return an unmet requirement, if any."""
         refusal = None
         if strategy is not None:
             refusal = controller.find_unmet_requirement(self._settings.current, strategy)
@@ -479,7 +479,7 @@ class Daemon:
         )
 
     def _read_table(self, peer: Address) -> TableReadResult:
-        """Fetch and inspect a table without merging it. It is read to its end even if the user stops waiting."""
+        """Fetch and inspect a table without merging it. Reading continues if the user stops waiting."""
         del self._queued_reads[peer]
         began = time.monotonic()
         limits = self._settings.current.pull
@@ -586,7 +586,7 @@ class Daemon:
             self._pending_queries -= 1
 
     def _run_stream(self, stream_id: int, stream: PeerStream, begin: Callable[[], Output]) -> None:
-        """Register a stream, announce it to the core with `begin`, and feed the core its lines until it ends."""
+        """Register a stream, announce it to the core with `begin`, and deliver its lines until it ends."""
         self._streams[stream_id] = stream
         if self.stopping.is_set():
             self._close_stream(stream_id)  # it was still connecting when shutdown closed the other streams

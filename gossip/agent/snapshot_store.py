@@ -101,7 +101,7 @@ class SnapshotStore:
             other.path.with_suffix(".lock").unlink()
 
     def save(self, snapshot: Snapshot) -> None:
-        """Write the snapshot atomically and durably, or raise OSError. This blocks, so call it in a thread."""
+        """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread."""
         body = msgspec.json.encode(snapshot)
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")
@@ -187,7 +187,7 @@ class SnapshotWriter:
         return self.last_error
 
     def close(self, within_s: float) -> None:
-        """Save one last time and release the lock. If that takes over `within_s`, log it and keep the lock."""
+        """Save one last time and release the lock. After `within_s`, log a failure and keep the lock."""
         if self._is_closing:
             return
         self.schedule_save()  # runs after any save that is still in progress

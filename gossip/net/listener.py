@@ -225,7 +225,7 @@ class Listener(StreamServer):  # type: ignore[misc]
         self._read_and_serve(sock, host, has_input=True)
 
     def _read_and_serve(self, sock: _socket.socket, host: str, *, has_input: bool) -> int:
-        """Consume the client's request line, if it has sent one, and reply. Return the bytes written inline."""
+        """Consume the client's request line, if any, and reply. Return the bytes written inline."""
         request = b""
         is_drained = True
         if has_input:
@@ -310,7 +310,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             self._evict_oldest()
 
     def _evict_oldest(self) -> None:
-        """Disconnect the oldest lingering client or, if there is none, the oldest client still being served."""
+        """Disconnect the oldest lingering client, or else the oldest client still being served."""
         if len(self._lingering):
             self._lingering.end_oldest()
         elif self._clients:
@@ -320,7 +320,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             oldest.kill(block=False)
 
     def _back_off(self, error: OSError) -> None:
-        """React to resource exhaustion: pause accepting, evict one client, and report `error` once a minute."""
+        """Pause accepting, evict one client, and report the exhaustion `error` at most once a minute."""
         self.stop_accepting()
         self._evict_oldest()
         if monotonic() - self._exhausted_logged >= _EXHAUSTED_LOGGED_EVERY_S:
@@ -375,7 +375,7 @@ class Listener(StreamServer):  # type: ignore[misc]
             return self._send_steps(sock, reply)
 
     def _send_steps(self, sock: Any, steps: Iterator[ReplyStep | memoryview]) -> bool:
-        """Send each bytes step and sleep for each numeric one. Return False if time ran out; raise OSError."""
+        """Send bytes steps and sleep for numeric ones. Return False if time ran out; raise OSError."""
         deadline = monotonic() + self._timeout_s
         for step in steps:
             left_s = deadline - monotonic()
@@ -391,7 +391,7 @@ class Listener(StreamServer):  # type: ignore[misc]
 
 
 def parse_request_line(received: bytes) -> bytes:
-    """Return the first line of `received` without its newline, or b"" unless it is whole and starts with `#`."""
+    """Return the first line without its newline, or b"" unless it is complete and starts with `#`."""
     return received[: received.find(b"\n")] if received.startswith(b"#") and b"\n" in received else b""
 
 
@@ -402,7 +402,7 @@ def _drain_and_close(sock: _socket.socket, _: str) -> None:
 
 
 def discard_input(sock: Any) -> bool:
-    """Discard up to 128 KiB of pending input without blocking. Return whether the peer has closed or reset."""
+    """Discard up to 128 KiB of pending input without blocking. Return whether the peer is finished."""
     try:
         for _ in range(_DISCARD_CHUNKS_MAX):
             if not sock.recv(_CHUNK, _socket.MSG_DONTWAIT):

@@ -95,7 +95,7 @@ def _wait_for_disconnect(connection: Connection) -> None:
 
 
 def send_response(connection: Connection, answer: bytes | QueryError, timeout_s: float) -> None:
-    """Send an answer or an error, truncated to the protocol's limit, and close the connection. Raise OSError."""
+    """Send an answer or an error, truncated to its limit, and close the connection. Raise OSError."""
     if isinstance(answer, QueryError):
         data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
     else:

@@ -47,7 +47,7 @@ class SharedLookups:
         return found
 
     def start(self, key: Hashable, lookup: Callable[[], Any]) -> Greenlet:
-        """Start `lookup` unless one is running for `key`. The greenlet's value is the result or an OSError."""
+        """Start `lookup` unless one is running for `key`. The greenlet returns a result or OSError."""
         if key not in self._in_flight:
             self._in_flight[key] = gevent.spawn(self._run, key, lookup)
         return self._in_flight[key]
@@ -94,7 +94,7 @@ class ResolverCache:
 
 
 def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[Any]:
-    """Run `getaddrinfo` in a thread and return its result. Raise OSError. Only the system's timeout applies."""
+    """Run `getaddrinfo` in a thread, with only the system's timeout. Return its result, or raise OSError."""
     with _LOOKUP_SLOTS:
         return run_in_thread(gevent.get_hub().threadpool, partial(_getaddrinfo, host, port, type=kind))
 

@@ -18,7 +18,7 @@ _SECRET_BYTES = 32
 
 @lru_cache(maxsize=8)
 def _key_pair(secret: bytes) -> tuple[bytes, bytes]:
-    """Return the public key and libsodium's expanded private key. Cached: deriving costs as much as signing."""
+    """Return the public key and libsodium's expanded private key. Deriving costs as much as signing."""
     return crypto_sign_seed_keypair(secret)
 
 

@@ -212,7 +212,7 @@ class PeerStream:
         return self._tls is not None and self._tls.has_peer_closed
 
     def _wait_for_data(self) -> bytes | None:
-        """Block until there is plaintext (possibly empty) or `_QUIET`, and return it. Return None at the end."""
+        """Wait for and return plaintext (possibly empty), `_QUIET`, or None at the end of the stream."""
         if self._partial_line:
             self._set_low_water_mark(1)
         elif self._tls is None:
@@ -371,7 +371,7 @@ class _Ticker:
             self._set_polling(False)
 
     def _tick(self) -> None:
-        """Choose between polling and read watchers, tick every stream, and schedule a recheck of quiet ones."""
+        """Choose between polling and read watchers, tick every stream, and recheck quiet ones soon."""
         self._set_polling(self.lines > _BUSY_LINES_PER_S * self._every_s)
         self.lines = 0
         quiet = [stream for stream in list(self._streams) if stream.tick()]

@@ -63,7 +63,7 @@ def defer_handshake_ack(sock: Any) -> None:
 
 
 def unacknowledged_bytes(sock: Any) -> int:
-    """Return how many sent bytes the peer's TCP has not acknowledged, or 0 if this system cannot report that."""
+    """Return how many sent bytes the peer's TCP has not acknowledged, or 0 if the system cannot tell."""
     with suppress(OSError):
         return _unpack_int(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)))
     with suppress(OSError):

@@ -48,7 +48,7 @@ class CertificateHosts:
         return ips.union(*(self._cached_or_resolve(name, deadline) for name in names))
 
     def covers(self, cert: Certificate, host: str, deadline: float) -> bool:
-        """Return whether `cert` is valid for the IP `host`. Names are resolved only if the IP is not listed."""
+        """Return whether `cert` is valid for the IP `host`. Resolve names only if it is not listed."""
         return host in cert.ips or host in self.hosts_of(cert, deadline, host)
 
     def unresolved_names(self, cert: Certificate) -> list[str]:

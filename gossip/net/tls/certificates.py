@@ -69,7 +69,7 @@ def verification_error(code: int, presented: Sequence[bytes], cas: Sequence[Cert
 
 
 def _error_depth(code: int, chain: Sequence[Certificate]) -> int:
-    """Infer the position in `chain` at which verification failed (0 is the leaf); Python does not report it."""
+    """Infer the position in `chain` (0 is the leaf) of the error, which Python does not report."""
     now = datetime.now(UTC)
     for depth, cert in enumerate(chain):
         if (
@@ -158,5 +158,5 @@ def describe_secret_mismatch(peer_ca: str, local_cas: Sequence[str]) -> str:
 
 
 def is_for_any_address(cert: Certificate) -> bool:
-    """Return whether a verified certificate is valid at any IP, because its owner holds the cluster secret."""
+    """Return whether a verified certificate is valid at any IP, as its owner holds the secret."""
     return cert.has_wildcard and parse_secret_name(cert.issuer) is not None

@@ -81,7 +81,7 @@ class TlsConnection:
 
     @property
     def sealing_key(self) -> bytes:
-        """A key known only to both ends, derived from TLS 1.3's encrypted Finished message; b"" for TLS 1.2."""
+        """A secret key of both ends, from TLS 1.3's encrypted Finished message; b"" for TLS 1.2."""
         finished = self._tls.get_channel_binding("tls-unique") if self._tls.version() == "TLSv1.3" else None
         return derive_sealing_key(finished) if finished else b""
 

@@ -30,7 +30,7 @@ _CURVE = "prime256v1"  # fast and universally supported; the system's default ma
 
 
 class TlsEndpoint(ssl.SSLObject):
-    """One end of a TLS connection. `peer_chain` holds the DER certificates that the peer sent, valid or not."""
+    """One end of a TLS connection. `peer_chain` holds the peer's DER certificates, valid or not."""
 
     peer_chain: tuple[bytes, ...] = ()
 
@@ -82,7 +82,7 @@ class TlsIdentity(Struct, frozen=True):
 
 
 class CertificateDateError(TlsFileError):
-    """The certificate has expired or is not valid yet by this host's clock. `identity` was built regardless."""
+    """The certificate has expired or is not valid yet by the local clock. `identity` is still usable."""
 
     def __init__(self, text: str, identity: TlsIdentity) -> None:
         super().__init__(text)
@@ -100,7 +100,8 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
         _self_test(identity)
     except ssl.SSLError as error:
         if error.reason in _KEY_MISMATCH:
-            pair = f'tls.key = "{settings.key}": is not the key of {credentials.origin} ({credentials.chain[0].parsed.subject})'
+            subject = credentials.chain[0].parsed.subject
+            pair = f'tls.key = "{settings.key}": is not the key of {credentials.origin} ({subject})'
             raise TlsFileError(f"{pair}; expected that of the first certificate in the file") from None
         if error.reason == _UNUSABLE_KEY:
             unfit = f"its key cannot be used ({describe_ssl_error(error)})"
@@ -175,7 +176,7 @@ def _chain_with_issuer(credentials: Credentials) -> Sequence[LoadedCertificate]:
 
 @contextmanager
 def _as_file(text: str) -> Iterator[str]:
-    """Yield a temporary path that holds `text`, for OpenSSL calls that need a file. On Linux it is in memory."""
+    """Yield a temporary path that holds `text`, for OpenSSL to read. On Linux it is in memory."""
     if hasattr(os, "memfd_create") and os.path.isdir(_DESCRIPTORS):
         descriptor = os.memfd_create("gossipd")
         try:
@@ -213,7 +214,7 @@ def _parse_certificate_message(message: bytes, *, is_tls13: bool) -> tuple[bytes
 
 
 def _self_test(identity: TlsIdentity) -> None:
-    """Handshake with ourselves, and raise TlsError if peers that trust our CAs would reject our certificate."""
+    """Handshake with ourselves, and raise TlsError if our own CAs do not accept our certificate."""
     to_client = ssl.MemoryBIO()
     to_server = ssl.MemoryBIO()
     endpoints = (

@@ -45,7 +45,7 @@ class TlsListener(Listener):
         self._handshakes: dict[Greenlet, float] = {}  # when each began, oldest first
 
     def _handle_client(self, sock: _socket.socket, host: str, has_input: bool) -> int:
-        """Answer a sealed request inline, or spawn a greenlet to negotiate. Return the bytes written inline."""
+        """Answer a sealed request inline, or spawn a greenlet to negotiate. Return the bytes written."""
         if has_input:
             with suppress(OSError):  # `_negotiate` meets the error again and handles it
                 reply = self._answer_sealed(sock, host)
@@ -154,7 +154,7 @@ class TlsListener(Listener):
 
 
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
-    """Return the error for a client without TLS. `first` is what it sent: None if silent, b"" if it closed."""
+    """Return the error for a client without TLS. `first` is its data: None if silent, b"" if closed."""
     if first is None:
         what = f"it said nothing for {waited_s:g} s"
     else:

@@ -3,7 +3,7 @@
 - `tls.mode = "require"` allows only TLS. `"prefer"` falls back to plain text for peers without TLS, so it
   guarantees nothing.
 - A server's certificate must cover the IP that this node connected to. A client's certificate must cover the
-  IP that the client claims when it opens a stream. Any client with a certificate of the CA can read the table.
+  IP that the client claims when it opens a stream. Any client with a trusted certificate gets the table.
 - A node that holds the cluster secret is accepted at any IP. A node with a pass is accepted only at the IPs
   in the pass, as a client too.
 - An open connection is aborted once its certificate is no longer accepted, after a reload or on expiry.
@@ -220,7 +220,7 @@ class TlsPolicy:
     # The server side.
 
     def answer_sealed(self, received: bytes, host: str, answer: Callable[[bytes], object]) -> bytes:
-        """Return the encrypted reply to a sealed request in a line or a ClientHello, or b"" if there is none."""
+        """Return the encrypted reply to a sealed request in a line or ClientHello, or b"" if it has none."""
         return answer_sealed_request(self._sealing_key_for(host), received, answer)
 
     def server_handshake(self, sock: socket.socket, host: str, deadline: float) -> TlsConnection:
@@ -297,7 +297,7 @@ class TlsPolicy:
         return connection
 
     def _is_still_trusted(self, connection: TlsConnection) -> bool:
-        """Return whether the peer's certificate, accepted at the handshake, is still trusted and unexpired."""
+        """Return whether the peer's certificate from the handshake is still trusted and unexpired."""
         if connection.identity is not self._identity:
             if not self._identity.still_trusts(connection.certificate_der, connection.identity):
                 return False
@@ -317,7 +317,7 @@ class TlsPolicy:
         return self._identity.cert.not_after.timestamp()
 
     def certificate_problem(self) -> str | None:
-        """Return a message if this node's chain is outside its validity period by the local clock, else None."""
+        """Return a message if this node's chain is expired or not yet valid by the local clock, or None."""
         now = datetime.fromtimestamp(self._wall(), UTC)
         for cert in self._identity.chain:
             if not cert.not_before <= now < cert.not_after:

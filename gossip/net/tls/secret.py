@@ -181,6 +181,6 @@ def _pem(kind: str, data: bytes) -> str:
 
 
 def main() -> None:
-    """Run the signing child: read secrets from stdin, and write credentials for the IP in `argv` to stdout."""
+    """As the signing child, read secrets from stdin, and print credentials for the IP in `argv`."""
     pem = issue_pass(sys.argv[1:], parse_secrets(sys.stdin.read()), is_pass=False)
     os.write(sys.stdout.fileno(), pem.encode())

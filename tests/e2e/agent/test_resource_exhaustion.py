@@ -40,7 +40,7 @@ HOOK = '#!/bin/sh\ncat >>"ran.$GOSSIPD_SELF_NAME"\n'
 class Short(HeadlessNode):
     """A node whose surroundings fail, and a connection to it from before."""
 
-    program = (sys.executable, str(ROOT / "tests" / "short_node.py"))
+    program = (sys.executable, str(ROOT / "tests" / "support" / "exhausted_node.py"))
 
     def __init__(self, home: Path, port: int, seed: int) -> None:
         self.number, self.http = port - seed, port + 10
@@ -136,7 +136,7 @@ class ThreeNodes:
 
     @contextmanager
     def without(self, what: str) -> Iterator[None]:
-        """Take something away that `short_node.py` takes away."""
+        """Make a resource unavailable through the marker file that `exhausted_node.py` checks."""
         (self.home / what).touch()
         yield
         (self.home / what).unlink()

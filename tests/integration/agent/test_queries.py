@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import gevent
 import pytest
 from gevent import socket
 from gevent.event import AsyncResult
 
+from gossip.agent.features import Feature
 from gossip.agent.queries import handle_retire
-from gossip.agent.services import let_programs_answer
+from gossip.agent.services import forward_query_to_programs
 from gossip.api import QueryResponse
 from gossip.commands.registry import run_command
 from gossip.control.protocol import QueryReply
-from gossip.core.user_messages import RETIRE_FORGOTTEN
-from gossip.net.queries import MAX_ANSWER_BYTES, QueryError, send_query, serve_query
+from gossip.core.user_messages import MAX_ANSWER_BYTES, RETIRE_FORGOTTEN
+from gossip.net.queries import QueryError, send_query, serve_query
 from tests.support.daemons import StartDaemon
 from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses, sends, until
 
@@ -68,8 +71,10 @@ def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> Non
     nodes = [start(first), start(second, first), start(third, first)]
     until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     for node in nodes:
-        node.daemon.answer_question = lambda sender, name, text: f"{sender} {name} {text}".encode()
-    nodes[2].daemon.answer_question = lambda *_: b"x" * 2 * MAX_ANSWER_BYTES
+        node.daemon.register(
+            Feature(answer_query=lambda sender, name, text: f"{sender} {name} {text}".encode())
+        )
+    nodes[2].daemon.register(Feature(answer_query=lambda *_: b"x" * 2 * MAX_ANSWER_BYTES))
     answers: list[QueryResponse] = []
     nodes[0].daemon.ask("uptime", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
@@ -120,8 +125,9 @@ def test_programs_answer_those_whom_the_settings_allow_and_hooks_the_rest(
     until(lambda: all(len(node.states()) == 3 for node in nodes), "three members")
     programs = [Programs(*replies) for _ in nodes]
     for node, program in zip(nodes, programs, strict=True):
-        node.daemon.answer_question = lambda sender, name, text: b"a hook"
-        let_programs_answer(node.daemon, program)  # type: ignore[arg-type]
+        node.daemon.register(Feature(answer_query=lambda sender, name, text: b"a hook"))
+        forward = partial(forward_query_to_programs, node.daemon, program)  # type: ignore[arg-type]
+        node.daemon.register(Feature(answer_query=forward))
     answers: list[QueryResponse] = []
     nodes[0].daemon.ask("load", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}

@@ -15,6 +15,7 @@ from gevent.event import Event
 from msgspec.structs import replace
 
 from gossip.agent import daemon
+from gossip.agent.features import Feature
 from gossip.core.effects import BufferedReply
 from gossip.core.settings import ListenerSettings, StreamSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd
@@ -190,7 +191,7 @@ def test_queries_beyond_the_limit_are_refused_until_others_are_answered(start, m
     asked, asking = start(first), start(second, first)
     until(lambda: len(asked.states()) == len(asking.states()) == 2, "the cluster")
     may_answer, answers = Event(), []
-    asked.daemon.answer_question = lambda *_: may_answer.wait() and b"done"
+    asked.daemon.register(Feature(answer_query=lambda *_: may_answer.wait() and b"done"))
 
     def ask():
         asking.daemon.ask("load", "", {}, WAIT_TIMEOUT_S, answers.append, first)

@@ -150,7 +150,7 @@ def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     tuning = tuned_by(
         console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
     )
-    tuning.read_along = lambda _: None if answered.wait() else "never"
+    tuning.add_reload_hook(lambda _: None if answered.wait() else "never")
     waiting = [gevent.spawn(tuning.reload), gevent.spawn(tuning.reload)]
     waiting.append(gevent.spawn(tuning.change, "streams.dialled=5"))
     gevent.sleep(0)

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from gossip.core.settings import ListenerSettings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.net.client import connect
-from gossip.net.stream import Connection, PeerStream, open_stream
+from gossip.net.connection import Connection
+from gossip.net.stream import PeerStream, open_stream
 from gossip.net.tls.policy import TlsPolicy
 from tests.support.daemons import running_listener
 from tests.support.peers import (

@@ -18,7 +18,8 @@ from gossip.core.adversary.attacks import ReplyStep
 from gossip.core.settings import ListenerSettings, StreamSettings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
-from gossip.net.stream import Connection, PeerStream
+from gossip.net.connection import Connection
+from gossip.net.stream import PeerStream
 from gossip.net.tls import certificate_hosts
 from gossip.net.tls.errors import TLS_REQUIRED_LINE
 from gossip.net.tls.identity import load_identity

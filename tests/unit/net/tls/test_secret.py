@@ -26,7 +26,8 @@ from gossip.config.secret_file import format_secrets as secrets_text
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.net.client import connect
-from gossip.net.stream import Connection, PeerStream
+from gossip.net.connection import Connection
+from gossip.net.stream import PeerStream
 from gossip.net.tls.certificates import parse_secret_name
 from gossip.net.tls.der import parse_certificate
 from gossip.net.tls.files import TlsFileError
