@@ -1,4 +1,4 @@
-"""Daemons and listeners on loopback, with small times, and single pulls, for the tests."""
+"""Daemons and listeners on loopback with short timeouts, and single pulls."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ class RecordingLog:
     def flush(self) -> None:
         self._log.flush()
 
-    def call_by_name(self, own: Address, name_of: Callable[[Address], str]) -> None:
-        """Do nothing: no test of these reads names."""
+    def set_name_lookup(self, own: Address, name_of: Callable[[Address], str]) -> None:
+        """Do nothing: these tests do not read member names from the log."""
 
     def write(self, line: bytes) -> None:
         if type(self.events[-1]).__module__ == daemon_events.__name__:
@@ -104,7 +104,7 @@ class RunningDaemon:
         self.daemon.shut_down()
 
     def vanish(self) -> None:
-        """End like a killed process: send no notice and save nothing."""
+        """End like a killed process: announce no leave and save nothing."""
         daemon = self.daemon
         daemon._is_down = True
         daemon.stopping.set()
@@ -160,9 +160,9 @@ def running_listener(
     crashes: list[Greenlet] | None = None,
     tls: TlsPolicy | None = None,
 ) -> Iterator[Address]:
-    """Run a listener, one of TLS if so wanted.
+    """Run a listener, with TLS if `tls` is given, and yield its address.
 
-    Fail when a caller's greenlet dies of a bug, unless `crashes` collects these.
+    Fail if a client's greenlet crashes, unless `crashes` collects such greenlets.
     """
     found = crashes if crashes is not None else []
     sock = open_listening_socket(host, 0, settings.backlog)
@@ -185,5 +185,5 @@ def pull_once(
     tls: TlsPolicy | None = None,
     enough: bytes = b"",
 ) -> RawReply | RequestFailure:
-    """Make one call, with all the time that the limits allow."""
+    """Send one request, with the timeout in `limits`."""
     return send_request(peer, request, enough, limits, limits.pull_timeout_s, source, tls)

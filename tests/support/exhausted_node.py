@@ -1,6 +1,6 @@
-"""gossipd, but the name server and new threads are away while a file in the working directory says so.
+"""Run gossipd with DNS or new threads unavailable while a marker file exists in the working directory.
 
-Names that end in .test are those of this machine.
+Names that end in .test resolve to this host.
 """
 
 import os
@@ -24,7 +24,7 @@ spawn = ThreadPool.spawn
 
 
 def is_unavailable(what: str) -> bool:
-    """Tell whether something is away, and note in its file that this process asked for it."""
+    """Return whether the marker file `what` exists, and if so append this process's pid to it."""
     try:
         with open(os.open(what, os.O_WRONLY | os.O_APPEND), "a") as file:
             file.write(f"{os.getpid()}\n")
@@ -40,7 +40,7 @@ def getaddrinfo(host: str, *more: Any, **kind: Any) -> Any:
 
 
 def in_thread(pool: ThreadPool, *call: Any) -> Any:
-    """Refuse what needs another thread than the one that a part has started with itself."""
+    """Fail to spawn in any pool with more than one thread; a component's own single thread keeps working."""
     if pool.maxsize > 1 and is_unavailable("threads"):
         raise RuntimeError("can't start new thread")
     return spawn(pool, *call)

@@ -1,4 +1,4 @@
-"""Which settings change at once and which need a restart, with a second value for each of the first kind."""
+"""Which settings apply at run time and which need a restart, with a non-default value for each of the former."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _NEEDS_RESTART = {
     "spool_max_bytes batch_max_events batch_max_bytes batch_wait_s ship_timeout_s retry_base_s retry_max_s",
 }
 NEEDS_RESTART = [f"{section}.{name}" for section, names in _NEEDS_RESTART.items() for name in names.split()]
-LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART]  # their parts read them from `LiveSettings`
+LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART]  # components read these from `LiveSettings`
 OTHER_VALUES = {
     "adversary.strategy": "forge",
     "adversary.victim": "127.0.0.1:10",

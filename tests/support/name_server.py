@@ -1,6 +1,6 @@
 """A name server for the tests: `name_server.py IP FILE`. FILE has lines like `web.example 10.0.0.7`.
 
-It reads the file for each question, so names can come and go. A name without a line doesn't exist.
+The file is read for each query, so tests can add and remove names. Any other name gets NXDOMAIN.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import dns.rrset
 
 
 def answer(question: bytes, lines: list[str]) -> bytes:
-    """Answer a question for IPv4 addresses; a name has no others."""
+    """Answer a DNS query. Names have only A records."""
     query = dns.message.from_wire(question)
     asked = query.question[0]
     name = asked.name.to_text(omit_final_dot=True).lower()
@@ -31,7 +31,7 @@ def answer(question: bytes, lines: list[str]) -> bytes:
 
 
 def main(ip: str, file: str) -> None:
-    """Answer until somebody ends this process."""
+    """Serve until the process is killed."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((ip, 53))
         print("listens", flush=True)

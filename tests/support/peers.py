@@ -1,6 +1,7 @@
-"""Peers for the loopback tests: plain blocking sockets in real threads, while gevent has the main thread.
+"""Fake peers and clients for loopback tests: blocking sockets in real threads, while gevent runs the main
+one.
 
-Nothing is monkey-patched. What a test waits for it polls for, with a deadline.
+Nothing is monkey-patched. Tests wait by polling, with a deadline.
 """
 
 from __future__ import annotations
@@ -38,9 +39,9 @@ ON_LOOPBACK = [
 
 
 def relative_cpu_cost(fresh: Callable[[], Callable[..., object]], *args: object) -> float:
-    """Return how many times longer a call takes than writing a thousand lines of JSON, which takes some 5 ms.
+    """Return the CPU time of a call as a multiple of encoding a thousand lines of JSON (about 5 ms).
 
-    `fresh` returns what is called: a new one each time if it remembers its answers.
+    `fresh` returns the function to call; it should return a new one each time if the function caches results.
     """
 
     def took_s(work: Callable[[], object]) -> float:
@@ -102,10 +103,10 @@ def _descriptors() -> int:
 
 
 class FakePeer:
-    """A server that runs `behave` in a new thread for each connection.
+    """A server that runs `behave` in a new thread for each connection, and closes the connection afterwards.
 
-    `faults` are the socket errors that `behave` met; its connections close when it returns. `over`
-    is set at the end of the test: a peer that holds its connection open waits for it.
+    `errors` collects the socket errors that `behave` raised. `finished` is set at the end of the test; a
+    behaviour that holds its connection open waits for it.
     """
 
     def __init__(self, behave: Behaviour, host: str = "127.0.0.1", port: int = 0) -> None:
@@ -152,7 +153,7 @@ class FakePeer:
 
 
 def sends(*parts: bytes | float, keep_open: bool = False) -> Behaviour:
-    """Return a behaviour: send each part (a number is a pause in seconds), then end or hold on."""
+    """Return a behaviour that sends each part (a number is a pause in seconds), then closes or stays open."""
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         for part in parts:
@@ -167,7 +168,7 @@ def sends(*parts: bytes | float, keep_open: bool = False) -> Behaviour:
 
 
 def sends_forever(part: bytes, every_s: float = 0.0) -> Behaviour:
-    """Return a behaviour: send `part` again and again until the puller hangs up."""
+    """Return a behaviour that sends `part` repeatedly until the client disconnects."""
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         while not peer.finished.wait(every_s):
@@ -198,7 +199,7 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
 
 
 def connect_client(address: Address, first: bytes = b"", receive_buffer: int | None = None) -> socket.socket:
-    """Connect as a caller and send `data`, if any. On loopback this never blocks."""
+    """Connect as a client and send `first`, if given. On loopback this never blocks."""
     sock = socket.socket(socket.AF_INET6 if address.is_ipv6 else socket.AF_INET)
     if receive_buffer is not None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
@@ -229,7 +230,7 @@ def discard_until_closed(sock: socket.socket) -> None:
 
 
 def send_after_table(address: Address, behave: Behaviour, source: str = "127.0.0.1") -> None:
-    """Read the table as a caller from `source`, then behave like that, and end the side."""
+    """Connect from `source`, read the table, run `behave` on the socket, and half-close it."""
     server, nobody = (address.host, address.port), cast(FakePeer, SimpleNamespace(over=threading.Event()))
 
     def dialogue() -> None:
@@ -243,7 +244,7 @@ def send_after_table(address: Address, behave: Behaviour, source: str = "127.0.0
 
 
 def has_ended(sock: socket.socket) -> bool:
-    """Tell whether the other side ended a connection on which nothing was sent."""
+    """Return whether the peer has closed a connection on which it sent nothing."""
     sock.setblocking(False)
     try:
         return sock.recv(1) == b""
@@ -252,7 +253,7 @@ def has_ended(sock: socket.socket) -> bool:
 
 
 def is_connected(sock: socket.socket) -> bool:
-    """Tell whether the other side still takes bytes: after its close it answers them with a reset."""
+    """Return whether the peer still accepts bytes; after closing it answers them with a reset."""
     try:
         sock.send(b"x")
     except (ConnectionResetError, BrokenPipeError):
@@ -261,7 +262,7 @@ def is_connected(sock: socket.socket) -> bool:
 
 
 class ClientCrowd:
-    """Many callers of one address, all held open; a thread makes each of them `act` in turn, for ever."""
+    """Many open client connections. A thread calls `act` on each in turn until the context exits."""
 
     def __init__(self, sockets: Sequence[socket.socket], act: Callable[[socket.socket], object]) -> None:
         self._sockets = sockets

@@ -1,4 +1,4 @@
-"""Certificates for the tests, of CAs of their own, and listeners and pulls that use them."""
+"""Test certificates from private CAs, and listeners and pulls that use them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ NOW = datetime.now(UTC)
 PAST, FUTURE = NOW - timedelta(days=30), NOW + timedelta(days=30)
 LIMITS = PullSettings(pull_timeout_s=5.0)
 
-# By reason: how a certificate is issued that is refused for it, and what is said of it.
+# By TLS reason: the options that issue a certificate rejected for it, and a pattern for the error message.
 CLOCK_PATTERN = r"; this clock says \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 SUBJECT_PATTERN = r"the certificate of CN=n2,.*, issued by .*O=Ours,"
 INVALID_CERTIFICATES: dict[str, tuple[dict[str, Any], str]] = {
@@ -82,7 +82,7 @@ def write_tls_files(
 
 
 def stdlib_context(settings: TlsSettings, purpose: ssl.Purpose) -> ssl.SSLContext:
-    """Return a context of the standard library, whose verification is its own; names are not looked at."""
+    """Return a standard library context that verifies the peer's chain, but not its names."""
     context = ssl.create_default_context(purpose, cafile=settings.ca)
     context.check_hostname = False
     context.load_cert_chain(settings.cert, settings.key)
@@ -95,7 +95,7 @@ def with_short_handshake(settings: TlsSettings) -> TlsSettings:
 
 
 class TlsParty:
-    """A Tls, and what it told its log."""
+    """A `TlsPolicy`, and the events that it has emitted."""
 
     def __init__(self, settings: TlsSettings, own: str = HOST, **others: Any) -> None:
         self.events: list[Event] = []
@@ -114,12 +114,12 @@ def running_tls_listener(
     *settings: ListenerSettings,
     **others: Any,
 ) -> AbstractContextManager[Address]:
-    """Run a listener of a party's, as `served` does."""
+    """Run a TLS listener for `party`; see `running_listener`."""
     return running_listener(answer, *settings, tls=party.tls, **others)
 
 
 def reissue(settings: TlsSettings, old: bytes, new: bytes) -> None:
-    """Let the CA sign the certificate anew with some of its bytes replaced by as many others."""
+    """Replace `old` by `new`, of the same length, in the certificate, and have the CA sign it again."""
     file = Path(settings.cert)
     cert = x509.load_pem_x509_certificate(file.read_bytes())
     tbs, whole = cert.tbs_certificate_bytes, cert.public_bytes(Encoding.DER)
@@ -134,7 +134,7 @@ def reissue(settings: TlsSettings, old: bytes, new: bytes) -> None:
 
 
 def write_server_only_files(folder: Path) -> TlsSettings:
-    """Issue a certificate that may answer calls and not make them."""
+    """Issue a certificate that is valid for servers but not for clients."""
     settings = write_tls_files(folder)
     ca = x509.load_pem_x509_certificate(named_ca("Ours").cert_pem.bytes())
     signer = load_pem_private_key(named_ca("Ours").private_key_pem.bytes(), None)

@@ -1,4 +1,4 @@
-"""Real processes with a data folder: killed at any moment, restarted, and started twice."""
+"""Real processes with a data directory: killed at any moment, restarted, and started twice."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ from tests.support.processes import (
     wait_until,
 )
 
-VICTIMS, LIVES = 2, 25  # 50 kills: two victims side by side, for most of the time is the start of Python
-BURST = 60  # more than the timestamps ahead of the clock that one save makes room for
-# Bursts run ahead of the clock, and each restart adds to that: let the others take such timestamps.
+VICTIMS, LIVES = 2, 25  # 50 kills, on two nodes in parallel, because most of the time is Python's start-up
+BURST = 60  # more than the number of future timestamps that one save reserves
+# Bursts push timestamps ahead of the clock, and each restart adds to that: let peers accept them.
 UNDER_LOAD = ["--duration-s", "600", "--clients", "20", "--rate", "100", "--mix", "honest=1,ask=1,pull=1"]
 PATIENT = settings(gossip__max_clock_skew_s=86_400)
 
@@ -48,8 +48,8 @@ def _keeping(folder: Path) -> list[str]:
     return settings(node__data_dir=folder)
 
 
-def _kept(folder: Path, address: str) -> dict[str, Any]:
-    """Read a snapshot as a second program would, empty before the first."""
+def _read_snapshot(folder: Path, address: str) -> dict[str, Any]:
+    """Read a snapshot file as another program would; the result is empty before the first save."""
     file = folder / f"{address.replace(':', '_')}.json"
     if not file.exists():
         return {"members": [], "blacklist": [], "identity": {"latest_ms": 0}}
@@ -66,12 +66,12 @@ def _members(kept: dict[str, Any]) -> set[tuple[str, int]]:
 
 
 def _known(kept: dict[str, Any]) -> set[tuple[str, int]]:
-    """Return members and blacklisted: the other victim is away often enough to be either."""
+    """Return members and tombstones together, because the other victim is often down."""
     return _members(kept) | {tuple(row["address"]) for row in kept["blacklist"]}
 
 
 class Victim:
-    """A node that is started and killed again and again; what it ever promised is remembered."""
+    """A node that is started and killed repeatedly. Everything that it has persisted is remembered."""
 
     def __init__(self, home: Path, folder: Path, port: int, companion: Node) -> None:
         self._home = home
@@ -81,15 +81,15 @@ class Victim:
         self.address = f"{HOST}:{port}"
         self._rng = random.Random(port)
         self._blocks = 0
-        self._latest = 0  # the latest timestamp that the node kept, or served for itself in this life
+        self._latest = 0  # the latest timestamp that the node saved, or served for itself in this run
         self._sure_blocks: set[tuple[str, int]] = set()
         self._sure_nodes: set[tuple[str, int]] = set()
         self.first_served = 0  # how often the first table after a restart was seen
         self.logs: list[Node] = []
 
     def live(self, life: int) -> None:
-        """Spawn, type, and be killed at a random moment; on every third life only after a save."""
-        before = _kept(self._folder, self.address)
+        """Start the node, send commands, and kill it at a random moment; every third run waits for a save."""
+        before = _read_snapshot(self._folder, self.address)
         self._sure_blocks |= _blocked(before)
         self._sure_nodes |= _known(before)
         self._latest = before["identity"]["latest_ms"] // 1000
@@ -103,18 +103,20 @@ class Victim:
             burst = "".join(f"{self._rng.randint(0, 9)}\n" for _ in range(self._rng.randint(0, BURST)))
             node.type(f"blacklist\n!\nblock {block[0]}:{block[1]}\n{burst}".encode())
             if life % 3 == 0:
-                wait_until(lambda: block in _blocked(_kept(self._folder, self.address)), f"{block} is kept")
+                wait_until(
+                    lambda: block in _blocked(_read_snapshot(self._folder, self.address)), f"{block} is kept"
+                )
             elif life % 3 == 1:
                 wait_until(lambda: answers(self._port), "an answer")
             deadline = time.monotonic() + self._rng.uniform(0, 0.6 if life % 3 == 2 else 0.2)
             while time.monotonic() < deadline:
-                self._look(node)
+                self._check_timestamp(node)
         finally:
             node.kill()
-        self._judge(node, before)
+        self._check_nothing_lost(node, before)
 
-    def _look(self, node: Node) -> None:
-        """Read the node's timestamp over TCP: it never goes back, nor behind the one that was kept."""
+    def _check_timestamp(self, node: Node) -> None:
+        """Read the node's timestamp over TCP, and assert that it is not behind an earlier or saved one."""
         if not answers(self._port):
             return
         address, timestamp, _ = fetch(self._port).decode().splitlines()[0].split(",")
@@ -122,8 +124,8 @@ class Victim:
         assert int(timestamp) >= self._latest, f"{self.address} went back from {self._latest} to {timestamp}"
         self._latest = int(timestamp)
 
-    def _judge(self, node: Node, before: dict[str, Any]) -> None:
-        """Compare what was shown and kept with all that had been kept before this life."""
+    def _check_nothing_lost(self, node: Node, before: dict[str, Any]) -> None:
+        """Compare the node's output and snapshot with everything that it had saved before this run."""
         names = {event["event"] for event in node.events()}
         assert not names & {"snapshot_damaged", "snapshot_failed", "greenlet_crashed"}, node.log()
         shown = node.stdout
@@ -137,13 +139,13 @@ class Victim:
                 )
             if _members(before):
                 assert f"\n{self.companion.address}," in shown
-        after = _kept(self._folder, self.address)
+        after = _read_snapshot(self._folder, self.address)
         assert _blocked(after) >= self._sure_blocks
         assert _known(after) >= self._sure_nodes
         assert after["identity"]["latest_ms"] >= before["identity"]["latest_ms"]
 
 
-def test_fifty_kills_lose_nothing_that_was_kept(spawn: Spawn, tmp_path: Path) -> None:
+def test_fifty_kills_lose_no_persisted_state(spawn: Spawn, tmp_path: Path) -> None:
     folder = tmp_path / "data"
     ports = free_ports(VICTIMS + 1)
     companion = spawn(Node, ports[-1], *PATIENT)
@@ -159,7 +161,7 @@ def test_fifty_kills_lose_nothing_that_was_kept(spawn: Spawn, tmp_path: Path) ->
             outcome.result()
     for victim in victims:
         assert victim.first_served >= LIVES // 3
-        kept = _kept(folder, victim.address)
+        kept = _read_snapshot(folder, victim.address)
         assert (HOST, companion.port) in _members(kept)
         assert len(_blocked(kept)) >= LIVES // 3
     assert not list(folder.glob("*.damaged*"))
@@ -187,7 +189,7 @@ def test_a_restarted_node_rejoins_without_join(spawn: Spawn, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
-def test_five_nodes_restart_in_turn_and_none_is_dead_for_longer_than_that_took(
+def test_rolling_restart_marks_no_node_dead_for_longer_than_its_downtime(
     spawn: Spawn, tmp_path: Path, is_kept: bool
 ) -> None:
     ports = free_ports(5)
@@ -214,7 +216,7 @@ def test_five_nodes_restart_in_turn_and_none_is_dead_for_longer_than_that_took(
     load.kill()
     for node in nodes:
         assert len(node.ask("?")) == 5
-        # Of a death that a snapshot remembers, the log has no `member_blacklisted`.
+        # A death restored from a snapshot logs no `member_blacklisted`.
         dead = {event["member"] for event in node.events("member_blacklisted")}
         for member in dead:
             node.wait_event("member_forgiven", member=member)
@@ -222,7 +224,7 @@ def test_five_nodes_restart_in_turn_and_none_is_dead_for_longer_than_that_took(
         assert all(dead_s[member] <= took_s[member] for member in dead), (dead_s, took_s)
 
 
-def test_what_was_answered_is_kept_however_the_node_ends(spawn: Spawn, tmp_path: Path) -> None:
+def test_acknowledged_changes_survive_any_kind_of_exit(spawn: Spawn, tmp_path: Path) -> None:
     port, keeping = free_ports(1)[0], _keeping(tmp_path / "data")
     node = spawn(Node, port, *keeping)
     node.wait_event("control_opened")
@@ -258,7 +260,7 @@ def _on_full_disk(data: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("trouble", [_without_folder, _on_full_disk])
-def test_a_change_that_can_not_be_saved_says_so_at_once_and_is_saved_later(
+def test_unsaved_change_is_reported_at_once_and_saved_later(
     spawn: Spawn, disk: Path, trouble: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     data, (port, http) = disk / "data", free_ports(2)
@@ -299,7 +301,7 @@ def test_a_change_that_can_not_be_saved_says_so_at_once_and_is_saved_later(
     assert again.ask("tags") == ["a=c"]
 
 
-def test_a_second_process_on_the_same_folder_and_address_says_so(spawn: Spawn, tmp_path: Path) -> None:
+def test_second_process_on_the_same_directory_and_address_is_refused(spawn: Spawn, tmp_path: Path) -> None:
     keeping = _keeping(tmp_path / "data")
     first, second = free_ports(2)
     one = spawn(Node, first, *keeping)
@@ -313,7 +315,7 @@ def test_a_second_process_on_the_same_folder_and_address_says_so(spawn: Spawn, t
         "stop that one, or choose another folder or address\n",
     )
     wait_until(lambda: answers(second), "an answer")
-    one.kill()  # what it held is free at once
+    one.kill()  # its lock is released at once
     again = spawn(Node, first, *keeping)
     wait_until(lambda: answers(first), "an answer")
     assert (again.stop(), other.stop()) == (0, 0)
@@ -321,7 +323,7 @@ def test_a_second_process_on_the_same_folder_and_address_says_so(spawn: Spawn, t
 
 @contextlib.contextmanager
 def locked_by_another_user(paths: Sequence[Path]) -> Iterator[int]:
-    """Let the user nobody hold a shared lock on each path that he can open; give their number."""
+    """Have the user `nobody` hold a shared lock on each path that it can open; yield their number."""
     hold = ["sh", "-c", 'flock -s "$0" -c "echo held; read _" || echo refused']
     with contextlib.ExitStack() as held:
         pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -331,7 +333,7 @@ def locked_by_another_user(paths: Sequence[Path]) -> Iterator[int]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
-def test_another_user_who_locks_all_he_can_keeps_no_node_from_starting() -> None:
+def test_locks_held_by_another_user_do_not_prevent_a_start() -> None:
     with tempfile.TemporaryDirectory() as name, starting(Path(name)) as spawn_there:
         home, port = Path(name), free_ports(1)[0]
         data, spool = home / "data", home / "spool"
@@ -360,4 +362,4 @@ def test_a_damaged_file_is_set_aside_and_the_node_starts(spawn: Spawn, tmp_path:
     assert Path(damaged["set_aside"]).read_bytes() == b"rubbish\n"
     wait_until(lambda: answers(port), "an answer")
     assert node.stop() == 0
-    assert _kept(folder, node.address)["identity"]["latest_ms"] > 0
+    assert _read_snapshot(folder, node.address)["identity"]["latest_ms"] > 0

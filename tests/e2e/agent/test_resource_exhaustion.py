@@ -1,6 +1,5 @@
-"""A cluster lacks descriptors, threads, its name server and room on the disk, one after the other.
-
-Once it has them again, all is as before, without a restart.
+"""A cluster runs out of file descriptors, threads, DNS and disk space in turn, and recovers without a
+restart.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ pytestmark = pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs 
 HOOK = '#!/bin/sh\ncat >>"ran.$GOSSIPD_SELF_NAME"\n'
 
 
-class Short(HeadlessNode):
-    """A node whose surroundings fail, and a connection to it from before."""
+class ExhaustibleNode(HeadlessNode):
+    """A node whose resources can be taken away, with a control connection opened beforehand."""
 
     program = (sys.executable, str(ROOT / "tests" / "support" / "exhausted_node.py"))
 
@@ -78,7 +77,7 @@ class Short(HeadlessNode):
         found = re.search(r"^gossipd_log_lines_dropped_total (\S+)", self.page("/metrics"), re.MULTILINE)
         return float(found[1]) if found else 0.0
 
-    def comes_to(self, is_so: Callable[[Short], object]) -> None:
+    def comes_to(self, is_so: Callable[[ExhaustibleNode], object]) -> None:
         wait_until(
             lambda: bool(is_so(self)), lambda: f"n{self.number}: {self.states()}\n{self.log()[-2000:]}"
         )
@@ -101,10 +100,12 @@ class ThreeNodes:
         (home / "hook").chmod(0o755)
         seed = free_ports(13)[0]
         self.home = home
-        self.nodes: list[Short] = [start(Short, seed + number, seed) for number in range(3)]
+        self.nodes: list[ExhaustibleNode] = [
+            start(ExhaustibleNode, seed + number, seed) for number in range(3)
+        ]
 
     def works(self, state: int) -> None:
-        """Each node has a new state, which all learn and all save, and runs its hook on an event."""
+        """Check that each node's new state spreads and is saved, and that its hook runs on an event."""
         for node in self.nodes:
             node.run(f"state {state}")
         self.nodes[0].run(f"event deploy works-{state}")
@@ -114,8 +115,10 @@ class ThreeNodes:
             node.comes_to(lambda node: node.has_run(f"works-{state}") and node.is_saved(state))
             assert node.page("/healthz") == "ok\n"
 
-    def lacks(self, shortage: AbstractContextManager[None], is_felt: Callable[[Short], object]) -> None:
-        """Go on working without something until each node has felt it."""
+    def lacks(
+        self, shortage: AbstractContextManager[None], is_felt: Callable[[ExhaustibleNode], object]
+    ) -> None:
+        """Keep the cluster working without a resource until each node has noticed."""
         with shortage:
             for node in self.nodes:
                 node.run("state 0")
@@ -125,7 +128,7 @@ class ThreeNodes:
 
     @contextmanager
     def limited(self, kind: int, most: int) -> Iterator[None]:
-        """Take something away that the system limits."""
+        """Exhaust a resource by lowering its system limit."""
         pids = [node.popen.pid for node in self.nodes]
         before = {pid: resource.prlimit(pid, kind) for pid in pids}
         for pid, (_, hard) in before.items():
@@ -141,12 +144,12 @@ class ThreeNodes:
         yield
         (self.home / what).unlink()
 
-    def asked(self, what: str) -> Callable[[Short], object]:
-        """Return whether a node has asked for that in vain."""
+    def asked(self, what: str) -> Callable[[ExhaustibleNode], object]:
+        """Return whether a node has tried to use the unavailable resource."""
         return lambda node: (self.home / what).read_text().count(f"{node.popen.pid}\n") >= 3
 
 
-def test_a_cluster_is_well_again_once_it_has_what_it_lacked(tmp_path: Path) -> None:
+def test_cluster_recovers_after_each_kind_of_exhaustion(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
         cluster = ThreeNodes(start, tmp_path)
         cluster.works(1)
@@ -161,7 +164,7 @@ def test_a_cluster_is_well_again_once_it_has_what_it_lacked(tmp_path: Path) -> N
         assert [len(node.events("member_blacklisted")) for node in cluster.nodes] == deaths
         with cluster.without("name server"):  # as after a power cut
             assert cluster.nodes[2].stop() == 0
-            cluster.nodes[2] = start(Short, cluster.nodes[2].port, cluster.nodes[0].port)
+            cluster.nodes[2] = start(ExhaustibleNode, cluster.nodes[2].port, cluster.nodes[0].port)
             cluster.nodes[2].comes_to(cluster.asked("name server"))
             assert not cluster.nodes[2].events("member_suspected")
         cluster.works(4)
@@ -172,8 +175,8 @@ def test_a_cluster_is_well_again_once_it_has_what_it_lacked(tmp_path: Path) -> N
             assert node.stop() == 0
 
 
-class Noted(HeadlessNode):
-    """A node that says on standard error what it imports."""
+class ImportLoggingNode(HeadlessNode):
+    """A node that reports its imports on stderr."""
 
     program = (sys.executable, "-X", "importtime", *GOSSIPD[1:])
 
@@ -182,13 +185,13 @@ class Noted(HeadlessNode):
 
 
 def test_a_running_node_imports_nothing_more(tmp_path: Path) -> None:
-    """An upgrade may have put other files there meanwhile, or no descriptor may be free."""
+    """An upgrade may have replaced the files meanwhile, or no descriptor may be free."""
     (tmp_path / "hook").write_text("#!/bin/sh\n")
     (tmp_path / "hook").chmod(0o755)
     port, http = free_ports(2)
     own = settings(http__listen=f":{http}", hooks__run=json.dumps([f"user={tmp_path / 'hook'}"]))
     with starting(tmp_path) as start:
-        node = start(Noted, port, *own, "--set", f"node.data_dir={tmp_path / 'data'}")
+        node = start(ImportLoggingNode, port, *own, "--set", f"node.data_dir={tmp_path / 'data'}")
         node.wait_event("control_opened")
         at_start = node.imported()
         with closing(ControlClient(connect(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock"))) as link:

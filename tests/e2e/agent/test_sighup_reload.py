@@ -1,4 +1,4 @@
-"""Real processes whose settings are read again: by SIGHUP, and by `reload` in a shell or a demo."""
+"""Reloading the settings of real processes: by SIGHUP, and by `reload` in a shell or a demo."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ def dialled(number: int) -> str:
     return f"[streams]\ndialled = {number}\n"
 
 
-def is_held(process: Process) -> bool:
-    """Tell whether a process holds SIGHUP back for later."""
+def blocks_sighup(process: Process) -> bool:
+    """Return whether a process has SIGHUP blocked."""
     status = Path(f"/proc/{process.popen.pid}/status").read_text()
     blocked = next(line.split()[1] for line in status.splitlines() if line.startswith("SigBlk"))
     return bool(int(blocked, 16) >> (signal.SIGHUP - 1) & 1)
 
 
-# What is read again.
+# Which sources are read again.
 
 
-def test_the_same_sources_are_read_again_wherever_the_process_is(
+def test_reload_reads_the_same_sources_from_any_working_directory(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -53,8 +53,8 @@ def test_the_same_sources_are_read_again_wherever_the_process_is(
 
 
 @pytest.mark.parametrize("saved", [b"", b"\n  \n", b"\xef\xbb\xbf", b"\xff\xfe"])
-def test_a_failed_save_opens_no_cluster(saved: bytes, file: Path) -> None:
-    """An empty file has all defaults, such as an empty `gossip.allow`. At a start that may be meant."""
+def test_truncated_file_does_not_open_the_cluster(saved: bytes, file: Path) -> None:
+    """An empty file means all defaults, such as an empty `gossip.allow`. Only a start may accept that."""
     _, reread = load_reloadable_settings(str(file), [], {})
     file.write_bytes(saved)
     with pytest.raises(ConfigError, match=r"my\.toml: is empty, as after a failed save"):
@@ -64,7 +64,7 @@ def test_a_failed_save_opens_no_cluster(saved: bytes, file: Path) -> None:
     assert reread() == Settings()
 
 
-def test_a_link_is_followed_anew(file: Path, tmp_path: Path) -> None:
+def test_reload_follows_a_symlink_again(file: Path, tmp_path: Path) -> None:
     link, other = tmp_path / "link.toml", tmp_path / "other.toml"
     other.write_text(dialled(7))
     link.symlink_to(file)
@@ -74,7 +74,7 @@ def test_a_link_is_followed_anew(file: Path, tmp_path: Path) -> None:
     assert (settings.streams.dialled, reread().streams.dialled) == (1, 7)
 
 
-def test_a_pipe_is_not_waited_for(file: Path) -> None:
+def test_reload_does_not_block_on_a_pipe(file: Path) -> None:
     _, reread = load_reloadable_settings(str(file), [], {})
     file.unlink()
     os.mkfifo(file)
@@ -87,7 +87,7 @@ def test_without_a_file_the_shipped_one_is_read_again() -> None:
     assert settings == reread() == Settings()
 
 
-def test_a_demo_derives_the_same_again(file: Path) -> None:
+def test_demo_derives_the_same_settings_on_reload(file: Path) -> None:
     settings, reread = load_reloadable_settings(str(file), ["adversary.on=true"], {})
     third = _build_node_settings(reread(), 3)[2]
     assert (third.node.listen, third.node.state, third.node.join) == (
@@ -108,11 +108,11 @@ def test_sighup_reloads_all_or_nothing(spawn: Spawn, file: Path) -> None:
     node.wait_event("control_opened")
     file.write_text(
         dialled(3) + "[gossip]\ninterval_s = 60\n[node]\nstate = 5\n"
-    )  # --set has the interval, too
+    )  # --set overrides the interval too
     node.popen.send_signal(signal.SIGHUP)
     (reloaded,) = node.wait_event("settings_reloaded")
     assert reloaded["changed"] == ["streams.dialled"]
-    assert reloaded["needs_restart"] == []  # --state is the option's
+    assert reloaded["needs_restart"] == []  # the state comes from --state
     assert node.events("setting_changed", setting="streams.dialled", previous=1, value=3)
 
     file.write_text("[gossip]\nmax_members = 7\n" + dialled(99))
@@ -130,17 +130,17 @@ def test_sighup_reloads_all_or_nothing(spawn: Spawn, file: Path) -> None:
     assert node.stop() == 0
 
 
-def test_sighup_before_the_node_is_up_waits_for_it(spawn: Spawn, file: Path) -> None:
+def test_sighup_during_start_up_is_deferred(spawn: Spawn, file: Path) -> None:
     node = spawn(HeadlessNode, free_ports(1)[0], "--config", "my.toml")
-    wait_until(lambda: is_held(node), "the first line of gossipd.py")
+    wait_until(lambda: blocks_sighup(node), "the first line of gossipd.py")
     node.popen.send_signal(signal.SIGHUP)
     node.wait_event("settings_reloaded")
-    assert not is_held(node)
+    assert not blocks_sighup(node)
     assert node.stop() == 0
 
 
-def test_what_is_no_node_ends_by_sighup(spawn: Spawn) -> None:
-    """It begins as a copy of a process that holds SIGHUP back, so the signal waits for `main`."""
+def test_sighup_ends_a_command_that_runs_no_node(spawn: Spawn) -> None:
+    """The process is forked from one that blocks SIGHUP, so the signal waits for `main`."""
     playing = spawn(Process, "sim", "--nodes", "400", "--trials", "1000")
     playing.popen.send_signal(signal.SIGHUP)
     assert playing.wait_exit() == -signal.SIGHUP

@@ -1,4 +1,4 @@
-"""Real nodes with a secret: who may join, who may read, and what the others are told."""
+"""Real nodes with a cluster secret: who may join, who may read, and which errors the others get."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ HOSTS = 4
 
 
 def printed(folder: Path, name: str, *command: str) -> Path:
-    """Keep what a command prints in a file."""
+    """Save a command's output in a file."""
     file = folder / name
     with file.open("wb") as output:
         assert fork_server.run([*GOSSIPD, *command], stdout=output, cwd=folder).returncode == 0
@@ -40,7 +40,7 @@ def printed(folder: Path, name: str, *command: str) -> Path:
 
 
 def signed_by(stolen: Path) -> Path:
-    """Let the key of a pass sign a certificate, as only the secret may."""
+    """Sign a certificate with the key of a pass, although only the secret may sign."""
     signer = serialization.load_pem_private_key(stolen.read_bytes(), None)
     assert isinstance(signer, ec.EllipticCurvePrivateKey)
     own, ca = x509.load_pem_x509_certificates(stolen.read_bytes())
@@ -68,7 +68,7 @@ def read_with(file: Path, port: int) -> bytes:
         return b""
 
 
-def test_only_the_secret_or_a_pass_opens_a_cluster(tmp_path: Path) -> None:
+def test_only_the_secret_or_a_pass_grants_access(tmp_path: Path) -> None:
     secret, other = (printed(tmp_path, f"{name}.secret", "secret") for name in ("cluster", "other"))
     here = printed(tmp_path, "here.pass", "pass", HOST, "--secret", str(secret))
     elsewhere = printed(tmp_path, "elsewhere.pass", "pass", "10.0.0.9", "--secret", str(secret))
@@ -114,7 +114,7 @@ def reloaded(host: Host) -> list[str]:
     return host.run_command("reload")
 
 
-def test_a_secret_is_replaced_while_all_nodes_run_and_nobody_is_suspected(tmp_path: Path) -> None:
+def test_secret_rotation_in_a_running_cluster_raises_no_suspicion(tmp_path: Path) -> None:
     if reason := find_skip_reason():
         pytest.skip(reason)
     secret = printed(tmp_path, "cluster.secret", "secret")

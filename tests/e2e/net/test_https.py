@@ -1,4 +1,4 @@
-"""https as people have it: a real HAProxy at the usual port that tells its sites apart, and a real node."""
+"""HTTPS as deployed: a real node talks to a real HAProxy on port 443 that selects sites by SNI."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ frontend www
     http-request return status 200 if {{ hdr(host) -i {site} }}
     http-request return status 421
 """
-# On a network of its own, anybody may listen at port 443. All ends with the node.
+# In its own network namespace, any user may listen on port 443. Everything ends with the node.
 BESIDE_HAPROXY = f"""
 ip link set lo up
 {HAPROXY} -D -f "$1"
@@ -40,7 +40,7 @@ exec "$@"
 """
 
 
-def test_a_message_a_check_and_a_log_reach_a_site_by_https(
+def test_alerts_health_checks_and_logs_reach_a_site_over_https(
     spawn: Spawn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if HAPROXY is None:

@@ -1,4 +1,4 @@
-"""The certificates of docs/TLS.md satisfy other programs than ours, too."""
+"""The certificates that docs/TLS.md creates are accepted by other TLS implementations too."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.tls import HOST, stdlib_context
 
 
 @needs("openssl")
-def test_what_python_3_13_demands_is_in_the_certificates(tmp_path: Path) -> None:
-    """It is strict by default, and other Pythons are if they are told to be."""
+def test_certificates_pass_strict_verification(tmp_path: Path) -> None:
+    """Python 3.13 is strict by default, and older versions are on request."""
     making = part("docs/TLS.md", "A CA and certificates").partition("Name the files")[0]
     typed = re.findall(r"^    \$ (.*)", making.replace("\\\n", " "), re.MULTILINE)
     subprocess.run(["sh", "-ec", "\n".join(typed)], cwd=tmp_path, capture_output=True, check=True)
@@ -34,7 +34,7 @@ def test_what_python_3_13_demands_is_in_the_certificates(tmp_path: Path) -> None
         calling.wrap_bio(to_caller, to_answerer, server_hostname=HOST),
         answering.wrap_bio(to_answerer, to_caller, server_side=True),
     ]
-    for end in 2 * ends:  # each says something twice
+    for end in 2 * ends:  # each side sends two flights
         try:
             end.do_handshake()
         except ssl.SSLWantReadError:

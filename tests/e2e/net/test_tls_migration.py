@@ -1,4 +1,4 @@
-"""Nodes with TLS: a cluster that moves to it, and a start that can't be."""
+"""Real nodes with TLS: migrating a running cluster, and starts that must fail."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NODES = 5
 
 
 def run(node: HeadlessNode, command: str) -> None:
-    """Let a node do what `gossipd.py call` would ask of it."""
+    """Run a command on a node, as `gossipd.py call` would."""
     node.wait_event("control_opened")
     client = RawControlClient(connect(node.home / f"{node.port}.sock"))
     assert client.run(command)["ok"]
@@ -36,13 +36,13 @@ def run(node: HeadlessNode, command: str) -> None:
 
 
 def all_run(nodes: Sequence[HeadlessNode], command: str) -> None:
-    """Let each node do so."""
+    """Run a command on each node."""
     for node in nodes:
         run(node, command)
 
 
 def have_pulled(callers: Sequence[HeadlessNode], peers: Sequence[HeadlessNode], since: str) -> bool:
-    """Tell whether each of the callers has pulled from each of the peers since then."""
+    """Return whether each client has pulled from each peer since the given time."""
     wanted = {peer.address for peer in peers}
     return all(
         wanted - {node.address}
@@ -70,10 +70,10 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
                 tls__mode=mode,
                 **{f"tls__{name}": path for name, path in tls.items()},
                 tls__handshake_timeout_s=10,
-                tls__hello_wait_s=0.5,  # a busy caller is slow to speak
+                tls__hello_wait_s=0.5,  # a busy client is slow to send its hello
                 control__socket=tmp_path / f"{ports[n]}.sock",
                 gossip__interval_s=10,
-                pull__pull_timeout_s=30,  # a busy machine is slow to answer
+                pull__pull_timeout_s=30,  # a busy host is slow to reply
                 node__data_dir=tmp_path / f"n{n}",
                 http__listen="" if n else f":{http}",
             )
@@ -91,8 +91,8 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
                 assert nodes[n].stop() == 0
                 past.append(nodes[n])
                 nodes[n] = begin(n, mode)
-                nodes[n].wait_event("pull_finished")  # it is ready: of the cluster again
-        assert b"127.0.0.1" not in fetch(ports[0])  # who speaks plain text gets no table
+                nodes[n].wait_event("pull_finished")  # ready means that it has rejoined the cluster
+        assert b"127.0.0.1" not in fetch(ports[0])  # a plaintext client gets no table
         nodes[0].wait_event("tls_refused", reason="tls_plain_caller", caller=HOST)
         with urllib.request.urlopen(f"http://{HOST}:{http}/metrics", timeout=DEADLINE_S) as answer:
             found = parse_samples(answer.read().decode())
@@ -104,13 +104,13 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
             assert {event["reason"] for event in node.events("member_blacklisted")} <= {"left"}
             for never in ("strike_given", "greenlet_crashed", "tls_reload_failed"):
                 assert node.events(never) == []
-            for failed in node.events("pull_failed"):  # as by any restart, whatever was under way then
+            for failed in node.events("pull_failed"):  # any restart fails the requests in flight
                 cut_off = "it ended the connection" in failed.get("detail", "")
                 assert cut_off or not failed["reason"].startswith("tls"), failed
         assert [node.stop() for node in nodes] == [0] * NODES
 
 
-def test_a_new_key_that_all_can_read_is_told_of_at_the_reload(tmp_path: Path) -> None:
+def test_reload_warns_of_a_new_world_readable_key(tmp_path: Path) -> None:
     files = write_tls_files(tmp_path / "n1")
     tls = {f"tls__{name}": getattr(files, name) for name in ("mode", "cert", "key", "ca")}
     Path(files.key).chmod(0o600)
@@ -124,7 +124,7 @@ def test_a_new_key_that_all_can_read_is_told_of_at_the_reload(tmp_path: Path) ->
         node.wait_event("key_exposed", setting="tls.key")
 
 
-def test_a_node_with_a_wrong_file_does_not_start_and_says_which(tmp_path: Path) -> None:
+def test_node_with_an_unusable_file_fails_to_start_and_names_it(tmp_path: Path) -> None:
     with starting(tmp_path) as start:
         node = start(HeadlessNode, free_ports(1)[0], *settings(tls__mode="require", tls__cert="no.pem"))
         assert node.wait_exit() == 2
@@ -133,11 +133,11 @@ def test_a_node_with_a_wrong_file_does_not_start_and_says_which(tmp_path: Path) 
 
 
 def test_a_node_without_tls_imports_none_of_it() -> None:
-    # In a process of its own, for the tests have imported it.
+    # Use a new process, because this one has already imported TLS.
     code = "import sys, gossip.agent.daemon; sys.exit('gossip.net.tls.policy' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
-def test_a_node_with_tls_leaves_the_big_library_to_a_child() -> None:
+def test_node_with_tls_imports_cryptography_only_in_a_child() -> None:
     code = "import sys, gossip.net.tls.listener; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

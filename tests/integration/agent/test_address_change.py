@@ -1,4 +1,4 @@
-"""A node whose machine got another IP is the same node; a copy of one that lives is not."""
+"""A node whose host gets a new IP keeps its identity; a copy of a running node does not."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class NodeAt(Node):
 
 
 def seen_by(node: Node) -> dict[str, str]:
-    """Return the status of each node that this one knows, by address."""
+    """Return the status of each node that this node knows, by address."""
     return {row["address"]: row["status"] for row in json.loads(node.ask("members --json")[0])}
 
 
@@ -41,10 +41,10 @@ def wait_saved(folder: Path, *texts: str) -> None:
 
 
 @pytest.mark.parametrize("kind", [Node, *ALL_RELEASED])
-def test_a_node_with_another_ip_keeps_all_and_its_old_entry_goes(
+def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
     spawn: Spawn, tmp_path: Path, kind: type[Node]
 ) -> None:
-    never = settings(suspicion__refused_s=60)  # does it find a death by itself
+    never = settings(suspicion__refused_s=60)  # so that it does not detect the death by itself
     other: Node = spawn(kind, free_ports(1)[0], *never)
     port, sink, blocked = free_ports(3)
     data = tmp_path / "data"
@@ -73,7 +73,7 @@ def test_a_node_with_another_ip_keeps_all_and_its_old_entry_goes(
     assert [(event["node"], event["state"]) for event in said] == [(before.address, 7)]
 
 
-def test_a_copy_of_a_node_that_lives_makes_a_key_of_its_own(spawn: Spawn, tmp_path: Path) -> None:
+def test_copy_of_a_running_node_generates_its_own_key(spawn: Spawn, tmp_path: Path) -> None:
     other: Node = spawn(Node, free_ports(1)[0])
     port = free_ports(1)[0]
     original: NodeAt = spawn(
@@ -90,13 +90,13 @@ def test_a_copy_of_a_node_that_lives_makes_a_key_of_its_own(spawn: Spawn, tmp_pa
     assert other.events("member_blacklisted") == []
 
 
-# Which file is whose, and crashes amid a move.
+# Which snapshot belongs to which node, and crashes during a move.
 
 Place = tuple[Address, Address, Address]
 
 
 @pytest.fixture
-def places(monkeypatch: pytest.MonkeyPatch) -> Place:
+def addresses_on_three_ips(monkeypatch: pytest.MonkeyPatch) -> Place:
     """The same port at three IPs."""
     monkeypatch.setattr(snapshot_store, "_SAVE_DELAY_S", 0.01)
     port = free_addresses(1)[0].port
@@ -112,23 +112,25 @@ def files(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.glob("*.json"))
 
 
-def test_a_crash_amid_a_move_loses_nothing_wherever_the_node_starts_next(
-    start: StartDaemon, places: Place, tmp_path: Path
+def test_crash_during_a_move_loses_nothing_wherever_the_node_starts_next(
+    start: StartDaemon, addresses_on_three_ips: Place, tmp_path: Path
 ) -> None:
-    first, second, third = places
+    first, second, third = addresses_on_three_ips
     node = start(first, data_dir=str(tmp_path))
     own = key(node)
     for at, following in ((first, third), (third, first), (first, second)):
         node.daemon.shut_down()
-        (tmp_path / f"{at.file_name}.json").rename(tmp_path / f"{second.file_name}.json")  # and then it died
+        (tmp_path / f"{at.file_name}.json").rename(
+            tmp_path / f"{second.file_name}.json"
+        )  # and then it crashed
         node = start(following, data_dir=str(tmp_path))
         assert (key(node), files(tmp_path)) == (own, [f"{following.file_name}.json"])
 
 
-def test_a_moved_node_leaves_another_one_alone_that_has_got_its_address(
-    start: StartDaemon, places: Place, tmp_path: Path
+def test_moved_node_sends_no_leave_for_an_address_that_another_node_has_taken(
+    start: StartDaemon, addresses_on_three_ips: Place, tmp_path: Path
 ) -> None:
-    first, second, third = places
+    first, second, third = addresses_on_three_ips
     node = start(first, data_dir=str(tmp_path))
     own = key(node)
     node.daemon.shut_down()
@@ -142,10 +144,10 @@ def test_a_moved_node_leaves_another_one_alone_that_has_got_its_address(
     assert key(heir) != own and first in witness.states() and not witness.blacklisted()
 
 
-def test_a_node_with_another_port_too_keeps_its_key_and_whom_people_blocked(
-    start: StartDaemon, places: Place, tmp_path: Path
+def test_node_with_a_new_ip_and_port_keeps_its_key_and_blocks(
+    start: StartDaemon, addresses_on_three_ips: Place, tmp_path: Path
 ) -> None:
-    first, _, blocked = places
+    first, _, blocked = addresses_on_three_ips
     node = start(first, data_dir=str(tmp_path))
     own = key(node)
     node.daemon.block(blocked)
@@ -155,12 +157,14 @@ def test_a_node_with_another_port_too_keeps_its_key_and_whom_people_blocked(
         assert (key(node), [view.address for view in node.daemon.blacklist()]) == (own, [str(blocked)])
         assert files(tmp_path) == [f"{moved.file_name}.json"]
         node.daemon.shut_down()
-    own_address = start(blocked, data_dir=str(tmp_path))  # which this machine has got now
+    own_address = start(blocked, data_dir=str(tmp_path))  # an IP that this host has now
     assert not own_address.daemon.blacklist()
 
 
-def test_nodes_that_share_a_folder_keep_their_own(start: StartDaemon, places: Place, tmp_path: Path) -> None:
-    first, second, _ = places
+def test_nodes_that_share_a_directory_keep_their_own_snapshots(
+    start: StartDaemon, addresses_on_three_ips: Place, tmp_path: Path
+) -> None:
+    first, second, _ = addresses_on_three_ips
     node = start(first, data_dir=str(tmp_path))
     until(lambda: files(tmp_path), "a save")
     neighbour = start(second, data_dir=str(tmp_path))

@@ -1,4 +1,4 @@
-"""Daemons on loopback, in one process: gossip, the user's orders, start and stop, and greenlets that die."""
+"""Daemons on loopback, in one process: gossip, user commands, start and stop, and crashing greenlets."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_ipv6_nodes_gossip(start: StartDaemon) -> None:
     until(lambda: all(node.states() == {one: 1, other: 2} for node in pair))
 
 
-def test_what_a_peer_says_of_others_is_verified_before_it_is_believed(start: StartDaemon) -> None:
+def test_hints_about_other_nodes_are_verified_before_they_are_accepted(start: StartDaemon) -> None:
     one, liar, honest, nobody = free_addresses(4)
     now = int(time.time())
     table = f"{liar},{now},1\n{honest},{now + 30},9\n{nobody},{now},5\n{one},{now + 20},7\n".encode()
@@ -73,10 +73,10 @@ def test_an_adversarial_node_is_blacklisted_and_goes_on_pulling(start: StartDaem
     until(lambda: all(not node.blacklisted() and len(node.states()) == 3 for node in good), "the forgiveness")
 
 
-# The user's orders.
+# User commands.
 
 
-def test_a_node_with_a_wrong_address_lists_others_and_says_that_nobody_calls_it(start: StartDaemon) -> None:
+def test_node_with_a_wrong_advertised_address_reports_no_inbound_connections(start: StartDaemon) -> None:
     one, other, wrong = free_addresses(3)
     known = start(one)
     lost = start(other, one, advertise=str(wrong))
@@ -106,7 +106,7 @@ def test_join_reports_what_it_found(start: StartDaemon) -> None:
         assert (report.failure, report.state, report.entries) == (None, None, 0)
 
     start(one, listen=f"0.0.0.0:{one.port}", advertise=str(one))
-    report = node.daemon.join(Address("127.0.0.9", one.port))  # answers, and calls itself 127.0.0.1
+    report = node.daemon.join(Address("127.0.0.9", one.port))  # replies, but advertises 127.0.0.1
     assert (report.failure, report.state, report.entries) == (None, None, 1)
     until(lambda: one in node.states(), "the node under the address that it gave")
     with pytest.raises(ValueError, match="this node itself"):
@@ -131,7 +131,7 @@ def test_two_joins_of_one_address_share_one_pull(start: StartDaemon) -> None:
         assert [join.value.failure for join in joins] == [None] * 3
 
 
-def test_a_blocked_member_is_gone_until_it_is_unblocked(start: StartDaemon) -> None:
+def test_blocked_member_is_excluded_until_unblocked(start: StartDaemon) -> None:
     one, other = free_addresses(2)
     node, _ = start(one, other), start(other, one)
     until(lambda: other in node.states())
@@ -146,7 +146,7 @@ def test_a_blocked_member_is_gone_until_it_is_unblocked(start: StartDaemon) -> N
     until(lambda: other in node.states(), "the return of the unblocked one")
 
 
-def test_names_are_looked_up_and_those_that_stand_for_nobody_are_told_and_tried_again(
+def test_join_names_are_resolved_and_failures_are_logged_and_retried(
     start: StartDaemon,
 ) -> None:
     one, other = free_addresses(2)
@@ -158,7 +158,7 @@ def test_names_are_looked_up_and_those_that_stand_for_nobody_are_told_and_tried_
     until(lambda: other in node.states(), "the join by name")
 
 
-def test_a_look_up_that_hangs_is_made_once_and_holds_up_neither_the_rounds_nor_the_stop(
+def test_hanging_lookup_runs_once_and_delays_neither_rounds_nor_shutdown(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
@@ -176,10 +176,10 @@ def test_a_look_up_that_hangs_is_made_once_and_holds_up_neither_the_rounds_nor_t
     assert lookups == ["slow.example:5001"]
 
 
-# Start, stop and death.
+# Start, stop and crashes.
 
 
-def test_a_restart_finds_its_port_and_a_port_in_use_is_an_error(start: StartDaemon) -> None:
+def test_restart_reuses_its_port_and_a_port_in_use_is_an_error(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     for _ in range(3):
         node = start(one)
@@ -215,7 +215,7 @@ def test_shutting_down_lets_an_open_pull_finish_and_begins_no_other(start: Start
         assert node.pull_count(slow) == 1
         assert peer.errors == []
         with connect_client(other.address) as sock:
-            in_thread(read_to_end, sock)  # by then every earlier caller is known
+            in_thread(read_to_end, sock)  # by then every earlier client has been accepted
         assert len(other.client_ips) == 1
     with pytest.raises(ConnectionRefusedError):
         connect_client(one)
@@ -235,7 +235,7 @@ def test_shutting_down_takes_shutdown_s_at_most_and_ends_a_join_that_waits(start
         assert len(silent.client_ips) == 1
 
 
-def test_shutting_down_ends_callers_that_still_wait(start: StartDaemon) -> None:
+def test_shutting_down_disconnects_waiting_clients(start: StartDaemon) -> None:
     (one,) = free_addresses(1)
     node = start(one)
     node.daemon.set_adversary("silent")
@@ -261,7 +261,7 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) 
                     ended.set()
                     return
             except TimeoutError:
-                conn.sendall(b"\n")  # a sign of life
+                conn.sendall(b"\n")  # a heartbeat
 
     with FakePeer(behave) as peer:
         node = start(one)
@@ -273,7 +273,7 @@ def test_a_stream_that_opens_while_the_node_stops_is_closed(start: StartDaemon) 
         dialling.get(timeout=WAIT_TIMEOUT_S)
 
 
-def test_a_round_that_crashes_is_told_and_stops_the_node(
+def test_crash_in_a_round_is_logged_and_stops_the_node(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
@@ -286,7 +286,7 @@ def test_a_round_that_crashes_is_told_and_stops_the_node(
     assert "ZeroDivisionError" in str(crash["traceback"])
 
 
-def test_a_crash_in_one_pull_is_told_and_the_node_goes_on(
+def test_crash_in_one_pull_is_logged_and_the_node_continues(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, other = free_addresses(2)
@@ -303,12 +303,12 @@ def test_a_crash_in_one_pull_is_told_and_the_node_goes_on(
     until(lambda: node.states()[other] == 5, "news after the crash")
 
 
-def test_a_crash_while_answering_is_told_and_the_node_goes_on(
+def test_crash_while_replying_is_logged_and_the_node_continues(
     start: StartDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (one,) = free_addresses(1)
     node = start(one)
-    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # put back at the end
+    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
     report_hub_errors(node.daemon, node.log)
     with monkeypatch.context() as broken:
         broken.setattr(node.daemon._node, "reply_to", lambda *args: 1 / 0)

@@ -1,4 +1,4 @@
-"""Keys that every user of the machine can read."""
+"""Detection of key files that every user of the host can read."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from gossip.config.loader import load_settings
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Give a folder that all can enter, which those of pytest aren't."""
+    """Yield a world-searchable directory; pytest's own are private."""
     with TemporaryDirectory() as path:
         Path(path).chmod(0o755)
         yield Path(path)
 
 
-def test_a_key_that_all_can_read_comes_with_what_mends_it(folder: Path) -> None:
+def test_world_readable_key_is_reported_with_a_remedy(folder: Path) -> None:
     secret = folder / "a key"
     secret.write_text("Bearer x")
     sets = [f"log.sinks=https://h/#authorization={secret}", f"node.data_dir={folder}"]
@@ -37,7 +37,7 @@ def test_a_key_that_all_can_read_comes_with_what_mends_it(folder: Path) -> None:
         assert len(careful) == is_exposed
 
 
-def test_no_private_folder_excuses_a_certificates_key_that_all_may_read(tmp_path: Path) -> None:
+def test_world_readable_tls_key_is_reported_even_in_a_private_directory(tmp_path: Path) -> None:
     key = tmp_path / "key.pem"
     key.touch(0o644)
     tls = [f"tls.{name}={key}" for name in ("ca", "cert", "key")]
@@ -56,7 +56,7 @@ def test_no_private_folder_excuses_a_certificates_key_that_all_may_read(tmp_path
         """hooks.run = ["member-failed=curl -H 'Authorization: Bearer letmein' https://h/"]""",
     ],
 )
-def test_a_settings_file_with_a_key_is_one(folder: Path, line: str) -> None:
+def test_settings_file_that_contains_a_key_counts_as_a_key_file(folder: Path, line: str) -> None:
     file = folder / "gossipd.toml"
     file.write_text(f'node.data_dir = "/data"\n{line}')
     file.chmod(0o644)

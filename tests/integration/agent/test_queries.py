@@ -1,4 +1,4 @@
-"""Questions over sockets: between real nodes, and to peers that answer with nonsense."""
+"""Queries over sockets: between real nodes, and to peers that send malformed responses."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ pytestmark = ON_LOOPBACK
         (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
         (b"10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
         (b"#answer 99999\n", QueryError("it did not hear the question in time")),
-        # Read on while more is there, a line without an end would stop the whole node.
+        # Without a limit, reading an endless line would block the whole node.
         (b"x" * 2_000_000, QueryError("it did not hear the question in time")),
     ],
 )
-def test_what_a_peer_answers(said: bytes, found: str | QueryError) -> None:
+def test_responses_are_parsed_or_rejected(said: bytes, found: str | QueryError) -> None:
     with FakePeer(sends(said)) as peer:
         try:
             assert send_query(peer.address, b"#question", 20.0, None) == found
@@ -47,7 +47,7 @@ def test_what_a_peer_answers(said: bytes, found: str | QueryError) -> None:
             assert str(none) == str(found)
 
 
-def test_a_peer_that_says_little_costs_the_given_time_only() -> None:
+def test_trickling_peer_costs_only_the_timeout() -> None:
     with FakePeer(sends(keep_open=True)) as peer, pytest.raises(QueryError, match=r"no answer within 0\.1 s"):
         send_query(peer.address, b"#question", 0.1, None)
     drip = [b"x", 0.0002] * 9000
@@ -57,7 +57,7 @@ def test_a_peer_that_says_little_costs_the_given_time_only() -> None:
         send_query(peer.address, b"#question", 1.0, None)
 
 
-def test_the_search_for_an_answer_ends_when_its_caller_leaves() -> None:
+def test_handler_is_killed_when_its_client_disconnects() -> None:
     ours, theirs = socket.socketpair()
     searching = gevent.spawn(serve_query, ours, lambda: gevent.sleep(600), 1.0)
     gevent.sleep(0)
@@ -90,7 +90,7 @@ def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> Non
 
 
 class Programs:
-    """A control socket with programs that say this to each question of the name `load`."""
+    """A fake control socket whose programs give these replies to each query named `load`."""
 
     def __init__(self, *replies: QueryReply) -> None:
         self.replies = replies
@@ -116,7 +116,7 @@ class Programs:
         ((QueryReply(1, "é" * MAX_ANSWER_BYTES),), ("", "its answer has 16384 bytes; at most 8192 fit")),
     ],
 )
-def test_programs_answer_those_whom_the_settings_allow_and_hooks_the_rest(
+def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
     start: StartDaemon, replies: tuple[QueryReply, ...], said: tuple[str, str]
 ) -> None:
     asker, open_one, closed_one = free_addresses(3)
@@ -138,7 +138,7 @@ def test_programs_answer_those_whom_the_settings_allow_and_hooks_the_rest(
     assert [answer.text for answer in answers] == ["a hook"] * 3
 
 
-def test_a_machine_that_is_gone_for_good_is_forgotten_where_this_node_is_obeyed(start: StartDaemon) -> None:
+def test_retire_removes_the_tombstone_on_nodes_that_trust_the_sender(start: StartDaemon) -> None:
     asker, obeys, refuses, gone = free_addresses(4)
     nodes = [start(asker), start(obeys, asker), start(refuses, asker)]
     dead = start(gone, asker)

@@ -1,4 +1,4 @@
-"""Changing settings in the core: every part of a node applies them, and what follows."""
+"""Changing settings in the core: every component applies them, with the expected consequences."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from tests.support.core.harness import (
 from tests.support.live_settings import LIVE, other_value, with_other_value
 
 _BY_CHANCE = {"_rng", "_tick_at", "_wake_at", "_signatures", "_by_network", "version"}
-_LEFT_OUT = _BY_CHANCE | {"shown", "_withholds"}  # the node holds all that is in these
+_LEFT_OUT = _BY_CHANCE | {"shown", "_withholds"}  # containers whose contents count as the node's state
 
 
 def held(thing: object, known: dict[int, object]) -> object:
-    """Return an object's state as plain values, without what chance or the number of changes decides.
+    """Return an object's state as plain values, omitting whatever depends on chance or the number of changes.
 
-    `known` gets the state of each object, for many parts hold the same ones.
+    `known` caches the state of each object, because many components share the same ones.
     """
     if id(thing) in known:
         return known[id(thing)]
@@ -51,7 +51,7 @@ def held(thing: object, known: dict[int, object]) -> object:
 
 
 @pytest.mark.parametrize("key", LIVE)
-def test_after_a_round_a_changed_node_is_as_one_that_began_so(key: str) -> None:
+def test_after_a_round_a_reconfigured_node_equals_one_started_with_those_settings(key: str) -> None:
     changed = NodeHarness(node={"join": ("10.0.1.1:5001",)})
     settings = with_other_value(changed.settings, key)
     born = NodeHarness()
@@ -68,7 +68,7 @@ def test_after_a_round_a_changed_node_is_as_one_that_began_so(key: str) -> None:
     assert held(changed.node, {}) == held(born.node, {})
 
 
-# What follows.
+# Consequences of a change.
 
 
 def changed(world: NodeHarness, **values: object) -> Output:
@@ -83,7 +83,7 @@ def rounds_of(out: Output) -> list[Schedule]:
 
 
 @pytest.mark.parametrize("interval_s", [0.5, 60.0])
-def test_rounds_of_another_length_begin_at_a_random_phase(interval_s: float) -> None:
+def test_new_round_interval_starts_at_a_random_phase(interval_s: float) -> None:
     firsts = set()
     for seed in range(20):
         world = NodeHarness(seed)
@@ -96,7 +96,7 @@ def test_rounds_of_another_length_begin_at_a_random_phase(interval_s: float) -> 
     assert len(firsts) > 5
 
 
-def test_a_change_of_something_else_leaves_the_round_as_it_is() -> None:
+def test_unrelated_change_keeps_the_round_schedule() -> None:
     assert rounds_of(changed(NodeHarness(), streams__dialled=1)) == []
 
 
@@ -112,7 +112,7 @@ def test_trust_changes_what_hearsay_does() -> None:
     ]
 
 
-def test_another_name_and_other_tags_are_told_at_once() -> None:
+def test_new_name_and_tags_are_announced_at_once() -> None:
     world = NodeHarness()
     world.admit(A)
     stream = world.open_outbound(A)
@@ -128,7 +128,7 @@ def test_fewer_streams_are_dialled_from_now_on() -> None:
     assert dialled_peers(world.connect_and_reply(A, world.record(A))) == []
 
 
-def test_who_is_a_member_stays_one_when_the_table_may_hold_fewer() -> None:
+def test_lower_member_limit_evicts_no_member() -> None:
     world = NodeHarness()
     world.admit(A, B)
     changed(world, gossip__max_members=1)
@@ -138,7 +138,7 @@ def test_who_is_a_member_stays_one_when_the_table_may_hold_fewer() -> None:
     assert events_of_type(out, ev.CandidateRefused) == [ev.CandidateRefused(C, "table_full")]
 
 
-def test_a_lower_bound_of_failures_holds_from_the_next_one_on() -> None:
+def test_lower_failure_threshold_applies_from_the_next_failure() -> None:
     world = NodeHarness()
     world.admit_legacy(A)
     changed(world, blacklist__failures_to_blacklist=1)
@@ -147,7 +147,7 @@ def test_a_lower_bound_of_failures_holds_from_the_next_one_on() -> None:
     assert A in world.blacklisted()
 
 
-def test_a_larger_budget_of_checks_counts_from_the_next_round_on() -> None:
+def test_larger_probe_budget_applies_from_the_next_round() -> None:
     world = NodeHarness(attention={"checks_per_round": 1, "joining_rounds": 0})
     a, *_ = world.admit_legacy(A, B, C, D)
     world.tick()
@@ -161,7 +161,7 @@ def test_a_larger_budget_of_checks_counts_from_the_next_round_on() -> None:
     assert len(world.node._hearsay.queue) == 0
 
 
-def test_lines_are_read_by_the_limits_of_now() -> None:
+def test_lines_are_parsed_with_the_current_limits() -> None:
     world = NodeHarness()
     world.admit(A)
     changed(world, pull__max_lines=1)
@@ -170,13 +170,13 @@ def test_lines_are_read_by_the_limits_of_now() -> None:
     assert isinstance(finished, ev.PullFinished) and finished.lines == 1
 
 
-def test_other_names_to_join_are_asked_for_in_the_next_round() -> None:
+def test_new_join_names_are_resolved_in_the_next_round() -> None:
     world = NodeHarness(node={"join": (str(A),)})
     world.tick()
     world.node.handle_join([A], world.now)
     world.reply(A, world.entry(A))
     asked = [ResolveJoinNames() in world.tick().effects for _ in range(5)]
-    assert asked == [True, False, True, False, False]  # the waits double
+    assert asked == [True, False, True, False, False]  # the back-off doubles
     changed(world, node__join=(str(A), str(B)))
     assert ResolveJoinNames() in world.tick().effects
     assert requested_peers(world.node.handle_join([A, B], world.now).effects) == [B]
@@ -184,7 +184,7 @@ def test_other_names_to_join_are_asked_for_in_the_next_round() -> None:
     assert all(ResolveJoinNames() not in world.tick().effects for _ in range(9))
 
 
-def test_a_shorter_history_cuts_stories_and_none_drops_them() -> None:
+def test_shorter_history_truncates_member_reports_and_zero_drops_them() -> None:
     told = Provenance(10, 100)
     for strikes in range(6):
         told.observe_events([ev.StrikeGiven(A, "rejected_lines", strikes)], 1.0 + strikes)
@@ -195,7 +195,7 @@ def test_a_shorter_history_cuts_stories_and_none_drops_them() -> None:
     assert told.entries_for(A) == []
 
 
-def test_a_table_is_rendered_at_the_pace_of_now() -> None:
+def test_table_is_rendered_at_the_current_rate() -> None:
     world = NodeHarness(listener={"render_min_s": 60.0})
     table = world.node.table
     for number in range(1000):
@@ -208,7 +208,7 @@ def test_a_table_is_rendered_at_the_pace_of_now() -> None:
     assert late.line in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
 
 
-def test_another_name_and_other_tags_are_told_on_all_streams_at_once() -> None:
+def test_new_name_and_tags_are_broadcast_on_all_streams_at_once() -> None:
     world = NodeHarness()
     world.admit(A, B)
     streams = [world.open_outbound(A), world.open_outbound(B)]

@@ -36,7 +36,7 @@ pytestmark = ON_LOOPBACK
 
 @pytest.fixture
 def one(start: StartDaemon) -> RunningDaemon:
-    """A node that nobody else knows."""
+    """A node without peers."""
     return start(free_addresses(1)[0])
 
 
@@ -50,8 +50,8 @@ def set_(node: RunningDaemon, *texts: str) -> None:
 
 
 @pytest.mark.parametrize("key", [key for key in LIVE if key.startswith("listener.")])
-def test_a_changed_listener_is_as_one_that_was_opened_so(one: RunningDaemon, key: str) -> None:
-    assert one.daemon.set_adversary("frame") is None  # which listens at four more
+def test_reconfigured_listener_equals_one_opened_with_those_settings(one: RunningDaemon, key: str) -> None:
+    assert one.daemon.set_adversary("frame") is None  # it listens at four aliases too
     set_(one, f"{key}={other_value(key)}")
     (port,) = free_addresses(1)
     fresh = one.daemon._listen_at(*port)
@@ -79,7 +79,7 @@ def test_rounds_follow_a_new_interval(start: StartDaemon) -> None:
     assert changed == [("gossip.interval_s", 600.0, 0.05), ("node.join", (), (str(peer),))]
 
 
-def test_a_pull_has_the_time_of_now(start: StartDaemon) -> None:
+def test_pull_uses_the_current_timeout(start: StartDaemon) -> None:
     one = start(free_addresses(1)[0], pull_timeout_s=2 * WAIT_TIMEOUT_S)
     with FakePeer(lambda conn, peer: peer.hold()) as silent:
         set_(one, "pull.quiet_s=0.05", "pull.pull_timeout_s=0.1")
@@ -90,14 +90,14 @@ def test_a_pull_has_the_time_of_now(start: StartDaemon) -> None:
     assert 90 <= failed.duration_ms < 1000 * WAIT_TIMEOUT_S
 
 
-def test_an_answer_has_the_time_of_now(one: RunningDaemon) -> None:
+def test_reply_uses_the_current_timeout(one: RunningDaemon) -> None:
     set_(one, "listener.answer_timeout_s=0.1")
     one.daemon.set_adversary("silent")
     with connect_client(one.address) as caller:
         until(lambda: has_ended(caller), "the end of an answer that never comes")
 
 
-def test_callers_beyond_a_new_bound_go(one: RunningDaemon) -> None:
+def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
     one.daemon.set_adversary("silent")
     callers = [connect_client(one.address) for _ in range(4)]
     until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
@@ -109,16 +109,16 @@ def test_callers_beyond_a_new_bound_go(one: RunningDaemon) -> None:
         caller.close()
 
 
-def test_callers_that_speak_at_once_after_a_lower_bound_harm_nobody(
+def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
     one: RunningDaemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # put back at the end
+    monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
     report_hub_errors(one.daemon, one.log)  # type: ignore[arg-type]
     one.daemon.set_adversary("silent")  # which keeps them waiting
     callers = [connect_client(one.address) for _ in range(4)]
     until(lambda: one.daemon.stats().clients == 4, "callers")
     set_(one, "listener.max_callers=1")
-    for caller in callers:  # the node sees them all in one look
+    for caller in callers:  # the node finds them all in one poll
         caller.sendall(b"#ask\n")
     until(lambda: one.daemon.stats().clients <= 1, "the end of those beyond the bound")
     for caller in callers:
@@ -128,7 +128,7 @@ def test_callers_that_speak_at_once_after_a_lower_bound_harm_nobody(
     assert (one.log.named("hub_error"), one.daemon.exit_status) == ([], 0)
 
 
-def test_the_attack_that_y_switches_on_is_the_one_of_now(one: RunningDaemon) -> None:
+def test_y_command_starts_the_currently_configured_strategy(one: RunningDaemon) -> None:
     set_(one, "adversary.strategy=forge")
     assert next(iter(one.daemon.strategies())) == "forge"
 
@@ -144,12 +144,12 @@ def test_a_change_does_not_start_a_stopped_node_again(one: RunningDaemon) -> Non
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A path short enough, whatever the temporary folder's name."""
+    """A socket path that is short enough, whatever the temporary directory's name."""
     monkeypatch.chdir(tmp_path)
     return Path("c.sock")
 
 
-def test_a_control_socket_takes_as_many_clients_as_may_be_now(path: Path) -> None:
+def test_control_socket_uses_the_current_client_limit(path: Path) -> None:
     with control_sockets(path) as serve:
         served = serve()
         first = served.connect_raw()
@@ -173,7 +173,7 @@ def writer(tmp_path: Path) -> Iterator[LogWriter]:
     opened.close(5)
 
 
-def test_every_node_of_a_log_logs_from_its_new_level_on(writer: LogWriter, tmp_path: Path) -> None:
+def test_new_log_level_applies_to_every_node_of_the_log(writer: LogWriter, tmp_path: Path) -> None:
     logs = EventLog(writer, "warning")
     nodes = [logs.bind("a"), logs.bind("b"), logs.bind("a")]
     kinds = (

@@ -1,4 +1,4 @@
-"""Leaving and coming back: the leaving notice, a stop within its time, and what a data folder keeps."""
+"""Leaving and rejoining: the leave record, a shutdown within its deadline, and what a snapshot preserves."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def on_disk(folder: str, address: Address) -> Snapshot | None:
         shutil.rmtree(copy)
 
 
-def told(node: RunningDaemon) -> int:
-    """Return the time of the word that callers see, in milliseconds."""
+def served_timestamp_ms(node: RunningDaemon) -> int:
+    """Return the timestamp of the record that clients see, in milliseconds."""
     return int(node.daemon._node.table.render().split(b"\n")[1].split()[2])
 
 
-def kept_members(folder: str, address: Address) -> set[Address]:
+def members_on_disk(folder: str, address: Address) -> set[Address]:
     kept = on_disk(folder, address)
     return {member.entry.address for member in kept.members} if kept is not None else set()
 
@@ -64,7 +64,7 @@ def blacklist_on_disk(folder: str, address: Address) -> tuple[PersistedTombstone
 # Leaving.
 
 
-def test_a_member_that_leaves_says_so_and_may_come_back(start: StartDaemon) -> None:
+def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:
     addresses = free_addresses(4)
     nodes = [start(address, *addresses) for address in addresses]
     until(lambda: all(len(node.states()) == 4 for node in nodes), "four members at all four")
@@ -77,7 +77,7 @@ def test_a_member_that_leaves_says_so_and_may_come_back(start: StartDaemon) -> N
     until(lambda: all(node.states().get(leaver.address) == 4 for node in rest), "the return")
 
 
-def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
+def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
     start: StartDaemon, folder: str
 ) -> None:
     (one,) = free_addresses(1)
@@ -97,22 +97,22 @@ def test_silent_members_hold_up_a_stop_for_shutdown_s_at_most_and_all_is_kept(
         is_silent.append(True)
         until(lambda: held, "a call that hangs")
         node.daemon.shut_down()
-        assert kept_members(folder, one) == peers
+        assert members_on_disk(folder, one) == peers
         assert node.log.rendered[-1][0] == "node_stopped"
         node.daemon.shut_down()
         assert len(node.log.named("node_stopped")) == 1
 
 
-# Coming back.
+# Rejoining.
 
 
 def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, folder: str) -> None:
     one, other, third = free_addresses(3)
     for end in (RunningDaemon.vanish, RunningDaemon.shut_down):
-        own = f"{folder}-{end.__name__}"  # one that vanished may be amid saving
+        own = f"{folder}-{end.__name__}"  # a vanished node may be in the middle of a save
         rest = [start(other, state=2), start(third, other, state=3)]
         node = start(one, other, state=1, data_dir=own)
-        until(lambda: kept_members(own, one) == {other, third}, "both members on disk")  # noqa: B023
+        until(lambda: members_on_disk(own, one) == {other, third}, "both members on disk")  # noqa: B023
         end(node)
         again = start(one, state=5, data_dir=own)
         assert again.states() == {one: 5, other: 2, third: 3}
@@ -123,7 +123,7 @@ def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, folder: str
             stopped.vanish()
 
 
-def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: StartDaemon, folder: str) -> None:
+def test_overrides_persist_until_the_settings_change_them(start: StartDaemon, folder: str) -> None:
     (one,) = free_addresses(1)
     node = start(one, state=1, data_dir=folder)
     node.daemon.set_state(7)
@@ -136,7 +136,7 @@ def test_what_was_set_by_hand_is_kept_until_the_settings_change_it(start: StartD
     assert (again.states(), again.daemon.members()[0].tags) == ({one: 2}, {"role": "db"})
 
 
-def test_blocks_the_blacklist_and_what_happened_are_kept(start: StartDaemon, folder: str) -> None:
+def test_blocks_tombstones_and_history_persist(start: StartDaemon, folder: str) -> None:
     one, blocked, refused, alive = free_addresses(4)
     peer = start(alive)
     start(blocked)
@@ -167,7 +167,7 @@ def test_blocks_the_blacklist_and_what_happened_are_kept(start: StartDaemon, fol
     ]
 
 
-def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: StartDaemon, folder: str) -> None:
+def test_peers_accept_a_node_that_crashed_during_a_burst_of_changes(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     peer = start(other)
     for state in (1, 2, 3):
@@ -178,18 +178,16 @@ def test_others_believe_a_node_that_crashed_amid_a_burst_of_changes(start: Start
         node.vanish()
 
 
-def test_the_own_time_only_grows_also_in_a_burst_of_changes_and_across_crashes(
-    start: StartDaemon, folder: str
-) -> None:
+def test_own_timestamp_is_monotonic_across_bursts_and_crashes(start: StartDaemon, folder: str) -> None:
     (one,) = free_addresses(1)
     times = []
     for _ in range(3):
         node = start(one, data_dir=folder)
         until(lambda: on_disk(folder, one), "the first save")
-        times.append(told(node))
+        times.append(served_timestamp_ms(node))
         for state in range(1, 10):
             node.daemon.set_state(state)
-            times.append(told(node))
+            times.append(served_timestamp_ms(node))
         node.vanish()
         until(lambda: 1000 * time.time() >= times[-1] + 1, "a moment, which a process needs to start")
     assert times == sorted(set(times))
@@ -197,7 +195,7 @@ def test_the_own_time_only_grows_also_in_a_burst_of_changes_and_across_crashes(
 
 @contextmanager
 def hanging_disk() -> Iterator[None]:
-    """Make each save wait until the end."""
+    """Make each save block until the end of the test."""
     sync, is_well = os.fsync, threading.Event()
 
     def hang(descriptor: int) -> None:
@@ -212,10 +210,10 @@ def hanging_disk() -> Iterator[None]:
             is_well.set()
 
 
-def test_a_disk_that_hangs_holds_up_no_caller_no_state_and_no_stop(start: StartDaemon, folder: str) -> None:
+def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     node, peer = start(one, data_dir=folder), start(other, one)
-    until(lambda: kept_members(folder, one) == {other}, "the first saves")
+    until(lambda: members_on_disk(folder, one) == {other}, "the first saves")
     with hanging_disk():
         last = [node.daemon.set_state(state) for state in (1, 2, 3)][-1]
         until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
@@ -241,30 +239,30 @@ def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
 @pytest.mark.parametrize(
     "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":9,"sha256":""}\n']
 )
-def test_a_damaged_file_is_told_and_set_aside_and_the_node_starts(
+def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
     start: StartDaemon, folder: str, damage: bytes
 ) -> None:
     one, other = free_addresses(2)
     start(other)
     node = start(one, other, data_dir=folder)
-    until(lambda: kept_members(folder, one) == {other}, "the member on disk")
+    until(lambda: members_on_disk(folder, one) == {other}, "the member on disk")
     node.daemon.shut_down()
     (path,) = Path(folder).glob("*.json")
     for number in (1, 2):
         path.write_bytes(damage)
         node = start(one, other, data_dir=folder)
-        (told,) = node.log.named("snapshot_damaged")
-        assert told["path"] == str(path)
-        assert told["set_aside"] == str(path.with_suffix(f".damaged-{number}"))
-        until(lambda: kept_members(folder, one) == {other}, "the member on disk again")
+        (served_timestamp_ms,) = node.log.named("snapshot_damaged")
+        assert served_timestamp_ms["path"] == str(path)
+        assert served_timestamp_ms["set_aside"] == str(path.with_suffix(f".damaged-{number}"))
+        until(lambda: members_on_disk(folder, one) == {other}, "the member on disk again")
         node.daemon.shut_down()
     assert [aside.read_bytes() for aside in Path(folder).glob("*.damaged-*")] == [damage, damage]
 
 
-# The folder's lock.
+# The data directory's lock.
 
 
-def test_a_second_node_on_the_same_folder_and_address_is_refused(start: StartDaemon, folder: str) -> None:
+def test_second_node_on_the_same_directory_and_address_is_refused(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     node = start(one, data_dir=folder)
     with pytest.raises(SnapshotStoreError, match="another process runs"):
@@ -275,13 +273,11 @@ def test_a_second_node_on_the_same_folder_and_address_is_refused(start: StartDae
     assert other not in node.states()
 
 
-def test_who_cannot_start_lets_go_of_the_folder_and_leaves_it_as_it_was(
-    start: StartDaemon, folder: str
-) -> None:
+def test_failed_start_releases_the_directory_unchanged(start: StartDaemon, folder: str) -> None:
     one, other = free_addresses(2)
     start(other)
     node = start(one, other, data_dir=folder)
-    until(lambda: kept_members(folder, one) == {other}, "the member on disk")
+    until(lambda: members_on_disk(folder, one) == {other}, "the member on disk")
     node.vanish()
     kept = on_disk(folder, one)
     holder = start(one)

@@ -1,4 +1,4 @@
-"""What a start leaves for later works as if it were there."""
+"""A lazily imported module behaves like the real one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls under way: one connection at a time to any one peer."""
+"""Outbound requests: at most one is in flight to any peer."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def calls(crashed: list[Greenlet]) -> PeerRequests:
     return PeerRequests(crashed.append)
 
 
-def test_a_call_waits_for_those_before_it_to_the_same_peer_only(calls: PeerRequests) -> None:
+def test_request_waits_only_for_earlier_ones_to_the_same_peer(calls: PeerRequests) -> None:
     ends, begun = [Flag() for _ in range(4)], []
 
     def call(number: int) -> int:
@@ -44,7 +44,7 @@ def test_a_call_waits_for_those_before_it_to_the_same_peer_only(calls: PeerReque
     assert calls.latest(PEER) is calls.latest(OTHER) is None
 
 
-def test_a_call_with_a_bug_is_told_of_and_holds_up_no_other(
+def test_crashed_request_is_reported_and_blocks_no_other(
     calls: PeerRequests, crashed: list[Greenlet]
 ) -> None:
     calls.start(PEER, lambda: {}["bug"])
@@ -52,9 +52,7 @@ def test_a_call_with_a_bug_is_told_of_and_holds_up_no_other(
     assert [type(one.exception) for one in crashed] == [KeyError]
 
 
-def test_at_the_end_calls_get_some_time_and_then_are_ended(
-    calls: PeerRequests, crashed: list[Greenlet]
-) -> None:
+def test_finish_waits_briefly_and_then_kills_requests(calls: PeerRequests, crashed: list[Greenlet]) -> None:
     soon, never = calls.start(PEER, lambda: gevent.sleep(0.01)), calls.start(OTHER, Flag().wait)
     calls.finish(0.5)
     assert soon.successful() and soon.value is None

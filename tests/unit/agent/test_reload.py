@@ -1,4 +1,4 @@
-"""Settings that change while a node runs: which ones can, and that a request changes all or nothing."""
+"""Changing settings at run time: which ones can change, and that a change applies completely or not at all."""
 
 from __future__ import annotations
 
@@ -24,27 +24,27 @@ def test_every_setting_either_changes_at_once_or_needs_a_restart() -> None:
     assert sorted(KEYS) == sorted([*NEEDS_RESTART, *LIVE])
 
 
-# How: `change` and `reload` of Tuning.
+# `ConfigReloader.change` and `reload`.
 
 
-def tuned_by(console: FakeNodeApi, settings: Settings, reread: Any = None) -> ConfigReloader:
+def reloader_for(console: FakeNodeApi, settings: Settings, reread: Any = None) -> ConfigReloader:
     return ConfigReloader(
         settings, reread, console.applied_settings.append, console.status, console.config._log
     )
 
 
-def lying_by(strategy: str | None) -> FakeNodeApi:
+def set_strategy(strategy: str | None) -> FakeNodeApi:
     console = FakeNodeApi()
     console.strategy = strategy
     return console
 
 
-def test_a_reload_takes_other_secrets_but_neither_the_first_nor_none() -> None:
+def test_reload_replaces_secrets_but_cannot_switch_tls_on_or_off() -> None:
     def told(before: tuple[str, ...], after: tuple[str, ...], cert: str = "") -> tuple[int, int]:
         running, wanted = (
             with_values(Settings(), [("tls.secret", it), ("tls.cert", cert)]) for it in (before, after)
         )
-        tuned = tuned_by(FakeNodeApi(), running, lambda: wanted).reload()
+        tuned = reloader_for(FakeNodeApi(), running, lambda: wanted).reload()
         return len(tuned.changed), len(tuned.needs_restart)
 
     assert told(("old",), ("new", "old")) == told((), ("new",), "cert.pem") == (1, 0)
@@ -52,16 +52,16 @@ def test_a_reload_takes_other_secrets_but_neither_the_first_nor_none() -> None:
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_what_is_shown_of_a_setting_can_be_typed(key: str) -> None:
+def test_displayed_value_of_a_setting_is_valid_input(key: str) -> None:
     for settings in (Settings(), with_other_value(Settings(), key) if key in LIVE else Settings()):
         console = FakeNodeApi()
-        tuning = tuned_by(console, settings)
+        tuning = reloader_for(console, settings)
         done = tuning.change(f"{key}={format_setting(attrgetter(key)(settings))}")
         assert done.changed == () and console.applied_settings == []
         assert (done.problem != "") == (key in NEEDS_RESTART)
 
 
-def test_followers_are_told_in_turn_and_only_of_what_is_new() -> None:
+def test_subscribers_are_notified_in_order_and_only_of_real_changes() -> None:
     console, told = FakeNodeApi(), list[Settings]()
     console.config.subscribe(told.append)
     assert console.config.change("streams.dialled=4").changed == ()
@@ -98,7 +98,7 @@ def test_followers_are_told_in_turn_and_only_of_what_is_new() -> None:
         ),
     ],
 )
-def test_what_cannot_be_changes_nothing(text: str, problem: str, is_misuse: bool) -> None:
+def test_invalid_change_changes_nothing(text: str, problem: str, is_misuse: bool) -> None:
     console = FakeNodeApi()
     done = console.config.change(text)
     assert (done.problem, done.is_misuse, done.changed) == (problem, is_misuse, ())
@@ -108,14 +108,14 @@ def test_what_cannot_be_changes_nothing(text: str, problem: str, is_misuse: bool
 REMOTE = [("node.listen", "10.0.0.7:5001"), ("adversary.allow_remote", True)]
 
 
-def test_what_permits_a_lie_cannot_go_while_the_node_lies() -> None:
-    console = lying_by("forge")
-    tuning = tuned_by(console, with_values(Settings(), REMOTE))
+def test_requirements_of_a_running_strategy_cannot_be_removed() -> None:
+    console = set_strategy("forge")
+    tuning = reloader_for(console, with_values(Settings(), REMOTE))
     problem = tuning.change("adversary.allow_remote=false").problem
     assert problem.startswith("while this node lies (forge): expected a node.listen on loopback for forge")
     console.strategy = None
     assert tuning.change("adversary.allow_remote=false").problem == ""
-    reflecting = tuned_by(lying_by("reflect"), Settings())
+    reflecting = reloader_for(set_strategy("reflect"), Settings())
     refused = reflecting.change("adversary.victim=8.8.8.8:53").problem
     assert "expected an adversary.victim on loopback" in refused
 
@@ -123,7 +123,7 @@ def test_what_permits_a_lie_cannot_go_while_the_node_lies() -> None:
 def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
     running = with_values(Settings(), [*REMOTE, ("adversary.on", True), ("adversary.strategy", "forge")])
     wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
-    tuning = tuned_by(FakeNodeApi(), running, lambda: wanted)
+    tuning = reloader_for(FakeNodeApi(), running, lambda: wanted)
     assert tuning.reload().problem.startswith("while this node lies (forge): expected a node.listen on loop")
     assert tuning.current == running
 
@@ -131,7 +131,7 @@ def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
 def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
     wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("streams.dialled", 5)])
     console = FakeNodeApi()
-    tuning = tuned_by(console, Settings(), lambda: wanted)
+    tuning = reloader_for(console, Settings(), lambda: wanted)
     tuning.change("pull.max_new_lines=99")
     done = tuning.reload()
     assert done.changed == (
@@ -147,7 +147,7 @@ def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
 def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     console, answered = FakeNodeApi(), Event()
     dialled = iter((4, 3))
-    tuning = tuned_by(
+    tuning = reloader_for(
         console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
     )
     tuning.add_reload_hook(lambda _: None if answered.wait() else "never")

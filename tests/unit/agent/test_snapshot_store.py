@@ -1,4 +1,4 @@
-"""The snapshot's file: whatever stops a save, it loads; whatever is in it, nothing is overwritten."""
+"""The snapshot file: it loads after any interrupted save, and a damaged file is never overwritten."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def files(folder: Path) -> dict[str, bytes]:
 
 
 def set_aside(store: SnapshotStore, data: bytes) -> str:
-    """Put `data` in the file's place and load: it must be moved, unchanged. Return the reason."""
+    """Write `data` as the snapshot and load it. Assert that it is moved aside unchanged; return the reason."""
     store.path.write_bytes(data)
     with pytest.raises(DamagedSnapshotError) as damaged:
         store.load()
@@ -106,11 +106,11 @@ def test_what_was_saved_is_loaded_also_by_the_next_process(tmp_path: Path, addre
 
 
 class Crash(BaseException):
-    """The end of the process at some call."""
+    """Simulates the end of the process during a system call."""
 
 
 class HalfWritten:
-    """A file of which a write stops half-way."""
+    """A file whose write stops half-way."""
 
     def __init__(self, file: Any, error: BaseException) -> None:
         self._file, self._error = file, error
@@ -170,7 +170,7 @@ for number in range(kept.identity.latest_ms + 1, 2**63):
 """
 
 
-def test_kill_9_in_the_midst_of_saves_leaves_the_last_that_was_finished_or_the_next(tmp_path: Path) -> None:
+def test_sigkill_during_saves_leaves_the_last_finished_snapshot_or_the_next(tmp_path: Path) -> None:
     rng = random.Random(5)
     program = tmp_path / "save.py"
     program.write_text(SAVE_FOR_EVER)
@@ -183,7 +183,7 @@ def test_kill_9_in_the_midst_of_saves_leaves_the_last_that_was_finished_or_the_n
         ) as child:
             assert child.stdout is not None
             told = child.stdout.readline()
-            time.sleep(rng.uniform(0, 0.01))  # somewhere in the midst of the next ones
+            time.sleep(rng.uniform(0, 0.01))  # somewhere during the following saves
             child.kill()
             told += child.stdout.read()
         assert child.returncode == -signal.SIGKILL, "the child failed by itself"
@@ -205,7 +205,7 @@ def test_a_file_cut_at_any_length_is_set_aside(store: SnapshotStore) -> None:
     whole = store.path.read_bytes()
     for length in range(len(whole) - 1):
         assert set_aside(store, whole[:length])
-    store.path.write_bytes(whole[:-1])  # only the last newline is lost, and it says nothing
+    store.path.write_bytes(whole[:-1])  # only the final newline is lost, which carries no data
     assert store.load() == OLD
 
 
@@ -221,7 +221,7 @@ def test_a_file_with_any_byte_changed_is_set_aside(store: SnapshotStore) -> None
     st.binary(max_size=200) | st.recursive(st.none() | st.text(), st.lists).map(json.dumps).map(str.encode)
 )
 @settings(deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_a_file_of_something_else_is_set_aside(store: SnapshotStore, data: bytes) -> None:
+def test_file_of_another_format_is_set_aside(store: SnapshotStore, data: bytes) -> None:
     assert set_aside(store, data)
 
 
@@ -248,7 +248,7 @@ def body_of(store: SnapshotStore, kept: Snapshot) -> bytes:
         (OLD, {}, (b"127.0.0.1", b"\xff\xfe"), "utf-8"),
     ],
 )
-def test_a_whole_file_that_says_what_it_must_not_is_set_aside(
+def test_intact_file_with_invalid_contents_is_set_aside(
     store: SnapshotStore, kept: Snapshot, header: dict[str, object], change: tuple[bytes, bytes], reason: str
 ) -> None:
     body = body_of(store, kept)
@@ -258,7 +258,7 @@ def test_a_whole_file_that_says_what_it_must_not_is_set_aside(
         store.load()
 
 
-def test_a_file_from_before_anything_was_set_by_hand_is_loaded(store: SnapshotStore) -> None:
+def test_file_from_before_overrides_existed_is_loaded(store: SnapshotStore) -> None:
     by_hand = {"node.state": ManualOverride("7", "0"), "tags.role": ManualOverride("db", "")}
     store.save(replace(OLD, identity=replace(OLD.identity, overrides=by_hand)))
     kept = store.load()
@@ -281,11 +281,11 @@ def test_damaged_files_do_not_overwrite_each_other(store: SnapshotStore, tmp_pat
     assert store.load() == OLD
 
 
-# Folders that cannot be used, and the lock.
+# Unusable directories, and the lock.
 
 
 @pytest.mark.parametrize("folder", ["file", "file/below", "~no-such-user-here/x", "a\0b", "x" * 300])
-def test_a_folder_that_cannot_be_used_is_one_line(
+def test_unusable_directory_gives_a_one_line_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
 ) -> None:
     (tmp_path / "file").write_text("")
@@ -295,7 +295,7 @@ def test_a_folder_that_cannot_be_used_is_one_line(
     assert "\n" not in str(error.value)
 
 
-def test_a_file_that_can_be_neither_read_nor_set_aside_is_one_line(
+def test_file_that_can_be_neither_read_nor_set_aside_gives_a_one_line_error(
     store: SnapshotStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store.path.mkdir()
@@ -309,7 +309,7 @@ def test_a_file_that_can_be_neither_read_nor_set_aside_is_one_line(
     assert store.path.read_bytes() == b"damaged"
 
 
-def test_nobody_else_can_lock_a_new_folder_or_its_lock_file(tmp_path: Path) -> None:
+def test_other_users_cannot_lock_a_new_directory_or_its_lock_file(tmp_path: Path) -> None:
     SnapshotStore(str(tmp_path / "data"), ADDRESS).close()
     folder, (lock,) = tmp_path / "data", (tmp_path / "data").iterdir()
     assert [path.stat().st_mode & 0o777 for path in (folder, lock)] == [0o700, 0o600]
@@ -324,7 +324,7 @@ def test_nobody_else_can_read_the_secret_key(store: SnapshotStore) -> None:
     assert store.path.stat().st_mode & 0o777 == 0o600
 
 
-def test_files_that_came_back_without_their_modes_are_private_again(tmp_path: Path) -> None:
+def test_restored_files_with_loose_modes_are_made_private(tmp_path: Path) -> None:
     store = SnapshotStore(str(tmp_path), ADDRESS)
     store.save(OLD)
     store.close()
@@ -341,7 +341,7 @@ def test_files_that_came_back_without_their_modes_are_private_again(tmp_path: Pa
     assert store.path.stat().st_mode & 0o777 == 0o600
 
 
-def test_the_lock_is_one_per_folder_and_address_and_held_until_the_close(tmp_path: Path) -> None:
+def test_lock_is_per_directory_and_address_and_held_until_close(tmp_path: Path) -> None:
     store = SnapshotStore(str(tmp_path), ADDRESS)
     with pytest.raises(SnapshotStoreError, match=r"another process runs 127\.0\.0\.1:5001 on it; [^\n]+$"):
         SnapshotStore(str(tmp_path), ADDRESS)
@@ -349,7 +349,7 @@ def test_the_lock_is_one_per_folder_and_address_and_held_until_the_close(tmp_pat
     SnapshotStore(str(tmp_path / "other"), ADDRESS).close()
     store.close()
     again = SnapshotStore(str(tmp_path), ADDRESS)
-    store.close()  # its descriptor's number is the other's now
+    store.close()  # its descriptor number now belongs to the other store
     with pytest.raises(SnapshotStoreError, match="another process"):
         SnapshotStore(str(tmp_path), ADDRESS)
     again.close()

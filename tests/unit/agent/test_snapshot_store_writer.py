@@ -1,4 +1,4 @@
-"""When the keeper saves: counted, with a store that remembers, fails or hangs on demand."""
+"""When `SnapshotWriter` saves, tested with a fake store that records, fails or hangs on demand."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NEVER = 3600.0
 
 
 class FakeStore:
-    """Remembers what was saved, by number; `gate` is waited for in each save."""
+    """Record saved snapshots by number. Each save waits for `gate`."""
 
     path = Path("/somewhere/127.0.0.1_5001.json")
 
@@ -53,8 +53,8 @@ class FakeStore:
         self.closed_after.append(len(self.saved))
 
 
-class Kept:
-    """A keeper, what it is made of, and the snapshots that it took: 1, 2, 3 …"""
+class WriterFixture:
+    """A `SnapshotWriter` with its fake store and log. Its snapshots are numbered 1, 2, 3 …"""
 
     def __init__(self) -> None:
         self.store = FakeStore()
@@ -76,8 +76,8 @@ class Kept:
 
 
 @pytest.fixture
-def kept() -> Iterator[Kept]:
-    one = Kept()
+def kept() -> Iterator[WriterFixture]:
+    one = WriterFixture()
     yield one
     one.store.gate.set()
     one.store.error = None
@@ -89,7 +89,7 @@ Times = Callable[[float, float], None]
 
 @pytest.fixture
 def times(monkeypatch: pytest.MonkeyPatch) -> Times:
-    """Set how soon after a change is saved, and how soon a failed save is tried again."""
+    """Set the delay before a save, and the delay before a retry."""
 
     def set_times(after_s: float, retry_s: float) -> None:
         monkeypatch.setattr(keeper_module, "_SAVE_DELAY_S", after_s)
@@ -106,7 +106,7 @@ RECOVERED = ("snapshot_recovered", None)
 
 
 def test_many_changes_at_once_are_one_save_and_so_are_those_before_the_close(
-    kept: Kept, times: Times
+    kept: WriterFixture, times: Times
 ) -> None:
     times(0.05, NEVER)
     for _ in range(100):
@@ -121,8 +121,8 @@ def test_many_changes_at_once_are_one_save_and_so_are_those_before_the_close(
     assert kept.store.saved == [1, 2]
 
 
-def test_changes_without_end_are_saved_at_most_once_a_second_and_the_last_is_among_them(
-    kept: Kept, times: Times
+def test_continuous_changes_are_debounced_and_the_last_one_is_saved(
+    kept: WriterFixture, times: Times
 ) -> None:
     every_s = 0.1
     times(every_s, NEVER)
@@ -137,14 +137,16 @@ def test_changes_without_end_are_saved_at_most_once_a_second_and_the_last_is_amo
     assert kept.store.saved == list(range(1, kept.taken + 1))
 
 
-def test_the_shipped_times() -> None:
+def test_default_delays() -> None:
     assert (keeper_module._SAVE_DELAY_S, keeper_module._RETRY_S) == (1.0, 5.0)
 
 
 # A disk that fails.
 
 
-def test_a_failing_disk_is_told_once_tried_again_and_its_recovery_told(kept: Kept, times: Times) -> None:
+def test_failing_disk_is_logged_once_and_retried_and_recovery_is_logged(
+    kept: WriterFixture, times: Times
+) -> None:
     times(0.001, 0.01)
     kept.store.error = FULL
     kept.ask()
@@ -163,7 +165,7 @@ def test_a_failing_disk_is_told_once_tried_again_and_its_recovery_told(kept: Kep
     until(lambda: kept.told() == [FAILED, RECOVERED, FAILED], "the second failure")
 
 
-def test_changes_while_the_disk_fails_do_not_make_more_retries(kept: Kept, times: Times) -> None:
+def test_changes_while_the_disk_fails_do_not_make_more_retries(kept: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
     kept.store.error = FULL
     for _ in range(50):
@@ -173,7 +175,7 @@ def test_changes_while_the_disk_fails_do_not_make_more_retries(kept: Kept, times
     assert kept.store.begun == 1
 
 
-def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(kept: Kept, times: Times) -> None:
+def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(kept: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
     kept.store.error = TypeError("a bug")
     kept.ask()
@@ -183,7 +185,7 @@ def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(kept: Kept, ti
     until(lambda: kept.store.saved, "the next save")
 
 
-def test_a_save_for_a_user_waits_for_no_timer_and_says_why_it_failed(kept: Kept, times: Times) -> None:
+def test_explicit_save_skips_the_delay_and_returns_the_error(kept: WriterFixture, times: Times) -> None:
     times(NEVER, NEVER)
     assert kept.keeper.save() == ""
     assert kept.store.saved == [1]
@@ -194,7 +196,7 @@ def test_a_save_for_a_user_waits_for_no_timer_and_says_why_it_failed(kept: Kept,
     assert (kept.keeper.save(), kept.keeper.last_error) == ("", "")
 
 
-def test_users_who_change_something_during_a_save_share_the_next_one(kept: Kept, times: Times) -> None:
+def test_explicit_saves_during_a_save_share_the_next_one(kept: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
     kept.store.gate.clear()
     kept.ask()
@@ -210,25 +212,27 @@ def test_users_who_change_something_during_a_save_share_the_next_one(kept: Kept,
 # A disk that is slow.
 
 
-def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(kept: Kept, times: Times) -> None:
+def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(
+    kept: WriterFixture, times: Times
+) -> None:
     times(0.001, NEVER)
     kept.store.gate.clear()
     kept.ask()
     until(lambda: kept.store.inside, "the slow save")
     for _ in range(50):
         kept.ask()
-        gevent.sleep(0.002)  # a hub that is blocked would not come back from it: the gate is closed
+        gevent.sleep(0.002)  # a blocked hub would never return from this, because the gate is closed
     assert (kept.store.begun, kept.taken, kept.store.saved) == (1, 1, [])
-    assert gevent.get_hub().threadpool.apply(int) == 0  # a look-up of a name, say
+    assert gevent.get_hub().threadpool.apply(int) == 0  # such as a name lookup
     kept.store.gate.set()
     until(lambda: kept.store.saved == [1, 2], "the one save of all those changes")
     assert kept.store.most_inside == 1
 
 
-# The close.
+# Closing.
 
 
-def test_the_close_saves_last_once_and_lets_go(kept: Kept) -> None:
+def test_close_saves_once_more_and_releases_the_lock(kept: WriterFixture) -> None:
     kept.ask()
     kept.keeper.close(WAIT_TIMEOUT_S)
     kept.keeper.close(WAIT_TIMEOUT_S)
@@ -241,7 +245,7 @@ def test_the_close_saves_last_once_and_lets_go(kept: Kept) -> None:
 
 @pytest.mark.parametrize("error", [None, FULL])
 def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
-    kept: Kept, times: Times, error: OSError | None
+    kept: WriterFixture, times: Times, error: OSError | None
 ) -> None:
     times(0.001, 0.001)
     kept.store.gate.clear()
@@ -260,7 +264,7 @@ def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
     assert kept.told() == ([FAILED] if error else [])
 
 
-def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(kept: Kept) -> None:
+def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(kept: WriterFixture) -> None:
     kept.store.gate.clear()
     kept.keeper.close(0.1)
     assert kept.told() == [("snapshot_failed", "not within 0.1 s")]
@@ -269,7 +273,7 @@ def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(kept: Ke
     until(lambda: kept.store.saved == [1], "the write, which comes about after all")
 
 
-def test_a_folder_that_is_abandoned_is_let_go_without_a_save(kept: Kept) -> None:
+def test_abandon_releases_the_lock_without_saving(kept: WriterFixture) -> None:
     kept.keeper.abandon()
     kept.keeper.close(WAIT_TIMEOUT_S)
     kept.ask()

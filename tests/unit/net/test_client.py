@@ -1,4 +1,4 @@
-"""Calls to peers that misbehave: whatever they do, a call ends in time with a value."""
+"""Requests to misbehaving peers: whatever they do, a request ends in time and returns a value."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_a_table_that_the_peer_ends_is_read_whole() -> None:
         assert pull_once(peer.address, PATIENT, None) == RawReply(TABLE, ReplyEnd.CLOSED)
 
 
-def test_a_peer_that_keeps_the_connection_open_is_quiet_in_the_end() -> None:
+def test_reply_ends_as_quiet_if_the_peer_keeps_the_connection_open() -> None:
     with FakePeer(sends(TABLE, keep_open=True)) as peer:
         assert pull_once(peer.address, LIMITS, None) == RawReply(TABLE, ReplyEnd.QUIET)
 
@@ -56,14 +56,14 @@ def test_a_last_line_without_its_newline_is_kept(keep_open: bool, end: ReplyEnd)
         assert pull_once(peer.address, LIMITS, None) == RawReply(TABLE[:-1], end)
 
 
-def test_a_call_ends_early_once_it_has_the_line_that_it_wants() -> None:
+def test_request_ends_early_at_the_stop_prefix() -> None:
     word = b"#word 127.0.0.1:5001 1 2 here\n"
     with FakePeer(sends(b"#cluster red\n" + word[:9], 0.05, word[9:] + TABLE, keep_open=True)) as peer:
         result = pull_once(peer.address, PATIENT, None, enough=b"#word 127.0.0.1:5001 ")
     assert result == RawReply(b"#cluster red\n" + word, ReplyEnd.ENOUGH)
 
 
-def test_a_request_is_said_first_and_its_answer_read_to_the_end() -> None:
+def test_request_line_is_sent_first_and_its_reply_read_to_the_end() -> None:
     heard: list[bytes] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -105,7 +105,7 @@ def test_a_peer_that_closes_at_once_has_an_empty_table() -> None:
         b"Gossiping something adversarial:)",
     ],
 )
-def test_what_the_bytes_are_is_not_the_callers_business(table: bytes) -> None:
+def test_client_does_not_interpret_the_reply(table: bytes) -> None:
     with FakePeer(sends(table)) as peer:
         assert pull_once(peer.address, PATIENT, None) == RawReply(table, ReplyEnd.CLOSED)
 
@@ -142,7 +142,7 @@ def test_one_endless_line_ends_at_max_bytes() -> None:
 
 
 @pytest.mark.parametrize("part", [b"x", b"x\n"])
-def test_a_peer_that_drips_for_ever_is_cut_off_at_pull_timeout_s(part: bytes) -> None:
+def test_trickling_peer_is_cut_off_at_pull_timeout_s(part: bytes) -> None:
     limits = PullSettings(pull_timeout_s=0.5, quiet_s=0.4)
     began = time.monotonic()
     with FakePeer(sends_forever(part, every_s=0.01)) as peer:
@@ -174,7 +174,7 @@ def test_other_greenlets_run_while_a_peer_is_slow() -> None:
         assert pull_once(peer.address, LIMITS, None) == RawReply(LINE, ReplyEnd.CLOSED)
 
 
-def test_what_came_while_this_process_stood_still_counts() -> None:
+def test_data_that_arrived_during_a_process_pause_beats_the_timeout() -> None:
     said = threading.Event()
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -214,7 +214,7 @@ def test_a_peer_that_never_accepts_times_out() -> None:
             sock.close()
 
 
-def test_a_peer_that_sends_half_a_line_and_stalls_is_quiet_and_its_half_line_is_handed_on() -> None:
+def test_partial_line_followed_by_a_stall_is_returned_as_a_quiet_reply() -> None:
     with FakePeer(sends(LINE[:9], keep_open=True)) as peer:
         assert pull_once(peer.address, LIMITS, None) == RawReply(LINE[:9], ReplyEnd.QUIET)
 
@@ -238,7 +238,7 @@ def test_a_reset_is_a_failure_only_before_a_line(sent: bytes, expected: RawReply
         assert pull_once(peer.address, PATIENT, None) == expected
 
 
-def test_nobody_there_is_refused() -> None:
+def test_closed_port_is_reported_as_refused() -> None:
     with socket.socket() as bound:  # bound and not listening: nobody else can answer there
         bound.bind(("127.0.0.1", 0))
         assert pull_once(Address(*bound.getsockname()), LIMITS, None) == RequestFailure("refused", 0)
@@ -254,17 +254,17 @@ def test_an_ipv6_peer_is_pulled() -> None:
     assert peer.client_ips == ["::1", "::1"]
 
 
-def test_the_call_comes_from_the_source_address() -> None:
+def test_request_comes_from_the_source_ip() -> None:
     with FakePeer(sends(LINE)) as peer:
         assert pull_once(peer.address, PATIENT, "127.0.0.2") == RawReply(LINE, ReplyEnd.CLOSED)
         assert pull_once(peer.address, PATIENT, None) == RawReply(LINE, ReplyEnd.CLOSED)
     assert peer.client_ips == ["127.0.0.2", "127.0.0.1"]
 
 
-# Our own fault.
+# Local failures.
 
 
-def test_running_out_of_descriptors_is_our_fault_and_not_the_peers() -> None:
+def test_running_out_of_descriptors_is_a_local_failure() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with FakePeer(sends(LINE)) as peer:
         next_descriptor = os.dup(0)
@@ -277,7 +277,7 @@ def test_running_out_of_descriptors_is_our_fault_and_not_the_peers() -> None:
     assert result == RequestFailure("no_descriptors", 0, is_local=True)
 
 
-def test_without_its_ip_a_node_reaches_nobody() -> None:
+def test_lost_source_ip_makes_peers_unreachable() -> None:
     with FakePeer(sends(LINE)) as peer:
         lost = "this machine doesn't have the IP 192.0.2.1 any more"
         assert pull_once(peer.address, LIMITS, "192.0.2.1") == RequestFailure("unreachable", 0, detail=lost)
@@ -288,11 +288,11 @@ def test_without_its_ip_a_node_reaches_nobody() -> None:
     [
         ("127.0.0.3", "127.0.0.2", "127.0.0.3"),
         ("0.0.0.0", "127.0.0.2", "127.0.0.2"),  # the system would choose 127.0.0.1
-        ("0.0.0.0", "192.0.2.1", "0.0.0.0"),  # behind address translation
+        ("0.0.0.0", "192.0.2.1", "0.0.0.0"),  # behind NAT
         ("::", "::1", "::1"),
     ],
 )
-def test_a_node_calls_from_the_ip_that_others_know(listen: str, known_as: str, expected: str) -> None:
+def test_source_ip_is_the_advertised_ip(listen: str, known_as: str, expected: str) -> None:
     assert source_ip.choose_source_ip(listen, Address(known_as, 5001)) == expected
 
 
@@ -306,7 +306,7 @@ def test_a_node_calls_from_the_ip_that_others_know(listen: str, known_as: str, e
         (None, RequestFailure("os_error")),
     ],
 )
-def test_every_error_of_the_system_becomes_a_reason(
+def test_every_errno_becomes_a_reason(
     monkeypatch: pytest.MonkeyPatch, number: int | None, expected: RequestFailure
 ) -> None:
     def broken(*_: object) -> socket.socket:

@@ -1,4 +1,4 @@
-"""The listener against callers that misbehave: each costs itself only; an honest one is answered whole."""
+"""The listener against misbehaving clients: each affects only itself, and honest ones get the whole reply."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ PATIENT = PullSettings(pull_timeout_s=20.0, quiet_s=15.0, max_bytes=32 * 1024 * 
 TABLE = b"127.0.0.1:5001,1630281124,1\n10.0.0.2:7000,1630281124,2\n"
 LARGE = TABLE * 10_000  # 550 kB
 HUGE = TABLE * 300_000  # 16 MB: more than the system buffers
-SLOW = ListenerSettings(answer_timeout_s=30)  # who ends within a test was made to
+SLOW = ListenerSettings(answer_timeout_s=30)  # so long that any client that ends during a test was evicted
 
 
 def is_answered(address: Address, table: bytes) -> bool:
@@ -54,17 +54,17 @@ def waits(*_: object) -> Iterator[ReplyStep]:
     yield 60.0
 
 
-# The answer.
+# The reply.
 
 
 @pytest.mark.parametrize("table", [TABLE, LARGE, HUGE, b""])
-def test_a_caller_gets_exactly_the_table_and_then_the_end(table: bytes) -> None:
+def test_client_gets_exactly_the_table_and_then_eof(table: bytes) -> None:
     with running_listener(lambda *_: table, SLOW) as address, connect_client(address) as sock:
         assert in_thread(read_to_end, sock) == table
 
 
 @pytest.mark.parametrize("first", [b"GET / HTTP/1.1\r\n\r\n", b"x" * 60_000])
-def test_a_caller_that_sent_something_first_is_not_reset(first: bytes) -> None:
+def test_client_that_sent_something_first_is_not_reset(first: bytes) -> None:
     def dialogue(address: Address) -> bytes:
         with connect_client(address, first) as sock:
             sock.sendall(b"and more")
@@ -76,7 +76,7 @@ def test_a_caller_that_sent_something_first_is_not_reset(first: bytes) -> None:
         assert in_thread(dialogue, address) == LARGE
 
 
-def test_a_caller_that_ends_its_side_first_gets_the_whole_table() -> None:
+def test_client_that_half_closes_first_gets_the_whole_table() -> None:
     def half_close(address: Address) -> bytes:
         with connect_client(address, b"#from nobody\n") as sock:
             sock.shutdown(socket.SHUT_WR)
@@ -87,14 +87,14 @@ def test_a_caller_that_ends_its_side_first_gets_the_whole_table() -> None:
 
 
 @pytest.mark.parametrize("table", [TABLE, LARGE])
-def test_a_caller_that_holds_its_connection_open_is_let_go(table: bytes) -> None:
+def test_client_that_holds_its_connection_open_is_disconnected(table: bytes) -> None:
     with running_listener(lambda *_: table, SLOW) as address, connect_client(address) as sock:
         assert in_thread(read_to_end, sock) == table
         until(lambda: not is_connected(sock), "the listener's close")
 
 
 @pytest.mark.skipif(bool(PORTABLE), reason="only Linux has all of 127.0.0.0/8")
-def test_the_answer_is_told_the_callers_ip() -> None:
+def test_handler_receives_the_client_ip() -> None:
     callers: list[str] = []
 
     def answer(caller: str, _: bytes) -> bytes:
@@ -110,7 +110,7 @@ def test_the_answer_is_told_the_callers_ip() -> None:
 
 
 @pytest.mark.skipif(bool(PORTABLE), reason="elsewhere than on Linux, each caller has a moment to speak")
-def test_a_crowd_from_one_ip_that_says_nothing_gets_one_table() -> None:
+def test_silent_clients_from_one_ip_share_one_table() -> None:
     asked: list[str] = []
 
     def answer(caller: str, _: bytes) -> bytes:
@@ -124,7 +124,7 @@ def test_a_crowd_from_one_ip_that_says_nothing_gets_one_table() -> None:
     assert len(asked) == len(set(answers)) < 10
 
 
-def test_a_crowd_gets_a_lie_each() -> None:
+def test_adversarial_replies_are_not_shared_between_clients() -> None:
     def lie(*_: object) -> Iterator[ReplyStep]:
         yield TABLE
 
@@ -133,7 +133,7 @@ def test_a_crowd_gets_a_lie_each() -> None:
         assert {in_thread(read_to_end, sock) for sock in crowd} == {TABLE}
 
 
-# What a caller says first.
+# Request lines.
 
 
 def echo(_: str, line: bytes) -> bytes:
@@ -147,7 +147,7 @@ def echo(_: str, line: bytes) -> bytes:
         (b"#ask\nmore", b"#ask"),
         (b"#" + b"x" * 1022 + b"\n", b"#" + b"x" * 1022),
         (b"#" + b"x" * 1023 + b"\n", b""),  # too long
-        (b"#ask", b""),  # not whole
+        (b"#ask", b""),  # incomplete
         (b"\n#ask\n", b""),
         (b"GET / HTTP/1.1\r\n\r\n", b""),
     ],
@@ -162,20 +162,20 @@ def test_a_line_that_is_there_at_accept_is_a_request_if_it_begins_with_a_hash(
         assert in_thread(read_to_end, sock) == b"<%s>\n" % line
 
 
-def test_a_line_of_a_caller_of_ours_is_always_there_in_time() -> None:
+def test_line_from_our_own_client_is_always_readable_at_accept() -> None:
     with running_listener(echo, SLOW) as address:
         answers = {pull_once(address, PATIENT, None, b"#ask") for _ in range(200)}
     assert answers == {RawReply(b"<#ask>\n", ReplyEnd.CLOSED)}
 
 
-def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> None:
-    """As from a Mac, which can't hold back the handshake."""
+def test_late_line_is_read_and_its_ip_always_gets_a_grace_period() -> None:
+    """As from macOS, which cannot defer the last packet of the handshake."""
 
     def ask_late(address: Address) -> tuple[bytes, bool]:
-        """Return the answer, and whether the line came in time: on a busy machine some don't."""
+        """Return the reply, and whether the line was sent in time; on a busy host some are not."""
         began, answer = time.monotonic(), b""
         with socket.create_connection(address, WAIT_TIMEOUT_S) as sock:
-            time.sleep(0.0005)  # the listener has long accepted
+            time.sleep(0.0005)  # the listener accepted long ago
             with suppress(ConnectionError):  # it was so late that the connection had ended
                 sock.sendall(b"#ask\n")
                 is_in_time = time.monotonic() < began + listener_module._REQUEST_WAIT_S
@@ -187,7 +187,7 @@ def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> N
     with Listener(sock, SLOW, echo, *[pytest.fail] * 3) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
-        # A busy listener may find the first lines there when it accepts: those weren't late for it.
+        # A busy listener may find the first lines readable at accept time, so it does not count them as late.
         until(lambda: in_thread(ask_late, address) and listener._late_ips, "a line that comes late")
         heard: list[bytes] = []
         while len(heard) < 25:
@@ -198,7 +198,7 @@ def test_a_line_that_comes_a_moment_late_is_heard_and_from_then_on_always() -> N
 
 
 @pytest.mark.parametrize("table", [TABLE, LARGE])
-def test_a_caller_that_speaks_late_gets_the_whole_table(table: bytes) -> None:
+def test_client_that_sends_too_late_gets_the_whole_table(table: bytes) -> None:
     callers: list[str] = []
 
     def answer(caller: str, line: bytes) -> bytes:
@@ -214,7 +214,7 @@ def test_a_caller_that_speaks_late_gets_the_whole_table(table: bytes) -> None:
         assert in_thread(speak_late, sock) == table
 
 
-def test_a_caller_that_asks_for_a_stream_is_handed_over_with_what_it_said_after_that() -> None:
+def test_stream_request_is_handed_over_with_the_following_bytes_unread() -> None:
     streams: list[tuple[socket.socket, str, bytes, object]] = []
     hello = b"#stream a b"
     few = replace(SLOW, max_callers=1)
@@ -225,7 +225,7 @@ def test_a_caller_that_asks_for_a_stream_is_handed_over_with_what_it_said_after_
         connect_client(address, hello + b"\n#word\n") as sock,
     ):
         until(lambda: streams, "the stream")
-        crowd = [connect_client(address, b"and more") for _ in range(20)]  # these have no place but one
+        crowd = [connect_client(address, b"and more") for _ in range(20)]  # there is only one client slot
         until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
         ours, *said = streams[0]
         assert said == ["127.0.0.1", hello, None]
@@ -237,7 +237,7 @@ def test_a_caller_that_asks_for_a_stream_is_handed_over_with_what_it_said_after_
             each.close()
 
 
-# Fifty of a kind, all held at once.
+# Fifty clients of one kind, all connected at once.
 
 end_first = methodcaller("shutdown", socket.SHUT_WR)
 
@@ -256,8 +256,8 @@ def send_rubbish(sock: socket.socket) -> None:
 
 @pytest.mark.parametrize("act", [never_read, read_slowly, send_rubbish, end_first])
 @pytest.mark.parametrize("send_buffer", [0, 8192])
-def test_fifty_stuck_callers_delay_nobody(act: Callable[[socket.socket], object], send_buffer: int) -> None:
-    # With the small buffer the table can't be sent; without it the listener waits for the caller's end.
+def test_fifty_stuck_clients_delay_nobody(act: Callable[[socket.socket], object], send_buffer: int) -> None:
+    # With the small buffer the table cannot be sent; without it the listener waits for the client to close.
     with running_listener(lambda *_: LARGE, replace(SLOW, send_buffer_bytes=send_buffer)) as address:
         with ClientCrowd([connect_client(address, receive_buffer=4096) for _ in range(50)], act):
             assert is_answered(address, LARGE)
@@ -266,22 +266,22 @@ def test_fifty_stuck_callers_delay_nobody(act: Callable[[socket.socket], object]
 
 
 @pytest.mark.parametrize("leave", [socket.socket.close, reset])
-def test_fifty_callers_that_leave_at_once_harm_nobody(leave: Callable[[socket.socket], object]) -> None:
+def test_fifty_clients_that_disconnect_at_once_harm_nobody(leave: Callable[[socket.socket], object]) -> None:
     with running_listener(lambda *_: LARGE, SLOW) as address:
         for _ in range(50):
             leave(connect_client(address))
         assert is_answered(address, LARGE)
         later = [connect_client(address, receive_buffer=4096) for _ in range(50)]
-        assert is_answered(address, LARGE)  # by now the listener is in the midst of their answers
+        assert is_answered(address, LARGE)  # by now the listener is in the middle of their replies
         for sock in later:
             leave(sock)
         assert is_answered(address, LARGE)
 
 
-# Bounds.
+# Limits.
 
 
-def test_the_deadline_ends_a_caller_that_never_reads() -> None:
+def test_deadline_disconnects_a_client_that_never_reads() -> None:
     with (
         running_listener(lambda *_: HUGE, QUICK_LISTENER) as address,
         connect_client(address, receive_buffer=4096) as sock,
@@ -290,7 +290,7 @@ def test_the_deadline_ends_a_caller_that_never_reads() -> None:
         assert len(in_thread(read_to_end, sock)) < len(HUGE)
 
 
-def test_the_deadline_is_one_for_the_whole_answer_and_not_one_a_line() -> None:
+def test_deadline_covers_the_whole_reply_and_not_each_line() -> None:
     def drip(*_: object) -> Iterator[ReplyStep]:
         while True:
             yield b"10.0.0.2:7000,1630281124,2\n"
@@ -303,7 +303,7 @@ def test_the_deadline_is_one_for_the_whole_answer_and_not_one_a_line() -> None:
     assert 2 <= received.count(b"\n") <= 11
 
 
-def test_a_burst_beyond_max_callers_makes_those_held_longest_leave() -> None:
+def test_burst_beyond_max_callers_evicts_the_oldest_clients() -> None:
     with running_listener(waits, ListenerSettings(max_callers=5, answer_timeout_s=60)) as address:
         sockets = [
             connect_client(address, b"#hello\n") for _ in range(50)
@@ -314,14 +314,14 @@ def test_a_burst_beyond_max_callers_makes_those_held_longest_leave() -> None:
             sock.close()
 
 
-def test_beyond_max_callers_a_new_caller_is_answered_at_the_cost_of_the_one_held_longest() -> None:
+def test_beyond_max_callers_a_new_client_is_served_by_evicting_the_oldest() -> None:
     answers: list[ListenerReply] = [waits(), waits(), TABLE, LARGE]
     with running_listener(
         lambda *_: answers.pop(0), ListenerSettings(max_callers=2, answer_timeout_s=60)
     ) as address:
         held = [connect_client(address, b"#hello\n"), connect_client(address, b"#hello\n")]
         until(lambda: len(answers) == 2, "two held callers")
-        assert is_answered(address, TABLE)  # such a short answer needs no place
+        assert is_answered(address, TABLE)  # such a short reply needs no slot
         assert not has_ended(held[0])
         assert is_answered(address, LARGE)
         until(lambda: has_ended(held[0]), "the end of the first")
@@ -330,10 +330,10 @@ def test_beyond_max_callers_a_new_caller_is_answered_at_the_cost_of_the_one_held
         held[1].close()
 
 
-# Answers over time, and bugs.
+# Stepwise replies, and crashes.
 
 
-def test_an_answer_over_time_is_sent_step_by_step() -> None:
+def test_stepwise_reply_is_sent_step_by_step() -> None:
     def answer(*_: object) -> Iterator[ReplyStep]:
         yield b"a"
         yield 0.05
@@ -371,7 +371,7 @@ def test_a_strategy_that_yields_for_ever_to_a_fast_reader_delays_nobody(step: Re
         reading.get(timeout=WAIT_TIMEOUT_S)
 
 
-def test_a_bug_in_the_answer_is_reported_and_the_next_caller_is_served(
+def test_handler_crash_is_reported_and_the_next_client_is_served(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def breaks(*_: object) -> Iterator[ReplyStep]:
@@ -391,7 +391,7 @@ def test_a_bug_in_the_answer_is_reported_and_the_next_caller_is_served(
     assert reported[0] is KeyError
 
 
-def test_close_callers_ends_one_in_the_midst_of_a_large_answer() -> None:
+def test_close_clients_interrupts_a_large_reply() -> None:
     callers: list[str] = []
     with running_listener(lambda caller, _: callers.append(caller) or HUGE, SLOW) as address:
         sock = connect_client(address, receive_buffer=4096)
@@ -404,7 +404,7 @@ def test_close_callers_ends_one_in_the_midst_of_a_large_answer() -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
-def test_a_restart_finds_its_port_at_once(host: str) -> None:
+def test_restart_can_reuse_the_port_at_once(host: str) -> None:
     address = free_addresses(1, host)[0]
     for _ in range(3):
         sock = open_listening_socket(address.host, address.port, 16)

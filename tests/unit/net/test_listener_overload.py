@@ -1,4 +1,4 @@
-"""The listener in a crowd: too few descriptors or places, many slow readers of a long table."""
+"""The listener under overload: too few descriptors or client slots, and many slow readers of a long table."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = ON_LOOPBACK
 
 
 class Exhausted:
-    """A listening socket that has no descriptor for the first few callers."""
+    """A listening socket whose first few accepts fail for lack of descriptors."""
 
     def __init__(self, sock: Any, times: int) -> None:
         self._sock = sock
@@ -39,7 +39,7 @@ class Exhausted:
         return self._sock._accept()
 
 
-def test_running_out_of_descriptors_is_told_once_and_the_caller_is_answered_later() -> None:
+def test_descriptor_exhaustion_is_reported_once_and_the_client_is_served_later() -> None:
     told: list[OSError] = []
     sock = open_listening_socket("127.0.0.1", 0, 16)
     with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, told.append) as listener:
@@ -54,7 +54,7 @@ def test_running_out_of_descriptors_is_told_once_and_the_caller_is_answered_late
         listener.close_clients()
 
 
-def test_in_a_crowd_a_long_table_is_still_answered_whole() -> None:
+def test_long_table_is_sent_whole_among_many_clients() -> None:
     settings = ListenerSettings(answer_timeout_s=30, send_buffer_bytes=8192)
     with running_listener(lambda *_: LARGE, settings) as address:
         crowd = [connect_client(address, receive_buffer=4096) for _ in range(400)]
@@ -66,7 +66,7 @@ def test_in_a_crowd_a_long_table_is_still_answered_whole() -> None:
         assert is_answered(address, LARGE)
 
 
-def test_callers_that_have_their_answer_make_room_before_one_that_still_reads() -> None:
+def test_lingering_clients_are_evicted_before_one_that_still_reads() -> None:
     answers = [LARGE] * 40 + [HUGE]
     few = ListenerSettings(max_callers=10, answer_timeout_s=30)
     with running_listener(lambda *_: answers.pop(), few) as address, ExitStack() as stack:
@@ -78,14 +78,14 @@ def test_callers_that_have_their_answer_make_room_before_one_that_still_reads() 
         assert [in_thread(read_to_end, sock) for sock in (reading, *through)] == [HUGE] + [LARGE] * 40
 
 
-def test_a_caller_that_makes_room_is_not_reset() -> None:
+def test_evicted_client_is_not_reset() -> None:
     with running_listener(lambda *_: TABLE, ListenerSettings(max_callers=2)) as address, ExitStack() as stack:
         callers = [stack.enter_context(connect_client(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
         assert is_answered(address, TABLE)
         assert [in_thread(read_to_end, sock) for sock in callers[:38]] == [TABLE] * 38
 
 
-def test_who_is_through_takes_no_place_but_its_own() -> None:
+def test_finished_client_occupies_only_its_own_slot() -> None:
     few = ListenerSettings(max_callers=2, answer_timeout_s=30)
     with running_listener(lambda *_: HUGE, few) as address, ExitStack() as stack:
         one, other = (stack.enter_context(connect_client(address, receive_buffer=4096)) for _ in range(2))
@@ -93,7 +93,7 @@ def test_who_is_through_takes_no_place_but_its_own() -> None:
         assert in_thread(read_to_end, one) == HUGE
 
 
-def test_a_node_with_few_descriptors_lets_those_held_longest_go(tmp_path: Path) -> None:
+def test_node_with_few_descriptors_evicts_the_oldest_clients(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     few = ("sh", "-c", 'ulimit -n 200; exec "$@"', "sh")
     with starting(tmp_path) as start, ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""What the names in `node.join` stand for while some name server is slow, or away."""
+"""Resolving the names in `node.join` while a name server is slow or down."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.peers import until
 ONE, OTHER = Address("10.0.0.7", 1), Address("10.0.0.8", 1)
 
 
-def test_a_name_that_is_not_answered_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_lookup_delays_no_other_name(monkeypatch: pytest.MonkeyPatch) -> None:
     answers = Event()
 
     def resolve(name: str) -> list[Address]:
@@ -35,7 +35,7 @@ def test_a_name_that_is_not_answered_holds_up_no_other(monkeypatch: pytest.Monke
     until(lambda: places.resolve(["hangs:1", "there:1"]) == {"hangs:1": [OTHER], "there:1": [ONE]})
 
 
-def test_the_last_answer_counts_until_there_is_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_last_result_is_served_until_there_is_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
     said: list[Address] | int = [ONE]
 
     def resolve(name: str) -> list[Address]:
@@ -60,7 +60,7 @@ def test_ips_need_no_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     }
 
 
-def test_a_thread_that_cannot_start_is_a_shortage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_thread_that_cannot_start_counts_as_resource_exhaustion(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise RuntimeError("can't start new thread")
 

@@ -1,4 +1,4 @@
-"""Streams on real sockets: lines both ways, signs of life, and peers that misbehave."""
+"""Streams on real sockets: lines in both directions, heartbeats, and misbehaving peers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ SLOW = ListenerSettings(answer_timeout_s=30)
 
 
 class End:
-    """One end of a stream, and what it heard."""
+    """One end of a stream, and the lines that it has received."""
 
     def __init__(self, connection: Connection | PeerStream, settings: StreamSettings = USUAL) -> None:
         self.channel = connection if isinstance(connection, PeerStream) else PeerStream(connection, settings)
@@ -63,7 +63,7 @@ class End:
 def streamed(
     settings: StreamSettings = USUAL, host: str = "127.0.0.1", tls: TlsPolicy | None = None
 ) -> Iterator[tuple[End, End, list[object]]]:
-    """Dial a stream; yield the caller's end, the listener's, and what the listener was told of the caller."""
+    """Open a stream. Yield the client's end, the listener's end, and what the listener learned of the client."""
     ends: list[End] = []
     told: list[object] = []
 
@@ -83,7 +83,7 @@ def streamed(
 
 @contextmanager
 def dialled(peer: FakePeer, settings: StreamSettings = USUAL) -> Iterator[End]:
-    """Dial a stream to a peer that answers as it likes."""
+    """Open a stream to a fake peer with the given behaviour."""
     end = End(open_stream(peer.address, HELLO, settings, WAIT_TIMEOUT_S, None))
     yield end
     end.channel.close()
@@ -115,7 +115,7 @@ def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_e
     assert max(theirs.chunks) > 1  # one write for many lines
 
 
-def test_a_line_that_comes_in_pieces_is_passed_on_whole_and_what_came_with_the_answer_first() -> None:
+def test_fragmented_line_is_delivered_whole_after_the_lines_of_the_greeting() -> None:
     pieces = sends(b"#cluster red\n#wo", 0.05, b"rd 1\n#sus", 0.05, b"pect 2", 0.05, b"\n")
     with FakePeer(pieces) as peer, dialled(peer) as end:
         end.running.join(WAIT_TIMEOUT_S)
@@ -148,14 +148,14 @@ def test_the_callback_may_close_its_stream() -> None:
         until(ours.running.ready, "the end")
 
 
-# Peers that don't take a stream.
+# Peers that do not accept a stream.
 
 
 @pytest.mark.parametrize(
     "table", [TABLE, b"#cluster red\n" + TABLE, TABLE[:9], b"Gossiping something adversarial:)"]
 )
 def test_a_table_in_answer_to_a_hello_is_no_stream_and_is_read_to_its_end(table: bytes) -> None:
-    """A node of Pygossip's stops for good if a caller leaves before that."""
+    """Pygossip stops permanently if a client disconnects earlier."""
     too_late = pytest.raises(OSError, match="the hello came too late")
     with FakePeer(sends(table[:20], 0.05, table[20:], 0.05, b"\n")) as peer, too_late:
         open_stream(peer.address, HELLO, USUAL, WAIT_TIMEOUT_S, None)
@@ -183,22 +183,24 @@ def test_a_hello_that_comes_late_gets_the_table() -> None:
         (sends_forever(b"#" * 100), WAIT_TIMEOUT_S, OSError),
     ],
 )
-def test_a_peer_that_says_no_line_is_no_stream(answer: object, within_s: float, error: type[OSError]) -> None:
+def test_peer_that_sends_no_line_opens_no_stream(
+    answer: object, within_s: float, error: type[OSError]
+) -> None:
     with FakePeer(answer) as peer, pytest.raises(error):  # type: ignore[arg-type]
         open_stream(peer.address, HELLO, USUAL, within_s, None)
 
 
-def test_nobody_there_is_an_error() -> None:
+def test_closed_port_is_an_error() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         with pytest.raises(ConnectionRefusedError):
             open_stream(Address(*bound.getsockname()), HELLO, USUAL, WAIT_TIMEOUT_S, None)
 
 
-# Signs of life.
+# Heartbeats.
 
 
-def test_an_idle_stream_stays_open_and_its_signs_of_life_are_not_passed_on() -> None:
+def test_idle_stream_stays_open_and_heartbeats_are_not_delivered() -> None:
     with streamed(QUICK) as (ours, theirs, _):
         gevent.sleep(4 * QUICK.silent_s)  # the rule is about time
         assert not ours.running.ready() and not theirs.running.ready()
@@ -212,18 +214,18 @@ def test_a_silent_peer_ends_the_stream_in_time() -> None:
         assert QUICK.silent_s <= time.monotonic() - began < WAIT_TIMEOUT_S
 
 
-def test_the_time_in_which_this_process_stood_still_is_no_silence_of_its_peers() -> None:
+def test_pause_of_this_process_does_not_count_as_peer_silence() -> None:
     pause_s = 3 * QUICK.silent_s
     with (
         FakePeer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer,
         dialled(peer, QUICK) as end,
     ):
         until(lambda: end.heard, "the first word")
-        time.sleep(pause_s)  # gevent stands still, too, as if the machine had slept
+        time.sleep(pause_s)  # this blocks gevent too, as if the host had been suspended
         until(lambda: len(end.heard) == 2, "the second")
 
 
-def test_a_node_says_something_every_second_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_sends_one_heartbeat_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
     heard: list[float] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -236,13 +238,13 @@ def test_a_node_says_something_every_second_and_no_more(monkeypatch: pytest.Monk
     with FakePeer(behave) as peer, dialled(peer) as end:
         until(lambda: len(heard) == 3, "three signs of life")
         assert end.channel.send(b"#end\n")
-    assert 1.9 < heard[2] - began < 3 * WAIT_TIMEOUT_S  # a busy machine may hear them late, but never early
+    assert 1.9 < heard[2] - began < 3 * WAIT_TIMEOUT_S  # a busy host may receive them late, but never early
 
 
 # Peers that misbehave.
 
 
-def test_a_peer_that_does_not_read_is_told_of_and_nobody_waits() -> None:
+def test_send_reports_a_peer_that_does_not_read_without_blocking() -> None:
     small = replace(USUAL, queue_max_bytes=65_536)
     with FakePeer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, small) as end:
         fitted = 0
@@ -295,7 +297,7 @@ def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
             assert time.monotonic() - began > 1.0
 
 
-def test_little_is_read_of_a_caller_until_it_is_proven_who_it_is() -> None:
+def test_unverified_client_gets_a_small_read_budget() -> None:
     proven: list[bool] = []
     with FakePeer(sends(WORD + b"\n", b"#news\n" * 50_000, keep_open=True)) as peer:
         channel = PeerStream(
@@ -310,7 +312,7 @@ def test_little_is_read_of_a_caller_until_it_is_proven_who_it_is() -> None:
         end.running.join(WAIT_TIMEOUT_S)
 
 
-def test_lines_that_come_all_the_time_are_taken_together_and_later_ones_one_by_one_again() -> None:
+def test_busy_streams_are_polled_in_batches_and_return_to_watchers_when_idle() -> None:
     quick = replace(QUICK, read_bytes_a_second=USUAL.read_bytes_a_second)
     often = (b"#news\n" * 20, 0.002) * 1000
     with (
@@ -344,7 +346,7 @@ def test_a_reset_ends_the_stream() -> None:
         assert end.channel.send(b"#anybody?\n")
 
 
-def test_a_peer_that_goes_on_after_the_end_does_not_keep_the_stream() -> None:
+def test_peer_that_keeps_sending_after_close_does_not_keep_the_stream() -> None:
     with FakePeer(sends_forever(b"#word\n" * 100)) as peer, dialled(peer) as end:
         until(lambda: end.heard, "the first word")
         end.channel.close()

@@ -1,4 +1,4 @@
-"""What sockets can do differs between systems; an option that only saves something may fail."""
+"""Socket features differ between systems; an option that is only an optimisation may fail."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.support.processes import HOST
 
 
 class Emulated(socket.socket):
-    """A socket in a container of another architecture, where the emulator knows few options."""
+    """A socket under an emulator for another architecture, which supports few options."""
 
     def setsockopt(self, *_: object) -> None:
         raise OSError(errno.ENOPROTOOPT, "Protocol not available")
 
 
-def test_a_call_works_where_options_are_refused() -> None:
+def test_request_works_where_options_are_refused() -> None:
     with socket.create_server((HOST, 0)) as server, Emulated() as sock:
         system.bind_source_ip(sock, HOST)
         system.defer_handshake_ack(sock)

@@ -1,4 +1,4 @@
-"""What certificates say is read as `cryptography` reads it, and nonsense ends in a ValueError."""
+"""Certificates are parsed as `cryptography` parses them, and malformed input raises ValueError."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_names_are_written_as_rfc_4514_has_them(subject: x509.Name, issuer: x509
     assert (said.ips, said.dns, said.has_wildcard) == (frozenset(), (), False)
 
 
-def test_ips_and_names_are_told_without_wildcards() -> None:
+def test_ips_and_names_are_listed_without_wildcards() -> None:
     ips = ("10.0.0.7", "2001:db8::1")
     alternatives = (
         *(x509.DNSName(name) for name in ("web-7", "*.example.org", "*")),

@@ -1,4 +1,4 @@
-"""Each reason for which a peer is not pulled from, and that its detail says what to do."""
+"""Each TLS reason for which a pull fails, and that its detail tells the operator what to do."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def ours(tmp_path: Path) -> TlsSettings:
 
 
 def by_tls(settings: TlsSettings, then: Behaviour) -> Behaviour:
-    """Behave so behind a handshake of the standard library, which shows what it is told to."""
+    """Run a behaviour after a standard library handshake, which presents any certificate that it is given."""
     context = stdlib_context(settings, ssl.Purpose.CLIENT_AUTH)
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
@@ -53,7 +53,7 @@ def serves(conn: socket.socket, peer: FakePeer) -> None:
     discard_until_closed(conn)
 
 
-# A peer that is called.
+# This node as the client.
 
 
 @pytest.mark.parametrize("reason", INVALID_CERTIFICATES)
@@ -83,7 +83,7 @@ def test_a_peer_whose_certificate_is_for_another_ip_is_not_pulled_from(
     )
 
 
-def test_a_peer_that_does_not_accept_our_certificate_is_the_one_who_refuses(
+def test_peer_that_rejects_our_certificate_is_reported_as_rejecting(
     ours: TlsSettings, tmp_path: Path
 ) -> None:
     theirs = TlsParty(write_tls_files(tmp_path / "n2", trusts="Theirs", issuer="Theirs"))
@@ -147,10 +147,10 @@ def test_a_peer_that_ends_the_connection_at_a_client_hello_may_be_one_without_tl
     assert result == RequestFailure("tls_no_answer", detail=detail)
 
 
-# What a live certificate of these tests cannot show.
+# Errors that a live test certificate cannot produce.
 
 
-def test_other_errors_of_verification_have_their_words_too(ours: TlsSettings) -> None:
+def test_other_verification_errors_have_messages_too(ours: TlsSettings) -> None:
     identity = load_identity(ours, HOST)
     purpose = _describe_verification_error(26, identity.cert, 0, identity.cas)
     assert purpose.reason == "tls_wrong_purpose"
@@ -163,7 +163,7 @@ def test_other_errors_of_verification_have_their_words_too(ours: TlsSettings) ->
     assert _describe_verification_error(66, None, 0, identity.cas).reason == "tls_bad_certificate"
 
 
-def test_a_ca_of_the_same_name_with_another_key_is_told_apart(ours: TlsSettings) -> None:
+def test_ca_with_the_same_name_and_another_key_is_distinguished(ours: TlsSettings) -> None:
     identity = load_identity(ours, HOST)
     assert (
         "a CA of that name with another key"
@@ -171,10 +171,10 @@ def test_a_ca_of_the_same_name_with_another_key_is_told_apart(ours: TlsSettings)
     )
 
 
-def test_a_chain_that_ends_in_another_ca_is_told_by_that_ca(ours: TlsSettings, tmp_path: Path) -> None:
+def test_chain_that_ends_in_another_ca_is_reported_with_that_ca(ours: TlsSettings, tmp_path: Path) -> None:
     theirs = write_tls_files(tmp_path / "n2", issuer="Theirs")
     with Path(theirs.cert).open("ab") as file:
-        file.write(named_ca("Theirs").cert_pem.bytes())  # as a peer may that shows its CA, too
+        file.write(named_ca("Theirs").cert_pem.bytes())  # as from a peer that presents its CA too
     with FakePeer(by_tls(theirs, serves)) as peer:
         result = TlsParty(ours).pull(peer.address)
     assert isinstance(result, RequestFailure)
@@ -183,7 +183,7 @@ def test_a_chain_that_ends_in_another_ca_is_told_by_that_ca(ours: TlsSettings, t
     assert re.fullmatch(told, result.detail or "")
 
 
-def test_an_intermediate_ca_is_shown_with_the_certificate_and_followed_to_ours(tmp_path: Path) -> None:
+def test_intermediate_ca_is_presented_and_verified_up_to_our_ca(tmp_path: Path) -> None:
     between = named_ca("Ours").create_child_ca()
     settings = write_tls_files(tmp_path / "n1")
     leaf = between.issue_cert(HOST, common_name="n1")

@@ -1,4 +1,4 @@
-"""The three files: what is wrong with one is said at the start; they are read again; expiry is warned of."""
+"""The certificate, key and CA files: errors at start-up, reloading, and expiry warnings."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def encrypt(path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["cert", "key", "ca"])
-def test_each_of_the_three_is_needed_and_must_be_there(ours: TlsSettings, name: str) -> None:
+def test_all_three_files_are_required(ours: TlsSettings, name: str) -> None:
     needed = f'tls.{name} = "": expected the path of a PEM file, for tls.mode = "require"'
     assert refusal(replace(ours, **{name: ""})) == needed
     path = f"{getattr(ours, name)}.not"
@@ -87,7 +87,7 @@ def test_each_of_the_three_is_needed_and_must_be_there(ours: TlsSettings, name: 
         ("key", encrypt, "is encrypted; expected a key without a password"),
     ],
 )
-def test_a_file_of_something_else_is_named(
+def test_file_with_the_wrong_contents_is_named(
     ours: TlsSettings, name: str, spoil: Callable[[Path], object], expected: str
 ) -> None:
     path = Path(getattr(ours, name))
@@ -125,17 +125,17 @@ def test_a_certificate_for_another_ip_than_the_own_is_refused_at_the_start(tmp_p
     text = refusal(settings, "10.0.0.7")
     assert "is for 10.0.0.9, localhost, not for 10.0.0.7" in text
     assert text.endswith("expected subjectAltName IP:10.0.0.7, the address that others know this node by")
-    assert TlsParty(settings).events  # localhost leads to 127.0.0.1
+    assert TlsParty(settings).events  # localhost resolves to 127.0.0.1
 
 
-def test_a_certificate_with_a_wildcard_or_a_cn_only_is_told_that_these_do_not_count(tmp_path: Path) -> None:
+def test_error_explains_that_wildcards_and_the_cn_do_not_count(tmp_path: Path) -> None:
     text = refusal(write_tls_files(tmp_path / HOST, "*.example.org"))
     assert "is for no IP and no name (wildcards and the CN do not count), not for 127.0.0.1" in text
 
 
 def test_a_certificate_whose_key_cannot_be_read_is_named(ours: TlsSettings) -> None:
     p256, unknown = bytes.fromhex("06082a8648ce3d030107"), bytes.fromhex("06082a8648ce3d030163")
-    reissue(ours, p256, unknown)  # a curve that nobody knows
+    reissue(ours, p256, unknown)  # an unknown curve
     text = refusal(ours)
     assert text.startswith(f'tls.cert = "{ours.cert}": its key cannot be used (')
     assert text.endswith("; expected a P-256 or RSA key")
@@ -145,7 +145,7 @@ def test_ipv6_addresses_are_known_in_any_notation(tmp_path: Path) -> None:
     assert TlsParty(write_tls_files(tmp_path / "n1", "2001:0db8:0::0001"), "2001:db8::1").events
 
 
-def test_the_certificate_in_use_is_told_at_the_start(ours: TlsSettings) -> None:
+def test_certificate_in_use_is_logged_at_the_start(ours: TlsSettings) -> None:
     (told,) = TlsParty(ours).events
     assert isinstance(told, TlsCertificate)
     assert (told.mode, told.names, told.level) == ("require", (HOST,), "info")
@@ -157,20 +157,20 @@ def test_the_certificate_in_use_is_told_at_the_start(ours: TlsSettings) -> None:
     ("issued", "told"),
     [({"not_after": PAST}, "expired on"), ({"not_before": FUTURE, "not_after": FUTURE}, "is valid from")],
 )
-def test_a_node_whose_clock_may_be_wrong_starts_and_says_that_others_refuse_it(
+def test_node_with_an_out_of_date_certificate_starts_and_reports_it(
     tmp_path: Path, issued: dict[str, datetime], told: str
 ) -> None:
     settings = write_tls_files(tmp_path / "n1", **{"not_before": PAST, **issued})
     party = TlsParty(settings, may_wait=True)
     assert isinstance(party.events[0], TlsCertificateOutOfDate) and told in party.events[0].reason
     assert told in (party.tls.certificate_problem() or "")
-    assert told in (party.tls.reload(settings) or "")  # while it runs, the old files may be better
+    assert told in (party.tls.reload(settings) or "")  # a running node prefers its old files
 
 
-def test_a_name_that_leads_only_home_on_its_own_machine_is_left_to_the_others_to_judge(
+def test_name_that_resolves_to_loopback_locally_is_left_for_peers_to_verify(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Debian's /etc/hosts says that a machine is 127.0.1.1."""
+    """Debian's /etc/hosts maps the host's own name to 127.0.1.1."""
     monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [Address("127.0.1.1", 1)])
     told = TlsParty(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7").events
     assert told[0] == TlsNamesUnanswered(("web-7",), "10.0.0.7")
@@ -179,7 +179,7 @@ def test_a_name_that_leads_only_home_on_its_own_machine_is_left_to_the_others_to
     assert "not for 10.0.0.7" in refusal(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7")
 
 
-# Read again.
+# Reloading.
 
 
 def test_a_reload_takes_new_files_for_new_connections(ours: TlsSettings) -> None:
@@ -228,7 +228,7 @@ def test_a_reload_is_all_or_nothing(ours: TlsSettings, name: str) -> None:
 # Expiry.
 
 
-def test_an_expired_ca_beside_a_new_one_of_the_same_name_is_nobodys_problem(tmp_path: Path) -> None:
+def test_expired_ca_beside_a_new_one_of_the_same_name_is_ignored(tmp_path: Path) -> None:
     def ca(until: datetime) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
         key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=Gossip CA")
         constraints = x509.BasicConstraints(ca=True, path_length=None)
@@ -255,7 +255,7 @@ def test_a_certificate_that_expires_within_14_days_is_warned_of_once_a_day(tmp_p
     party = TlsParty(settings, wall=lambda: clock[0])
     for hour in range(24 * 20):
         clock[0] = NOW.timestamp() + 3600 * hour
-        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull asks
+        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
     told = [event for event in party.events if isinstance(event, TlsCertificateExpiring)]
     assert [event.days_left for event in told] == [float(day) for day in range(14, 0, -1)]
     assert told[0].level == "warning"
@@ -292,7 +292,7 @@ def test_a_certificate_for_a_day_is_renewed_without_a_reload_and_without_a_warni
         if hours == 17:
             write_tls_files(tmp_path / "n1", not_before=NOW, not_after=NOW + 40 * hour)
         clock[0] = (NOW + hours * hour).timestamp()
-        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull asks
+        party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
         assert party.tls.certificate_problem() is None
     assert [type(event) for event in party.events] == [TlsCertificate, TlsCertificate]
 

@@ -1,4 +1,4 @@
-"""Each reason for which a caller is refused, what it is told, and that it delays nobody."""
+"""Each reason for which a TLS client is rejected, what it receives, and that it delays no other client."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def ours(tmp_path: Path) -> TlsSettings:
 
 
 def calls(address: Address, settings: TlsSettings | None, trusts: TlsSettings) -> str:
-    """Call with the standard library, read to the end, and return the error that it ended with."""
+    """Connect with the standard library, read to the end, and return the error that ended the connection."""
     context = ssl.create_default_context(cafile=trusts.ca)
     context.check_hostname = False
     if settings is not None:
@@ -63,7 +63,7 @@ def calls(address: Address, settings: TlsSettings | None, trusts: TlsSettings) -
 
 
 @pytest.mark.parametrize("reason", INVALID_CERTIFICATES)
-def test_a_caller_whose_certificate_is_not_valid_is_refused(
+def test_client_with_an_invalid_certificate_is_refused(
     ours: TlsSettings, tmp_path: Path, reason: str
 ) -> None:
     issued, detail = INVALID_CERTIFICATES[reason]
@@ -74,10 +74,10 @@ def test_a_caller_whose_certificate_is_not_valid_is_refused(
     (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert re.fullmatch(detail, refused.detail)
-    assert "alert" in said  # and not only an end
+    assert "alert" in said  # an alert, not just a close
 
 
-def test_a_caller_without_a_certificate_is_refused(ours: TlsSettings) -> None:
+def test_client_without_a_certificate_is_refused(ours: TlsSettings) -> None:
     listening = TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "certificate required" in calls(address, None, ours)
@@ -87,7 +87,7 @@ def test_a_caller_without_a_certificate_is_refused(ours: TlsSettings) -> None:
     assert refused.detail == "it showed no certificate; its tls.cert must be set"
 
 
-def test_a_caller_whose_certificate_is_for_servers_only_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
+def test_client_with_a_server_only_certificate_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
     listening, theirs = TlsParty(ours), write_server_only_files(tmp_path / "n2")
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert "alert" in calls(address, theirs, ours)
@@ -97,11 +97,11 @@ def test_a_caller_whose_certificate_is_for_servers_only_is_refused(ours: TlsSett
     assert re.fullmatch(
         r"the certificate of CN=n2, .* extendedKeyUsage serverAuth and clientAuth, .*", refused.detail
     )
-    with pytest.raises(TlsFileError, match="extendedKeyUsage"):  # as its own node would find
+    with pytest.raises(TlsFileError, match="extendedKeyUsage"):  # as that node's own self-test would find
         TlsParty(theirs)
 
 
-def test_a_caller_that_does_not_accept_our_certificate_is_the_one_who_refuses(
+def test_client_that_rejects_our_certificate_is_reported_as_rejecting(
     ours: TlsSettings, tmp_path: Path
 ) -> None:
     listening, theirs = TlsParty(ours), write_tls_files(tmp_path / "n2", issuer="Theirs", trusts="Theirs")
@@ -116,7 +116,7 @@ def test_a_caller_that_does_not_accept_our_certificate_is_the_one_who_refuses(
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated")
-def test_a_caller_with_an_old_version_only_is_refused(ours: TlsSettings) -> None:
+def test_client_with_only_an_old_tls_version_is_refused(ours: TlsSettings) -> None:
     context = stdlib_context(ours, ssl.Purpose.SERVER_AUTH)
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_1
@@ -145,7 +145,7 @@ def test_a_caller_with_an_old_version_only_is_refused(ours: TlsSettings) -> None
         (b"\x16GET / HTTP/1.1\r\n\r\n", "tls_handshake", "the handshake failed: wrong version number"),
     ],
 )
-def test_a_caller_that_speaks_no_tls_or_never_ends_its_handshake_is_refused_in_time(
+def test_client_without_tls_or_with_an_endless_handshake_is_refused_in_time(
     ours: TlsSettings, first: bytes, reason: str, detail: str
 ) -> None:
     listening, honest = TlsParty(with_short_handshake(ours)), TlsParty(ours)
@@ -165,17 +165,17 @@ def test_a_caller_that_speaks_no_tls_or_never_ends_its_handshake_is_refused_in_t
     assert (received == TLS_REQUIRED_LINE) == (reason == "tls_plain_caller")
 
 
-def test_callers_that_stall_delay_nobody(ours: TlsSettings) -> None:
+def test_stalling_clients_delay_nobody(ours: TlsSettings) -> None:
     listening = TlsParty(replace(ours, handshake_timeout_s=60))
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         crowd = [connect_client(address, b"\x16\x03\x01" if n % 2 else b"") for n in range(60)]
         assert not isinstance(TlsParty(ours).pull(address), RequestFailure)
-        assert listening.refusals() == []  # before any of them was given up
+        assert listening.refusals() == []  # before any of them has timed out
         for sock in crowd:
             sock.close()
 
 
-def test_who_calls_again_and_again_is_told_of_once_a_minute(ours: TlsSettings) -> None:
+def test_repeated_refusals_are_logged_once_a_minute(ours: TlsSettings) -> None:
     listening = TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         for _ in range(20):
@@ -184,7 +184,7 @@ def test_who_calls_again_and_again_is_told_of_once_a_minute(ours: TlsSettings) -
     assert len(listening.refusals()) == 1
 
 
-def test_a_caller_with_a_huge_certificate_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
+def test_client_with_a_huge_certificate_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
     names = (f"n{n}.{'x' * 60}.example.org" for n in range(1000))
     theirs, listening = write_tls_files(tmp_path / "n2", *names), TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
@@ -209,7 +209,7 @@ def test_a_certificate_that_openssl_takes_and_the_parser_does_not_is_refused(
 
 
 class Fast:
-    """A socket with bytes that are always there, a few at a time."""
+    """A socket that always has a few more bytes to read."""
 
     def __init__(self, left: bytes, size: int) -> None:
         self.left, self.size = left, size
@@ -225,7 +225,7 @@ class Fast:
         return TlsConnection(self, load_identity(settings, HOST), is_server=True)  # type: ignore[arg-type]
 
 
-def test_a_caller_whose_bytes_are_always_there_lets_others_run(ours: TlsSettings) -> None:
+def test_client_that_is_always_readable_lets_other_greenlets_run(ours: TlsSettings) -> None:
     turns: list[int] = []
 
     def others() -> None:
@@ -240,12 +240,12 @@ def test_a_caller_whose_bytes_are_always_there_lets_others_run(ours: TlsSettings
     assert len(turns) > 1000
 
 
-def test_a_caller_that_sends_and_sends_and_no_data_is_cut_off(
+def test_client_that_sends_endless_records_without_data_is_cut_off(
     ours: TlsSettings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As by key updates, for instance."""
+    """Key updates are an example."""
 
-    class Busy:  # with what it was given, and there is more to be read always
+    class Busy:  # it consumes its input, and always wants more
         def read(self, size: int) -> bytes:
             raise ssl.SSLWantReadError
 
@@ -257,7 +257,7 @@ def test_a_caller_that_sends_and_sends_and_no_data_is_cut_off(
     assert len(flood.left) > 900_000
 
 
-def test_a_caller_that_wants_to_agree_anew_is_not_let(ours: TlsSettings) -> None:
+def test_renegotiation_is_refused(ours: TlsSettings) -> None:
     context = SSL.Context(SSL.TLS_METHOD)
     context.set_max_proto_version(SSL.TLS1_2_VERSION)
     context.use_certificate_chain_file(ours.cert)

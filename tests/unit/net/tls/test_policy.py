@@ -1,4 +1,4 @@
-"""Calls by TLS, plain text beside it, and by which way a peer is called."""
+"""Requests over TLS, plain text alongside it, and the choice of transport for a peer."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_a_table_arrives_whole_by_tls(ours: TlsSettings, table: bytes) -> None:
 
 
 @pytest.mark.parametrize("mode", ["prefer", "require"])
-def test_a_request_by_tls_is_answered_and_silence_soon(tmp_path: Path, mode: str) -> None:
+def test_tls_request_is_answered_and_a_silent_client_gets_the_table_soon(tmp_path: Path, mode: str) -> None:
     party = TlsParty(write_tls_files(tmp_path / "n1", mode=mode))
     with running_tls_listener(party, echo, SLOW) as address:
         assert party.pull(address, b"#ask") == whole(b"<#ask>\n")
@@ -76,7 +76,7 @@ def test_a_request_by_tls_is_answered_and_silence_soon(tmp_path: Path, mode: str
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_a_caller_with_another_library_is_answered_and_gets_a_graceful_end(
+def test_client_with_another_library_is_answered_and_gets_a_close_notify(
     ours: TlsSettings, version: ssl.TLSVersion
 ) -> None:
     context = stdlib_context(ours, ssl.Purpose.SERVER_AUTH)
@@ -105,20 +105,20 @@ def test_a_peer_with_another_library_is_pulled_from(ours: TlsSettings) -> None:
     assert heard == [b"#ask\n"]
 
 
-def test_a_table_that_is_cut_off_without_tls_saying_so_is_not_taken_for_whole(ours: TlsSettings) -> None:
+def test_table_truncated_without_close_notify_is_not_reported_as_complete(ours: TlsSettings) -> None:
     context = stdlib_context(ours, ssl.Purpose.CLIENT_AUTH)
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         with context.wrap_socket(conn, server_side=True) as tls:
             tls.sendall(LINE + LINE[:9])
-            tls.shutdown(socket.SHUT_WR)  # a FIN, as anybody on the way can forge it
+            tls.shutdown(socket.SHUT_WR)  # a FIN, which anybody on the path can forge
             peer.hold()
 
     with FakePeer(behave) as peer:
         assert TlsParty(ours).pull(peer.address) == RawReply(LINE + LINE[:9], ReplyEnd.RESET)
 
 
-def test_an_answer_over_time_goes_by_tls_too(ours: TlsSettings) -> None:
+def test_stepwise_reply_works_over_tls(ours: TlsSettings) -> None:
     def drip(*_: object) -> Iterator[ReplyStep]:
         yield TABLE[:9]
         yield 0.05
@@ -128,10 +128,10 @@ def test_an_answer_over_time_goes_by_tls_too(ours: TlsSettings) -> None:
         assert TlsParty(ours).pull(address) == whole(TABLE)
 
 
-# A certificate for a name: the system's name service decides for which IP.
+# Certificates for DNS names: the system's resolver decides which IPs they cover.
 
 
-def test_a_certificate_with_a_name_that_leads_to_the_peer_is_as_good_as_one_with_its_ip(
+def test_certificate_name_that_resolves_to_the_peer_is_accepted(
     tmp_path: Path,
 ) -> None:
     named = write_tls_files(tmp_path / "named", "localhost")
@@ -148,7 +148,7 @@ def test_a_certificate_with_a_name_that_leads_to_the_peer_is_as_good_as_one_with
     assert HOST in vouched
 
 
-def test_what_is_no_tls_after_the_first_line_of_a_stream_ends_it_and_crashes_nothing(tmp_path: Path) -> None:
+def test_garbage_after_the_first_line_ends_a_stream_without_a_crash(tmp_path: Path) -> None:
     ours, theirs = write_tls_files(tmp_path / "n1"), write_tls_files(tmp_path / "n2")
     running: list[Greenlet] = []
 
@@ -174,7 +174,7 @@ def test_what_is_no_tls_after_the_first_line_of_a_stream_ends_it_and_crashes_not
         assert running[0].get(timeout=60) is None
 
 
-def test_the_name_service_is_asked_once_and_no_longer_than_there_is_time(
+def test_names_are_resolved_once_and_only_until_the_deadline(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -196,16 +196,16 @@ def test_the_name_service_is_asked_once_and_no_longer_than_there_is_time(
     found, deadline = certificate_hosts.CertificateHosts(), clock[0] + 0.05
     assert found.covers(cert, "10.0.0.9", deadline)
     assert asked == []  # its IP is in the certificate
-    assert not found.covers(cert, "10.0.0.7", deadline)  # too late to ask for the third
+    assert not found.covers(cert, "10.0.0.7", deadline)  # too late to resolve the third
     for _ in range(3):
         assert found.hosts_of(cert, deadline + 60) == {"10.0.0.7", "10.0.0.9"}
     assert asked == ["gone.test:1", "hangs.test:1", "there.test:1"]
 
 
-def test_a_look_up_that_hangs_is_not_begun_again_and_its_late_answer_is_kept(
+def test_hanging_lookup_is_not_restarted_and_its_late_result_is_cached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each one holds a thread of the pool that snapshots are written in."""
+    """Each lookup occupies a thread of the pool that also writes snapshots."""
     asked: list[str] = []
     answers = Event()
 
@@ -228,10 +228,10 @@ def test_a_look_up_that_hangs_is_not_begun_again_and_its_late_answer_is_kept(
     assert asked == ["hangs.test:1"]
 
 
-def test_while_no_name_server_answers_the_last_addresses_count(
+def test_last_addresses_stay_valid_during_a_dns_outage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The machines are well, so nobody may call them dead."""
+    """The peers are healthy, so they must not be declared dead."""
     said: list[Address] | int = socket.EAI_AGAIN
     clock = [100.0]
 
@@ -253,21 +253,21 @@ def test_while_no_name_server_answers_the_last_addresses_count(
 
     assert not is_for("10.0.0.7") and found.unresolved_names(cert) == ["there.test"]
     said = [Address("10.0.0.7", 1)]
-    assert not is_for("10.0.0.7", 0.5)  # not asked again within a second
+    assert not is_for("10.0.0.7", 0.5)  # not resolved again within a second
     assert is_for("10.0.0.7", 1.0) and found.unresolved_names(cert) == []
     said = socket.EAI_AGAIN
     assert is_for("10.0.0.7", 3600.0) and not is_for("10.0.0.8")
     assert is_for("10.0.0.7", 3600.0) and found.unresolved_names(cert) == ["there.test"]
     said = [Address("10.0.0.8", 1)]
     assert is_for("10.0.0.8", 2.0) and not is_for("10.0.0.7")
-    said = socket.EAI_NONAME  # a name server says so
+    said = socket.EAI_NONAME  # a definite answer from a name server
     assert not is_for("10.0.0.9", 61.0) and not is_for("10.0.0.8")
 
 
-# Beside plain text.
+# Alongside plain text.
 
 
-def test_a_node_that_prefers_tls_serves_plain_callers_as_ever(tmp_path: Path) -> None:
+def test_prefer_mode_serves_plaintext_clients(tmp_path: Path) -> None:
     prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
     with running_tls_listener(prefers, lambda _, line: echo(_, line) if line else LARGE, SLOW) as address:
         assert pull_once(address, LIMITS, None) == whole(LARGE)
@@ -277,7 +277,7 @@ def test_a_node_that_prefers_tls_serves_plain_callers_as_ever(tmp_path: Path) ->
     assert prefers.refusals() == []
 
 
-def test_a_node_that_prefers_tls_calls_a_plain_peer_in_plain_text_and_for_a_while_at_once(
+def test_prefer_mode_falls_back_to_plain_text_and_remembers_that(
     tmp_path: Path,
 ) -> None:
     prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
@@ -298,7 +298,7 @@ def test_a_peer_that_has_moved_to_tls_since_is_pulled_by_tls_within_the_same_pul
         assert prefers.tls.transports_for(address)[0] is not None
 
 
-def test_a_table_that_was_not_asked_for_is_read_to_its_end_before_the_call_in_plain_text(
+def test_table_sent_in_reply_to_a_client_hello_is_drained_before_the_fallback(
     tmp_path: Path,
 ) -> None:
     went_early: list[bool] = []
@@ -323,7 +323,7 @@ def test_a_node_that_requires_tls_takes_nothing_from_a_plain_peer(ours: TlsSetti
     assert result == RequestFailure("tls_plain_peer", detail=told)
 
 
-def test_who_speaks_plain_text_is_told_that_tls_is_required(ours: TlsSettings) -> None:
+def test_plaintext_client_learns_that_tls_is_required(ours: TlsSettings) -> None:
     with running_tls_listener(TlsParty(with_short_handshake(ours)), lambda *_: TABLE) as address:
         with connect_client(address) as sock:
             assert in_thread(read_to_end, sock) == TLS_REQUIRED_LINE
@@ -332,7 +332,7 @@ def test_who_speaks_plain_text_is_told_that_tls_is_required(ours: TlsSettings) -
     assert result == RequestFailure("tls_required", len(TLS_REQUIRED_LINE), detail=told)
 
 
-def test_a_peer_that_is_away_is_called_by_tls_first_when_it_is_back(tmp_path: Path) -> None:
+def test_peer_that_was_down_is_tried_over_tls_first(tmp_path: Path) -> None:
     prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
     with running_listener(lambda *_: TABLE) as address:
         assert prefers.pull(address) == whole(TABLE)
@@ -341,7 +341,7 @@ def test_a_peer_that_is_away_is_called_by_tls_first_when_it_is_back(tmp_path: Pa
     assert prefers.tls.transports_for(address)[0] is not None
 
 
-def test_whom_is_known_to_speak_plain_text_is_bounded(ours: TlsSettings, tmp_path: Path) -> None:
+def test_cache_of_plaintext_peers_is_bounded(ours: TlsSettings, tmp_path: Path) -> None:
     tls = TlsParty(write_tls_files(tmp_path / "n2", mode="prefer")).tls
     peers = [Address("10.0.0.1", port) for port in range(1, 5001)]
     for peer in peers:

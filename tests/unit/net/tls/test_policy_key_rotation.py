@@ -1,4 +1,4 @@
-"""Removing a CA closes the connections that it vouched for, however their certificates name the issuer."""
+"""Removing a CA closes the connections that depend on it, however their certificates spell the issuer."""
 
 from ipaddress import ip_address
 from time import monotonic

@@ -1,4 +1,4 @@
-"""Two nodes with the cluster's secret need no handshake for a call."""
+"""Sealed requests: two nodes with the cluster secret need no handshake for a request."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_nodes_without_the_secret_itself_need_one_handshake_for_both_directions(
     assert hands.call_count == 2
 
 
-def test_who_has_answered_without_a_handshake_reads_long_requests_too(
+def test_peer_that_answered_a_sealed_request_gets_long_requests_sealed_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, other = TlsParty(write_tls_files(tmp_path / "n1")), TlsParty(write_tls_files(tmp_path / "n2"))
@@ -107,7 +107,7 @@ def test_who_has_answered_without_a_handshake_reads_long_requests_too(
 
 
 @pytest.mark.parametrize("secrets", [[LATER], [Secret(1, bytes(32))], [LATER, OLD]])
-def test_another_secret_reads_nothing(tmp_path: Path, secrets: list[Secret]) -> None:
+def test_another_secret_cannot_decrypt_the_request(tmp_path: Path, secrets: list[Secret]) -> None:
     result = asked(party(tmp_path, OLD), party(tmp_path, *secrets))
     assert isinstance(result, RequestFailure) and result.reason == "tls_other_secret"
 
@@ -131,7 +131,7 @@ def test_nobody_answers_without_the_secret(tmp_path: Path, false: bytes, takes_s
     assert not caller.tls.peer_uses_tls(address)
 
 
-def test_a_node_that_reads_no_lines_gets_one_now_and_then(
+def test_peer_that_rejects_sealed_lines_is_retried_only_occasionally(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caller, with_pass = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST], [OLD]))
@@ -144,7 +144,7 @@ def test_a_node_that_reads_no_lines_gets_one_now_and_then(
     assert [first.startswith(b"#sealed ") for first in said] == [True, False, False, False]
 
 
-def test_an_answer_that_comes_a_byte_at_a_time_ends_with_the_call() -> None:
+def test_trickled_reply_ends_at_the_request_deadline() -> None:
     class Drip:
         text = iter(b"#sealed " + bytes(32) + b"\xff" * 2**20)
 
@@ -160,7 +160,7 @@ def test_an_answer_that_comes_a_byte_at_a_time_ends_with_the_call() -> None:
     assert next(Drip.text, None) is not None
 
 
-def test_only_the_caller_can_read_the_answer_and_each_is_another() -> None:
+def test_only_the_client_can_decrypt_the_reply_and_each_reply_differs() -> None:
     key = sealed.derive_sealing_key(OLD.key)
     first, second = sealed.seal_request(key, SHORT), sealed.seal_request(key, SHORT)
     answers = [sealed.answer_sealed_request(key, first.line, lambda _: WORD) for _ in range(2)]
@@ -189,7 +189,7 @@ def test_a_node_answers_no_other_requests_and_nothing_damaged() -> None:
     )  # it takes longer than a handshake
 
 
-def test_a_key_that_makes_no_secret_gets_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_weak_public_key_gets_no_reply(monkeypatch: pytest.MonkeyPatch) -> None:
     key = sealed.derive_sealing_key(OLD.key)
     for weak in (bytes(32), b"\1" + bytes(31)):
         with monkeypatch.context() as patch:
@@ -200,7 +200,7 @@ def test_a_key_that_makes_no_secret_gets_no_answer(monkeypatch: pytest.MonkeyPat
             request.decrypt_reply(b"#sealed " + weak + bytes(36))
 
 
-def test_a_bug_in_an_answer_is_no_bad_request() -> None:
+def test_handler_crash_is_not_mistaken_for_a_bad_request() -> None:
     key = sealed.derive_sealing_key(OLD.key)
     with pytest.raises(ValueError, match="a bug"):
         sealed.answer_sealed_request(

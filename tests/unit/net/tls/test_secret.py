@@ -1,4 +1,4 @@
-"""A cluster's secret and passes: as texts, as certificates, and between two nodes."""
+"""Cluster secrets and passes: as text, as certificates, and between two nodes."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_secrets_are_read_as_they_were_written() -> None:
             parse_secrets(text)
 
 
-def test_each_step_of_a_change_understands_the_one_before() -> None:
+def test_each_step_of_a_rotation_accepts_the_previous_one() -> None:
     steps = [[OLD]]
     for _ in range(3):
         steps.append([*next_rotation_step(steps[-1])])
@@ -96,7 +96,7 @@ def test_the_timeout_for_signing_starts_when_signing_does(tmp_path, monkeypatch)
     assert loop_times[0] > began
 
 
-def test_a_secret_stands_for_the_same_ca_in_every_version() -> None:
+def test_secret_derives_the_same_ca_in_every_version() -> None:
     known = parse_secret_name(parse_certificate(derive_ca(OLD).cert).subject)
     assert known is not None and known.text == "1 (2714fc86)"
 
@@ -147,7 +147,7 @@ def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path)
 
 
 @pytest.mark.parametrize("calls", [True, False])
-def test_who_gives_an_old_secret_up_ends_the_streams_by_it_and_no_others(tmp_path: Path, calls: bool) -> None:
+def test_removing_an_old_secret_ends_only_the_streams_that_use_it(tmp_path: Path, calls: bool) -> None:
     changing = party(tmp_path, NEW, OLD)
     kept: list[list[Greenlet]] = []
 
@@ -170,7 +170,7 @@ def test_who_gives_an_old_secret_up_ends_the_streams_by_it_and_no_others(tmp_pat
     gevent.killall(by_new)
 
 
-def test_a_pass_from_a_change_of_secrets_gives_the_old_one_up_at_the_first_sight_of_the_new_one(
+def test_pass_issued_during_a_rotation_drops_the_old_ca_on_seeing_the_new_one(
     tmp_path: Path,
 ) -> None:
     guest = party(tmp_path, issue_pass([HOST], [NEW, OLD]))
@@ -229,7 +229,7 @@ def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) 
         ("web-7", "web-7"),
     ],
 )
-def test_a_pass_is_made_for_an_address_or_a_name_as_people_write_it(
+def test_pass_accepts_addresses_and_names_in_common_notations(
     tmp_path: Path, word: str, host: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "cluster.secret"
@@ -270,14 +270,14 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
     assert load_settings(os.devnull).tls.secret == ()
 
 
-def test_a_secret_in_the_place_of_its_path_is_refused_and_not_shown() -> None:
+def test_secret_given_instead_of_its_path_is_refused_and_not_printed() -> None:
     text = secrets_text([NEW]).splitlines()[1]
     with pytest.raises(ConfigError, match="expected the path of a file") as caught:
         load_settings(os.devnull, [f"tls.secret={text}"])
     assert NEW.key.hex()[:8] not in str(caught.value)
 
 
-def test_a_secret_that_others_can_read_comes_with_what_mends_it(
+def test_world_readable_secret_is_reported_with_a_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gossip.agent.check_config._is_world_searchable", lambda path: True)
@@ -288,7 +288,7 @@ def test_a_secret_that_others_can_read_comes_with_what_mends_it(
     assert (found.setting, found.remedy) == ("tls.secret", f"chmod o-rwx {file}")
 
 
-def test_a_link_in_a_private_folder_hides_no_secret_that_others_can_read(
+def test_symlink_in_a_private_directory_does_not_hide_a_readable_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     private, file = tmp_path / "private", tmp_path / "cluster.secret"
