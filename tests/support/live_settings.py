@@ -1,4 +1,4 @@
-"""Which settings apply at run time and which need a restart, with a non-default value for each of the former."""
+"""Which settings apply at run time and which need a restart, with a second value for each of the former."""
 
 from __future__ import annotations
 

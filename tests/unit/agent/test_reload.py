@@ -1,4 +1,4 @@
-"""Changing settings at run time: which ones can change, and that a change applies completely or not at all."""
+"""Changing settings at run time: which ones can, and that a change applies completely or not at all."""
 
 from __future__ import annotations
 

@@ -73,7 +73,7 @@ def files(folder: Path) -> dict[str, bytes]:
 
 
 def set_aside(store: SnapshotStore, data: bytes) -> str:
-    """Write `data` as the snapshot and load it. Assert that it is moved aside unchanged; return the reason."""
+    """Write `data` as the snapshot and load it. Assert that it is set aside intact; return the reason."""
     store.path.write_bytes(data)
     with pytest.raises(DamagedSnapshotError) as damaged:
         store.load()

@@ -13,7 +13,7 @@ import gevent
 import pytest
 from gevent import Greenlet
 
-from gossip.agent import snapshot_store as keeper_module
+from gossip.agent import snapshot_store
 from gossip.agent.snapshot_store import SnapshotWriter
 from tests.support.daemons import RecordingLog
 from tests.support.peers import WAIT_TIMEOUT_S, until
@@ -92,8 +92,8 @@ def times(monkeypatch: pytest.MonkeyPatch) -> Times:
     """Set the delay before a save, and the delay before a retry."""
 
     def set_times(after_s: float, retry_s: float) -> None:
-        monkeypatch.setattr(keeper_module, "_SAVE_DELAY_S", after_s)
-        monkeypatch.setattr(keeper_module, "_RETRY_S", retry_s)
+        monkeypatch.setattr(snapshot_store, "_SAVE_DELAY_S", after_s)
+        monkeypatch.setattr(snapshot_store, "_RETRY_S", retry_s)
 
     return set_times
 
@@ -138,7 +138,7 @@ def test_continuous_changes_are_debounced_and_the_last_one_is_saved(
 
 
 def test_default_delays() -> None:
-    assert (keeper_module._SAVE_DELAY_S, keeper_module._RETRY_S) == (1.0, 5.0)
+    assert (snapshot_store._SAVE_DELAY_S, snapshot_store._RETRY_S) == (1.0, 5.0)
 
 
 # A disk that fails.

@@ -63,7 +63,7 @@ class End:
 def streamed(
     settings: StreamSettings = USUAL, host: str = "127.0.0.1", tls: TlsPolicy | None = None
 ) -> Iterator[tuple[End, End, list[object]]]:
-    """Open a stream. Yield the client's end, the listener's end, and what the listener learned of the client."""
+    """Open a stream. Yield the client's end, the listener's end, and what `on_stream` received."""
     ends: list[End] = []
     told: list[object] = []
 
@@ -236,7 +236,7 @@ def test_node_sends_one_heartbeat_per_second(monkeypatch: pytest.MonkeyPatch) ->
 
     began = time.monotonic()
     with FakePeer(behave) as peer, dialled(peer) as end:
-        until(lambda: len(heard) == 3, "three signs of life")
+        until(lambda: len(heard) == 3, "three heartbeats")
         assert end.channel.send(b"#end\n")
     assert 1.9 < heard[2] - began < 3 * WAIT_TIMEOUT_S  # a busy host may receive them late, but never early
 

@@ -18,11 +18,11 @@ from gossip.config.loader import ConfigError, load_reloadable_settings, load_set
 from gossip.config.secret_file import (
     ROTATION_UNFINISHED_COMMENT,
     Secret,
+    format_secrets,
     generate_secret,
     next_rotation_step,
     parse_secrets,
 )
-from gossip.config.secret_file import format_secrets as secrets_text
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.net.client import connect
@@ -33,8 +33,7 @@ from gossip.net.tls.der import parse_certificate
 from gossip.net.tls.files import TlsFileError
 from gossip.net.tls.secret import derive_ca, issue_pass
 from tests.support.peers import ON_LOOPBACK, until
-from tests.support.tls import HOST, TlsParty, running_tls_listener
-from tests.support.tls import write_tls_files as certificates
+from tests.support.tls import HOST, TlsParty, running_tls_listener, write_tls_files
 
 pytestmark = ON_LOOPBACK
 
@@ -46,7 +45,7 @@ def party(folder: Path, *secrets: Secret | str, own: str = HOST) -> TlsParty:
     """Start a node with a file of secrets, or with a pass."""
     file = folder / f"{len(list(folder.iterdir()))}.secret"
     file.write_text(
-        "".join(each if isinstance(each, str) else secrets_text([each]) for each in secrets), "utf-8"
+        "".join(each if isinstance(each, str) else format_secrets([each]) for each in secrets), "utf-8"
     )
     return TlsParty(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30), own)
 
@@ -60,11 +59,11 @@ def pulled(caller: TlsParty, listening: TlsParty, *, refuses: bool = False) -> R
 
 
 def test_secrets_are_read_as_they_were_written() -> None:
-    assert parse_secrets(secrets_text([NEW, OLD])) == [NEW, OLD]
+    assert parse_secrets(format_secrets([NEW, OLD])) == [NEW, OLD]
     for text, problem in (
         ("", "has no secret in it"),
         ("# a comment\n", "has no secret in it"),
-        (secrets_text([NEW])[:-9], "line 2 is cut off or damaged"),
+        (format_secrets([NEW])[:-9], "line 2 is cut off or damaged"),
         ("hello", "line 1 is no secret"),
     ):
         with pytest.raises(ValueError, match=problem):
@@ -162,7 +161,7 @@ def test_removing_an_old_secret_ends_only_the_streams_that_use_it(tmp_path: Path
         ) as address:
             keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
             until(lambda: len(kept[-1]) == 2, "the stream")
-    Path(changing.tls.settings.secret[0]).write_text(secrets_text([NEW]))
+    Path(changing.tls.settings.secret[0]).write_text(format_secrets([NEW]))
     assert changing.tls.reload(changing.tls.settings) is None
     by_old, by_new = kept
     assert len(gevent.joinall(by_old, 60)) == 2
@@ -201,7 +200,7 @@ def test_a_pass_for_another_address_or_half_of_one_is_refused_at_the_start(tmp_p
 
 def test_a_pass_or_a_key_may_be_indented_and_have_empty_lines(tmp_path: Path) -> None:
     """As after a copy from a mail, a chat or a file in YAML."""
-    files = certificates(tmp_path / "n1")
+    files = write_tls_files(tmp_path / "n1")
     key, own = Path(files.key).read_text(), issue_pass([HOST], [OLD])
     for end in ("\n\n", "\n    ", "\u00a0\n"):
         Path(files.key).write_text(key.replace("\n", end), "utf-8")
@@ -211,8 +210,8 @@ def test_a_pass_or_a_key_may_be_indented_and_have_empty_lines(tmp_path: Path) ->
 
 def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) -> None:
     file = tmp_path / "cluster.secret"
-    file.write_text(secrets_text([OLD]), "utf-8")
-    before = certificates(tmp_path / "n1")
+    file.write_text(format_secrets([OLD]), "utf-8")
+    before = write_tls_files(tmp_path / "n1")
     both = replace(before, secret=(str(file),))
     after = replace(both, cert="", key="")
     for one, other in ((before, both), (both, after), (after, replace(after, ca=""))):
@@ -233,7 +232,7 @@ def test_pass_accepts_addresses_and_names_in_common_notations(
     tmp_path: Path, word: str, host: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "cluster.secret"
-    file.write_text(secrets_text([OLD]))
+    file.write_text(format_secrets([OLD]))
     assert main(["pass", word, "--secret", str(file)]) == 0
     assert capsys.readouterr().out.startswith(f"# A pass for {host}\n")
     assert main(["pass", f"{word}, 10.0.0.8", "--secret", str(file)]) == 2
@@ -246,7 +245,7 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "cluster.secret"
-    file.write_text(secrets_text([OLD]))
+    file.write_text(format_secrets([OLD]))
 
     def start(*sets: str) -> tuple[str, str, str]:
         settings, reread = load_reloadable_settings(
@@ -271,7 +270,7 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
 
 
 def test_secret_given_instead_of_its_path_is_refused_and_not_printed() -> None:
-    text = secrets_text([NEW]).splitlines()[1]
+    text = format_secrets([NEW]).splitlines()[1]
     with pytest.raises(ConfigError, match="expected the path of a file") as caught:
         load_settings(os.devnull, [f"tls.secret={text}"])
     assert NEW.key.hex()[:8] not in str(caught.value)
@@ -282,7 +281,7 @@ def test_world_readable_secret_is_reported_with_a_remedy(
 ) -> None:
     monkeypatch.setattr("gossip.agent.check_config._is_world_searchable", lambda path: True)
     file = tmp_path / "cluster.secret"
-    file.write_text(secrets_text([OLD]))
+    file.write_text(format_secrets([OLD]))
     file.chmod(0o644)
     (found,) = find_exposed_keys(load_settings(os.devnull, [f"tls.secret={file}"]))
     assert (found.setting, found.remedy) == ("tls.secret", f"chmod o-rwx {file}")
@@ -295,7 +294,7 @@ def test_symlink_in_a_private_directory_does_not_hide_a_readable_secret(
     monkeypatch.setattr("gossip.agent.check_config._is_world_searchable", lambda path: path != private)
     private.mkdir()
     (private / "link").symlink_to(file)
-    file.write_text(secrets_text([OLD]))
+    file.write_text(format_secrets([OLD]))
     file.chmod(0o644)
     (found,) = find_exposed_keys(load_settings(os.devnull, [f"tls.secret={private / 'link'}"]))
     assert found.path == str(file)
