@@ -60,14 +60,13 @@ FOUNDATION = {
 CORE_LAYERS = FOUNDATION | {
     "detection": "",
     "membership": "detection",
-    "dissemination": "membership",
-    "probing": "membership dissemination",
+    "dissemination": "detection membership",
     "adversary": "membership",
-    "views": "membership dissemination probing adversary",
+    "views": "detection membership dissemination adversary",
     "user_messages": "membership",
     "snapshot": "membership views user_messages",
-    "handlers": "membership dissemination probing views user_messages",
-    "node": "membership dissemination probing adversary views user_messages snapshot handlers",
+    "handlers": "detection membership dissemination views user_messages",
+    "node": "detection membership dissemination adversary views user_messages snapshot handlers",
 }
 CORE_MAY_IMPORT = {
     "msgspec",  # for fast value classes; it does no I/O
@@ -312,14 +311,14 @@ OPENS_OTHER_FILES = {
     "gossip.deploy.program_files": "comes with gossipd, or was installed for it",
     "gossip.deploy.ssh": "comes with gossipd, or was packed",
     "gossip.load": "the output of its own processes, and the system's statistics",
-    "gossip.demo": "reads the recordings that it has just made",
+    "gossip.demo": "comes with gossipd",
     "gossip.sim": "writes results and recordings",
     "tools": "the output of their own processes, and the system's statistics",
     "gossip.log": "the log files and the spool of a node",
     "gossip.web.standalone": "comes with gossipd",
     "gossip.web.site": "comes with gossipd",
     "gossip.agent.snapshot_store": "a node's data directory",
-    "gossip.shell.output": "writes what a command shows, and reads nothing",
+    "gossip.shell.redirection": "writes what a command shows, and reads nothing",
     "gossipd": "comes with gossipd",
 }
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gossip.core.events import Event
 
 
-class TlsCertificate(Event, module="tls"):
+class TlsCertificate(Event, name="tls_certificate", module="tls"):
     """This node uses this certificate from now on, and trusts these CAs."""
 
     mode: str
@@ -16,7 +16,9 @@ class TlsCertificate(Event, module="tls"):
     ca: tuple[str, ...]
 
 
-class TlsCertificateExpiring(Event, module="tls", level="warning", repeats=("subject",)):
+class TlsCertificateExpiring(
+    Event, name="tls_certificate_expiring", module="tls", level="warning", repeats=("subject",)
+):
     """This node's certificate expires soon, or has expired. Logged once a day."""
 
     subject: str
@@ -24,7 +26,7 @@ class TlsCertificateExpiring(Event, module="tls", level="warning", repeats=("sub
     days_left: float
 
 
-class TlsCertificateOutOfDate(Event, module="tls", level="warning"):
+class TlsCertificateOutOfDate(Event, name="tls_certificate_out_of_date", module="tls", level="warning"):
     """This node's certificate isn't valid at its start: it has expired, or this machine's clock is wrong.
 
     The node goes on. Others accept it once the clock is right, or after a `reload` with a valid certificate.
@@ -33,7 +35,7 @@ class TlsCertificateOutOfDate(Event, module="tls", level="warning"):
     reason: str
 
 
-class TlsNamesUnanswered(Event, module="tls", level="warning"):
+class TlsNamesUnanswered(Event, name="tls_names_unanswered", module="tls", level="warning"):
     """This machine can't tell whether the names in this node's certificate are for its IP. The node goes on.
 
     No name server answers, or the names lead to the machine itself.
@@ -43,13 +45,13 @@ class TlsNamesUnanswered(Event, module="tls", level="warning"):
     host: str
 
 
-class TlsReloadFailed(Event, module="tls", level="error", repeats=("reason",)):
+class TlsReloadFailed(Event, name="tls_reload_failed", module="tls", level="error", repeats=("reason",)):
     """One of the files can't be used; the node continues with the old ones."""
 
     reason: str
 
 
-class TlsRefused(Event, module="tls", level="warning", repeats=("caller", "reason")):
+class TlsRefused(Event, name="tls_refused", module="tls", level="warning", repeats=("caller", "reason")):
     """A caller was refused. Logged once a minute for each caller (an IP) and reason."""
 
     caller: str

@@ -96,7 +96,7 @@ def test_the_command_events_suggests_a_name(capsys: pytest.CaptureFixture[str]) 
 
 
 def test_an_unknown_type_of_a_field_is_refused() -> None:
-    class Odd(Event):
+    class Odd(Event, name="odd"):
         """Something odd."""
 
         name: complex

@@ -203,7 +203,7 @@ def test_lines_have_the_names_of_the_node_and_of_the_member() -> None:
 
 
 def test_an_event_missing_from_the_catalogue_is_a_bug() -> None:
-    class Uncatalogued(Event):
+    class Uncatalogued(Event, name="uncatalogued"):
         """Nobody has heard of it."""
 
     with pytest.raises(KeyError):
