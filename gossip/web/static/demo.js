@@ -1,11 +1,11 @@
-// What a demo adds to the page of a cluster: buttons that break something, and what people read of it.
-import { find, hour, make, write } from "./words.js";
+// The demo's additions to the cluster page: buttons that inject faults, and the resulting alerts.
+import { byId, formatClock, makeElement, setText } from "./words.js";
 
-const LOOK_MS = 1000;
-const SHOWN = 12; // buttons in a row; the shell reaches the others
-// A click on a machine puts its address where the token was.
-const said = location.hash.slice(1);
-if (said && !said.includes(":")) sessionStorage.setItem("token", said);
+const POLL_MS = 1000;
+const BUTTONS_MAX = 12; // per row; the shell can reach the other nodes
+// Clicking a host replaces the token in the URL fragment with the host's address, so store the token.
+const fragment = location.hash.slice(1);
+if (fragment && !fragment.includes(":")) sessionStorage.setItem("token", fragment);
 const token = sessionStorage.getItem("token");
 
 const ROWS = [
@@ -17,22 +17,22 @@ const ROWS = [
 let stage = null;
 const buttons = new Map(); // by row and name
 
-async function ask(path, options) {
-  const answered = await fetch(`page/${path}`, options).catch(() => null);
-  return answered ?? { ok: false, text: () => "The demo doesn’t answer. Does it still run?" };
+async function request(path, options) {
+  const response = await fetch(`page/${path}`, options).catch(() => null);
+  return response ?? { ok: false, text: () => "The demo doesn’t answer. Does it still run?" };
 }
 
-async function act([name, given]) {
-  const answered = await ask(`do/${name}?${new URLSearchParams(given)}`, { method: "POST", headers: { Authorization: `Bearer ${token}` } });
-  write(find("trouble"), answered.ok ? "" : await answered.text());
+async function act([name, parameters]) {
+  const response = await request(`do/${name}?${new URLSearchParams(parameters)}`, { method: "POST", headers: { Authorization: `Bearer ${token}` } });
+  setText(byId("trouble"), response.ok ? "" : await response.text());
   await refresh();
 }
 
 function buttonOf(row, { name }) {
   const key = `${row.title} ${name}`;
   if (!buttons.has(key)) {
-    const made = make("button", { type: "button" });
-    made.onclick = () => act(row.act(stage[row.things].find((each) => each.name === name)));
+    const made = makeElement("button", { type: "button" });
+    made.onclick = () => act(row.act(stage[row.things].byId((each) => each.name === name)));
     buttons.set(key, made);
   }
   return buttons.get(key);
@@ -40,13 +40,13 @@ function buttonOf(row, { name }) {
 
 function show() {
   ROWS.forEach((row, index) => {
-    const things = stage[row.things].slice(0, SHOWN);
-    const line = find("demo").querySelectorAll("dd")[index];
+    const things = stage[row.things].slice(0, BUTTONS_MAX);
+    const line = byId("demo").querySelectorAll("dd")[index];
     const made = things.map((thing) => {
       const button = buttonOf(row, thing);
       const isOn = row.isOn(thing);
       const name = `${row.kind ?? ""}${thing.name}`;
-      write(button, isOn ? `${row.undo} ${name}` : name);
+      setText(button, isOn ? `${row.undo} ${name}` : name);
       button.setAttribute("aria-label", `${isOn ? row.undo : row.title} ${name}`);
       button.classList.toggle("done", isOn);
       button.disabled = row.undo === "mend" && !thing.runs;
@@ -54,39 +54,39 @@ function show() {
     });
     if (made.some((button, place) => button !== line.children[place])) line.replaceChildren(...made);
   });
-  const lines = stage.messages.map(({ at, text }) => make("li", {}, make("time", {}, hour(at)), ` ${text}`));
-  const told = find("messages");
-  if (told.textContent !== lines.map((line) => line.textContent).join("")) told.replaceChildren(...lines);
-  find("silence").hidden = lines.length > 0;
+  const lines = stage.messages.map(({ at, text }) => makeElement("li", {}, makeElement("time", {}, formatClock(at)), ` ${text}`));
+  const messageList = byId("messages");
+  if (messageList.textContent !== lines.map((line) => line.textContent).join("")) messageList.replaceChildren(...lines);
+  byId("silence").hidden = lines.length > 0;
 }
 
-async function look() {
-  const answered = await ask("stage");
-  if (answered.ok) stage = await answered.json();
+async function fetchStage() {
+  const response = await request("stage");
+  if (response.ok) stage = await response.json();
 }
 
 async function refresh() {
-  await look();
+  await fetchStage();
   show();
 }
 
 function build() {
   const links = [["?ring", "The ring, where nodes can lie"], ["?lesson", "A lesson: what is gossip?"]];
-  const acts = make("dl", { class: "acts" }, ...ROWS.flatMap(({ title }) => [make("dt", {}, title), make("dd")]));
-  const chat = make("section", { "aria-label": "Messages" }, make("h2", {}, "What your chat would get"),
-    make("p", { id: "silence", class: "soft" }, "Nothing yet. It gets one message for an outage, some ten seconds after it began."),
-    make("ol", { id: "messages", "aria-live": "polite" }));
-  document.querySelector("header").after(make("section", { id: "demo", "aria-label": "Break something" },
-    make("div", {}, make("h2", {}, "Break something ", make("small", {}, "the others notice within ten seconds")), acts, make("p", { id: "trouble", role: "alert" })), chat,
-    make("nav", {}, ...links.map(([to, text]) => make("a", { href: `${to}${to === "?ring" ? `#${token}` : ""}` }, text)))));
+  const acts = makeElement("dl", { class: "acts" }, ...ROWS.flatMap(({ title }) => [makeElement("dt", {}, title), makeElement("dd")]));
+  const chat = makeElement("section", { "aria-label": "Messages" }, makeElement("h2", {}, "What your chat would get"),
+    makeElement("p", { id: "silence", class: "soft" }, "Nothing yet. It gets one message for an outage, some ten seconds after it began."),
+    makeElement("ol", { id: "messages", "aria-live": "polite" }));
+  document.querySelector("header").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
+    makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "the others notice within ten seconds")), acts, makeElement("p", { id: "trouble", role: "alert" })), chat,
+    makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: `${to}${to === "?ring" ? `#${token}` : ""}` }, text)))));
   ring.remove();
 }
 
 const ring = document.querySelector("#place a");
 ring.hash = token ?? "";
-await look();
+await fetchStage();
 if (token && stage?.nodes.length) {
   build();
   show();
-  setInterval(refresh, LOOK_MS);
+  setInterval(refresh, POLL_MS);
 }

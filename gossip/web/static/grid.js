@@ -1,20 +1,20 @@
-// Who believes what: a row for each node that is here, a column for each node that somebody knows.
+// The belief matrix: a row for each node that has a log, and a column for each known node.
 import { theme } from "./theme.js";
 
 const CELL_MAX = 26;
-const DIGITS = 13; // pixels of a cell from which there is room for a digit
+const DIGITS = 13; // the smallest cell, in pixels, that has room for a digit
 const drawn = new WeakMap(); // canvas → {key, rows, columns, cell}
 
 const byAddress = (a, b) => a.address.localeCompare(b.address, "en", { numeric: true });
 
-/** Draw the grid; nothing happens if nothing has changed. */
+/** Draw the grid, unless nothing has changed since the last call. */
 export function drawGrid(state, canvas, chosen = null) {
   const colours = theme();
   const width = canvas.parentElement.clientWidth;
   const key = `${width} ${devicePixelRatio} ${state.version} ${colours.name} ${chosen?.address}`;
   if (!width || drawn.get(canvas)?.key === key) return;
   const columns = [...state.nodes.values()].sort(byAddress);
-  const rows = columns.filter((node) => node.isTold);
+  const rows = columns.filter((node) => node.hasLog);
   const cell = Math.min(CELL_MAX, width / columns.length);
   drawn.set(canvas, { key, rows, columns, cell });
   const [wide, high] = [cell * columns.length, cell * rows.length];
@@ -22,42 +22,42 @@ export function drawGrid(state, canvas, chosen = null) {
   canvas.style.height = `${high}px`;
   canvas.width = wide * devicePixelRatio;
   canvas.height = high * devicePixelRatio;
-  const pen = canvas.getContext("2d");
-  pen.scale(devicePixelRatio, devicePixelRatio);
-  pen.font = `${Math.round(cell * 0.48)}px ${colours.font}`;
-  pen.textAlign = "center";
-  pen.textBaseline = "middle";
+  const ctx = canvas.getContext("2d");
+  ctx.scale(devicePixelRatio, devicePixelRatio);
+  ctx.font = `${Math.round(cell * 0.48)}px ${colours.font}`;
+  ctx.textAlign = "center";
+  ctx.textBaseline = "middle";
   rows.forEach((believer, i) => {
     columns.forEach((subject, j) => {
-      if (believer.runs) drawCell(pen, state, believer, subject, j * cell, i * cell, cell, colours);
+      if (believer.runs) drawCell(ctx, state, believer, subject, j * cell, i * cell, cell, colours);
     });
   });
-  pen.strokeStyle = colours.ink;
+  ctx.strokeStyle = colours.ink;
   const [row, column] = [rows.indexOf(chosen), columns.indexOf(chosen)];
-  if (row >= 0) pen.strokeRect(0.5, row * cell + 0.5, wide - 1, cell - 1);
-  if (column >= 0) pen.strokeRect(column * cell + 0.5, 0.5, cell - 1, high - 1);
+  if (row >= 0) ctx.strokeRect(0.5, row * cell + 0.5, wide - 1, cell - 1);
+  if (column >= 0) ctx.strokeRect(column * cell + 0.5, 0.5, cell - 1, high - 1);
 }
 
-function drawCell(pen, state, believer, subject, x, y, cell, colours) {
+function drawCell(ctx, state, believer, subject, x, y, cell, colours) {
   const verdict = state.verdict(believer, subject);
   if (verdict === "none") return;
   const inner = cell > 5 ? cell - 1 : cell;
   const own = believer === subject;
   const belief = own ? { state: subject.state, status: "ok" } : believer.beliefs.get(subject.address);
-  const isGone = !["ok", "suspect"].includes(belief.status);
-  pen.fillStyle = verdict === "wrong" ? colours.wrong : isGone ? colours.line : colours.states[belief.state] ?? colours.line;
-  pen.globalAlpha = verdict === "late" ? 0.45 : 1;
-  pen.fillRect(x, y, inner, inner);
-  pen.globalAlpha = 1;
+  const isRemoved = !["ok", "suspect"].includes(belief.status);
+  ctx.fillStyle = verdict === "wrong" ? colours.wrong : isRemoved ? colours.line : colours.states[belief.state] ?? colours.line;
+  ctx.globalAlpha = verdict === "late" ? 0.45 : 1;
+  ctx.fillRect(x, y, inner, inner);
+  ctx.globalAlpha = 1;
   if (cell < DIGITS) return;
-  pen.fillStyle = verdict === "wrong" ? colours.onWrong : isGone ? colours.soft : colours.onStates[belief.state];
-  pen.fillText(isGone ? "×" : belief.state, x + inner / 2, y + inner / 2 + 0.5);
+  ctx.fillStyle = verdict === "wrong" ? colours.onWrong : isRemoved ? colours.soft : colours.onStates[belief.state];
+  ctx.fillText(isRemoved ? "×" : belief.state, x + inner / 2, y + inner / 2 + 0.5);
   if (verdict !== "wrong") return;
-  pen.strokeStyle = colours.onWrong;
-  pen.strokeRect(x + 2, y + 2, inner - 4, inner - 4);
+  ctx.strokeStyle = colours.onWrong;
+  ctx.strokeRect(x + 2, y + 2, inner - 4, inner - 4);
 }
 
-/** The believer and the subject at a point of the grid, or null. */
+/** Return the {believer, subject} at a point of the grid, or null. */
 export function pairAt(canvas, x, y) {
   const { rows, columns, cell } = drawn.get(canvas) ?? { rows: [], columns: [], cell: 1 };
   const [believer, subject] = [rows[Math.floor(y / cell)], columns[Math.floor(x / cell)]];

@@ -1,13 +1,13 @@
-// Draws how many there are by time.
+// The lesson's chart of a number of people over time.
 import { svg } from "./svg.js";
 
 /**
- * Draw lines, each [class, [[time, how many], …]], with axes up to `most` and `until`.
+ * Draw `lines`, each [CSS class, [[time, count], …]], on axes that end at `most` and `until`.
  *
- * `now` is a time to mark, and `guess` one at which somebody expects `most`. Return a function that gives the time
- * at a place on the screen.
+ * `now` is a time to mark, and `guess` is the time at which the user expects `most`. Return a function that converts a
+ * pointer event to a time.
  */
-export function growth(element, { most, until, lines, now = 0, guess = null }) {
+export function drawGrowthChart(element, { most, until, lines, now = 0, guess = null }) {
   const em = parseFloat(getComputedStyle(document.documentElement).fontSize);
   const { clientWidth: width, clientHeight: height } = element;
   const x = (time) => 2.2 * em + ((width - 3.4 * em) * time) / until;

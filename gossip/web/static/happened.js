@@ -1,22 +1,25 @@
-// What happened within the last day, the latest first.
-import { DAY, find, hour, make, number, typeset } from "./words.js";
+// The history of the last 24 hours, newest first.
+import { DAY, byId, formatClock, makeElement, formatNumber, typeset } from "./words.js";
 
-/** One line of it, and how many others `say` so; in a machine’s own story nobody needs its name. */
-export function lineOf({ at, who, what, about }, isKnown, say = 0, hasName = true) {
-  const name = isKnown && about.length === 1 ? make("a", { href: `#${about[0]}` }, who) : who;
+/**
+ * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers
+ * that agree, and `hasName` is false in a host's own details.
+ */
+export function renderHistoryLine({ at, who, what, about }, isKnown, confirmations = 0, hasName = true) {
+  const name = isKnown && about.length === 1 ? makeElement("a", { href: `#${about[0]}` }, who) : who;
   const text = hasName ? [name, ` ${typeset(what)}`] : [typeset(what)];
-  if (say) text.push(" ", make("small", {}, say === 1 ? "1 other says so" : `${number(say)} others say so`));
-  return make("li", {}, make("time", { datetime: new Date(at * 1000).toISOString() }, hour(at)), make("span", {}, ...text));
+  if (confirmations) text.push(" ", makeElement("small", {}, confirmations === 1 ? "1 other says so" : `${formatNumber(confirmations)} others say so`));
+  return makeElement("li", {}, makeElement("time", { datetime: new Date(at * 1000).toISOString() }, formatClock(at)), makeElement("span", {}, ...text));
 }
 
 const dayOf = (at) => Math.floor(at / DAY);
 
-/** Show all of it; `sayOf` returns how many others say what a line says. */
-export function showLines(lines, machines, sayOf, now) {
-  const lately = lines.filter(({ at }) => now - at < DAY);
-  const made = lately.flatMap((line, index) => {
-    const isOlder = dayOf(line.at) < dayOf(lately[index - 1]?.at ?? now);
-    return [...(isOlder ? [make("li", { class: "day soft" }, "Yesterday")] : []), lineOf(line, machines.has(line.about[0]), sayOf(line))];
+/** Replace the history list. `confirmationsOf(line)` returns how many peers agree with a line. */
+export function renderHistory(lines, hosts, confirmationsOf, now) {
+  const recent = lines.filter(({ at }) => now - at < DAY);
+  const items = recent.flatMap((line, index) => {
+    const isOlder = dayOf(line.at) < dayOf(recent[index - 1]?.at ?? now);
+    return [...(isOlder ? [makeElement("li", { class: "day soft" }, "Yesterday")] : []), renderHistoryLine(line, hosts.has(line.about[0]), confirmationsOf(line))];
   });
-  find("news").replaceChildren(...made);
+  byId("news").replaceChildren(...items);
 }

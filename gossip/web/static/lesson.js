@@ -1,4 +1,4 @@
-// The lesson: it turns the pages, and passes on what people do.
+// The lesson's entry point: navigates between the steps, and forwards user input to the current step.
 import { clamp, NAMES } from "./circle.js";
 import { LETTER } from "./letter.js";
 import { SANDBOX } from "./sandbox.js";
@@ -17,7 +17,7 @@ const stage = new Stage(all(".ring"), (person) => {
 });
 let step;
 
-/** Begin the step that the address names. */
+/** Start the step that the URL fragment names. */
 function begin() {
   const index = clamp(1, Number(location.hash.slice(1)) || 1, STEPS.length) - 1;
   step = STEPS[index];
@@ -31,10 +31,10 @@ function begin() {
   show();
 }
 
-/** Draw all, and go on doing so while it plays. */
+/** Draw everything, and request another frame while the stage is playing. */
 function show() {
-  const words = step.words(stage);
-  if ($("words").textContent !== words) $("words").textContent = words; // it is read aloud only if it is new
+  const caption = step.caption(stage);
+  if ($("words").textContent !== caption) $("words").textContent = caption; // screen readers announce every assignment
   document.body.classList.toggle("hasTwo", Boolean(step.hasTwo?.(stage)));
   if (step.middle) showCircles();
   step.draw?.(stage, charts);
@@ -59,36 +59,36 @@ function showCircles() {
     const [many, what] = middle;
     circle.element.setAttribute("aria-label", `${step.hasTwo?.(stage) ? rule : "The circle"}${what && ": "}${many} ${what}`);
     const canChoose = (person) => step.canChoose?.(stage, person) ?? false;
-    circle.draw(stage.at, stage.world, { canChoose, beckons: !stage.hasRun, middle });
+    circle.draw(stage.at, stage.world, { canChoose, invitesClick: !stage.hasRun, middle });
   });
 }
 
-let due = null; // the next frame, if one is asked for
+let due = null; // the pending animation frame, if any
 let last = 0;
 function frame(time) {
   const passed_s = Math.min(0.1, (time - last) / 1000);
   [last, due] = [time, null];
   if (!stage.isPlaying) return;
-  const pace = (stage.at < 2 ? 1 : 2) * $("speed").value; // the first rounds are to be followed, the others to be seen
+  const pace = (stage.at < 2 ? 1 : 2) * $("speed").value; // the first rounds are slow enough to follow in detail
   stage.pass((passed_s * pace) / step.round_s);
   show();
 }
 
 const go = (by) => (location.hash = clamp(1, STEPS.indexOf(step) + 1 + by, STEPS.length));
 
-/** Do what comes next: end what plays, do what the step waits for, or turn the page. */
-function goOn() {
+/** Skip to the end of the running animation, or perform the step's action, or go to the next step. */
+function advance() {
   if (stage.isPlaying && step !== SANDBOX) stage.at = stage.ends, (stage.isPlaying = false);
   else if (step.isDone(stage)) return go(1);
   else step.act(stage);
   show();
 }
 
-/** On a phone, show one of the two circles, from the beginning. */
-function turnTo(chosen) {
+/** Choose which of the two circles a phone shows, and replay the run. */
+function selectSide(chosen) {
   sides.forEach((side, i) => side.classList.toggle("isChosen", i === chosen));
   tabs.forEach((tab, i) => tab.setAttribute("aria-pressed", i === chosen));
-  if (stage.hasRun) stage.again();
+  if (stage.hasRun) stage.replay();
 }
 
 STEPS.forEach(({ title }, i) => {
@@ -103,12 +103,12 @@ const on = (element, event, act) =>
     act(what);
     show();
   });
-tabs.forEach((tab, i) => on(tab, "click", () => turnTo(i)));
+tabs.forEach((tab, i) => on(tab, "click", () => selectSide(i)));
 on($("pause"), "click", () => {
-  if (stage.isOver) stage.again();
+  if (stage.isOver) stage.replay();
   else [stage.isPlaying, stage.stopsAt] = [!stage.isPlaying, Infinity];
 });
-on($("one"), "click", () => stage.one());
+on($("one"), "click", () => stage.playOneRound());
 on($("back"), "click", () => go(-1));
 on($("next"), "click", () => go(1));
 on($("rounds"), "input", () => GUESS.set(stage, $("rounds").value));
@@ -117,7 +117,7 @@ on($("number"), "click", () => LETTER.changeNumber());
 on($("seal"), "click", () => LETTER.changeSeal());
 on($("deliver"), "click", () => LETTER.deliver());
 on($("sandbox"), "input", () => SANDBOX.set(stage));
-on($("luck"), "click", () => SANDBOX.otherLuck(stage));
+on($("luck"), "click", () => SANDBOX.reseed(stage));
 for (const event of ["pointerdown", "pointermove"]) {
   on($("drawn"), event, (pointer) => pointer.buttons && GUESS.set(stage, GUESS.timeAt(pointer)));
   charts.forEach((chart, i) => on(chart, event, (pointer) => pointer.buttons && SANDBOX.seek(stage, i, pointer)));
@@ -129,11 +129,11 @@ addEventListener("keydown", (event) => {
   const { key, target } = event;
   const isField = target.matches("input, select");
   if (event.ctrlKey || event.altKey || event.metaKey) return;
-  if (key === "PageDown" || (key === "ArrowRight" && !isField)) goOn();
+  if (key === "PageDown" || (key === "ArrowRight" && !isField)) advance();
   else if (key === "PageUp" || (key === "ArrowLeft" && !isField)) go(-1);
   else if (key === " " && target === document.body && stage.hasRun) $("pause").click();
   else return;
   event.preventDefault();
 });
-turnTo(0);
+selectSide(0);
 begin();

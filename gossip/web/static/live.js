@@ -1,17 +1,17 @@
-// The page of running nodes: what they send goes into the state, and the state is drawn. A replay is the same page
-// with a log in it, which a `Reel` plays.
+// The ring page. It feeds the event stream of running nodes into a State and draws that State. A replay is the same
+// page with an embedded log, which a ReplayPlayer plays instead.
 import { drawGrid, pairAt } from "./grid.js";
-import { News, textOf } from "./news.js";
-import { Player } from "./player.js";
-import { Reel } from "./reel.js";
-import { draw, member, nodeAt, nodesOf, roomIn } from "./ring.js";
+import { Timeline, describeEntry } from "./news.js";
+import { LivePlayer } from "./player.js";
+import { ReplayPlayer } from "./reel.js";
+import { draw, drawMember, nodeAt, nodesInOrder, innerDiameter } from "./ring.js";
 import { visible } from "./state.js";
 import { theme } from "./theme.js";
 import { utc } from "./time.js";
 
-const AGAIN_MS = 2000; // as browsers wait before they try again
-const WRITE_MS = 80; // between two changes of the text
-const TEXT_WIDTH = 240; // pixels that the text in the middle needs
+const RECONNECT_MS = 2000; // similar to the browser's own reconnection delay
+const RENDER_MS = 80; // minimum interval between text updates
+const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
   ok: "well",
@@ -28,24 +28,24 @@ const STATUS = {
 
 const $ = (id) => document.getElementById(id);
 const token = location.hash.slice(1);
-const calm = matchMedia("(prefers-reduced-motion: reduce)");
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-let news = new News();
-let choice = null; // the address of the chosen member, which may be gone for a while
+let timeline = new Timeline();
+let chosenAddress = null; // kept even while the member is absent from the state
 let chosen = null;
-let told = ""; // whose story was asked for, and what was the last to happen to it
+let reportKey = ""; // identifies the member report that was requested last
 let pointed = null;
 let last = performance.now();
-const report = (line, seen) => news.take(line, seen);
+const report = (line, seen) => timeline.handleLine(line, seen);
 const log = $("log");
-const player = log ? await Reel.of(log, { take: report, restart: () => (news = new News()) }) : new Player(report);
+const player = log ? await ReplayPlayer.of(log, { handleLine: report, restart: () => (timeline = new Timeline()) }) : new LivePlayer(report);
 let { state } = player;
 const now = () => Date.now() / 1000;
 
 $("machines").hidden = Boolean(log);
 $("machines").hash = token;
 
-// What arrives.
+// Receiving events.
 
 if (!log) connect();
 
@@ -53,51 +53,51 @@ function connect() {
   const source = new EventSource("page/events");
   source.onmessage = (message) => player.put(JSON.parse(message.data), now());
   source.onopen = () => {
-    // Pictures follow. What was known before may be long past.
-    news = new News();
+    // The server sends new snapshots first. The old state may be stale.
+    timeline = new Timeline();
     player.restart();
-    tell("");
+    showProblem("");
   };
   source.onerror = () => {
-    tell("The node doesn’t answer. This page will go on when it does.");
-    // The browser tries again by itself, but not after an answer such as a proxy’s 502.
-    if (source.readyState === EventSource.CLOSED) setTimeout(connect, AGAIN_MS);
+    showProblem("The node doesn’t answer. This page will go on when it does.");
+    // The browser reconnects by itself, except after an HTTP error such as a proxy’s 502.
+    if (source.readyState === EventSource.CLOSED) setTimeout(connect, RECONNECT_MS);
   };
 }
 
-function tell(problem) {
+function showProblem(problem) {
   $("problem").textContent = problem;
   $("problem").hidden = !problem;
 }
 
-// What is drawn: all that moves with each frame, and text when something has changed.
+// Rendering. Animations are drawn on every frame, text only after a change.
 
-let written = "";
-let writtenAt = 0;
+let renderedKey = "";
+let renderedAt = 0;
 
 function frame(time) {
   player.step(now(), (time - last) / 1000);
   last = time;
   state = player.state;
-  chosen = state.nodes.get(choice) ?? null;
+  chosen = state.nodes.get(chosenAddress) ?? null;
   const { clock, speed, flight } = player;
-  draw(state, $("ring"), clock, { chosen, pointed, speed, flight, isCalm: calm.matches });
-  const key = `${state.version} ${news.version} ${chosen?.address} ${state.change?.known} ${theme().name}`;
-  if (key !== written && time - writtenAt > WRITE_MS) {
-    [written, writtenAt] = [key, time];
-    write();
+  draw(state, $("ring"), clock, { chosen, pointed, speed, flight, reduceMotion: reducedMotion.matches });
+  const key = `${state.version} ${timeline.version} ${chosen?.address} ${state.change?.known} ${theme().name}`;
+  if (key !== renderedKey && time - renderedAt > RENDER_MS) {
+    [renderedKey, renderedAt] = [key, time];
+    renderText();
   }
   requestAnimationFrame(frame);
 }
 
-const figure = (number) => number.toLocaleString("en");
-const count = (number, one, many) => `${figure(number)} ${number === 1 ? one : many}`;
+const formatNumber = (number) => number.toLocaleString("en");
+const count = (number, one, many) => `${formatNumber(number)} ${number === 1 ? one : many}`;
 const time = (seconds) => (seconds < 1 ? `${Math.max(1, Math.round(seconds * 1000))} ms` : `${seconds.toFixed(1)} s`);
 
-function write() {
+function renderText() {
   const statuses = {};
   for (const node of state.nodes.values()) {
-    const { status } = state.look(node);
+    const { status } = state.appearance(node);
     statuses[status] = (statuses[status] ?? 0) + 1;
   }
   const here = (statuses.ok ?? 0) + (statuses.suspect ?? 0) + (statuses.liar ?? 0);
@@ -108,22 +108,22 @@ function write() {
   if (statuses.unreachable) parts.push(`${statuses.unreachable} out of reach`);
   const liars = (statuses.liar ?? 0) + (statuses.misbehaving ?? 0);
   if (liars) parts.push(count(liars, "liar", "liars"));
-  if (statuses.invented) parts.push(`${figure(statuses.invented)} made up`);
+  if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} made up`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
   $("summary").textContent = parts.join(" · ");
-  if (state.eye) $("title").textContent = state.told > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.eye.name) || state.eye.address;
+  if (state.observer) $("title").textContent = state.logCount > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.observer.name) || state.observer.address;
   document.title = `${$("title").textContent}: ${parts[0]}`;
-  writeChange(here);
-  writeNews();
-  writeMember();
-  const seesAll = state.told > 1;
+  renderChange(here);
+  renderTimeline();
+  renderMember();
+  const seesAll = state.logCount > 1;
   $("beliefs").hidden = !seesAll;
-  if (seesAll) writeBeliefs();
-  if (state.stage) writeControls();
+  if (seesAll) renderBeliefs();
+  if (state.stage) renderControls();
 }
 
-function writeChange(here) {
-  $("cluster").classList.toggle("full", roomIn($("ring")) < TEXT_WIDTH);
+function renderChange(here) {
+  $("cluster").classList.toggle("full", innerDiameter($("ring")) < TEXT_WIDTH);
   const { change } = state;
   if (!change?.of || !change.subject.runs) {
     $("change").textContent = "";
@@ -131,63 +131,64 @@ function writeChange(here) {
     $("took").textContent = "";
     return;
   }
-  const isDone = change.known === change.of && change.took !== null;
+  const isComplete = change.known === change.of && change.took !== null;
   $("change").textContent = `${state.label(change.subject)} is in state ${change.state}`;
-  $("known").textContent = isDone ? `all ${figure(change.of)} know` : `${figure(change.known)} of ${figure(change.of)} know`;
-  $("took").textContent = isDone ? `after ${time(change.took)}` : "";
+  $("known").textContent = isComplete ? `all ${formatNumber(change.of)} know` : `${formatNumber(change.known)} of ${formatNumber(change.of)} know`;
+  $("took").textContent = isComplete ? `after ${time(change.took)}` : "";
 }
 
-function writeNews() {
+function renderTimeline() {
   $("news").replaceChildren(
-    ...news.items.map((item) => {
-      const line = element("li", "", element("time", utc(item.at)), element("span", textOf(item, state)));
+    ...timeline.items.map((item) => {
+      const line = element("li", "", element("time", utc(item.at)), element("span", describeEntry(item, state)));
       if (!item.isWrong && item.nodes.size > 1) line.append(element("small", `${item.nodes.size} nodes say so`));
       return line;
     }),
   );
 }
 
-function writeBeliefs() {
+function renderBeliefs() {
   const { right, late, wrong } = state.tally();
   const all = right + late + wrong;
-  const parts = [`${figure(right)} of ${figure(all)} beliefs are true`];
-  if (wrong) parts.push(`${figure(wrong)} wrong`);
-  if (late) parts.push(`${figure(late)} out of date`);
+  const parts = [`${formatNumber(right)} of ${formatNumber(all)} beliefs are true`];
+  if (wrong) parts.push(`${formatNumber(wrong)} wrong`);
+  if (late) parts.push(`${formatNumber(late)} out of date`);
   $("tally").textContent = parts.join(", ");
   drawGrid(state, $("grid"), chosen);
 }
 
-/** Make an element. All text comes in as text, so nothing that a peer says is ever HTML. */
+/** Create an element. Strings become text nodes, so data from a peer is never parsed as HTML. */
 function element(name, text, ...children) {
-  const made = document.createElement(name);
-  made.textContent = text;
-  made.append(...children);
-  return made;
+  const created = document.createElement(name);
+  created.textContent = text;
+  created.append(...children);
+  return created;
 }
 
-// The chosen member.
+// The selected member.
 
 function choose(node) {
-  if (node?.address === choice) return;
+  if (node?.address === chosenAddress) return;
   chosen = node;
-  choice = node?.address ?? null;
-  told = written = "";
+  chosenAddress = node?.address ?? null;
+  reportKey = renderedKey = "";
   $("table").hidden = true;
   $("story").replaceChildren();
 }
 
-function eyeFor(node) {
-  const others = [...state.nodes.values()].filter((one) => one.isTold && one.runs && !one.strategy);
-  return others.find((one) => one !== node) ?? state.eye;
+/** Return the node to ask about `node`: another honest, running node if there is one. */
+function observerFor(node) {
+  const others = [...state.nodes.values()].filter((one) => one.hasLog && one.runs && !one.strategy);
+  return others.find((one) => one !== node) ?? state.observer;
 }
 
-function writeMember() {
+function renderMember() {
   $("member").hidden = !chosen;
   if (!chosen) {
     $("chosen-text").textContent = "";
     return;
   }
-  const { state: digit, status } = state.look(chosen);
+  const { state: digit, status } = state.appearance(chosen);
   const isHere = ["ok", "suspect", "liar"].includes(status);
   const sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
@@ -197,77 +198,78 @@ function writeMember() {
   $("read").hidden = Boolean(log);
   if (log) {
     $("story-title").textContent = "What happened to it";
-    const items = news.items.filter(({ about }) => about === chosen.address);
-    $("story").replaceChildren(...items.map((item) => element("li", textOf(item, state))));
+    const items = timeline.items.filter(({ about }) => about === chosen.address);
+    $("story").replaceChildren(...items.map((item) => element("li", describeEntry(item, state))));
   } else {
-    tellStory();
+    showMemberReport();
   }
-  $("acts").hidden = !state.stage || !token || !chosen.isTold;
-  if (!$("acts").hidden) writeActs(digit);
+  $("acts").hidden = !state.stage || !token || !chosen.hasLog;
+  if (!$("acts").hidden) renderActions(digit);
 }
 
-/** Send a request, and return whether it was done, and the text that came or why none did. */
+/** Send a request. Return whether it succeeded, and the response body or an error message. Never throws. */
 async function request(path, options) {
   try {
     const answer = await fetch(path, options);
-    return { isDone: answer.ok, text: (await answer.text()).trim() };
+    return { isComplete: answer.ok, text: (await answer.text()).trim() };
   } catch {
-    return { isDone: false, text: "The node that serves this page doesn’t answer." };
+    return { isComplete: false, text: "The node that serves this page doesn’t answer." };
   }
 }
 
-async function ask(eye, what) {
-  const { isDone, text } = await request(`page/${what}?${new URLSearchParams({ node: eye.address, of: choice })}`);
-  return isDone ? JSON.parse(text) : { lines: [], refusal: text };
+/** Fetch the observer's "story" or "table" for the selected member. On failure, `refusal` is the reason. */
+async function fetchMemberData(observer, what) {
+  const { isComplete, text } = await request(`page/${what}?${new URLSearchParams({ node: observer.address, of: chosenAddress })}`);
+  return isComplete ? JSON.parse(text) : { lines: [], refusal: text };
 }
 
-/** Show what is known of the chosen member, if that isn't there already. */
-async function tellStory() {
-  const [asked, eye] = [chosen, eyeFor(chosen)];
-  const key = `${choice} ${eye.address} ${eye.beliefs.get(choice)?.at ?? eye.said.at(-1)}`;
-  if (key === told) return;
-  told = key;
-  const { lines, refusal } = await ask(eye, "story");
-  if (choice !== asked.address) return;
-  $("story-title").textContent = eye === asked ? "What it knows of itself" : `What ${state.label(eye)} knows of it`;
+/** Fetch and show the report on the selected member, unless the current one is up to date. */
+async function showMemberReport() {
+  const [requested, observer] = [chosen, observerFor(chosen)];
+  const key = `${chosenAddress} ${observer.address} ${observer.beliefs.get(chosenAddress)?.at ?? observer.announcements.at(-1)}`;
+  if (key === reportKey) return;
+  reportKey = key;
+  const { lines, refusal } = await fetchMemberData(observer, "story");
+  if (chosenAddress !== requested.address) return;
+  $("story-title").textContent = observer === requested ? "What it knows of itself" : `What ${state.label(observer)} knows of it`;
   $("story").replaceChildren(...(refusal ? [refusal] : lines).map((line) => element("li", line.trim().replace(/\s{2,}/g, " · "))));
 }
 
-/** Show a member's raw table, and beside each line what the node that read it believes. */
+/** Show the selected member's raw table, with the observer's own belief beside each row. */
 async function readTable() {
-  const [asked, eye] = [choice, eyeFor(chosen)];
-  const { lines, failure, gone, refusal } = await ask(eye, "table");
-  if (choice !== asked) return;
+  const [requested, observer] = [chosenAddress, observerFor(chosen)];
+  const { lines, failure, gone, refusal } = await fetchMemberData(observer, "table");
+  if (chosenAddress !== requested) return;
   const problem = refusal ?? (gone ? `It isn’t asked any more: ${STATUS[gone]}` : failure && `It doesn’t answer: ${failure}`);
   const rows = lines.filter(([line]) => !line.startsWith("#")).map(([line, verdict]) => {
     const [address, , digit] = line.split(",");
     const node = state.nodes.get(address);
-    const known = node === eye ? eye.state : eye.beliefs.get(address)?.state;
-    const says = element("td", digit ?? "");
-    if (String(known) !== digit) says.className = "differs";
+    const known = node === observer ? observer.state : observer.beliefs.get(address)?.state;
+    const stateCell = element("td", digit ?? "");
+    if (String(known) !== digit) stateCell.className = "differs";
     const here = known ?? (digit === undefined ? verdict : "–");
-    return element("tr", "", element("td", digit === undefined ? line : address), says, element("td", here));
+    return element("tr", "", element("td", digit === undefined ? line : address), stateCell, element("td", here));
   });
-  const head = element("tr", "", ...["Member", "It says", `${state.label(eye)} knows`].map((title) => element("th", title)));
+  const head = element("tr", "", ...["Member", "It says", `${state.label(observer)} knows`].map((title) => element("th", title)));
   $("table").replaceChildren(...(problem ? [element("caption", problem)] : [head, ...rows]));
   $("table").hidden = false;
 }
 
-// What a demo can do.
+// Demo controls.
 
-async function act(name, given) {
-  const { isDone, text } = await request(`page/do/${name}?${new URLSearchParams(given)}`, {
+async function act(name, parameters) {
+  const { isComplete, text } = await request(`page/do/${name}?${new URLSearchParams(parameters)}`, {
     method: "POST",
     headers: { Authorization: `Bearer ${token}` },
   });
-  tell(isDone ? "" : text);
-  if (!isDone) setTimeout(() => tell(""), 5000);
+  showProblem(isComplete ? "" : text);
+  if (!isComplete) setTimeout(() => showProblem(""), 5000);
 }
 
-function writeControls() {
+function renderControls() {
   $("controls").hidden = false;
   $("cut").hidden = $("pace").parentElement.hidden = !token;
-  const isCut = state.far.size > 0;
+  const isCut = state.partitioned.size > 0;
   $("cut").setAttribute("aria-pressed", isCut);
   $("cut").textContent = isCut ? "Heal the network" : "Cut the network in two";
   const pace = state.stage.interval_s;
@@ -278,7 +280,7 @@ function writeControls() {
   }
 }
 
-function writeActs(digit) {
+function renderActions(digit) {
   $("digits").querySelectorAll("button").forEach((button, each) => {
     button.setAttribute("aria-pressed", each === digit);
     button.disabled = !chosen.runs;
@@ -302,13 +304,13 @@ for (let digit = 0; digit < 10; digit++) {
 }
 $("life").onclick = () => act(chosen.runs ? "kill" : "revive", { node: chosen.address });
 $("attack").onchange = () => act("lie", { node: chosen.address, strategy: $("attack").value });
-$("cut").onclick = () => act("cut", { on: state.far.size ? "no" : "yes" });
+$("cut").onclick = () => act("cut", { on: state.partitioned.size ? "no" : "yes" });
 $("pace").onchange = () => act("pace", { interval_s: $("pace").value });
 $("slow").onchange = () => (player.isSlow = $("slow").checked);
 $("read").onclick = readTable;
 $("close").onclick = () => choose(null);
 
-// Choosing with the mouse, a finger or the keyboard.
+// Selection by mouse, touch or keyboard.
 
 $("ring").onclick = (event) => choose(nodeAt($("ring"), event.offsetX, event.offsetY));
 $("ring").onpointermove = (event) => (pointed = nodeAt($("ring"), event.offsetX, event.offsetY));
@@ -317,7 +319,7 @@ $("ring").onkeydown = (event) => {
   const step = { ArrowRight: 1, ArrowDown: 1, ArrowLeft: -1, ArrowUp: -1 }[event.key];
   if (!step) return;
   event.preventDefault();
-  const nodes = nodesOf($("ring"));
+  const nodes = nodesInOrder($("ring"));
   const at = chosen ? nodes.indexOf(chosen) + step : 0;
   choose(nodes.at(at % nodes.length));
 };
@@ -327,10 +329,10 @@ document.onkeydown = (event) => {
 $("grid").onclick = (event) => choose(pairAt($("grid"), event.offsetX, event.offsetY)?.subject ?? null);
 $("grid").onpointermove = (event) => {
   const pair = pairAt($("grid"), event.offsetX, event.offsetY);
-  $("pair").textContent = pair ? sentenceOf(pair) : "";
+  $("pair").textContent = pair ? describeBelief(pair) : "";
 };
 
-function sentenceOf({ believer, subject }) {
+function describeBelief({ believer, subject }) {
   const belief = believer.beliefs.get(subject.address);
   const verdict = { right: "true", late: "out of date", wrong: "wrong" }[state.verdict(believer, subject)];
   if (believer === subject) return `${state.label(believer)} itself is in state ${believer.state}`;
@@ -339,7 +341,7 @@ function sentenceOf({ believer, subject }) {
   return `${state.label(believer)} believes that ${state.label(subject)} ${what}: ${verdict}`;
 }
 
-// The legend is drawn as the ring is.
+// The legend uses the ring's drawing code.
 
 function drawLegend() {
   const colours = theme();
@@ -350,10 +352,10 @@ function drawLegend() {
     ...signs.map(([status, meaning]) => {
       const canvas = element("canvas", "");
       canvas.width = canvas.height = 28 * devicePixelRatio;
-      const pen = canvas.getContext("2d");
-      pen.scale(devicePixelRatio, devicePixelRatio);
-      Object.assign(pen, { font: `600 10px ${colours.font}`, textAlign: "center", textBaseline: "middle" });
-      member(pen, 14, 14, 10, 3, status, colours);
+      const ctx = canvas.getContext("2d");
+      ctx.scale(devicePixelRatio, devicePixelRatio);
+      Object.assign(ctx, { font: `600 10px ${colours.font}`, textAlign: "center", textBaseline: "middle" });
+      drawMember(ctx, 14, 14, 10, 3, status, colours);
       return element("li", "", canvas, element("span", meaning));
     }),
   );

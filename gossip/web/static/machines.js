@@ -1,54 +1,54 @@
-// The page of a cluster: it answers whether all machines are well, and if not, which one, since when and why.
-import { lineOf, showLines } from "./happened.js";
-import { arrange, refresh, rowOf, setTable, view } from "./table.js";
-import { duration, find, hour, listed, make, typeset, write, writeWhole } from "./words.js";
+// The cluster page. It shows whether all hosts are healthy and, if not, which host has failed, since when and why.
+import { renderHistoryLine, renderHistory } from "./happened.js";
+import { renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
+import { duration, byId, formatClock, joinWithAnd, makeElement, typeset, setText, setUnbrokenText } from "./words.js";
 
-const LOOK_MS = 1000;
-const SILENT_S = 12; // the node gives a sign of life every 5 seconds
-const BROKEN_S = 3; // but if its connection has broken, it has to be back sooner
-const PATIENT_MS = 5000;
-const AGAIN_MS = 2000; // as browsers wait before they try again
+const TICK_MS = 1000;
+const SILENT_S = 12; // the node sends a heartbeat every 5 seconds
+const BROKEN_S = 3; // the shorter limit that applies after a connection error
+const FIRST_MESSAGE_MS = 5000;
+const RECONNECT_MS = 2000; // similar to the browser's own reconnection delay
 
-const machines = new Map(); // by address
-let verdict = null; // whether all is well, in sentences
-let lines = []; // what happened, the latest first
-let latest = new Map(); // the last thing that happened to each machine
-let own = ""; // the address of the node whose page this is
+const hosts = new Map(); // by address
+let summary = null; // the cluster's health, in sentences
+let lines = []; // the history, newest first
+let latest = new Map(); // the latest history line of each host
+let own = ""; // the address of the node that serves this page
 let invitation = "";
-let heard = null; // when something came from it last, by its clock and by this one
+let lastMessage = null; // when the latest message arrived: `at` by the node's clock, `here` by the browser's
 let source = null;
 let triedAt = 0;
 let isBroken = false;
-let told = null;
+let announcedKey = null;
 
-const now = () => (heard ? heard.at + Math.min(SILENT_S, (performance.now() - heard.here) / 1000) : Date.now() / 1000);
-const silence = () => (heard ? (performance.now() - heard.here) / 1000 : 0);
-const all = () => [...machines.values()];
+const now = () => (lastMessage ? lastMessage.at + Math.min(SILENT_S, (performance.now() - lastMessage.here) / 1000) : Date.now() / 1000);
+const silence = () => (lastMessage ? (performance.now() - lastMessage.here) / 1000 : 0);
+const all = () => [...hosts.values()];
 
-// What arrives: first all of it, then only what differs.
+// Receiving. The first message is complete; later ones contain only the differences.
 
-function take(news) {
-  heard = { at: news.now, here: performance.now() };
+function applyUpdate(update) {
+  lastMessage = { at: update.now, here: performance.now() };
   isBroken = false;
-  own = news.own;
-  if (news.invitation) invitation = news.invitation;
-  if (!news.machines) return;
-  verdict = news.verdict;
-  if (news.is_all) {
-    machines.clear();
+  own = update.own;
+  if (update.invitation) invitation = update.invitation;
+  if (!update.machines) return;
+  summary = update.verdict;
+  if (update.is_all) {
+    hosts.clear();
     lines = [];
   }
-  for (const address of news.gone) machines.delete(address);
-  for (const machine of news.machines) machines.set(machine.address, machine);
-  const changed = new Set([...news.past, ...news.lines.map((line) => line.number)]);
-  lines = [...news.lines, ...lines.filter((line) => !changed.has(line.number))].sort((a, b) => b.at - a.at || b.number - a.number);
+  for (const address of update.gone) hosts.delete(address);
+  for (const host of update.machines) hosts.set(host.address, host);
+  const changed = new Set([...update.past, ...update.lines.map((line) => line.number)]);
+  lines = [...update.lines, ...lines.filter((line) => !changed.has(line.number))].sort((a, b) => b.at - a.at || b.number - a.number);
   latest = new Map();
   for (const line of lines) if (line.kind !== "event") for (const address of line.about) if (!latest.has(address)) latest.set(address, line);
-  setTable(all());
-  showLines(lines, machines, sayOf, now());
-  askSoon();
-  if (view.open && !machines.has(view.open)) view.open = "";
-  order();
+  updateColumns(all());
+  renderHistory(lines, hosts, confirmationsOf, now());
+  schedulePeerPoll();
+  if (view.open && !hosts.has(view.open)) view.open = "";
+  renderTable();
 }
 
 function connect() {
@@ -56,153 +56,153 @@ function connect() {
   source = new EventSource("page/machines");
   triedAt = performance.now();
   source.onmessage = (message) => {
-    take(JSON.parse(message.data));
+    applyUpdate(JSON.parse(message.data));
     show();
   };
   source.onerror = () => (isBroken = true);
 }
 
 /**
- * Connect again. The browser does so by itself, but not after an answer such as a proxy’s 502, nor if nothing comes any
- * more on a connection that seems open, as when a laptop has slept.
+ * Reconnect if necessary. The browser does so by itself, except after an HTTP error such as a proxy’s 502, or when an
+ * open connection goes silent, as after a laptop has slept.
  */
 function keepConnected() {
   const waited = performance.now() - triedAt;
   const isClosed = source.readyState === EventSource.CLOSED;
-  if ((isClosed && waited > AGAIN_MS) || Math.min(silence(), waited / 1000) > SILENT_S) connect();
+  if ((isClosed && waited > RECONNECT_MS) || Math.min(silence(), waited / 1000) > SILENT_S) connect();
 }
 
-// What the others say: asked for after each change of who is ill, and when somebody wants to know.
+// The views of the other members. They are polled when the set of unhealthy hosts changes, and on request.
 
-const SETTLED_MS = 8000; // by then all have found out
-const WITNESSED = ["dead", "back", "joined", "restarted"]; // what others see, too
-const says = new Map(); // how many others say what a line says, by its number
-let asking = null;
-let askedOf = "";
+const SETTLED_MS = 8000; // by then all members have detected the change
+const WITNESSED = ["dead", "back", "joined", "restarted"]; // kinds of history lines that peers can confirm
+const confirmations = new Map(); // line number → how many peers agree
+let pollTimer = null;
+let polledKey = "";
 
-const sayOf = ({ number }) => says.get(number) ?? 0;
+const confirmationsOf = ({ number }) => confirmations.get(number) ?? 0;
 
-function askSoon() {
-  const ill = all().filter((each) => each.is_ill).map((each) => each.address).sort().join();
-  if (ill === askedOf) return;
-  askedOf = ill;
-  write(find("differences"), "Do the others see the same?");
-  clearTimeout(asking);
-  asking = setTimeout(ask, SETTLED_MS * (1 + Math.random() / 2)); // the pages of others ask, too
+function schedulePeerPoll() {
+  const unhealthy = all().filter((each) => each.is_ill).map((each) => each.address).sort().join();
+  if (unhealthy === polledKey) return;
+  polledKey = unhealthy;
+  setText(byId("differences"), "Do the others see the same?");
+  clearTimeout(pollTimer);
+  pollTimer = setTimeout(pollPeers, SETTLED_MS * (1 + Math.random() / 2)); // jitter, because other pages poll too
 }
 
-async function ask() {
-  write(find("differences"), "Asking …");
-  find("ask").disabled = true;
+async function pollPeers() {
+  setText(byId("differences"), "Asking …");
+  byId("ask").disabled = true;
   const before = new Map(latest);
-  const answered = await fetch("page/disagree").catch(() => null);
-  find("ask").disabled = false;
-  if (!answered?.ok) return write(find("differences"), "The node doesn’t answer.");
-  const answer = await answered.json();
+  const response = await fetch("page/disagree").catch(() => null);
+  byId("ask").disabled = false;
+  if (!response?.ok) return setText(byId("differences"), "The node doesn’t answer.");
+  const answer = await response.json();
   for (const [address, number] of Object.entries(answer.says)) {
     const line = before.get(address);
-    if (line?.about.length === 1 && WITNESSED.includes(line.kind)) says.set(line.number, number);
+    if (line?.about.length === 1 && WITNESSED.includes(line.kind)) confirmations.set(line.number, number);
   }
-  write(find("differences"), typeset(answer.lines.join(" ")));
-  showLines(lines, machines, sayOf, now());
-  order();
+  setText(byId("differences"), typeset(answer.lines.join(" ")));
+  renderHistory(lines, hosts, confirmationsOf, now());
+  renderTable();
 }
 
-// The answer.
+// The summary.
 
 const isOnLoopback = (address) => /^(127\.|\[::1\])/.test(address);
 
-/** Show it, in the tab, too. It is read aloud when something happens, not when a minute has passed. */
-function answer({ headline, detail, title, isIll = false }, what = headline) {
-  writeWhole(find("headline"), headline);
-  writeWhole(find("detail"), typeset(detail.join(" ")));
-  write(document.querySelector("title"), `${title} · gossipd`);
-  document.body.classList.toggle("ill", isIll);
-  if (what !== told) {
-    find("icon").href = isIll ? "page/ill.svg" : "page/icon.svg";
-    write(find("said"), headline);
+/** Show the summary on the page and in the tab. Screen readers announce it only when `what` changes. */
+function showSummary({ headline, detail, title, isUnhealthy = false }, what = headline) {
+  setUnbrokenText(byId("headline"), headline);
+  setUnbrokenText(byId("detail"), typeset(detail.join(" ")));
+  setText(document.querySelector("title"), `${title} · gossipd`);
+  document.body.classList.toggle("ill", isUnhealthy);
+  if (what !== announcedKey) {
+    byId("icon").href = isUnhealthy ? "page/ill.svg" : "page/icon.svg";
+    setText(byId("said"), headline);
   }
-  told = what;
+  announcedKey = what;
 }
 
 function show() {
-  write(find("clock"), `${hour(now())} UTC`);
-  if (!heard) return;
-  const me = machines.get(own);
-  write(find("from"), `gossipd, as ${me.name} sees it`);
-  const isAlone = machines.size === 1;
+  setText(byId("clock"), `${formatClock(now())} UTC`);
+  if (!lastMessage) return;
+  const me = hosts.get(own);
+  setText(byId("from"), `gossipd, as ${me.name} sees it`);
+  const isAlone = hosts.size === 1;
   document.querySelector("main").hidden = isAlone;
-  find("invitation").hidden = !isAlone;
-  write(find("command"), invitation);
-  write(find("doctor"), `${invitation.split(" --")[0]} doctor`);
+  byId("invitation").hidden = !isAlone;
+  setText(byId("command"), invitation);
+  setText(byId("doctor"), `${invitation.split(" --")[0]} doctor`);
   const seen = isAlone
     ? { headline: "No other machine is here yet.", detail: [isOnLoopback(own) ? "Only this machine can reach this node. Type this in another terminal:" : "On the next machine, type this with its own IP:"], title: "Alone" }
-    : { ...verdict, isIll: verdict.is_ill };
-  const isOld = silence() > (isBroken ? BROKEN_S : SILENT_S); // an old page that says “all well” would be the worst of all
-  document.body.classList.toggle("lost", isOld);
-  if (isOld) {
-    const before = `${me.name}, whose page this is, doesn’t answer. At ${hour(heard.at)} it said: “${seen.headline}”`;
+    : { ...summary, isUnhealthy: summary.is_ill };
+  const isStale = silence() > (isBroken ? BROKEN_S : SILENT_S); // a stale page must never claim that all hosts are healthy
+  document.body.classList.toggle("lost", isStale);
+  if (isStale) {
+    const before = `${me.name}, whose page this is, doesn’t answer. At ${formatClock(lastMessage.at)} it said: “${seen.headline}”`;
     const detail = [before, "Look at the page of another machine."];
-    answer({ headline: `No news for ${duration(silence())}.`, detail, title: "No news", isIll: true }, "lost");
+    showSummary({ headline: `No news for ${duration(silence())}.`, detail, title: "No news", isUnhealthy: true }, "lost");
   } else {
-    const ill = all().filter((each) => each.is_ill);
-    answer(seen, isAlone ? "alone" : ill.map((each) => each.name + each.health).sort().join());
+    const unhealthy = all().filter((each) => each.is_ill);
+    showSummary(seen, isAlone ? "alone" : unhealthy.map((each) => each.name + each.health).sort().join());
   }
-  refresh((machine) => rowOf(machine, latest.get(machine.address), now()));
-  find("changes").hidden = !document.querySelector("tr.changed");
+  refresh((host) => updateRow(host, latest.get(host.address), now()));
+  byId("changes").hidden = !document.querySelector("tr.changed");
 }
 
-// What somebody chooses.
+// User input.
 
-const story = { key: "", said: [] }; // what the node said last of the machine that is open
+const report = { key: "", sentences: [] }; // the latest report on the expanded host
 
-/** Ask the node for a machine’s story in sentences: the same as `explain` tells in its shell. */
-async function read(machine) {
-  const key = [machine.address, machine.health, latest.get(machine.address)?.number].join();
-  if (story.key === key) return;
-  if (!story.key.startsWith(`${machine.address},`)) story.said = [];
-  story.key = key;
-  const answered = await fetch(`page/story?${new URLSearchParams({ node: own, of: machine.address })}`).catch(() => null);
-  if (!answered?.ok || story.key !== key) return;
-  story.said = (await answered.json()).said;
-  order();
+/** Fetch the report on a host, as the shell's `explain` prints it, unless the current one is up to date. */
+async function fetchReport(host) {
+  const key = [host.address, host.health, latest.get(host.address)?.number].join();
+  if (report.key === key) return;
+  if (!report.key.startsWith(`${host.address},`)) report.sentences = [];
+  report.key = key;
+  const response = await fetch(`page/story?${new URLSearchParams({ node: own, of: host.address })}`).catch(() => null);
+  if (!response?.ok || report.key !== key) return;
+  report.sentences = (await response.json()).said;
+  renderTable();
 }
 
-/** What is below the row of the open machine: its story, and what happened, the latest first. */
-function storyOf(machine) {
-  read(machine);
-  const happened = lines.filter(({ about }) => about.includes(machine.address));
-  const tags = listed(Object.entries(machine.tags).map((tag) => tag.join(" ")));
-  return make("tr", { class: "story", role: "row" }, make("td", { role: "cell" },
-    make("p", {}, typeset(story.said.slice(1).join(" "))), // the row itself says the first
-    make("ol", { class: "events" }, ...happened.map((line) => lineOf(line, false, sayOf(line), false))),
-    make("p", { class: "soft" }, [machine.address, tags].filter(Boolean).join(": "))));
+/** Return the row below the expanded host, with the host's report and history, newest first. */
+function renderDetails(host) {
+  fetchReport(host);
+  const hostLines = lines.filter(({ about }) => about.includes(host.address));
+  const tags = joinWithAnd(Object.entries(host.tags).map((tag) => tag.join(" ")));
+  return makeElement("tr", { class: "story", role: "row" }, makeElement("td", { role: "cell" },
+    makeElement("p", {}, typeset(report.sentences.slice(1).join(" "))), // the host's row already shows the first sentence
+    makeElement("ol", { class: "events" }, ...hostLines.map((line) => renderHistoryLine(line, false, confirmationsOf(line), false))),
+    makeElement("p", { class: "soft" }, [host.address, tags].filter(Boolean).join(": "))));
 }
 
-const order = () => arrange(all(), (machine) => rowOf(machine, latest.get(machine.address), now()), storyOf);
+const renderTable = () => renderRows(all(), (host) => updateRow(host, latest.get(host.address), now()), renderDetails);
 
 function choose(what) {
   Object.assign(view, what);
-  if (heard) order();
+  if (lastMessage) renderTable();
 }
 
-/** Open a machine’s story, or none. It has an address of its own, to send to a colleague. */
-function openStory(address) {
+/** Expand a host, or none for "". The selection goes into the URL, so that it can be shared. */
+function expandHost(address) {
   history.pushState(null, "", address ? `#${address}` : location.pathname + location.search);
-  follow();
+  followHash();
 }
 
-function follow() {
+function followHash() {
   choose({ open: decodeURIComponent(location.hash.slice(1)) });
-  find(view.open)?.scrollIntoView({ block: "nearest" });
+  byId(view.open)?.scrollIntoView({ block: "nearest" });
 }
 
 function filter(text) {
-  find("filter").value = text;
-  choose({ words: text.toLowerCase().split(/\s+/).filter(Boolean) });
+  byId("filter").value = text;
+  choose({ terms: text.toLowerCase().split(/\s+/).filter(Boolean) });
 }
 
-/** Move the focus to the next machine, or to the previous one. */
+/** Move the focus by `by` rows. */
 function step(by) {
   const shown = [...document.querySelectorAll("tbody tr[id]")].filter((row) => row.offsetParent);
   const index = shown.indexOf(document.activeElement.closest("tr"));
@@ -212,14 +212,14 @@ function step(by) {
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey) return;
   const isTyping = event.target.matches("input, select");
-  if (event.key === "Escape") view.open && !isTyping ? openStory("") : filter("");
-  else if (event.key === "ArrowDown" && event.target === find("filter")) step(1);
+  if (event.key === "Escape") view.open && !isTyping ? expandHost("") : filter("");
+  else if (event.key === "ArrowDown" && event.target === byId("filter")) step(1);
   else if (isTyping) return;
   else if (event.key === "j") step(1);
   else if (event.key === "k") step(-1);
   else if (event.key === "/") {
     document.body.classList.add("all");
-    find("filter").focus();
+    byId("filter").focus();
   } else return;
   event.preventDefault();
 });
@@ -230,22 +230,22 @@ addEventListener("click", (event) => {
   if (event.ctrlKey || event.metaKey || !(link || row) || (!link && String(getSelection()))) return;
   event.preventDefault();
   const address = link ? decodeURIComponent(link.hash.slice(1)) : row.id;
-  openStory(row && address === view.open ? "" : address);
+  expandHost(row && address === view.open ? "" : address);
 });
 
-addEventListener("popstate", follow);
-find("table").tHead.onclick = ({ target }) => {
+addEventListener("popstate", followHash);
+byId("table").tHead.onclick = ({ target }) => {
   const { column } = target.dataset;
   if (column) choose({ sort: column, isReversed: view.sort === column && !view.isReversed });
 };
-find("ask").onclick = ask;
-find("filter").oninput = (event) => filter(event.target.value);
-find("controls").onsubmit = (event) => {
+byId("ask").onclick = pollPeers;
+byId("filter").oninput = (event) => filter(event.target.value);
+byId("controls").onsubmit = (event) => {
   event.preventDefault();
   step(1);
 };
-find("group").onchange = (event) => choose({ group: event.target.value });
-find("all").onclick = () => {
+byId("group").onchange = (event) => choose({ group: event.target.value });
+byId("all").onclick = () => {
   document.body.classList.toggle("all");
   choose({});
 };
@@ -255,5 +255,5 @@ connect();
 setInterval(() => {
   keepConnected();
   show();
-}, LOOK_MS);
-setTimeout(() => heard || write(find("detail"), `${location.host} doesn’t answer yet. Does gossipd run there?`), PATIENT_MS);
+}, TICK_MS);
+setTimeout(() => lastMessage || setText(byId("detail"), `${location.host} doesn’t answer yet. Does gossipd run there?`), FIRST_MESSAGE_MS);

@@ -1,9 +1,9 @@
-// The lesson: the same twenty nodes twice, with the same liar. On the left they believe what they hear.
-import { curves } from "./chart.js";
+// The lesson with real nodes: two recordings of twenty nodes with the same liar. The left cluster trusts hearsay.
+import { drawChart } from "./chart.js";
 import { draw } from "./ring.js";
-import { linesOf, Tape, unpack } from "./tape.js";
+import { parseLog, Recording, unpack } from "./tape.js";
 
-// Each step shows what happened from one second of the recording to another, at a speed.
+// Each step plays the recording between the seconds `from` and `until`, at `speed`.
 const STEPS = [
   {
     title: "This is gossip",
@@ -24,7 +24,7 @@ const STEPS = [
     title: "On the right, they ask",
     sentence: "Someone who hears from Leo that Ann has a new number asks Ann herself: she says no, and there the lie ends.",
     from: 23.2, until: 26.5, speed: 0.3, shows: "wrong", rests: "hearsay", who: "Ann",
-    isOnlyAboutHer: true,
+    onlyAboutChosen: true,
   },
   {
     title: "A signature saves the question",
@@ -32,16 +32,16 @@ const STEPS = [
     from: 29.7, until: 33, speed: 0.3, shows: "known", who: "Ann",
   },
 ];
-const FLIGHT_S = 0.7; // how long a word is to be seen flying, at least
+const FLIGHT_S = 0.7; // minimum duration of a flight's animation
 
 const $ = (id) => document.getElementById(id);
-const calm = matchMedia("(prefers-reduced-motion: reduce)");
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 class Side {
   constructor(id, lines) {
     this.element = $(id);
     this.find = (what) => this.element.querySelector(what);
-    this.tape = new Tape(lines);
+    this.recording = new Recording(lines);
   }
 
   begin(step) {
@@ -50,42 +50,43 @@ class Side {
   }
 
   show(step, at) {
-    const { tape } = this;
-    const now = tape.start + at;
-    tape.move(now, 4 * FLIGHT_S * step.speed);
-    const { state } = tape;
+    const { recording } = this;
+    const now = recording.start + at;
+    recording.move(now, 4 * FLIGHT_S * step.speed);
+    const { state } = recording;
     const chosen = [...state.nodes.values()].find(({ name }) => name === step.who);
-    if (step.isOnlyAboutHer) state.flights = state.flights.filter(({ about }) => about === chosen.address);
-    draw(state, this.find(".ring"), now, { chosen, speed: step.speed, flight: FLIGHT_S, isCalm: calm.matches });
-    const { share, text } = step.shows === "known" ? known(state, tape.start + step.from) : wrong(state);
+    if (step.onlyAboutChosen) state.flights = state.flights.filter(({ about }) => about === chosen.address);
+    draw(state, this.find(".ring"), now, { chosen, speed: step.speed, flight: FLIGHT_S, reduceMotion: reducedMotion.matches });
+    const { share, text } = step.shows === "known" ? known(state, recording.start + step.from) : wrong(state);
     if (share !== null) this.curve.push([at, share]);
     const isWrong = step.shows === "wrong" && share > 0;
     this.find(".share").classList.toggle("isWrong", isWrong);
     this.find(".share b").textContent = text;
     this.find(".share span").textContent = step.shows === "known" ? `know ${step.who}’s number` : "of what they believe is false";
-    curves(this.find(".chart"), [step.from, step.until], this.curve, isWrong, step.shows === "known" ? theory(state, tape, step.from) : []);
+    drawChart(this.find(".chart"), [step.from, step.until], this.curve, isWrong, step.shows === "known" ? theory(state, recording, step.from) : []);
   }
 }
 
-/** How many know the change of this step. Before it, all know all, and there is no share to draw. */
+/** Return the share of nodes that have this step's change. Before the change, `share` is null. */
 function known({ change, nodes }, since) {
   const isNew = change?.at > since;
   const number = isNew ? change.knows.size : nodes.size;
   return { share: isNew ? number / nodes.size : null, text: `${number} of ${nodes.size}` };
 }
 
+/** Return the share of beliefs that are wrong. */
 function wrong(state) {
   const { right, late, wrong } = state.tally();
   const share = wrong / (right + late + wrong);
   return { share, text: `${Math.round(100 * share)} %` };
 }
 
-/** The curve on paper, from the change on. */
+/** Return the theoretical curve, shifted to start at this step's change. */
 const theory = ({ change }, { start }, from) =>
   change?.at > start + from ? expected.map(([after, share]) => [change.at - start + after, share]) : [];
 
 const expected = JSON.parse(await unpack($("theory")));
-const sides = await Promise.all(["hearsay", "verify"].map(async (id) => new Side(id, linesOf(await unpack($(`${id}-log`))))));
+const sides = await Promise.all(["hearsay", "verify"].map(async (id) => new Side(id, parseLog(await unpack($(`${id}-log`))))));
 let step;
 let at;
 let last;

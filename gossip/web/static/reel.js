@@ -1,49 +1,49 @@
-// Plays a log that is in the page as a whole, with a time line. It stands in for the player of live lines.
-import { linesOf, Tape, unpack } from "./tape.js";
+// Plays a log that is embedded in the page, with a seek bar. It takes the place of LivePlayer.
+import { parseLog, Recording, unpack } from "./tape.js";
 import { theme } from "./theme.js";
-import { secondsOf, utc } from "./time.js";
+import { parseTimestamp, utc } from "./time.js";
 
 const SPEEDS = [0.001, 0.01, 0.1, 1, 10, 60, 600];
-const TOGETHER = 0.01; // problems that are closer than this share of the log are one
-const NEWS = new Set(["own_state_set", "state_changed", "member_added", "member_blacklisted", "member_forgiven", "adversary_set"]);
+const TOGETHER = 0.01; // problems closer together than this fraction of the log are merged
+const UPDATES = new Set(["own_state_set", "state_changed", "member_added", "member_blacklisted", "member_forgiven", "adversary_set"]);
 
 const $ = (id) => document.getElementById(id);
 
-export class Reel {
+export class ReplayPlayer {
   static async of(element, handlers) {
-    const begin = $("begin") && secondsOf({ ts: await unpack($("begin")) });
-    return new Reel(linesOf(await unpack(element)), handlers, begin);
+    const begin = $("begin") && parseTimestamp({ ts: await unpack($("begin")) });
+    return new ReplayPlayer(parseLog(await unpack(element)), handlers, begin);
   }
 
   constructor(lines, handlers, begin) {
-    this.tape = new Tape(lines, handlers, begin);
-    this.clock = this.tape.start;
+    this.recording = new Recording(lines, handlers, begin);
+    this.clock = this.recording.start;
     this.speed = 1;
-    this.flight = 0.25; // how many seconds a flight is to be seen, at least
+    this.flight = 0.25; // minimum duration of a flight's animation, in real seconds
     this.isPlaying = true;
-    const gap = TOGETHER * (this.tape.end - this.tape.start);
+    const gap = TOGETHER * (this.recording.end - this.recording.start);
     this.problems = [];
     lines.forEach(({ level }, i) => {
-      const at = this.tape.times[i];
+      const at = this.recording.times[i];
       const isProblem = level === "warning" || level === "error";
-      if (isProblem && at >= this.tape.start && !(at - this.problems.at(-1) <= gap)) this.problems.push(at);
+      if (isProblem && at >= this.recording.start && !(at - this.problems.at(-1) <= gap)) this.problems.push(at);
     });
     this.openControls();
   }
 
   get state() {
-    return this.tape.state;
+    return this.recording.state;
   }
 
-  /** Go on, `passed` seconds after the last time. */
+  /** Advance playback. `passed` is the real time since the previous step, in seconds. */
   step(_, passed) {
-    const { tape } = this;
-    if (this.isPlaying) this.clock = Math.min(tape.end, this.clock + Math.min(passed, 0.1) * this.speed);
-    if (this.clock === tape.end) this.play(false);
-    tape.move(this.clock, 4 * this.flight * this.speed);
-    $("place").value = this.clock - tape.start;
+    const { recording } = this;
+    if (this.isPlaying) this.clock = Math.min(recording.end, this.clock + Math.min(passed, 0.1) * this.speed);
+    if (this.clock === recording.end) this.play(false);
+    recording.move(this.clock, 4 * this.flight * this.speed);
+    $("place").value = this.clock - recording.start;
     $("when").textContent = `${utc(this.clock, this.speed < 1 ? 3 : 1)} UTC`;
-    this.drawPlace();
+    this.drawActivity();
   }
 
   play(isPlaying) {
@@ -51,24 +51,24 @@ export class Reel {
     $("play").textContent = isPlaying ? "Pause" : "Play";
   }
 
-  /** Stop at a time. */
+  /** Pause at the log time `at`. */
   seek(at) {
     this.play(false);
-    this.clock = Math.max(this.tape.start, Math.min(this.tape.end, at));
+    this.clock = Math.max(this.recording.start, Math.min(this.recording.end, at));
   }
 
-  toNews() {
-    const { lines, times } = this.tape;
-    const next = lines.findIndex(({ event }, i) => times[i] > this.clock && NEWS.has(event));
-    this.seek(next < 0 ? this.tape.end : times[next]);
+  seekNextUpdate() {
+    const { lines, times } = this.recording;
+    const next = lines.findIndex(({ event }, i) => times[i] > this.clock && UPDATES.has(event));
+    this.seek(next < 0 ? this.recording.end : times[next]);
   }
 
-  toProblem() {
-    this.seek(this.problems.find((at) => at > this.clock) ?? this.tape.end);
+  seekNextProblem() {
+    this.seek(this.problems.find((at) => at > this.clock) ?? this.recording.end);
   }
 
   openControls() {
-    const { start, end } = this.tape;
+    const { start, end } = this.recording;
     $("reel").hidden = false;
     $("problems").textContent = `Next problem (${this.problems.length})`;
     $("problems").disabled = !this.problems.length;
@@ -78,8 +78,8 @@ export class Reel {
       if (!this.isPlaying && this.clock === end) this.clock = start;
       this.play(!this.isPlaying);
     };
-    $("step").onclick = () => this.toNews();
-    $("problems").onclick = () => this.toProblem();
+    $("step").onclick = () => this.seekNextUpdate();
+    $("problems").onclick = () => this.seekNextProblem();
     $("rate").onchange = () => (this.speed = Number($("rate").value));
     $("place").oninput = () => this.seek(start + Number($("place").value));
     addEventListener("keydown", (event) => {
@@ -90,8 +90,8 @@ export class Reel {
     });
   }
 
-  /** Draw how much happened when, and where the problems are. */
-  drawPlace() {
+  /** Draw a histogram of the events over time, with a marker for each problem. */
+  drawActivity() {
     const canvas = $("activity");
     const { clientWidth: width, clientHeight: height } = canvas;
     const colours = theme();
@@ -99,25 +99,25 @@ export class Reel {
     if (!width || key === this.drawn) return;
     this.drawn = key;
     Object.assign(canvas, { width: width * devicePixelRatio, height: height * devicePixelRatio });
-    const pen = canvas.getContext("2d");
-    pen.scale(devicePixelRatio, devicePixelRatio);
-    const { times, start, end } = this.tape;
+    const ctx = canvas.getContext("2d");
+    ctx.scale(devicePixelRatio, devicePixelRatio);
+    const { times, start, end } = this.recording;
     const x = (at) => ((width - 1) * (at - start)) / (end - start || 1);
     const counts = new Uint32Array(width);
     for (const at of times) counts[Math.floor(x(at))]++;
     const most = Math.log1p(Math.max(...counts));
-    pen.fillStyle = colours.faint;
+    ctx.fillStyle = colours.faint;
     counts.forEach((count, at) => {
       const high = ((height - 8) * Math.log1p(count)) / most;
-      pen.fillRect(at, height - high, 1, high);
+      ctx.fillRect(at, height - high, 1, high);
     });
-    pen.fillStyle = colours.wrong;
+    ctx.fillStyle = colours.wrong;
     for (const at of this.problems) {
-      pen.beginPath();
-      pen.moveTo(x(at), 7);
-      pen.lineTo(x(at) - 4, 0);
-      pen.lineTo(x(at) + 4, 0);
-      pen.fill();
+      ctx.beginPath();
+      ctx.moveTo(x(at), 7);
+      ctx.lineTo(x(at) - 4, 0);
+      ctx.lineTo(x(at) + 4, 0);
+      ctx.fill();
     }
   }
 }

@@ -1,5 +1,5 @@
-// The last step: everything can be changed.
-import { growth } from "./growth.js";
+// The lesson's last step: a sandbox in which the user sets all parameters.
+import { drawGrowthChart } from "./growth.js";
 import { click } from "./steps.js";
 
 const ROUNDS = 20;
@@ -15,7 +15,7 @@ export const SANDBOX = {
     this.seed = 5;
     this.set(stage);
   },
-  /** Play with what is set, and with the same luck as before. */
+  /** Run with the form's settings and the same seed as before. */
   set(stage) {
     const { people, liars, seals } = $("sandbox").elements;
     liars.max = Math.min(10, people.value - 2);
@@ -30,7 +30,7 @@ export const SANDBOX = {
     this.lines = [0, 1].map((circle) => [line(circle, "know", stage.number), line(circle, "false", stage.world.lie)]);
     for (const output of $("sandbox").querySelectorAll("output")) output.textContent = output.previousElementSibling.value;
   },
-  otherLuck(stage) {
+  reseed(stage) {
     this.seed++;
     this.set(stage);
   },
@@ -40,7 +40,7 @@ export const SANDBOX = {
     if (!away.delete(person)) away.add(person);
     this.set(stage);
   },
-  words: ({ isOver }) => isOver ? FOOLED_NOBODY : `Computers gossip like this, to know which of them are alive. Add liars, or ${click.toLowerCase()} people to cut them off. Can you fool both circles?`,
+  caption: ({ isOver }) => isOver ? FOOLED_NOBODY : `Computers gossip like this, to know which of them are alive. Add liars, or ${click.toLowerCase()} people to cut them off. Can you fool both circles?`,
   middle(stage, circle) {
     const fooled = stage.count(circle, stage.world.lie);
     return [fooled, "believe a lie", fooled > 0, `questions to Ann: ${stage.askedOwner(circle)}`];
@@ -50,10 +50,10 @@ export const SANDBOX = {
     this.timeAt = charts.map((chart, circle) => {
       const ahead = this.lines[circle].map(([kind, points]) => [`${kind} ahead`, points]);
       const past = this.lines[circle].map(([kind, points]) => [kind, points.filter(([time]) => time <= now)]);
-      return growth(chart, { most: stage.people, until: ROUNDS, lines: [...ahead, ...past], now });
+      return drawGrowthChart(chart, { most: stage.people, until: ROUNDS, lines: [...ahead, ...past], now });
     });
   },
-  /** Go to the time at a place on a chart. */
+  /** Pause at the time under the pointer on a chart. */
   seek(stage, circle, pointer) {
     [stage.at, stage.isPlaying] = [Math.max(0, Math.min(ROUNDS, this.timeAt[circle](pointer))), false];
   },

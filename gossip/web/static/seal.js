@@ -1,19 +1,19 @@
-// A signature that is small enough to look at: RSA with the numbers of textbooks. Those of real keys have hundreds
-// of digits, so nobody finds the secret one.
+// A toy signature for the lesson: textbook RSA with tiny numbers. Real keys have hundreds of digits, so that the
+// private exponent cannot be found.
 
-const ANNS_KEY = { open: 17, secret: 2753, size: 3233 };
-const ADDED = 2; // as 0 and 1 would be their own seals
+const ANNS_KEY = { publicExponent: 17, privateExponent: 2753, modulus: 3233 };
+const ADDED = 2; // 0 and 1 would otherwise be their own signatures
 
-export const SEALS = ANNS_KEY.size;
+export const SEALS = ANNS_KEY.modulus;
 
-function power(base, times, size) {
+function power(base, exponent, modulus) {
   let product = 1;
-  for (let done = 0; done < times; done++) product = (product * base) % size;
+  for (let done = 0; done < exponent; done++) product = (product * base) % modulus;
   return product;
 }
 
-/** Only Ann can do this: it takes her secret. */
-export const seal = (number) => power(number + ADDED, ANNS_KEY.secret, ANNS_KEY.size);
+/** Sign a number. Only Ann can do this, because it needs her private key. */
+export const seal = (number) => power(number + ADDED, ANNS_KEY.privateExponent, ANNS_KEY.modulus);
 
-/** Everybody can do this. Return the number in a seal; one that Ann didn't make has hardly ever a digit in it. */
-export const unseal = (sealed) => power(sealed, ANNS_KEY.open, ANNS_KEY.size) - ADDED;
+/** Return the number in a seal, using the public key. A forged seal almost never yields a digit. */
+export const unseal = (sealed) => power(sealed, ANNS_KEY.publicExponent, ANNS_KEY.modulus) - ADDED;

@@ -1,267 +1,276 @@
-// What the lines of one or many nodes' logs add up to. It knows neither the canvas nor the network.
+// The reducer: folds the log lines of one or more nodes into the state of a cluster. It does no drawing and no I/O.
 //
-// `take(line)` takes the objects of docs/EVENTS.md, in the order of their time, and some more that only a live page gets:
+// Each node whose log is available has beliefs about the other nodes. If the subject's own log is available too, a
+// belief can be compared with the truth, and gets a verdict: right, late or wrong.
+//
+// `handleLine(line)` accepts the events of docs/EVENTS.md in chronological order, and these synthetic events:
 //   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags], …]}
-//     all that a node knows at that time; the first row is the node itself
+//     a snapshot of the node's member table; the first row is the node itself
 //   {event: "past", node, ts, lines: [{at, about, text}, …]}
-//     what happened before somebody looked, the oldest first
-//   {event: "spread", node, ts, address, state, timestamp, known, members, since_s, took_s}
-//     how far a node knows the last change to have come
+//     the history from before the browser connected, oldest first
+//   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
+//     how many members have the latest state change, as far as the node knows
 //   {event: "stage", …}
-//     what a demo's page needs for its controls
+//     the state of a demo's controls
 
-import { secondsOf } from "./time.js";
+import { parseTimestamp } from "./time.js";
 
-const GONE = new Set(["dead", "left", "unreachable", "misbehaving", "blocked"]);
+const REMOVED = new Set(["dead", "left", "unreachable", "misbehaving", "blocked"]);
 const SIGNED = "signed, through ";
 const FLIGHTS_MAX = 2000;
 const CHANGES_MAX = 20;
-const SAID_MAX = 50;
+const ANNOUNCEMENTS_MAX = 50;
 
-/** Whether a line says that a member is dead. */
+/** Return whether a log line declares a member dead, as opposed to departed or banned. */
 export const isDeath = ({ event, reason }) => event === "member_blacklisted" && !["left", "misbehaving"].includes(reason);
 
-/** A node that somebody named. `isTold`: its own lines are here, so the truth about it is known. */
+/** A node that some log line mentions. If `hasLog`, its own log is available, so its true state is known. */
 class Node {
   constructor(address) {
     this.address = address;
     this.name = "";
     this.tags = {};
-    this.isTold = false;
+    this.hasLog = false;
     this.runs = true;
-    this.end = "dead"; // or "left": how it stopped, if it doesn't run
-    this.state = null; // what it says of itself
-    this.strategy = null; // its attack, if it lies
+    this.end = "dead"; // or "left": how the node stopped, if `runs` is false
+    this.state = null; // the state that the node itself announced
+    this.strategy = null; // the attack strategy, if the node is malicious
     this.hasLied = false;
-    this.said = []; // [timestamp, state], as far as it is known
+    this.announcements = []; // the latest known [timestamp, state] pairs
     this.beliefs = new Map(); // address → {state, timestamp, status, via, at}
-    this.since = null; // when the first one believed in it
-    this.believers = 0; // how many nodes have a belief about it
-    this.doubters = new Set(); // the nodes that suspect it, or took it off their tables
-    this.verdicts = new Map(); // Node → what `verdict` says of this node's belief about it
+    this.since = null; // when any node first had a belief about this node
+    this.believers = 0; // how many nodes have a belief about this node
+    this.suspectedBy = new Set(); // the nodes that suspect this node or have removed it
+    this.verdicts = new Map(); // Node → the verdict on this node's belief about that Node
     this.tally = { right: 0, late: 0, wrong: 0, none: 0 };
   }
 
-  say(state, timestamp) {
+  /** Record that this node announced `state` at `timestamp`. */
+  announce(state, timestamp) {
     this.state = state;
-    this.said.push([timestamp, state]);
-    if (this.said.length > SAID_MAX) this.said.shift();
+    this.announcements.push([timestamp, state]);
+    if (this.announcements.length > ANNOUNCEMENTS_MAX) this.announcements.shift();
   }
 
-  /** Whether this node can have said so of itself, as far as it is known. */
-  hasSaid(state, timestamp) {
-    const then = this.said.reduce((last, [at]) => (at <= timestamp ? Math.max(last, at) : last), 0);
-    return !then || state === this.state || this.said.some(([at, one]) => at === then && one === state);
+  /** Return false only if the known announcements show that the node did not have `state` at `timestamp`. */
+  hasAnnounced(state, timestamp) {
+    const announcedAt = this.announcements.reduce((last, [at]) => (at <= timestamp ? Math.max(last, at) : last), 0);
+    return !announcedAt || state === this.state || this.announcements.some(([at, one]) => at === announcedAt && one === state);
   }
 }
 
+/** The cluster as reconstructed from the log lines so far. */
 export class State {
   constructor() {
-    this.now = 0; // the time of the last line, in Unix seconds
+    this.now = 0; // the time of the latest line, in Unix seconds
     this.nodes = new Map(); // address → Node
-    this.eye = null; // the first node whose lines are here: with only one, all is seen through it
-    this.told = 0; // how many nodes' lines are here
+    this.observer = null; // the first node with a log; nodes without a log are shown as it sees them
+    this.logCount = 0; // how many nodes have a log
     this.trust = "verify";
-    this.changes = []; // the last changes of a state, the latest at the end; `knows` has each node's time
-    this.flights = []; // what travels: {from, to, kind, began, at, about}; kind: pull, word, suspicion, hint, lie, lost
-    this.version = 0; // grows when a belief or a node changes
-    this.members = 0; // grows when a node comes or goes
-    this.named = 0; // grows when a node has another name
-    this.hosts = this.ports = new Set(); // those of all nodes, as long as `members` is `placed`
-    this.placed = 0;
-    this.far = new Set(); // the addresses on the other side of a cut
-    this.stage = null; // the last line with this name
+    this.changes = []; // recent state changes, oldest first; `knows` maps each informed node to a time
+    this.flights = []; // messages in transit: {from, to, kind, began, at, about}; see FLIGHT_COLOURS in ring.js
+    this.version = 0; // incremented when a belief or a node changes
+    this.membershipVersion = 0; // incremented when a node is added or removed
+    this.nameVersion = 0; // incremented when a node is renamed
+    this.hosts = this.ports = new Set(); // of all nodes; valid while `labelVersion` equals `membershipVersion`
+    this.labelVersion = 0;
+    this.partitioned = new Set(); // the addresses on the far side of a partition
+    this.stage = null; // the latest "stage" line; null unless this is a demo
   }
 
   get change() {
     return this.changes.at(-1) ?? null;
   }
 
+  /** Return the node with this address, creating it if necessary. */
   node(address) {
     let node = this.nodes.get(address);
     if (!node) {
       node = new Node(address);
       this.nodes.set(address, node);
-      this.members++;
+      this.membershipVersion++;
     }
     return node;
   }
 
-  /** The shortest text that tells a node from the others, to people who see only what is visible. */
+  /** Return the node's escaped name, or else the shortest part of its address that distinguishes it. */
   label(node) {
     if (node.name) return visible(node.name);
-    if (this.placed !== this.members) {
+    if (this.labelVersion !== this.membershipVersion) {
       const places = [...this.nodes.keys()].map((address) => [address, address.lastIndexOf(":")]);
       this.hosts = new Set(places.map(([address, colon]) => address.slice(0, colon)));
       this.ports = new Set(places.map(([address, colon]) => address.slice(colon)));
-      this.placed = this.members;
+      this.labelVersion = this.membershipVersion;
     }
     const colon = node.address.lastIndexOf(":");
     if (this.hosts.size === 1) return node.address.slice(colon);
     return this.ports.size === 1 ? node.address.slice(0, colon) : node.address;
   }
 
-  describe(node, name, tags) {
-    if (node.name !== (name ?? "")) this.named++;
+  setNameAndTags(node, name, tags) {
+    if (node.name !== (name ?? "")) this.nameVersion++;
     Object.assign(node, { name: name ?? "", tags: tags ?? {} });
     this.version++;
   }
 
-  take(line) {
-    this.now = Math.max(this.now, secondsOf(line));
+  /** Apply one log line. An event without a handler only advances the time and registers its node. */
+  handleLine(line) {
+    this.now = Math.max(this.now, parseTimestamp(line));
     const node = this.node(line.node);
-    if (!node.isTold) {
-      node.isTold = true;
-      this.told++;
-      this.eye ??= node;
-      this.rejudge(node);
+    if (!node.hasLog) {
+      node.hasLog = true;
+      this.logCount++;
+      this.observer ??= node;
+      this.recountBeliefsAbout(node);
     }
     const handle = HANDLERS[line.event];
     if (handle) handle(this, node, line);
   }
 
-  /** Forget what was to be seen only for a moment. */
+  /** Drop the flights that arrived before the given time. */
   prune(before) {
     const old = this.flights.findIndex((flight) => flight.at >= before);
     this.flights.splice(0, old < 0 ? this.flights.length : old);
   }
 
-  /** What is to be shown of a node: the truth, or what the eye believes. */
-  look(node) {
-    if (node.isTold) {
+  /** Return the {state, status} to display: the truth if the node has a log, else the observer's belief. */
+  appearance(node) {
+    if (node.hasLog) {
       const isLiar = node.strategy !== null;
-      const status = !node.runs ? node.end : isLiar ? "liar" : node.doubters.size ? "suspect" : "ok";
+      const status = !node.runs ? node.end : isLiar ? "liar" : node.suspectedBy.size ? "suspect" : "ok";
       return { state: node.state, status };
     }
     if (this.stage) return { state: null, status: "invented" };
-    const belief = this.eye?.beliefs.get(node.address);
+    const belief = this.observer?.beliefs.get(node.address);
     return belief ? { state: belief.state, status: belief.status } : { state: null, status: "unknown" };
   }
 
-  /** Whether a node is right about another: right, late, wrong, or none if it has never heard of it. */
+  /** Judge one node's belief about another: "right", "late", "wrong", or "none" if it has no belief. */
   verdict(believer, subject) {
     if (believer === subject) return "right";
     const belief = believer.beliefs.get(subject.address);
     if (!belief) return "none";
-    const isGone = GONE.has(belief.status);
-    if (!subject.isTold) return this.stage && !isGone ? "wrong" : "right"; // a demo's page knows all that exist
-    if (belief.status === "left") return subject.runs ? "late" : "right"; // it says so before it stops
-    if (isGone) return subject.runs && !subject.hasLied ? "wrong" : "right";
+    const isRemoved = REMOVED.has(belief.status);
+    if (!subject.hasLog) return this.stage && !isRemoved ? "wrong" : "right"; // in a demo, every real node has a log
+    if (belief.status === "left") return subject.runs ? "late" : "right"; // a node announces its leave before it stops
+    if (isRemoved) return subject.runs && !subject.hasLied ? "wrong" : "right";
     if (!subject.runs) return "late";
-    if (subject.state === null) return "right"; // a log that begins later doesn't say
+    if (subject.state === null) return "right"; // the subject's log starts too late to tell
     if (belief.state === subject.state) return "right";
-    return subject.hasSaid(belief.state, belief.timestamp) ? "late" : "wrong";
+    return subject.hasAnnounced(belief.state, belief.timestamp) ? "late" : "wrong";
   }
 
-  /** How many beliefs of honest, running nodes about others are right, late or wrong. */
+  /** Sum the verdicts on the beliefs of all honest, running nodes. */
   tally() {
     const sum = { right: 0, late: 0, wrong: 0, none: 0 };
-    for (const { isTold, runs, strategy, tally } of this.nodes.values()) {
-      if (isTold && runs && !strategy) for (const verdict in sum) sum[verdict] += tally[verdict];
+    for (const { hasLog, runs, strategy, tally } of this.nodes.values()) {
+      if (hasLog && runs && !strategy) for (const verdict in sum) sum[verdict] += tally[verdict];
     }
     return sum;
   }
 
-  /** Count a belief anew. */
-  judge(believer, subject) {
-    if (believer === subject || !believer.isTold) return;
+  /** Recompute the verdict on one belief, and update the believer's tally. */
+  recountBelief(believer, subject) {
+    if (believer === subject || !believer.hasLog) return;
     const before = believer.verdicts.get(subject);
     const verdict = this.verdict(believer, subject);
     if (before) believer.tally[before]--;
     believer.tally[verdict]++;
     believer.verdicts.set(subject, verdict);
-    this.learn(believer, subject);
+    this.trackChange(believer, subject);
   }
 
-  /** Count all beliefs about a node anew: the truth is another one. */
-  rejudge(subject) {
-    for (const believer of this.nodes.values()) this.judge(believer, subject);
-    this.count();
+  /** Recompute the verdicts on all beliefs about a node whose true state has changed. */
+  recountBeliefsAbout(subject) {
+    for (const believer of this.nodes.values()) this.recountBelief(believer, subject);
+    this.countInformed();
     this.version++;
   }
 
-  believe(node, address, news) {
+  /** Merge `fields` into the belief of `node` about the member at `address`. */
+  setBelief(node, address, fields) {
     const subject = this.node(address);
     if (!node.beliefs.has(address)) subject.believers++;
     subject.since ??= this.now;
     const belief = node.beliefs.get(address) ?? { state: null, timestamp: 0, status: "ok", via: "", at: 0 };
-    node.beliefs.set(address, Object.assign(belief, news, { at: this.now }));
-    if (belief.status === "ok") subject.doubters.delete(node);
-    else subject.doubters.add(node);
-    this.judge(node, subject);
+    node.beliefs.set(address, Object.assign(belief, fields, { at: this.now }));
+    if (belief.status === "ok") subject.suspectedBy.delete(node);
+    else subject.suspectedBy.add(node);
+    this.recountBelief(node, subject);
     this.version++;
   }
 
+  /** Delete the belief of `node` about the member at `address`. */
   forget(node, address) {
     const subject = this.nodes.get(address);
     if (!node.beliefs.delete(address)) return;
     subject.believers--;
-    subject.doubters.delete(node);
-    this.judge(node, subject);
+    subject.suspectedBy.delete(node);
+    this.recountBelief(node, subject);
     this.version++;
-    if (!subject.believers && !subject.isTold) this.remove(subject);
+    if (!subject.believers && !subject.hasLog) this.remove(subject);
   }
 
-  /** Forget a node that nobody believes in any more. */
+  /** Remove a node about which no node has a belief any more. */
   remove(node) {
     this.nodes.delete(node.address);
-    this.members++;
+    this.membershipVersion++;
     for (const { verdicts, tally } of this.nodes.values()) {
       if (verdicts.has(node)) tally[verdicts.get(node)]--;
       verdicts.delete(node);
     }
   }
 
-  /** Show what travels between two nodes, if both are known: liars name many that don't exist. */
-  fly(from, to, kind, { began = this.now, at = this.now, about = null } = {}) {
+  /** Add a message in transit, unless either end is unknown: malicious members invent many addresses. */
+  addFlight(from, to, kind, { began = this.now, at = this.now, about = null } = {}) {
     const [one, other] = [this.nodes.get(from), this.nodes.get(to)];
     if (one && other && one !== other && this.flights.length < FLIGHTS_MAX) {
       this.flights.push({ from: one, to: other, kind, began, at, about });
     }
   }
 
-  /** Take over what is on its way from a state that is ahead of this one. */
-  foresee({ flights }) {
+  /** Copy the flights of a State that is ahead of this one, so that messages are drawn before they arrive. */
+  adoptFlights({ flights }) {
     const own = flights.map((flight) => ({ ...flight, from: this.nodes.get(flight.from.address), to: this.nodes.get(flight.to.address) }));
     this.flights = own.filter(({ from, to }) => from && to);
   }
 
-  /** The change that a line tells of, if it is one of the last. */
+  /** Return the recent change with this subject, timestamp and state, or undefined. */
   changeOf(address, timestamp, digit) {
-    const isIt = (one) => one.subject.address === address && one.timestamp === timestamp && one.state === digit;
-    return this.changes.find(isIt);
+    const matches = (one) => one.subject.address === address && one.timestamp === timestamp && one.state === digit;
+    return this.changes.find(matches);
   }
 
-  /** Note a change that a node tells of, if it is news. */
+  /** Record a state change that `node` reports, unless the change is known or superseded. */
   addChange(address, state, timestamp, node) {
     const subject = this.node(address);
-    if (subject.isTold && subject !== node) return; // it says so itself, if it is true
+    if (subject.hasLog && subject !== node) return; // a true change appears in the subject's own log
     const last = this.changes.findLast((one) => one.subject === subject);
     if (last?.timestamp > timestamp) return;
-    // Two changes can fall into one second. Only the member itself tells in which order.
+    // Two changes can have the same timestamp. Only the subject's own log gives their order.
     if (last?.timestamp === timestamp && (subject !== node || last.state === state)) return;
     this.changes.push({ subject, state, timestamp, at: this.now, knows: new Map([[subject, this.now]]), known: 0, of: 0, took: null });
     if (this.changes.length > CHANGES_MAX) this.changes.shift();
-    this.rejudge(subject);
+    this.recountBeliefsAbout(subject);
   }
 
-  /** Note whether a node knows the last change of a member: lies and deaths make it forget. */
-  learn(believer, subject) {
+  /** Record whether `believer` has the subject's latest change. A lie or a removal can undo that. */
+  trackChange(believer, subject) {
     const change = this.changes.findLast((one) => one.subject === subject);
     if (!change) return;
     const belief = believer.beliefs.get(subject.address);
-    const knows = belief?.state === change.state && !GONE.has(belief.status);
+    const knows = belief?.state === change.state && !REMOVED.has(belief.status);
     if (knows === change.knows.has(believer)) return;
     if (knows) change.knows.set(believer, this.now);
     else change.knows.delete(believer);
-    if (change === this.change) this.count();
+    if (change === this.change) this.countInformed();
   }
 
-  /** Count who knows the last change. With only one node's lines here, that node says it. */
-  count() {
+  /** Count the nodes that have the latest change. With a single log, "spread" lines supply the count instead. */
+  countInformed() {
     const { change } = this;
-    if (!change || this.told < 2) return;
-    const running = [...this.nodes.values()].filter((one) => one.isTold && one.runs);
+    if (!change || this.logCount < 2) return;
+    const running = [...this.nodes.values()].filter((one) => one.hasLog && one.runs);
     change.of = running.length;
     change.known = running.filter((one) => change.knows.has(one)).length;
     if (change.known === change.of) change.took ??= this.now - change.at;
@@ -270,39 +279,39 @@ export class State {
 
 const BLANK = /(?<!\p{Extended_Pictographic})\p{Default_Ignorable_Code_Point}|\u2800/gu;
 
-/** Escape what nobody sees, and keep a name that is read from right to left from moving the text around it. */
+/** Escape invisible characters, and isolate a right-to-left name so that it cannot reorder the text around it. */
 export function visible(name) {
-  const shown = name.replace(BLANK, (blank) => `\\u{${blank.codePointAt(0).toString(16)}}`);
-  return /[\u0590-\u08ff\ufb1d-\ufefc]/.test(shown) ? `\u2068${shown}\u2069` : shown;
+  const escaped = name.replace(BLANK, (blank) => `\\u{${blank.codePointAt(0).toString(16)}}`);
+  return /[\u0590-\u08ff\ufb1d-\ufefc]/.test(escaped) ? `\u2068${escaped}\u2069` : escaped;
 }
 
-/** What flies when somebody says so of a member: a lie, if the member never did. */
-function kindOf(state, kind, member, digit, timestamp) {
+/** Return `kind`, or "lie" if the member's own log shows that it never announced this state. */
+function flightKind(state, kind, member, digit, timestamp) {
   const subject = state.nodes.get(member);
-  return subject?.isTold && digit !== undefined && !subject.hasSaid(digit, timestamp) ? "lie" : kind;
+  return subject?.hasLog && digit !== undefined && !subject.hasAnnounced(digit, timestamp) ? "lie" : kind;
 }
 
-/** Show how news came, and return who delivered it. */
-function deliver(state, node, { member, source, timestamp, state: digit }) {
+/** Add a flight for the update in a log line, and return the address of the node that delivered it. */
+function showDelivery(state, node, { member, source, timestamp, state: digit }) {
   const via = source?.startsWith(SIGNED) ? source.slice(SIGNED.length) : source === "first-hand" ? member : source;
   if (via?.includes(":")) {
     const began = state.changeOf(member, timestamp, digit)?.knows.get(state.nodes.get(via));
-    state.fly(via, node.address, kindOf(state, "word", member, digit, timestamp), { began, about: member });
+    state.addFlight(via, node.address, flightKind(state, "record", member, digit, timestamp), { began, about: member });
   }
   return via;
 }
 
-function heard(state, node, line) {
+function applyMemberUpdate(state, node, line) {
   state.node(line.member);
-  const via = deliver(state, node, line);
-  state.believe(node, line.member, { state: line.state, timestamp: line.timestamp, status: "ok", via });
+  const via = showDelivery(state, node, line);
+  state.setBelief(node, line.member, { state: line.state, timestamp: line.timestamp, status: "ok", via });
 }
 
-const accuse = (state, node, peer) => state.fly(peer, node.address, "lie");
+const showLie = (state, node, peer) => state.addFlight(peer, node.address, "lie");
 
-function ownWord(state, node, line, digit) {
-  node.say(digit, line.timestamp);
-  state.rejudge(node);
+function applyOwnRecord(state, node, line, digit) {
+  node.announce(digit, line.timestamp);
+  state.recountBeliefsAbout(node);
 }
 
 const HANDLERS = {
@@ -312,95 +321,95 @@ const HANDLERS = {
     Object.assign(node, { runs: line.runs, strategy: line.strategy, hasLied: node.hasLied || line.strategy !== null });
     state.trust = line.trust ?? state.trust;
     for (const [address, digit, timestamp, status, name, tags] of line.rows) {
-      if (!state.node(address).isTold || address === node.address) state.describe(state.node(address), name, tags);
-      if (address !== node.address) state.believe(node, address, { state: digit, timestamp, status, via: "" });
-      else if (node.state !== digit || !node.said.length) node.say(digit, timestamp);
+      if (!state.node(address).hasLog || address === node.address) state.setNameAndTags(state.node(address), name, tags);
+      if (address !== node.address) state.setBelief(node, address, { state: digit, timestamp, status, via: "" });
+      else if (node.state !== digit || !node.announcements.length) node.announce(digit, timestamp);
     }
-    state.rejudge(node);
+    state.recountBeliefsAbout(node);
   },
   spread(state, node, line) {
     state.addChange(line.address, line.state, line.timestamp, node);
     const change = state.changeOf(line.address, line.timestamp, line.state);
-    if (change && state.told === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
+    if (change && state.logCount === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
   },
   stage(state, node, line) {
     const isFirst = !state.stage;
     state.stage = line;
-    state.far = new Set(line.far);
+    state.partitioned = new Set(line.far);
     state.version++;
-    if (isFirst) for (const each of state.nodes.values()) state.rejudge(each);
+    if (isFirst) for (const each of state.nodes.values()) state.recountBeliefsAbout(each);
   },
   listener_started(state, node, line) {
     node.runs = true;
     state.trust = line.trust;
-    if ("state" in line) node.say(line.state, line.timestamp);
-    state.rejudge(node);
+    if ("state" in line) node.announce(line.state, line.timestamp);
+    state.recountBeliefsAbout(node);
   },
   node_stopped(state, node, line) {
     if (!node.runs) return;
     Object.assign(node, { runs: false, end: line.exit_status ? "dead" : "left" });
-    state.rejudge(node);
+    state.recountBeliefsAbout(node);
   },
   adversary_set(state, node, line) {
     node.strategy = line.strategy ?? null;
     node.hasLied ||= node.strategy !== null;
-    state.rejudge(node);
+    state.recountBeliefsAbout(node);
   },
   own_state_set(state, node, line) {
-    ownWord(state, node, line, line.state);
+    applyOwnRecord(state, node, line, line.state);
     state.addChange(node.address, line.state, line.timestamp, node);
   },
   own_entry_refuted(state, node, line) {
-    ownWord(state, node, line, node.state);
-    state.fly(line.peer, node.address, "lie");
+    applyOwnRecord(state, node, line, node.state);
+    state.addFlight(line.peer, node.address, "lie");
   },
-  clock_jumped: (state, node, line) => ownWord(state, node, line, node.state),
-  member_added: heard,
+  clock_jumped: (state, node, line) => applyOwnRecord(state, node, line, node.state),
+  member_added: applyMemberUpdate,
   state_changed(state, node, line) {
-    heard(state, node, line);
+    applyMemberUpdate(state, node, line);
     state.addChange(line.member, line.state, line.timestamp, node);
   },
-  entry_restamped: heard,
+  entry_restamped: applyMemberUpdate,
   member_described(state, node, line) {
     const subject = state.node(line.member);
-    // Only its own signed word names it. A forged entry takes the name away, where such are believed.
+    // Only a member's signed record carries its name. On nodes that trust hearsay, a forged entry erases the name.
     const isNamed = line.name || Object.keys(line.tags ?? {}).length > 0;
-    if (isNamed || !subject.isTold) state.describe(subject, line.name, line.tags);
-    deliver(state, node, line);
+    if (isNamed || !subject.hasLog) state.setNameAndTags(subject, line.name, line.tags);
+    showDelivery(state, node, line);
   },
   setting_changed(state, node, { setting, value }) {
     const tag = setting.startsWith("tags.") && setting.slice("tags.".length);
-    if (setting === "node.name") state.describe(node, value, node.tags);
-    if (tag) state.describe(node, node.name, { ...node.tags, [tag]: value });
+    if (setting === "node.name") state.setNameAndTags(node, value, node.tags);
+    if (tag) state.setNameAndTags(node, node.name, { ...node.tags, [tag]: value });
   },
-  member_suspected: (state, node, line) => state.believe(node, line.member, { status: "suspect" }),
+  member_suspected: (state, node, line) => state.setBelief(node, line.member, { status: "suspect" }),
   member_blacklisted(state, node, line) {
-    state.believe(node, line.member, { status: isDeath(line) ? "dead" : line.reason });
+    state.setBelief(node, line.member, { status: isDeath(line) ? "dead" : line.reason });
   },
   member_unreachable(state, node, line) {
-    // It stays a member. In logs of the first release it was dead before.
-    const isGone = GONE.has(node.beliefs.get(line.member)?.status);
-    state.believe(node, line.member, { status: isGone ? "unreachable" : "ok" });
+    // An unreachable node remains a member. The first release logged it as dead beforehand.
+    const isRemoved = REMOVED.has(node.beliefs.get(line.member)?.status);
+    state.setBelief(node, line.member, { status: isRemoved ? "unreachable" : "ok" });
   },
-  member_forgiven: (state, node, line) => state.believe(node, line.member, { state: line.state, status: "ok" }),
+  member_forgiven: (state, node, line) => state.setBelief(node, line.member, { state: line.state, status: "ok" }),
   member_forgotten: (state, node, line) => state.forget(node, line.member),
   member_excluded: (state, node, line) => state.forget(node, line.member),
-  member_blocked: (state, node, line) => state.believe(node, line.member, { status: "blocked" }),
+  member_blocked: (state, node, line) => state.setBelief(node, line.member, { status: "blocked" }),
   member_unblocked: (state, node, line) => state.forget(node, line.member),
   pull_finished(state, node, line) {
     const began = state.now - line.duration_ms / 1000;
     const half = (began + state.now) / 2;
-    const isQuestion = line.purpose === "check";
-    if (isQuestion) state.fly(node.address, line.peer, "question", { began, at: half, about: line.peer });
-    state.fly(line.peer, node.address, isQuestion ? "answer" : "pull", { began: half, about: line.peer });
-    if (node.beliefs.get(line.peer)?.status === "suspect") state.believe(node, line.peer, { status: "ok" });
+    const isProbe = line.purpose === "check";
+    if (isProbe) state.addFlight(node.address, line.peer, "probe", { began, at: half, about: line.peer });
+    state.addFlight(line.peer, node.address, isProbe ? "reply" : "pull", { began: half, about: line.peer });
+    if (node.beliefs.get(line.peer)?.status === "suspect") state.setBelief(node, line.peer, { status: "ok" });
   },
-  pull_failed: (state, node, line) => state.fly(node.address, line.peer, "lost"),
-  suspicion_heard: (state, node, line) => state.fly(line.source, node.address, "suspicion"),
+  pull_failed: (state, node, line) => state.addFlight(node.address, line.peer, "lost"),
+  suspicion_heard: (state, node, line) => state.addFlight(line.source, node.address, "suspicion"),
   hint_heard(state, node, { source, member, state: digit, timestamp }) {
-    state.fly(source, node.address, kindOf(state, "hint", member, digit, timestamp), { about: member });
+    state.addFlight(source, node.address, flightKind(state, "hint", member, digit, timestamp), { about: member });
   },
-  hint_disproved: (state, node, line) => accuse(state, node, line.source),
-  strike_given: (state, node, line) => accuse(state, node, line.peer),
-  peer_distrusted: (state, node, line) => accuse(state, node, line.peer),
+  hint_disproved: (state, node, line) => showLie(state, node, line.source),
+  strike_given: (state, node, line) => showLie(state, node, line.peer),
+  peer_distrusted: (state, node, line) => showLie(state, node, line.peer),
 };

@@ -1,6 +1,6 @@
-// The first three steps of the lesson. For each, `act` does what it waits for, until it `isDone`.
+// The lesson's first three steps. A step's `act` performs the action that it is waiting for, until `isDone`.
 import { clamp, NAMES } from "./circle.js";
-import { growth } from "./growth.js";
+import { drawGrowthChart } from "./growth.js";
 import { ANN, lastChange, LEO, roundsFor, worst } from "./stage.js";
 
 const $ = (id) => document.getElementById(id);
@@ -12,7 +12,7 @@ export const FRIENDS = {
   round_s: 10,
   isDone: (stage) => stage.hasRun,
   begin(stage) {
-    stage.world.takes = 0.3; // so that they talk one after another
+    stage.world.takes = 0.3; // so that only one exchange is in progress at a time
     stage.seat(3, 4);
     this.seed = 0;
   },
@@ -25,23 +25,23 @@ export const FRIENDS = {
   choose(stage) {
     this.act(stage);
   },
-  words(stage) {
+  caption(stage) {
     if (!stage.hasRun) return `Ann has a number, and her friends know it. ${click} Ann to change it.`;
-    const talks = talksOf(stage);
-    const { asker, other, until, said } = talks.findLast(({ at }) => at <= stage.at) ?? {};
+    const exchanges = exchangesOf(stage);
+    const { asker, other, until, answer } = exchanges.findLast(({ at }) => at <= stage.at) ?? {};
     if (asker === undefined) return "Only Ann knows the new one. But the others ask around.";
-    const answer = stage.at < until - stage.world.takes / 2 ? "" : `, who says ${said.number}`;
-    if (!stage.isOver) return `${NAMES[asker]} asks ${NAMES[other]}${answer}.`;
+    const suffix = stage.at < until - stage.world.takes / 2 ? "" : `, who says ${answer.number}`;
+    if (!stage.isOver) return `${NAMES[asker]} asks ${NAMES[other]}${suffix}.`;
     return `Now all three know it. ${NAMES[asker]} never asked Ann, but heard it from ${NAMES[other]}. That is gossip.`;
   },
   middle: () => ["", ""],
 };
 
-const talksOf = ({ circles }) => circles[0].talks.flat().sort((a, b) => a.at - b.at);
+const exchangesOf = ({ circles }) => circles[0].exchanges.flat().sort((a, b) => a.at - b.at);
 
-/** Tell whether one friend asks Ann, and then the other one asks that friend. */
+/** Return whether one friend asks Ann, and the other friend then asks the first. */
 function isGossip(stage) {
-  const [first, second] = talksOf(stage);
+  const [first, second] = exchangesOf(stage);
   return first.other === ANN && second.other === first.asker && second.asker !== ANN;
 }
 
@@ -58,7 +58,7 @@ export const GUESS = {
     stage.run({ seed: 2 });
     this.forMany ??= roundsFor(MANY);
   },
-  words(stage) {
+  caption(stage) {
     if (!stage.hasRun) return "Now they are twenty. In each round, everybody asks one other. After how many rounds do all know Ann’s new number?";
     if (!stage.isOver) return stage.at < 2 ? "At first few know it, so few can tell it." : "The more know it, the more can tell it.";
     const took = Math.ceil(stage.at);
@@ -68,12 +68,12 @@ export const GUESS = {
   middle: (stage) => [`${stage.count(0, stage.number)} of 20`, "know Ann’s number"],
   draw(stage) {
     const lines = stage.hasRun ? [["know", stage.history(0, stage.number, Math.max(0, stage.at))]] : [];
-    this.timeAt = growth($("drawn"), { most: 20, until: 20, lines, guess: this.guess });
+    this.timeAt = drawGrowthChart($("drawn"), { most: 20, until: 20, lines, guess: this.guess });
     $("rounds").value = this.guess;
     $("rounds").hidden = $("guessed").hidden = stage.hasRun;
     $("legend").hidden = !stage.hasRun;
   },
-  /** Take a guess from the pointer on the chart, or from the slider. */
+  /** Set the user's guess, from the chart or the slider. */
   set(stage, rounds) {
     if (!stage.hasRun) this.guess = clamp(1, Math.round(rounds), 20);
   },
@@ -107,7 +107,7 @@ export const LIAR = {
     }
     this.seed = stage.seed + 1;
   },
-  words(stage) {
+  caption(stage) {
     const { liars, owner, lie } = stage.world;
     const [liar] = [...liars].map((person) => NAMES[person]);
     const name = NAMES[owner];

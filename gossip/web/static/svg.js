@@ -1,4 +1,4 @@
-// Makes SVG elements. What is text stays text.
+// Creates SVG elements. String children become text nodes and are never parsed as markup.
 
 export function svg(tag, attributes = {}, ...children) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", tag);

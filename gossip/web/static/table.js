@@ -1,126 +1,126 @@
-// The table of the machines. It sorts, groups and filters; the ill are always on top.
-import { MINUTE, count, find, grouped, lasting, make, number, typeset, write } from "./words.js";
+// The table of hosts, with sorting, grouping and filtering. Unhealthy hosts are always on top.
+import { MINUTE, count, byId, groupBy, healthWithDuration, makeElement, formatNumber, typeset, setText } from "./words.js";
 
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
-const TAGS = 4; // so many tags have a column
-const ROWS = 500; // nobody reads more, and a browser needs seconds for 10,000
-const inOrder = new Intl.Collator("en", { numeric: true }).compare; // web-2 comes before web-10
+const TAGS = 4; // at most this many tags get a column
+const ROWS = 500; // more rows are not useful, and a browser needs seconds to lay out 10,000
+const compareNatural = new Intl.Collator("en", { numeric: true }).compare; // sorts web-2 before web-10
 
-export const view = { sort: "", isReversed: false, group: "", words: [], open: "" };
+export const view = { sort: "", isReversed: false, group: "", terms: [], open: "" };
 const rows = new Map(); // by address
 let columns = [];
-let listed = []; // the machines whose rows are in the table
+let listedHosts = []; // the hosts that have a row in the table
 
-const valueOf = (machine, column) => String((FIELDS.includes(column) ? machine[column] : machine.tags[column]) ?? "");
-const searched = ({ name, address, health, note, tags }) =>
+const valueOf = (host, column) => String((FIELDS.includes(column) ? host[column] : host.tags[column]) ?? "");
+const searchText = ({ name, address, health, note, tags }) =>
   [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
-/** The ill come first, however the rest is sorted: nobody may overlook them because of a click. */
-function byView(a, b) {
+/** Compare by severity first, whatever the sort column, so that sorting never hides an unhealthy host. */
+function compareRows(a, b) {
   const newest = (b.since ?? 0) - (a.since ?? 0);
-  const chosen = view.sort === "health" ? newest : view.sort ? inOrder(valueOf(a, view.sort), valueOf(b, view.sort)) : 0;
-  return a.rank - b.rank || (a.is_ill && !view.sort ? newest : 0) || (view.isReversed ? -chosen : chosen) || inOrder(a.name, b.name);
+  const chosen = view.sort === "health" ? newest : view.sort ? compareNatural(valueOf(a, view.sort), valueOf(b, view.sort)) : 0;
+  return a.rank - b.rank || (a.is_ill && !view.sort ? newest : 0) || (view.isReversed ? -chosen : chosen) || compareNatural(a.name, b.name);
 }
 
-/** The columns that this cluster needs; of its tags, those that most machines have. */
-function columnsFor(machines) {
-  const used = grouped(machines.flatMap(({ tags }) => Object.keys(tags)), (tag) => tag);
-  const tags = [...used.keys()].filter((tag) => !FIELDS.includes(tag)).sort((a, b) => used.get(b).length - used.get(a).length || inOrder(a, b));
-  const hasStates = new Set(machines.map(({ state }) => state)).size > 1;
+/** Return the columns that this cluster needs, including its most common tags. */
+function columnsFor(hosts) {
+  const used = groupBy(hosts.flatMap(({ tags }) => Object.keys(tags)), (tag) => tag);
+  const tags = [...used.keys()].filter((tag) => !FIELDS.includes(tag)).sort((a, b) => used.get(b).length - used.get(a).length || compareNatural(a, b));
+  const hasStates = new Set(hosts.map(({ state }) => state)).size > 1;
   return ["name", "health", ...tags.slice(0, TAGS), "address", ...(hasStates ? ["state"] : []), "note"];
 }
 
-/** Make the head anew if the cluster needs other columns, and the columns as wide as they have to be. */
-export function setTable(machines) {
-  const table = find("table");
-  const needed = columnsFor(machines);
-  const letters = (column) => machines.reduce((most, machine) => Math.max(most, valueOf(machine, column).length), column.length);
+/** Set the column widths, and rebuild the header if the set of columns has changed. */
+export function updateColumns(hosts) {
+  const table = byId("table");
+  const needed = columnsFor(hosts);
+  const letters = (column) => hosts.reduce((most, host) => Math.max(most, valueOf(host, column).length), column.length);
   const widthOf = (column) => {
-    if (column === "health") return "minmax(0, 15rem)"; // all become narrower where the window has no room for them
+    if (column === "health") return "minmax(0, 15rem)"; // columns shrink in a narrow window
     if (column === "note") return "minmax(8.2rem, 1fr)";
-    const most = Math.min(letters(column), column === "address" ? 47 : 20); // a long name takes two lines
-    return `minmax(0, ${Math.max(most * (column === "name" ? 1.1 : 0.92), Math.min(most, 6)) + 1.8}ch)`; // names may be bold, and digits are wide
+    const most = Math.min(letters(column), column === "address" ? 47 : 20); // a long name wraps
+    return `minmax(0, ${Math.max(most * (column === "name" ? 1.1 : 0.92), Math.min(most, 6)) + 1.8}ch)`; // allow for bold names and wide digits
   };
-  table.style.setProperty("--columns", needed.map(widthOf).join(" ")); // none moves when one types or a machine dies
+  table.style.setProperty("--columns", needed.map(widthOf).join(" ")); // sized for all hosts, so filtering moves no column
   if (needed.join("\n") === columns.join("\n")) return;
   columns = needed;
   rows.clear();
   const tags = columns.filter((column) => !FIELDS.includes(column));
   if (!tags.includes(view.group)) view.group = "";
-  const options = tags.map((tag) => make("option", tag === view.group ? { selected: "" } : {}, tag));
-  find("group").replaceChildren(make("option", { value: "" }, "nothing"), ...options);
-  find("group").parentElement.hidden = !tags.length;
+  const options = tags.map((tag) => makeElement("option", tag === view.group ? { selected: "" } : {}, tag));
+  byId("group").replaceChildren(makeElement("option", { value: "" }, "nothing"), ...options);
+  byId("group").parentElement.hidden = !tags.length;
   table.tHead.rows[0].replaceChildren(
-    ...columns.map((column) => make("th", { scope: "col", role: "columnheader" }, make("button", { type: "button", "data-column": column }, column))),
+    ...columns.map((column) => makeElement("th", { scope: "col", role: "columnheader" }, makeElement("button", { type: "button", "data-column": column }, column))),
   );
 }
 
-function makeRow(machine) {
+function makeRow(host) {
   const cells = columns.map((column) => {
-    if (column === "name") return make("th", { scope: "row", role: "rowheader" }, make("a", { href: `#${machine.address}` }, machine.name));
-    return make("td", { class: FIELDS.includes(column) ? column : "tag", role: "cell", "data-tag": column });
+    if (column === "name") return makeElement("th", { scope: "row", role: "rowheader" }, makeElement("a", { href: `#${host.address}` }, host.name));
+    return makeElement("td", { class: FIELDS.includes(column) ? column : "tag", role: "cell", "data-tag": column });
   });
-  return make("tr", { id: machine.address, role: "row" }, ...cells);
+  return makeElement("tr", { id: host.address, role: "row" }, ...cells);
 }
 
-/** Return a machine's row, up to date. `latest` is the last thing that happened to it, if that was within a day. */
-export function rowOf(machine, latest, now) {
-  if (!rows.has(machine.address)) rows.set(machine.address, makeRow(machine));
-  const row = rows.get(machine.address);
+/** Update and return a host's row. `latest` is the host's latest history line within a day, if any. */
+export function updateRow(host, latest, now) {
+  if (!rows.has(host.address)) rows.set(host.address, makeRow(host));
+  const row = rows.get(host.address);
   const isNew = Boolean(latest) && now - latest.at < MINUTE;
-  const texts = { health: lasting(machine, now), note: typeset(machine.note || (isNew ? latest.what : "")) };
-  const key = [texts.health, texts.note, isNew, view.open === machine.address].join("\n");
-  if (row.shown === machine && row.key === key) return row; // as nearly always: a thousand rows are looked at
-  Object.assign(row, { shown: machine, key });
-  const isWell = machine.health === "well";
-  const signs = { ill: machine.is_ill, aside: !machine.is_ill && !isWell, well: isWell, changed: isNew, open: view.open === machine.address };
+  const texts = { health: healthWithDuration(host, now), note: typeset(host.note || (isNew ? latest.what : "")) };
+  const key = [texts.health, texts.note, isNew, view.open === host.address].join("\n");
+  if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
+  Object.assign(row, { renderedHost: host, key });
+  const isHealthy = host.health === "well";
+  const signs = { ill: host.is_ill, aside: !host.is_ill && !isHealthy, well: isHealthy, changed: isNew, open: view.open === host.address };
   for (const [name, isOn] of Object.entries(signs)) row.classList.toggle(name, isOn);
-  columns.forEach((column, index) => write(column === "name" ? row.cells[index].firstChild : row.cells[index], texts[column] ?? valueOf(machine, column)));
+  columns.forEach((column, index) => setText(column === "name" ? row.cells[index].firstChild : row.cells[index], texts[column] ?? valueOf(host, column)));
   return row;
 }
 
-function headOf(value, members) {
-  const ill = members.filter((each) => each.is_ill).length;
+function groupHeader(value, members) {
+  const unhealthy = members.filter((each) => each.is_ill).length;
   const all = count(members.length, "machine");
-  const state = make("small", {}, ill ? `${number(ill)} of ${all} ill` : all);
-  return make("tr", { class: "group", role: "row" }, make("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
+  const state = makeElement("small", {}, unhealthy ? `${formatNumber(unhealthy)} of ${all} ill` : all);
+  return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
 }
 
-/** Those of a group that are in the table: the ill, the first ones of the others, and the open one. */
-const chosenOf = (members, most) => members.filter((each, index) => index < most || (each.is_ill && index < ROWS) || each.address === view.open);
+/** Return the hosts of a group that get a row: the first `most`, the unhealthy ones, and the expanded one. */
+const visibleMembers = (members, most) => members.filter((each, index) => index < most || (each.is_ill && index < ROWS) || each.address === view.open);
 
-function restOf(left) {
-  return left ? [make("tr", { class: "more", role: "row" }, make("td", { role: "cell", class: "soft" }, `and ${number(left)} more: the filter finds them`))] : [];
+function overflowRow(left) {
+  return left ? [makeElement("tr", { class: "more", role: "row" }, makeElement("td", { role: "cell", class: "soft" }, `and ${formatNumber(left)} more: the filter finds them`))] : [];
 }
 
-/** Bring the rows in the table up to date. */
-export const refresh = (row) => listed.forEach(row);
+/** Call `row` for each listed host, to update the rows in place. */
+export const refresh = (row) => listedHosts.forEach(row);
 
 /**
- * Put the rows in order that fit what was typed; `storyOf` makes what is below the open one. Only for news and clicks:
- * it would take away what somebody selects.
+ * Rebuild the table body from the hosts that match the filter. `renderDetails` creates the row below the expanded
+ * host. Call this only after an update or user input, because it clears the user's text selection.
  */
-export function arrange(machines, row, storyOf) {
-  const chosen = machines.filter((machine) => view.words.every((word) => searched(machine).includes(word))).sort(byView);
-  const groups = [...grouped(chosen, ({ tags }) => (view.group && tags[view.group]) || "")];
-  listed = [];
-  const wanted = groups.sort(([a, some], [b, others]) => some[0].rank - others[0].rank || inOrder(a, b)).map(([value, members]) => {
-    const some = chosenOf(members, Math.ceil(ROWS / groups.length));
-    listed.push(...some);
+export function renderRows(hosts, row, renderDetails) {
+  const chosen = hosts.filter((host) => view.terms.every((word) => searchText(host).includes(word))).sort(compareRows);
+  const groups = [...groupBy(chosen, ({ tags }) => (view.group && tags[view.group]) || "")];
+  listedHosts = [];
+  const wanted = groups.sort(([a, some], [b, others]) => some[0].rank - others[0].rank || compareNatural(a, b)).map(([value, members]) => {
+    const some = visibleMembers(members, Math.ceil(ROWS / groups.length));
+    listedHosts.push(...some);
     return [
-      ...(view.group ? [headOf(value, members)] : []),
-      ...some.flatMap((machine) => [row(machine), ...(machine.address === view.open ? [storyOf(machine)] : [])]),
-      ...restOf(members.length - some.length),
+      ...(view.group ? [groupHeader(value, members)] : []),
+      ...some.flatMap((host) => [row(host), ...(host.address === view.open ? [renderDetails(host)] : [])]),
+      ...overflowRow(members.length - some.length),
     ];
   });
   const focused = document.activeElement;
-  const table = find("table");
-  table.replaceChildren(table.tHead, ...wanted.map((some) => make("tbody", { role: "rowgroup" }, ...some)));
+  const table = byId("table");
+  table.replaceChildren(table.tHead, ...wanted.map((some) => makeElement("tbody", { role: "rowgroup" }, ...some)));
   if (focused !== document.activeElement) focused.focus({ preventScroll: true });
   [...table.tHead.rows[0].cells].forEach((head, index) => {
     if (columns[index] === view.sort) head.setAttribute("aria-sort", view.isReversed ? "descending" : "ascending");
     else head.removeAttribute("aria-sort");
   });
-  write(find("shown"), view.words.length ? `${number(chosen.length)} of ${number(machines.length)}` : "");
-  write(find("all"), document.body.classList.contains("all") ? "Show fewer" : `Show all ${count(machines.length, "machine")}`);
+  setText(byId("shown"), view.terms.length ? `${formatNumber(chosen.length)} of ${formatNumber(hosts.length)}` : "");
+  setText(byId("all"), document.body.classList.contains("all") ? "Show fewer" : `Show all ${count(hosts.length, "machine")}`);
 }

@@ -1,13 +1,14 @@
-// The lesson's model: who asks whom, and what they believe then. Pure, and the same as real nodes do.
+// The lesson's model of pull gossip: who queries whom, and what each person believes afterwards. The functions are
+// pure, and a test checks that real nodes behave the same.
 //
-// One person, the owner, has a number. A belief is what somebody takes it for, and since when it is said to be
-// so: {number, since}. People are numbers, and times are in rounds.
+// One person, the owner, has a number. A belief is {number, since}: the supposed number and its timestamp. People are
+// indexes, and times are in rounds.
 
-const TICK = 0.01; // `since` is in whole ticks, as a node's entry is in whole seconds
+const TICK = 0.01; // `since` is in whole ticks, as a node's timestamps are in whole seconds
 const tick = (at) => TICK * Math.floor(at / TICK + 1e-6);
 
-/** Return a function that draws from 0 to 1, the same for the same seed (mulberry32). */
-export function chance(seed) {
+/** Return a seeded generator of random numbers from 0 to 1 (mulberry32). */
+export function seededRandom(seed) {
   return () => {
     seed = (seed + 0x6d2b79f5) | 0;
     let mixed = Math.imul(seed ^ (seed >>> 15), 1 | seed);
@@ -17,11 +18,11 @@ export function chance(seed) {
 }
 
 /**
- * Return who asks whom, and when. Everybody asks one other in each round, at a moment of their own. The order
- * is drawn, and nobody is asked again by the same person before all others were.
+ * Return the queries as {asker, other, at}. Each person queries one other per round, at a fixed offset within the
+ * round. Targets are drawn without replacement, so nobody is queried twice before all others have been.
  */
-export function questions(people, rounds, seed) {
-  const draw = chance(seed);
+export function scheduleQueries(people, rounds, seed) {
+  const draw = seededRandom(seed);
   const everybody = Array.from({ length: people }, (_, person) => person);
   const moments = everybody.map((asker) => ({ asker, left: [], drawn: draw() }));
   moments.sort((a, b) => a.drawn - b.drawn);
@@ -38,57 +39,59 @@ export function questions(people, rounds, seed) {
   return Array.from({ length: rounds }, round).flat();
 }
 
-/** Return what somebody believes at a time, who began with `first` and had these talks. */
-export const believed = (first, talks, at) => talks.findLast(({ until }) => until <= at)?.after ?? first;
+/** Return a person's belief at the time `at`, given the initial belief and the person's exchanges. */
+export const beliefAt = (first, exchanges, at) => exchanges.findLast(({ until }) => until <= at)?.after ?? first;
 
-/** Tell whether one belief replaces another: the newer one does, and of two equally new ones the greater number. */
-function beats(one, other) {
+/** Return whether one belief replaces another: the newer one wins, and on a tie the greater number. */
+function supersedes(one, other) {
   const newer = Math.round((one.since - other.since) / TICK);
   return newer > 0 || (newer === 0 && one.number > other.number);
 }
 
 /**
- * Return the talks of each person, who begins with a belief from `start`. An answer takes `takes` rounds.
+ * Simulate the queries in `asked`, and return each person's list of exchanges. `start` has the initial beliefs, and an
+ * exchange lasts `takes` rounds.
  *
- * `liars` and `away` are sets of people. Liars say `lie` to all but the owner, and that it is new. What the owner
- * says in person always counts, and `trust` says what others do with other news:
- * - "newest": they believe it. The owner hears of it, and says the right number anew.
- * - "owner": they ask the owner, but not again because of somebody who was wrong before.
- * - "seal": the owner signs the number. So they believe what is signed, and need not ask.
+ * `liars` and `away` are sets of people. Liars answer `lie`, with a fresh timestamp, to everyone but the owner. An
+ * answer from the owner is always accepted. `trust` decides what happens to a second-hand update:
+ * - "newest": it is believed. When the owner receives it, the owner refutes it with a newer timestamp.
+ * - "owner": the asker verifies it with the owner, unless its source has been exposed before.
+ * - "seal": the owner signs the number, so signed updates are believed without verification.
  *
- * `caught` has, of each person, those whom they know to have said something false.
+ * `caught` lists, for each person, the people whom that person has already exposed.
  *
- * In a talk, `said` is the answer, and `isNews` if it is newer than what the asker believes. `isHeeded` if the
- * asker makes something of it, and `checks` if that is a question to the owner. `catches` if it was false.
+ * In an exchange, `answer` is the belief received, and `isUpdate` is true if it would replace the asker's.
+ * `isAccepted` is false if the asker ignores it, `checks` is true if the asker verifies it with the owner, and
+ * `exposesLie` is true if it proved false.
  */
 export function play(start, asked, { owner, liars, lie, away, trust, takes }, caught = start.map(() => [])) {
-  const talks = start.map(() => []);
+  const exchanges = start.map(() => []);
   const distrusted = caught.map((others) => new Set(others));
-  const believes = (person, at) => believed(start[person], talks[person], at);
+  const believes = (person, at) => beliefAt(start[person], exchanges[person], at);
   for (const { asker, other, at } of asked) {
     if (away.has(asker) || away.has(other)) continue;
     const before = believes(asker, at);
     const isLie = liars.has(other) && asker !== owner;
     const answered = at + takes / 2;
-    const truth = liars.has(other) ? before : believes(other, answered); // a liar tells the owner no news
-    const said = isLie ? { number: lie, since: tick(answered) } : truth;
-    const talk = { asker, other, at, until: at + takes, said, before, after: before };
-    Object.assign(talk, { isHeeded: true, checks: false, catches: false });
-    talk.isNews = other === owner ? beats(said, before) || beats(before, said) : beats(said, before);
-    talks[asker].push(talk);
-    if (!talk.isNews) continue;
-    if (asker === owner) talk.after = { number: before.number, since: Math.max(tick(talk.until), said.since + TICK) };
-    else if (other === owner || trust === "newest") talk.after = said;
-    else if (trust === "seal" ? isLie : distrusted[asker].has(other)) talk.isHeeded = false;
-    else if (trust === "seal") talk.after = said;
+    const truth = liars.has(other) ? before : believes(other, answered); // a liar only repeats the owner's own belief to the owner
+    const answer = isLie ? { number: lie, since: tick(answered) } : truth;
+    const exchange = { asker, other, at, until: at + takes, answer, before, after: before };
+    Object.assign(exchange, { isAccepted: true, checks: false, exposesLie: false });
+    exchange.isUpdate = other === owner ? supersedes(answer, before) || supersedes(before, answer) : supersedes(answer, before);
+    exchanges[asker].push(exchange);
+    if (!exchange.isUpdate) continue;
+    if (asker === owner) exchange.after = { number: before.number, since: Math.max(tick(exchange.until), answer.since + TICK) };
+    else if (other === owner || trust === "newest") exchange.after = answer;
+    else if (trust === "seal" ? isLie : distrusted[asker].has(other)) exchange.isAccepted = false;
+    else if (trust === "seal") exchange.after = answer;
     else {
-      talk.checks = true;
-      talk.until += takes;
+      exchange.checks = true;
+      exchange.until += takes;
       if (away.has(owner)) continue;
-      talk.after = start[owner];
-      talk.catches = beats(said, start[owner]);
-      if (talk.catches) distrusted[asker].add(other);
+      exchange.after = start[owner];
+      exchange.exposesLie = supersedes(answer, start[owner]);
+      if (exchange.exposesLie) distrusted[asker].add(other);
     }
   }
-  return talks;
+  return exchanges;
 }

@@ -1,21 +1,24 @@
-// The lines of a log that is here as a whole, to go forward and back in.
+// A complete log that can be played forwards and backwards.
 import { isDeath, State } from "./state.js";
-import { secondsOf } from "./time.js";
+import { parseTimestamp } from "./time.js";
 
-/** Return the text of an element that holds it compressed. */
+/** Return the text in an element that holds it as gzip in base64. */
 export async function unpack(element) {
   const bytes = Uint8Array.from(atob(element.textContent), (char) => char.charCodeAt(0));
   return new Response(new Blob([bytes]).stream().pipeThrough(new DecompressionStream("gzip"))).text();
 }
 
-/** Return the lines of a log as objects. */
-export const linesOf = (text) => withDeaths(text.split("\n").filter(Boolean).map((line) => JSON.parse(line)));
+/** Parse JSON lines, and add "node_stopped" events for killed nodes. */
+export const parseLog = (text) => withDeaths(text.split("\n").filter(Boolean).map((line) => JSON.parse(line)));
 
-/** Add what a killed process can't log: it has stopped once others call it dead, if it logs nothing more in that life. */
+/**
+ * Add the "node_stopped" event that a killed process cannot log. A node counts as stopped when a peer declares it dead
+ * and the node logs nothing more before its next start.
+ */
 function withDeaths(lines) {
-  if (lines[0]?.event === "picture") return lines; // a simulation logs it
+  if (lines[0]?.event === "picture") return lines; // a simulation logs these events itself
   const here = new Set(lines.map(({ node }) => node));
-  const lives = new Set(); // the nodes that log more in the same life
+  const lives = new Set(); // the nodes that log again before their next start
   const all = [];
   for (const line of [...lines].reverse()) {
     const { ts, event, node, member } = line;
@@ -27,43 +30,43 @@ function withDeaths(lines) {
   return all.reverse();
 }
 
-/** A place in the lines, which `state` is the sum of. */
-class Head {
-  constructor(tape, take) {
-    Object.assign(this, { tape, take });
+/** A position in a Recording. `state` is the result of all lines before that position. */
+class Cursor {
+  constructor(recording, handleLine) {
+    Object.assign(this, { recording, handleLine });
     this.rewind();
   }
 
   rewind() {
     this.state = new State();
-    this.next = 0; // the line that comes next
+    this.next = 0; // the index of the next line
   }
 
   get at() {
-    return this.next ? this.tape.times[this.next - 1] : -Infinity;
+    return this.next ? this.recording.times[this.next - 1] : -Infinity;
   }
 
-  /** Go on to a time: take all lines until then. */
+  /** Advance by applying all lines up to the time `until`. */
   move(until) {
-    const { times, lines } = this.tape;
+    const { times, lines } = this.recording;
     for (; times[this.next] <= until; this.next++) {
-      this.state.take(lines[this.next]);
-      if (times[this.next] >= this.tape.start) this.take?.(lines[this.next], this.state);
+      this.state.handleLine(lines[this.next]);
+      if (times[this.next] >= this.recording.start) this.handleLine?.(lines[this.next], this.state);
     }
   }
 }
 
-export class Tape {
+export class Recording {
   /**
-   * `take(line, state)` is called with each line that is played, `restart()` before the first one and to go back.
-   * Lines before `begin` say what was known by then.
+   * `handleLine(line, state)` is called for each line that is played, and `restart()` when playback rewinds. Lines
+   * before the time `begin` only establish the initial state.
    */
-  constructor(lines, { take, restart } = {}, begin) {
+  constructor(lines, { handleLine, restart } = {}, begin) {
     Object.assign(this, { lines, restart });
-    this.times = Float64Array.from(lines, secondsOf);
+    this.times = Float64Array.from(lines, parseTimestamp);
     this.start = begin ?? this.times[0];
-    this.head = new Head(this, take);
-    this.scout = new Head(this); // ahead of the other, to see what is on its way
+    this.head = new Cursor(this, handleLine);
+    this.lookahead = new Cursor(this); // runs ahead of `head` to find the messages in transit
   }
 
   get state() {
@@ -74,18 +77,18 @@ export class Tape {
     return this.times.at(-1);
   }
 
-  /** Go to a time, forward or back. What arrives within `ahead` seconds from then is on its way already. */
+  /** Seek to a time, forwards or backwards. Messages that arrive within `ahead` seconds become flights. */
   move(until, ahead) {
-    const { head, scout } = this;
+    const { head, lookahead } = this;
     if (head.at > until) {
       head.rewind();
-      scout.rewind();
+      lookahead.rewind();
       this.restart?.();
     }
     head.move(until);
-    scout.move(until);
-    scout.state.prune(until); // before the next lines, as only so many flights are kept
-    scout.move(until + ahead);
-    head.state.foresee(scout.state);
+    lookahead.move(until);
+    lookahead.state.prune(until); // prune first, because the number of flights is limited
+    lookahead.move(until + ahead);
+    head.state.adoptFlights(lookahead.state);
   }
 }

@@ -1,22 +1,22 @@
-// The colours for canvases: those of the style sheet, and one shade for each state.
+// Colours for canvases: those of the style sheet, and one shade for each state digit.
 
-let known = null;
+let cached = null;
 
-/** The colours in use; the object is another one when the browser changes between light and dark. */
+/** Return the current colours. The object is replaced when the browser switches between light and dark mode. */
 export function theme() {
   const isDark = matchMedia("(prefers-color-scheme: dark)").matches;
   const name = isDark ? "dark" : "light";
-  if (known?.name !== name) known = read(name, isDark);
-  return known;
+  if (cached?.name !== name) cached = readColours(name, isDark);
+  return cached;
 }
 
-function read(name, isDark) {
+function readColours(name, isDark) {
   const style = getComputedStyle(document.documentElement);
   const colours = { name, font: style.getPropertyValue("--font") || "sans-serif" };
-  for (const each of ["paper", "ink", "soft", "faint", "line", "accent", "doubt", "wrong", "on-wrong"]) {
+  for (const each of ["paper", "ink", "soft", "faint", "line", "accent", "suspect", "wrong", "on-wrong"]) {
     colours[each === "on-wrong" ? "onWrong" : each] = style.getPropertyValue(`--${each}`).trim() || "#888";
   }
-  // From pale to deep, so that they differ without colour vision, too.
+  // The shades differ in lightness, so that they can be distinguished without colour vision.
   const light = (digit) => (isDark ? 34 + digit * 5 : 90 - digit * 5.6);
   colours.states = Array.from({ length: 10 }, (_, digit) => `oklch(${light(digit)}% ${isDark ? 0.05 : 0.045 + digit * 0.004} 230)`);
   colours.onStates = Array.from({ length: 10 }, (_, digit) => (light(digit) > 63 ? "#14242e" : "#ffffff"));

@@ -1,7 +1,7 @@
-// Times of lines: the same in every browser, and the same as in the logs.
+// Timestamps of log lines. They are shown in UTC, as in the logs, whatever the browser's time zone.
 
-/** A line's time in Unix seconds, with its microseconds. */
-export const secondsOf = ({ ts }) => Date.parse(ts) / 1000 + Number(`0.000${ts.slice(23, 26)}`);
+/** Return a log line's time in Unix seconds, with microsecond precision. */
+export const parseTimestamp = ({ ts }) => Date.parse(ts) / 1000 + Number(`0.000${ts.slice(23, 26)}`);
 
-/** The time of day in UTC, with as many digits of the second's fraction as asked for, up to 3. */
+/** Format the time of day in UTC, with `digits` (0 to 3) decimals. */
 export const utc = (seconds, digits = 0) => new Date(seconds * 1000).toISOString().slice(11, digits ? 20 + digits : 19);

@@ -1,28 +1,28 @@
-// Durations, lists and elements, as people read them.
+// Text formatting and DOM helpers for the cluster page.
 
 const SECOND = 1;
 export const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 export const DAY = 24 * HOUR;
 
-export const find = (id) => document.getElementById(id);
-export const number = (value) => value.toLocaleString("en");
-export const count = (value, unit) => `${number(value)} ${unit}${value === 1 ? "" : "s"}`;
-export const capital = (text) => text.slice(0, 1).toUpperCase() + text.slice(1);
-export const listed = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
-export const hour = (at) => new Date(at * 1000).toISOString().slice(11, 16);
+export const byId = (id) => document.getElementById(id);
+export const formatNumber = (value) => value.toLocaleString("en");
+export const count = (value, unit) => `${formatNumber(value)} ${unit}${value === 1 ? "" : "s"}`;
+export const capitalize = (text) => text.slice(0, 1).toUpperCase() + text.slice(1);
+export const joinWithAnd = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
+export const formatClock = (at) => new Date(at * 1000).toISOString().slice(11, 16);
 
-/** What the node writes has the apostrophes of a terminal. */
+/** Replace the ASCII apostrophes in the node's text with typographic ones. */
 export const typeset = (text) => text.replace(/(\w)'(\w)/g, "$1’$2");
 
-/** Write sentences in which no name breaks at a hyphen, unless it is longer than the line. */
-export function writeWhole(element, text) {
+/** Set an element's text so that no name wraps at a hyphen or slash, unless the name is longer than the line. */
+export function setUnbrokenText(element, text) {
   if (element.textContent === text) return;
   const parts = text.split(/(\S*[-/]\S*)/);
-  element.replaceChildren(...parts.map((part, index) => (index % 2 ? make("span", { class: "whole" }, part) : part)));
+  element.replaceChildren(...parts.map((part, index) => (index % 2 ? makeElement("span", { class: "whole" }, part) : part)));
 }
 
-/** A time span in words. It is vague enough not to flicker: seconds come in tens. */
+/** Format a duration. Seconds are rounded down to tens, so that the text does not flicker. */
 export function duration(seconds) {
   if (seconds < 10) return "a few seconds";
   if (seconds < MINUTE) return `${Math.floor(seconds / 10)}0 seconds`;
@@ -30,27 +30,27 @@ export function duration(seconds) {
   return seconds < 2 * DAY ? count(Math.round(seconds / HOUR), "hour") : count(Math.round(seconds / DAY), "day");
 }
 
-/** How a machine is, and for how long: "dead for 4 minutes". */
-export const lasting = ({ health, since }, now) => (since ? `${health} for ${duration(now - since)}` : health);
+/** Return a host's health and its duration, such as "dead for 4 minutes". */
+export const healthWithDuration = ({ health, since }, now) => (since ? `${health} for ${duration(now - since)}` : health);
 
-/** Put things into lists by what `keyOf` says of each. */
-export function grouped(things, keyOf) {
+/** Return a Map from each `keyOf(item)` to the list of items with that key. */
+export function groupBy(items, keyOf) {
   const groups = new Map();
-  for (const thing of things) {
-    const key = keyOf(thing);
+  for (const item of items) {
+    const key = keyOf(item);
     if (!groups.has(key)) groups.set(key, []);
-    groups.get(key).push(thing);
+    groups.get(key).push(item);
   }
   return groups;
 }
 
-/** Make an element. What members say becomes text and nothing else: they choose their names and tags. */
-export function make(tag, attributes = {}, ...children) {
-  const made = document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
-  made.append(...children);
-  return made;
+/** Create an element. Strings become text nodes, because members control their own names and tags. */
+export function makeElement(tag, attributes = {}, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...children);
+  return element;
 }
 
-/** Change a text only if it differs, so that nothing is laid out again without need. */
-export const write = (element, text) => element.textContent === text || (element.textContent = text);
+/** Set an element's text only if it differs, to avoid needless layout. */
+export const setText = (element, text) => element.textContent === text || (element.textContent = text);
