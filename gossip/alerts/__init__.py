@@ -1,1 +1,6 @@
-"""What people should hear of: failing services of this machine, and one message for an outage."""
+"""Alerts about dead hosts and failing health checks: one alert per outage, without a central server.
+
+`notifier` feeds a node's events into `incidents`. `scheduler` decides which node sends an alert and when,
+using the delivery `claims` of other nodes and a rate limit (`budget`). `formatting` writes the alert, and
+`delivery` sends it to a receiver.
+"""

@@ -1,4 +1,9 @@
-"""TODO: split from gossip/alerts/incidents.py."""
+"""Rate limits for alerts, with exponential back-off over a sliding window of one day.
+
+A few alerts per day are sent without delay. After that, each alert must wait twice as long as the previous
+one, up to a maximum. One limit applies to each member and one to the whole cluster. Deaths and failing
+services are counted separately, so that a host with a noisy health check can still be reported dead.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +17,8 @@ from gossip.core.membership.bounded_dict import put_bounded
 from gossip.core.wire.address import Address
 
 _DAY_S: Final = 86_400.0
-# So many messages a day come at once. The next waits for so long, and each further one twice as long, up to
-# the last figure: about one member, about all machines, and about all services.
+# Each limit is (alerts per day without delay, first delay, longest delay). The cluster's limits are keyed by
+# whether the alert is about a service.
 _MEMBER_LIMIT: Final = (3, 300.0, 14_400.0)
 _CLUSTER_LIMITS: Final = {False: (20, 60.0, 600.0), True: (20, 300.0, 1800.0)}
 # The delay has reached its maximum long before this many alerts, so only the latest are remembered.
@@ -22,13 +27,20 @@ BUDGET_MEMBERS_MAX: Final = 20_000  # entries; the one that was charged longest 
 
 
 def _next_allowed_at(times: Collection[float], free: int, wait_s: float, longest_s: float) -> float:
+    """Return the earliest time of the next alert, given the `times` of earlier alerts.
+
+    The first `free` alerts have no delay. The delay then starts at `wait_s` and doubles up to `longest_s`.
+    """
     if len(times) < free:
         return -inf
     return max(times) + min(longest_s, wait_s * 2.0 ** min(len(times) - free, 20))
 
 
 class BudgetCharge(NamedTuple):
-    """A message that reported something new about a member: by its sender and number, and when it came."""
+    """One failure alert, identified by `sender` and `alert_id`, counted against one member.
+
+    The snapshot stores a charge as an array, so the order of the fields is fixed.
+    """
 
     member: Address
     is_service: bool
@@ -38,45 +50,51 @@ class BudgetCharge(NamedTuple):
 
 
 class AlertBudget:
-    """Counts the messages of the last day that reported something new. Times are monotonic."""
+    """Count the failure alerts of the last 24 hours, whichever node sent them. Times are monotonic."""
 
     def __init__(self) -> None:
-        # When each message was sent, by its sender and number: about each member, and about all (None).
-        # A machine whose services fail all day can still die.
+        # (member, or None for the cluster; is_service) -> (sender, alert id) -> time of the alert
         self._sent: dict[tuple[Address | None, bool], dict[tuple[Address, int], float]] = {}
 
     def snapshot(self, now: Instant) -> list[BudgetCharge]:
+        """Return all charges with their times in Unix seconds, for `restore` after a restart."""
         return [
-            BudgetCharge(member, is_service, *message, at + now.wall - now.mono)
+            BudgetCharge(member, is_service, sender, alert_id, at=at + now.wall - now.mono)
             for (member, is_service), times in self._sent.items()
-            for message, at in times.items()
+            for (sender, alert_id), at in times.items()
             if member is not None
         ]
 
     def restore(self, saved: Iterable[BudgetCharge], now: Instant) -> None:
+        """Add the charges of a `snapshot`. A time in the future is taken as now."""
         for each in saved:
             self.charge(each._replace(at=min(now.mono, each.at + now.mono - now.wall)))
 
     def charge(self, charge: BudgetCharge) -> None:
-        """Note that a message reported a member; it may come in several parts."""
-        for whom in (charge.member, None):
-            times = self._sent.get((whom, charge.is_service), {})
+        """Count an alert against its member and against the cluster. Repeating a charge has no effect."""
+        for subject in (charge.member, None):
+            times = self._sent.get((subject, charge.is_service), {})
             times.setdefault((charge.sender, charge.alert_id), charge.at)
             if len(times) > BUDGET_ALERTS_MAX:
                 del times[min(times, key=times.__getitem__)]
-            put_bounded(self._sent, (whom, charge.is_service), times, BUDGET_MEMBERS_MAX)
+            put_bounded(self._sent, (subject, charge.is_service), times, BUDGET_MEMBERS_MAX)
 
     def allowed_at(self, incident: Incident) -> float:
-        kind = bool(incident.service)
-        own, alike = self._sent.get((incident.member, kind), {}), self._sent.get((None, kind), {})
+        """Return the earliest time at which both limits allow an alert about `incident`; -inf if neither
+        applies.
+        """
+        is_service = bool(incident.service)
+        of_member = self._sent.get((incident.member, is_service), {})
+        of_cluster = self._sent.get((None, is_service), {})
         return max(
-            _next_allowed_at(own.values(), *_MEMBER_LIMIT),
-            _next_allowed_at(alike.values(), *_CLUSTER_LIMITS[kind]),
+            _next_allowed_at(of_member.values(), *_MEMBER_LIMIT),
+            _next_allowed_at(of_cluster.values(), *_CLUSTER_LIMITS[is_service]),
         )
 
     def expire(self, now: float) -> None:
-        for whom, times in list(self._sent.items()):
-            for message in [message for message, at in times.items() if at <= now - _DAY_S]:
-                del times[message]
+        """Forget the alerts that are more than a day old."""
+        for subject, times in list(self._sent.items()):
+            for alert in [alert for alert, at in times.items() if at <= now - _DAY_S]:
+                del times[alert]
             if not times:
-                del self._sent[whom]
+                del self._sent[subject]

@@ -1,4 +1,13 @@
-"""TODO: split from gossip/alerts/incidents.py."""
+"""Delivery claims: the messages with which a node informs its peers that it has sent an alert.
+
+A claim travels as a signed user event whose name is the alert's kind. Its text is
+
+    1f2e3d 1795400821123 sure 0a1b2c 3d4e5f
+
+that is, the receiver's fingerprint, the alert's id, `sure` or `unsure` for a confirmed or unconfirmed
+delivery, and the fingerprints of the incidents. A claim may be false; `scheduler` decides whether to trust
+it.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +24,11 @@ AlertKind = Literal["lost", "again", "back"]
 
 
 class DeliveryClaim(NamedTuple):
-    """What a node says that it sent: `number` is its own for that message."""
+    """A node's statement that it sent an alert about the incidents with these `fingerprints`.
+
+    `alert_id` is the sender's Unix time in milliseconds. `is_confirmed` is False if the receiver did not
+    acknowledge the alert.
+    """
 
     kind: AlertKind
     alert_id: int
@@ -25,7 +38,7 @@ class DeliveryClaim(NamedTuple):
 
 @lru_cache(maxsize=16_384)
 def incident_fingerprint(member: Address, service: str = "") -> str:
-    """Return what stands for a machine's death, or for a failing service of it, between nodes."""
+    """Return six hex digits that identify a member's death, or its failing `service`, on all nodes."""
     return blake2b(f"{member} {service}".encode("utf-8", "replace"), digest_size=3).hexdigest()
 
 
@@ -35,22 +48,26 @@ _PARTS_MAX: Final = 40
 
 
 def encode_claim(recipient: str, claim: DeliveryClaim) -> Iterator[str]:
-    """Yield the texts of the events that a claim needs, but no endless number.
+    """Yield the event texts that carry a claim for the receiver with the fingerprint `recipient`.
 
-    `1f2e3d 1795400821123 sure 0a1b2c 3d4e5f` begins with the mark of the recipient.
+    A long claim is split. Fingerprints that do not fit into `_PARTS_MAX` texts are dropped.
     """
-    begin = f"{recipient} {claim.alert_id} {'sure' if claim.is_confirmed else 'unsure'}"
-    marks = sorted(claim.fingerprints)
-    size = (MAX_TEXT_BYTES - len(begin)) // len(" 0a1b2c")
-    for at in range(0, min(len(marks), size * _PARTS_MAX), size):
-        yield " ".join([begin, *marks[at : at + size]])
+    prefix = f"{recipient} {claim.alert_id} {'sure' if claim.is_confirmed else 'unsure'}"
+    fingerprints = sorted(claim.fingerprints)
+    per_text = (MAX_TEXT_BYTES - len(prefix)) // len(" 0a1b2c")
+    for start in range(0, min(len(fingerprints), per_text * _PARTS_MAX), per_text):
+        yield " ".join([prefix, *fingerprints[start : start + per_text]])
 
 
 def parse_claim(kind: str, text: str) -> tuple[str, DeliveryClaim] | None:
-    """Return the mark of the recipient and the claim, or None if it is none. Strangers write it, too."""
+    """Parse an untrusted event. Return the receiver's fingerprint and the claim, or None if malformed."""
     found = _CLAIM_PATTERN.fullmatch(text)
     if found is None or kind not in _KINDS:
         return None
-    return found[1], DeliveryClaim(
-        _KINDS[kind], int(found[2]), found[3] == "sure", frozenset(found[4].split())
+    claim = DeliveryClaim(
+        kind=_KINDS[kind],
+        alert_id=int(found[2]),
+        is_confirmed=found[3] == "sure",
+        fingerprints=frozenset(found[4].split()),
     )
+    return found[1], claim

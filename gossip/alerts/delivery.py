@@ -1,4 +1,8 @@
-"""Sends a message to a recipient: a webhook, ntfy or a program. `gossipd notify --test` does so, too."""
+"""Deliver an alert to one receiver: a webhook, ntfy, Microsoft Teams or a program.
+
+Webhooks disagree about the JSON that they accept, so the formats in `_FORMATS` are tried in order until one
+is not rejected as a bad request. Redirects are followed, and HTTP 429 is retried after the requested delay.
+"""
 
 from __future__ import annotations
 
@@ -28,67 +32,70 @@ from gossip.net.http_client import (
 from gossip.util.child_process import SpawnResourceError, run_program
 from gossip.util.password_redaction import redact_passwords
 
-DELIVERY_TIMEOUT_S = 25.0  # for a program, or a slow chat
+DELIVERY_TIMEOUT_S = 25.0  # for a program or a slow receiver
 _OUTPUT_BYTES = 4096
 _VARIABLE_BYTES = 100_000  # Linux allows 131,071 with the name
-_TRUNCATED_HOSTS = 20  # machines
-_REASON_CHARS_MAX = 200  # characters of what a program printed last
+_TRUNCATED_HOSTS = 20  # hosts listed if the payload is too large for an environment variable
+_REASON_CHARS_MAX = 200  # of a program's last line of output
 _NTFY_PRIORITIES = {"lost": "urgent", "again": "high"}
 _BAD_REQUEST = (400, 413, 422)
-_REDIRECTS = (301, 307, 308)  # 302 and 303 mostly lead to a page for people
+_REDIRECTS = (301, 307, 308)  # 302 and 303 usually lead to a page for humans
 _TOO_MANY_REQUESTS = 429
 _LOCATION_CHARS_MAX = 8192  # `urlsplit` caches its arguments
 _ATTEMPTS_MAX = 8
 _RETRY_BUDGET_S = 20.0
-_Body = tuple[bytes, Mapping[str, str]]  # with its headers
+_Body = tuple[bytes, Mapping[str, str]]  # a request body and its headers
 
 
 class NotDelivered(Exception):
-    """A message didn't arrive; the text says why, without keys."""
+    """An alert was not delivered. The message gives the reason and contains no credentials."""
 
-    retry_after_s = 0.0  # for how long the chat takes no other
+    retry_after_s = 0.0  # how long the receiver will refuse further alerts
 
 
 class MaybeDelivered(NotDelivered):
-    """A message may have arrived: the connection broke before an answer came."""
+    """The request was started but got no valid response, so the alert may have been delivered."""
 
 
 def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage], open_files: int = 1024) -> None:
-    """Send a message; return when it was taken. `compose` is called once that is possible."""
+    """Send an alert, and return once the receiver has accepted it. Raises NotDelivered.
+
+    `compose` is called after connecting, once per HTTP request, and may raise to cancel the delivery. The
+    caller must enforce a timeout for HTTP. A program gets the text on standard input and the fields in
+    `GOSSIPD_JSON`; it may open `open_files` files and run for `DELIVERY_TIMEOUT_S`.
+    """
     if recipient.kind == "exec":
-        message = compose()
-        fields = {"text": message.text, **message.fields}
-        said = json.dumps(fields)
-        if len(said) > _VARIABLE_BYTES:  # names can be long
-            said = json.dumps({**fields, "machines": json.loads(said)["machines"][:_TRUNCATED_HOSTS]})
-        environment = {**os.environ, "GOSSIPD_JSON": said}
-        data = f"{message.text}\n".encode()
-        try:
-            problem, output = run_program(
-                recipient.program,
-                environment,
-                data,
-                DELIVERY_TIMEOUT_S,
-                _OUTPUT_BYTES,
-                open_files,
-                keep_tail=True,
-            )
-        except SpawnResourceError as error:
-            raise NotDelivered(f"too few {error.resource}") from None
-        if problem:
-            raise NotDelivered(": ".join(filter(None, (problem, _last_line(output, recipient.program)))))
+        _run_receiver_program(recipient.program, compose(), open_files)
         return None
-    misunderstood = NotDelivered()
-    for form in _FORMATS[recipient.kind]:
+    rejection = NotDelivered()
+    for encode in _FORMATS[recipient.kind]:
         try:
-            return _post(recipient, lambda form=form: form(compose()))  # type: ignore[misc]
+            return _post(recipient, lambda encode=encode: encode(compose()))  # type: ignore[misc]
         except _FormatRejected as error:
-            misunderstood = error
-    raise misunderstood
+            rejection = error
+    raise rejection
+
+
+def _run_receiver_program(program: Sequence[str], message: AlertMessage, open_files: int) -> None:
+    """Pass an alert to a program, and wait for it to exit. Raises NotDelivered unless it succeeds."""
+    fields = {"text": message.text, **message.fields}
+    payload = json.dumps(fields)
+    if len(payload) > _VARIABLE_BYTES:  # names can be long
+        payload = json.dumps({**fields, "machines": json.loads(payload)["machines"][:_TRUNCATED_HOSTS]})
+    environment = {**os.environ, "GOSSIPD_JSON": payload}
+    data = f"{message.text}\n".encode()
+    try:
+        problem, output = run_program(
+            program, environment, data, DELIVERY_TIMEOUT_S, _OUTPUT_BYTES, open_files, keep_tail=True
+        )
+    except SpawnResourceError as error:
+        raise NotDelivered(f"too few {error.resource}") from None
+    if problem:
+        raise NotDelivered(": ".join(filter(None, (problem, _last_line(output, program)))))
 
 
 def _encode_ntfy(message: AlertMessage) -> _Body:
-    """ntfy shows the body as it is."""
+    """Return the body and headers for ntfy, which displays the body verbatim."""
     priority = _NTFY_PRIORITIES.get(str(message.fields.get("event")), "default")
     return message.text.encode(), {"Content-Type": "text/plain; charset=utf-8", "Priority": priority}
 
@@ -98,14 +105,15 @@ def _encode_json(fields: Mapping[str, object]) -> _Body:
 
 
 def _teams_card(message: AlertMessage) -> Mapping[str, object]:
-    """Return what Teams shows. It says yes to all else, too."""
+    """Return the alert as an Adaptive Card. Teams accepts other payloads too, but does not display them."""
     block = {"type": "TextBlock", "wrap": True, "text": message.text}
     content = {"type": "AdaptiveCard", "version": "1.2", "body": [block]}
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": content}
     return {"text": message.text, "type": "message", "attachments": [attachment]}
 
 
-# The forms that chats take; the first suits most of them. Google Chat refuses fields that it doesn't know.
+# The payload formats for each kind of receiver, in the order to try. The first suits most webhooks, but
+# Google Chat rejects unknown fields.
 _FORMATS: Final[Mapping[str, Sequence[Callable[[AlertMessage], _Body]]]] = {
     "ntfy": [_encode_ntfy],
     "json": [
@@ -123,8 +131,8 @@ _FORMATS: Final[Mapping[str, Sequence[Callable[[AlertMessage], _Body]]]] = {
 
 
 def _last_line(output: bytes, program: Sequence[str]) -> str:
-    """Return what a program said last, which is mostly why it failed."""
-    if len(output) == _OUTPUT_BYTES:  # half a URL may have a key that isn't seen as one
+    """Return a program's last line of output, which usually explains a failure, with credentials removed."""
+    if len(output) == _OUTPUT_BYTES:  # a truncated URL may hold a secret that redaction would miss
         output = re.sub(rb"^\S*", b"", output)
     lines = output.decode("utf-8", "replace").strip().splitlines()
     return (
@@ -133,42 +141,49 @@ def _last_line(output: bytes, program: Sequence[str]) -> str:
 
 
 class _FormatRejected(NotDelivered):
-    """The other side didn't like the form of the request."""
+    """The receiver rejected the request as malformed; another format may work."""
 
 
-def _post(recipient: ReceiverSpec, write: Callable[[], _Body]) -> None:
-    """Post a message, also to where the chat has moved, and again if it has had too many just now."""
-    url, patience_s = recipient.url, _RETRY_BUDGET_S
+def _post(recipient: ReceiverSpec, encode: Callable[[], _Body]) -> None:
+    """POST the body that `encode` returns, following redirects and waiting out short rate limits.
+
+    Raises _FormatRejected for a bad request, and NotDelivered for any other failure.
+    """
+    url = recipient.url
+    wait_left_s = _RETRY_BUDGET_S
     for _ in range(_ATTEMPTS_MAX):
-        status, moved, after_s = _post_once(url, write)
+        status, location, after_s = _post_once(url, encode)
         if status in _REDIRECTS:
-            url = _redirect_target(url, moved)
-        elif status == _TOO_MANY_REQUESTS and after_s <= patience_s:
-            patience_s -= after_s
+            url = _redirect_target(url, location)
+        elif status == _TOO_MANY_REQUESTS and after_s <= wait_left_s:
+            wait_left_s -= after_s
             gevent.sleep(after_s)
         else:
             break
     if status in _BAD_REQUEST:
         raise _FormatRejected(f"HTTP {status}")
     if status == _TOO_MANY_REQUESTS:
-        problem = NotDelivered(f"HTTP {status}: it takes no more messages for {after_s:.0f} s")
-        problem.retry_after_s = after_s
-        raise problem
+        error = NotDelivered(f"HTTP {status}: it takes no more messages for {after_s:.0f} s")
+        error.retry_after_s = after_s
+        raise error
     if not 200 <= status < 300:
         raise NotDelivered(f"HTTP {status}")
 
 
-def _post_once(url: str, write: Callable[[], _Body]) -> tuple[int, str, float]:
-    """Return the status of the answer, where the chat has moved, and how long it takes no messages."""
+def _post_once(url: str, encode: Callable[[], _Body]) -> tuple[int, str, float]:
+    """Make one POST. Return the status, the Location header, and the seconds to wait after HTTP 429.
+
+    Raises NotDelivered if connecting fails, and MaybeDelivered if the exchange fails after that.
+    """
     try:
         with open_connection(url, open_socket_via_proxy) as connection:
-            body, headers = write()
+            body, headers = encode()
             try:
-                answer = send_request(connection, url, "POST", body, **headers)
+                response = send_request(connection, url, "POST", body, **headers)
                 after_s = (
-                    parse_retry_after(answer, time.time()) if answer.status == _TOO_MANY_REQUESTS else 0.0
+                    parse_retry_after(response, time.time()) if response.status == _TOO_MANY_REQUESTS else 0.0
                 )
-                return answer.status, answer.getheader("Location", ""), after_s
+                return response.status, response.getheader("Location", ""), after_s
             except OSError:
                 raise MaybeDelivered("it closed the connection without an answer") from None
             except (HTTPException, ValueError):  # ValueError: a chunk has a negative size
@@ -177,13 +192,17 @@ def _post_once(url: str, write: Callable[[], _Body]) -> tuple[int, str, float]:
         raise NotDelivered(describe_error(error)) from None
 
 
-def _redirect_target(url: str, to: str) -> str:
-    """Return where a chat has moved, with the user and password that it knows."""
-    if len(to) > _LOCATION_CHARS_MAX:
+def _redirect_target(url: str, location: str) -> str:
+    """Resolve the Location header `location` against `url`, keeping the credentials only for the same host.
+
+    Raises NotDelivered if the target is too long, invalid, or a downgrade from HTTPS.
+    """
+    if len(location) > _LOCATION_CHARS_MAX:
         raise NotDelivered(f"it redirects to a URL of more than {_LOCATION_CHARS_MAX:,} characters")
-    old, user = urlsplit(url), urlsplit(url).netloc.rpartition("@")[0]
+    old = urlsplit(url)
+    user = urlsplit(url).netloc.rpartition("@")[0]
     try:
-        new = parse_url(urljoin(url, to), (old.scheme, "https"), "")
+        new = parse_url(urljoin(url, location), (old.scheme, "https"), "")
     except ValueError:
         raise NotDelivered("it has moved to where nothing can be sent") from None
     is_same = new.hostname == old.hostname and user and "@" not in new.netloc

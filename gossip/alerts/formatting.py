@@ -1,6 +1,7 @@
-"""What people read when machines are lost, and when they are back: one sentence that names the cause.
+"""Write an alert: text that names the cause of an outage, and the same facts as fields for programs.
 
-Members choose their names and tags. In a chat they stay text: they call nobody, link nowhere, and are short.
+The sentences come from the same code as those of `status` and the web UI. Names and tags are controlled by
+members, so they are shortened and escaped: in a chat they must not become mentions, links or markup.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from gossip.alerts.incidents import Incident
 from gossip.alerts.scheduler import PendingAlert
 from gossip.config.receivers import ALERT_TEXT_MAX_BYTES
 from gossip.core.text import escape_invisible, format_count, printable
@@ -18,148 +20,191 @@ from gossip.core.views.models import MemberView
 from gossip.core.views.outage import HostProblem, Outage
 from gossip.core.wire.address import Address
 
-_NAME_CHARS_MAX: Final = 40  # characters of a name or tag
-_LISTED_MAX: Final = 100  # for programs
-_RESERVED_BYTES: Final = 600  # who told it first, since when, how many more there are, and what was left out
-# What makes a mention, a link or markup in any chat becomes the wide letter that looks like it.
+_NAME_CHARS_MAX: Final = 40  # of a name or tag
+_LISTED_MAX: Final = 100  # hosts in the JSON payload
+_RESERVED_BYTES: Final = 600  # for a reminder's prefix and sender, and the counts of omitted items
+# Characters that form a mention, a link or markup in some chat become their full-width look-alikes.
 _MARKUP: Final = {ord(character): ord(character) + 0xFEE0 for character in "@#<>&*_~`|[]()\\!$"}
 _LINK: Final = re.compile(r"\.(?=[^\W\d])|:(?=//)")
-_INNER_UNDERSCORE: Final = re.compile(r"(?<=[^\W_])_(?=[^\W_])")  # marks nothing
+_INNER_UNDERSCORE: Final = re.compile(r"(?<=[^\W_])_(?=[^\W_])")  # not markup, so it is kept
 
 
 class AlertMessage(NamedTuple):
-    """A message to people, with the same in `fields` for programs."""
+    """An alert as human-readable `text`, and as `fields` for the JSON payload."""
 
     text: str
     fields: Mapping[str, object]
 
 
 class AlertContext(NamedTuple):
-    """What the sender sees: all members, the time in Unix seconds, and what happened to each machine."""
+    """The sender's view of the cluster. `wall` is the Unix time; `history_of` returns a member's history."""
 
     members: Sequence[MemberView]
     wall: float
-    tombstones: Sequence[MemberView] = ()  # machines that are dead or have left
+    tombstones: Sequence[MemberView] = ()  # dead and departed members
     history_of: outage.HistoryLookup = lambda _: ()
 
 
 def escape_for_chat(text: str, limit: int = 0) -> str:
-    """Return what a member has chosen as a short text that means nothing to a chat.
+    """Return untrusted text with its markup, mention and link characters replaced by look-alikes.
 
-    Without a `limit` it is a name. Of long ones, often only the ends differ.
+    The text is truncated at `limit` characters. Without a limit it is treated as a name and shortened in the
+    middle, because long names often differ only at the end.
     """
-    shown = printable(escape_invisible(printable(text, limit or None)), limit or None)
-    if not limit and len(shown) > _NAME_CHARS_MAX:
-        shown = f"{shown[: _NAME_CHARS_MAX // 2]}\u2026{shown[1 - _NAME_CHARS_MAX // 2 :]}"
-    parts = [part.translate(_MARKUP) for part in _INNER_UNDERSCORE.split(shown)]
+    cleaned = printable(escape_invisible(printable(text, limit or None)), limit or None)
+    if not limit and len(cleaned) > _NAME_CHARS_MAX:
+        cleaned = f"{cleaned[: _NAME_CHARS_MAX // 2]}\u2026{cleaned[1 - _NAME_CHARS_MAX // 2 :]}"
+    parts = [part.translate(_MARKUP) for part in _INNER_UNDERSCORE.split(cleaned)]
     return _LINK.sub(lambda found: "\u2024" if found[0] == "." else "\uff1a", "_".join(parts))
 
 
 def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
-    """Say what is lost or back; nothing if the node has just forgotten these machines."""
+    """Return the text and the payload fields for `alert`.
+
+    Members that `context` no longer has are omitted. If none remain, the field "machines" is empty, and the
+    caller should not send the alert.
+    """
     is_back = alert.kind == "back"
-    # A dead machine is perhaps back at another address, or another one has its name.
+    # A dead host may have returned at another address, or been replaced by a host of the same name.
     rows = {view.entry.address: view for view in (*context.tombstones, *context.members)}
     concerned = {each.member for each in alert.incidents}
     others = [view for view in context.members if view.entry.address not in concerned]
-    heirs = {view.name or "": view for view in others if is_back}
+    replacements = {view.name or "": view for view in others if is_back}
     views = {
-        address: heirs.get(view.name or "") if view.tombstone_status == "left" else view
+        address: replacements.get(view.name or "") if view.tombstone_status == "left" else view
         for address, view in rows.items()
     }
     known = [(each, view) for each in alert.incidents if (view := views.get(each.member))]
     since = min((each.since for each, _ in known), default=context.wall)
-    troubles = []
-    for each, view in known:
-        often = (
-            None
-            if is_back
-            else outage.find_check_flapping_start(context.history_of(each.member), each.service, context.wall)
-        )
-        is_unsteady = outage.is_host_flapping(view) or each.is_flapping(alert.refreshed_at)
-        if each.service:
-            is_unsteady = often is not None or each.recovered_at is not None  # it works just now
-        troubles.append(HostProblem(view, often or each.since, each.service, is_unsteady and not is_back))
-    # After a cut of the network, no side was away for everybody.
-    is_alone = all(each.is_minority for each, _ in known) if is_back else alert.is_minority
-    about = {(each.host.address, each.service) for each in troubles}
-    if alert.kind == "lost":  # an outage is described as a whole, also if people know of a part
+    problems = [_host_problem(each, view, alert, context) for each, view in known]
+    # In a partition, each side saw the other as lost, so neither side was simply down.
+    is_minority = all(each.is_minority for each, _ in known) if is_back else alert.is_minority
+    reported = {(each.host.address, each.service) for each in problems}
+    if alert.kind == "lost":  # describe the whole outage, even if a part was already reported
         seen = outage.find_problems(others, context.tombstones, context.wall, context.history_of)
-        troubles += [each for each in seen if (each.host.address, each.service) not in about]
-    found = outage.group_outages(troubles, others, context.tombstones, context.wall, is_isolated=is_alone)
-    found = [each for each in found if any((view.address, each.service) in about for view in each.hosts)]
+        problems += [each for each in seen if (each.host.address, each.service) not in reported]
+    outages = outage.group_outages(
+        problems, others, context.tombstones, context.wall, is_isolated=is_minority
+    )
+    outages = [
+        each for each in outages if any((view.address, each.service) in reported for view in each.hosts)
+    ]
     if is_back:
-        began = min((each.began_at for each, _ in known), default=0.0)
-        lasted = member_text.format_rough_duration(
-            max((each.recovered_at or each.began_at for each, _ in known), default=began) - began
-        )
-        text = _fit_sentences(
-            found, lambda each: _describe_recovery(each, lasted), (), 0, "works again", "work again"
-        )
+        text = _describe_recoveries(outages, [each for each, _ in known])
     else:
-        there = [
+        current = [
             row
             for row in rows.values()
             if row.tombstone_status in (None, "dead") or row.entry.address in concerned
         ]
-        text = _describe_failures(found, () if is_alone else there)
+        text = _describe_failures(outages, () if is_minority else current)
     if alert.kind == "again":
         text = f"Still so after {member_text.format_rough_duration(context.wall - since)}: {text}"
         if alert.first_sender is not None:
             text += f" {_display_name(alert.first_sender, rows)} says that it told you."
-    if alert.suppressed:  # too many for a message each
-        number, (member, *rest) = sum(alert.suppressed.values()), alert.suppressed
-        more = f" and {format_count(len(rest), 'other machine', 'other machines')}" if rest else ""
-        what, were = format_count(number, "other failure", "other failures"), "was" if number == 1 else "were"
-        text += f" {what} on {_display_name(member, rows)}{more} {were} left out."
-    machines = []
-    for each, view in known[:_LISTED_MAX]:
-        why = (
-            member_text.get_failure_reasons(view).get(each.service, "")
-            if each.service
-            else member_text.describe_condition(view).note
-        )
-        row = {"address": view.address, "name": view.name or "", "service": each.service or None, "why": why}
-        machines.append(row)
+    if alert.suppressed:
+        text += f" {_describe_suppressed(alert.suppressed, rows)}"
     fields = {
         "event": alert.kind,
         "since": datetime.fromtimestamp(since, UTC).isoformat(timespec="seconds"),
         "place": next(iter(outage.find_failure_domains([view for _, view in known], others)), None),
-        "machines": machines,
+        "machines": [_payload_row(each, view) for each, view in known[:_LISTED_MAX]],
         "alive": len(others),
     }
     return AlertMessage(text, fields)
 
 
-def _fit_sentences(
-    found: Sequence[Outage], say: Callable[[Outage], str], work: Sequence[str], more: int, does: str, do: str
-) -> str:
-    """Say it of the outages for which any chat has room, of one at least, and count the others.
+def _host_problem(
+    incident: Incident, view: MemberView, alert: PendingAlert, context: AlertContext
+) -> HostProblem:
+    """Convert one of `alert`'s incidents to the form in which `status` groups and describes problems."""
+    if alert.kind == "back":
+        return HostProblem(view, incident.since, incident.service, False)
+    history = context.history_of(incident.member)
+    flapping_since = outage.find_check_flapping_start(history, incident.service, context.wall)
+    if incident.service:
+        # A check that passes at the moment is in a failure alert only because it is flapping.
+        is_flapping = flapping_since is not None or incident.recovered_at is not None
+    else:
+        is_flapping = outage.is_host_flapping(view) or incident.is_flapping(alert.refreshed_at)
+    return HostProblem(view, flapping_since or incident.since, incident.service, is_flapping)
 
-    `work` follows what is said of machines. There are `more` services that no outage is about.
+
+def _payload_row(incident: Incident, view: MemberView) -> dict[str, str | None]:
+    """Return an incident's entry in the payload field "machines"."""
+    if incident.service:
+        reason = member_text.get_failure_reasons(view).get(incident.service, "")
+    else:
+        reason = member_text.describe_condition(view).note
+    return {
+        "address": view.address,
+        "name": view.name or "",
+        "service": incident.service or None,
+        "why": reason,
+    }
+
+
+def _describe_suppressed(suppressed: Mapping[Address, int], rows: Mapping[Address, MemberView]) -> str:
+    """Return a sentence on the failures that the alert budget held back, given their number per member."""
+    total = sum(suppressed.values())
+    member, *others = suppressed
+    more = f" and {format_count(len(others), 'other machine', 'other machines')}" if others else ""
+    failures = format_count(total, "other failure", "other failures")
+    verb = "was" if total == 1 else "were"
+    return f"{failures} on {_display_name(member, rows)}{more} {verb} left out."
+
+
+def _describe_recoveries(outages: Sequence[Outage], incidents: Sequence[Incident]) -> str:
+    """Describe the end of `outages`. The duration runs from the first failure to the last recovery."""
+    began = min((each.began_at for each in incidents), default=0.0)
+    ended = max((each.recovered_at or each.began_at for each in incidents), default=began)
+    lasted = member_text.format_rough_duration(ended - began)
+    return _fit_sentences(
+        outages,
+        lambda each: _describe_recovery(each, lasted),
+        capacity=(),
+        more=0,
+        singular="works again",
+        plural="work again",
+    )
+
+
+def _fit_sentences(
+    outages: Sequence[Outage],
+    describe: Callable[[Outage], str],
+    capacity: Sequence[str],
+    more: int,
+    singular: str,
+    plural: str,
+) -> str:
+    """Describe as many `outages` as fit into any chat's size limit, at least one, and count the rest.
+
+    `capacity` are sentences about the remaining healthy hosts, placed after those about dead hosts. `more`
+    counts failing services that no outage covers; `singular` and `plural` are the verb forms for that count.
     """
-    said: list[str] = []
-    room, machines = ALERT_TEXT_MAX_BYTES - _RESERVED_BYTES - len(" ".join(work).encode()), 0
-    for each in found:
-        sentence = say(each) if room > 0 or not said else ""
+    sentences: list[str] = []
+    room = ALERT_TEXT_MAX_BYTES - _RESERVED_BYTES - len(" ".join(capacity).encode())
+    omitted_hosts = 0
+    for each in outages:
+        sentence = describe(each) if room > 0 or not sentences else ""
         room -= len(f" {sentence}".encode())
-        if not said or room >= 0:
-            said.append(sentence)
+        if not sentences or room >= 0:
+            sentences.append(sentence)
         elif each.service:
             more += 1
         else:
-            machines += len(each.hosts)
-    others = f"And {format_count(machines, 'other machine', 'other machines')}." if machines else ""
-    end = sum(not each.service for each in found[: len(said)]) or 1
-    said[end:end] = [others, *work]
-    return " ".join(filter(None, [*said, outage_text.format_more_services(more, does, do)]))
+            omitted_hosts += len(each.hosts)
+    others = f"And {format_count(omitted_hosts, 'other machine', 'other machines')}." if omitted_hosts else ""
+    end = sum(not each.service for each in outages[: len(sentences)]) or 1
+    sentences[end:end] = [others, *capacity]
+    return " ".join(filter(None, [*sentences, outage_text.format_more_services(more, singular, plural)]))
 
 
-def _describe_failures(found: Sequence[Outage], machines: Sequence[MemberView]) -> str:
-    """Say what is lost, and since when, what these do, and which of all `machines` still do that."""
+def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -> str:
+    """Describe the outages, the roles of the affected hosts, and how many of `hosts` still fill them."""
     known: set[str] = set()
 
-    def said(each: Outage) -> str:
+    def describe(each: Outage) -> str:
         lost = {view.address for view in each.hosts}
         where = (
             ""
@@ -170,16 +215,17 @@ def _describe_failures(found: Sequence[Outage], machines: Sequence[MemberView]) 
         return f"{outage_text.format_outage(each, escape_for_chat)} {where}".rstrip()
 
     return _fit_sentences(
-        found,
-        said,
-        outage_text.format_remaining_capacity(found, machines, escape_for_chat),
-        outage_text.count_unnamed_checks(found),
-        "fails",
-        "fail",
+        outages,
+        describe,
+        capacity=outage_text.format_remaining_capacity(outages, hosts, escape_for_chat),
+        more=outage_text.count_unnamed_checks(outages),
+        singular="fails",
+        plural="fail",
     )
 
 
 def _describe_recovery(each: Outage, lasted: str) -> str:
+    """Return a sentence saying that an outage has ended after the duration `lasted`."""
     if each.kind == "silent" and (reached := outage_text.format_reconnection(each, escape_for_chat)):
         return f"{reached} after {lasted}."
     if not each.service:
@@ -192,4 +238,5 @@ def _describe_recovery(each: Outage, lasted: str) -> str:
 
 
 def _display_name(address: Address, rows: Mapping[Address, MemberView]) -> str:
+    """Return a member's escaped name, or its address if it is not in `rows`."""
     return outage_text.format_host_name(rows[address], escape_for_chat) if address in rows else str(address)

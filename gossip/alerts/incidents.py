@@ -1,8 +1,11 @@
-"""What one node knows of each machine that died or fails: since when, how often, and who reported it.
+"""Track incidents: which hosts died or have a failing health check, and which alerts were sent about them.
 
-A machine that comes and goes is one outage: with each death it has to stay up four times longer to be back.
-How many messages people get is counted here, too: some a day at once, and each further one after a longer
-wait. Times are monotonic, where nothing else is said.
+Every node keeps its own `IncidentTracker` for each receiver. An incident opens with a failure, and resolves
+once the host has stayed healthy for a hold-down time. This is flap damping: repeated failures belong to
+one incident, and each makes the hold-down four times longer, up to a maximum.
+
+An incident has at most one alert of each kind: "lost" (the failure), "again" (a reminder) and "back" (the
+recovery). This module does no I/O. Times are monotonic seconds unless stated otherwise.
 """
 
 from __future__ import annotations
@@ -19,24 +22,26 @@ from gossip.alerts.claims import AlertKind, DeliveryClaim, incident_fingerprint
 from gossip.core.effects import Instant
 from gossip.core.wire.address import Address
 
-_RESOLVE_S, _RESOLVE_MAX_S = 20.0, 240.0
-_RETENTION_S: Final = 600.0  # so long after a return the next death is another story
-_FLAP_COUNT: Final = 3  # so many deaths are news, however short each was
-_FLAP_END_S: Final = 60.0  # who lives or is dead for so long doesn't come and go now
-_RESTART_S: Final = 12.0  # systemd starts a crashed process after `RestartSec` (5 s), and then it has to join
-_BOOT_S: Final = 180.0  # so long a machine may need to start, when all do after a power failure
-_DETECTION_SKEW_S: Final = (
-    60.0  # others may have found a death, and reported it, so much before this node did
-)
-_GAP_S: Final = 3.0  # who doesn't answer for so long was away, though nobody called it dead
-_REPORTABLE_S: Final = 30.0  # who was away for longer should have been reported
+_RESOLVE_S: Final = 20.0  # the hold-down after a first failure
+_RESOLVE_MAX_S: Final = 240.0
+_RETENTION_S: Final = 600.0  # after a recovery; a later failure is a new incident
+_FLAP_COUNT: Final = 3  # this many failures are flapping, however short each was
+_FLAP_END_S: Final = 60.0  # flapping ends after this long without a change
+_RESTART_S: Final = 12.0  # systemd restarts a crashed process after `RestartSec` (5 s); then it must join
+_BOOT_S: Final = 180.0  # how long a host may need to boot, as after a power failure
+_DETECTION_SKEW_S: Final = 60.0  # how much earlier a peer may have detected and reported a death
+_GAP_S: Final = 3.0  # a suspicion this long counts as a failure, even without a declared death
+_REPORTABLE_S: Final = 30.0  # a longer outage should have caused an alert
 _CLAIMS_MAX: Final = 1000
-_PRESUMED_ID: Final = 10**15  # instead of a message's number, which is smaller
-_SERVICES_MAX: Final = 50  # of one machine, which may invent them
+_PRESUMED_ID: Final = 10**15  # the id of a presumed alert; greater than any real id
+_SERVICES_MAX: Final = 50  # per member, because a malicious member can invent checks
 
 
 class Delivery(NamedTuple):
-    """When a message was sent and by whom, the sender's number for it, and whether it was surely taken."""
+    """An alert that was sent: when, by which node, and whether the receiver confirmed it.
+
+    The snapshot stores a delivery as an array, so the order of the fields is fixed.
+    """
 
     at: float
     sender: Address
@@ -45,15 +50,25 @@ class Delivery(NamedTuple):
 
 
 class Incident(Struct, eq=False):
-    """A machine that died, or whose service fails, since `began`; `since` is the same in Unix seconds.
+    """The death of a member, or the failure of one of its health checks. Compared by identity.
 
-    service: the check that fails, or "" if the machine died. is_silent: nobody can tell whether it runs.
-    noticed: when it last died. times: how often it did. back: since when it is well, or None.
-    doubted: since when it doesn't answer again, though nobody has called it dead.
-    is_early: this node had just started. is_few: it missed half of all machines then.
-    is_calm: it had hardly died or failed within five minutes. is_left_out: there were too many others.
-    after: what was sent before is about an earlier outage. is_over: people have read that this one had ended.
-    left: when the machine of a service left in order.
+    Attributes:
+        service: The name of the failing check, or "" for a death.
+        is_silent: The host does not respond at all, so it may be down or partitioned.
+        began_at: When the failure began.
+        since: The same in Unix seconds.
+        detected_at: When this node detected the latest failure.
+        failure_count: How many failures the incident comprises.
+        recovered_at: When the member recovered; None while it is failing.
+        suspected_at: When the recovered member became suspect again, if it is suspect now.
+        is_at_startup: This node had just started when it detected the death.
+        is_minority: This node had lost at least half of the cluster before the incident was reported.
+        is_stable: The member or check was not flapping at the latest failure.
+        is_suppressed: The alert budget delayed the failure alert.
+        previous_alert_at: The last alert about the previous incident. Older claims do not refer to this one.
+        previous_was_resolved: A recovery alert was sent for the previous incident.
+        left_at: When the member left gracefully, if it has not returned.
+        deliveries: The alerts sent about this incident, by kind.
     """
 
     # The encoded names are part of the snapshot format.
@@ -77,65 +92,80 @@ class Incident(Struct, eq=False):
 
     @property
     def fingerprint(self) -> str:
+        """The identifier of this incident in delivery claims."""
         return incident_fingerprint(self.member, self.service)
 
     @property
     def _fails_often(self) -> bool:
-        """Whether it died so often that this is the news; but perhaps it was this node that came and went."""
+        """Whether the failures are frequent enough for flapping. Not in a minority: this node may be at
+        fault.
+        """
         return self.failure_count >= _FLAP_COUNT and not (self.is_minority or self.is_stable)
 
     def is_flapping(self, now: float) -> bool:
-        return (
-            self._fails_often
-            and now < (self.detected_at if self.recovered_at is None else self.recovered_at) + _FLAP_END_S
-        )
+        """Return whether the member fails often, and last failed or recovered less than a minute ago."""
+        changed_at = self.detected_at if self.recovered_at is None else self.recovered_at
+        return self._fails_often and now < changed_at + _FLAP_END_S
 
     @property
     def alert_at(self) -> float:
-        """When people should hear of it. What is dead may start again by itself."""
+        """When the failure alert is due. A dead process first gets time to restart, or its host to boot."""
         if self.service or self._fails_often:
             return self.detected_at
-        return self.detected_at + (_BOOT_S if self.is_at_startup else 0.0 if self.is_silent else _RESTART_S)
+        if self.is_at_startup:
+            return self.detected_at + _BOOT_S
+        return self.detected_at + (0.0 if self.is_silent else _RESTART_S)
 
     def is_active(self, now: float) -> bool:
+        """Return whether the member is failing or flapping, and has not left the cluster."""
         return self.left_at is None and (self.recovered_at is None or self.is_flapping(now))
 
     @property
     def resolved_at(self) -> float:
-        """When it is back for good."""
-        steady_s = min(_RESOLVE_MAX_S, _RESOLVE_S * 4.0 ** min(self.failure_count - 1, 9))
-        is_here = self.suspected_at is None and self.left_at is None
-        return self.recovered_at + steady_s if self.recovered_at is not None and is_here else inf
+        """When the hold-down after recovery ends; inf while the member is failing, suspect or has left."""
+        hold_down_s = min(_RESOLVE_MAX_S, _RESOLVE_S * 4.0 ** min(self.failure_count - 1, 9))
+        is_present = self.suspected_at is None and self.left_at is None
+        return self.recovered_at + hold_down_s if self.recovered_at is not None and is_present else inf
 
     @property
     def recovery_group(self) -> tuple[Address, int] | str | None:
-        """What those have in common that were lost together, while people should hear that they are back."""
+        """A key shared by the incidents that get one recovery alert, or None if no such alert is owed.
+
+        The key is the failure alert's sender and id, or "unreported" for long outages that had no failure
+        alert.
+        """
         lost = self.deliveries.get("lost")
         if lost is not None:
-            return (
-                None
-                if "back" in self.deliveries or lost.alert_id == _PRESUMED_ID
-                else (lost.sender, lost.alert_id)
-            )
+            if "back" in self.deliveries or lost.alert_id == _PRESUMED_ID:
+                return None
+            return lost.sender, lost.alert_id
         is_long = self.recovered_at is not None and self.recovered_at > self.began_at + _REPORTABLE_S
         is_unknown = self.is_minority or self.is_suppressed or self.previous_was_resolved
         return "unreported" if is_long and not is_unknown else None
 
     @property
     def presumption_expires_at(self) -> float:
-        """Until when others may say that people know of it, if perhaps nobody was there to tell them."""
-        told = {(sent.alert_id, sent.is_confirmed) for sent in self.deliveries.values()}
-        is_presumed = self.service and self.recovered_at is None and told == {(_PRESUMED_ID, False)}
+        """When to stop presuming, without evidence, that a peer reported this failing check; else inf."""
+        evidence = {(sent.alert_id, sent.is_confirmed) for sent in self.deliveries.values()}
+        is_presumed = self.service and self.recovered_at is None and evidence == {(_PRESUMED_ID, False)}
         return self.deliveries["lost"].at + _REPORTABLE_S if is_presumed else inf
 
     def matches_claim(self, kind: AlertKind, at: float) -> bool:
+        """Return whether a claim of this kind, made at the time `at`, can refer to this incident.
+
+        Fingerprints repeat, so an old claim may be about an earlier incident. For the kind "again", the
+        incident must have a failure alert.
+        """
         if kind == "lost":
             since = -inf if self.is_at_startup else min(self.began_at, self.detected_at - _DETECTION_SKEW_S)
             return at > max(-inf if self.previous_alert_at is None else self.previous_alert_at, since)
         return at > (self.deliveries["lost"].at if kind == "again" else self.recovered_at or inf)
 
     def shift_times(self, by_s: float) -> Incident:
-        """Return the same with other times, as clocks differ before and after a restart."""
+        """Return a copy with `by_s` added to all monotonic times, and with no suspicion.
+
+        This converts between monotonic and Unix time, for the snapshot.
+        """
 
         def shift(at: float | None) -> float | None:
             return None if at is None else at + by_s
@@ -153,19 +183,24 @@ class Incident(Struct, eq=False):
 
 
 class IncidentTracker:
-    """All incidents that people should hear of, or have heard of."""
+    """The open and recently resolved incidents, and the delivery claims received from peers.
+
+    Iterating yields all incidents.
+    """
 
     def __init__(self) -> None:
-        self._by_member: dict[Address, dict[str, Incident]] = {}  # by the service
-        self.isolated_at = -inf  # when this node last reached so few that perhaps it was cut off itself
-        self._absence = inf, inf  # from when to when others knew more than this node
-        # When it was said, by this node's clock and by the sender's.
+        self._by_member: dict[Address, dict[str, Incident]] = {}  # by member and service
+        self.isolated_at = -inf  # when this node last may have been in a minority
+        self._absence = inf, inf  # the interval in which peers knew more than this node
+        # Each claim with its effective time (for matching incidents), its send time and its sender.
         self.claims: deque[tuple[float, float, Address, DeliveryClaim]] = deque(maxlen=_CLAIMS_MAX)
 
     def snapshot(self, now: Instant) -> list[Incident]:
+        """Return copies of all incidents with their times in Unix seconds, for `restore` after a restart."""
         return [each.shift_times(now.wall - now.mono) for each in self]
 
     def restore(self, saved: Iterable[Incident], now: Instant) -> None:
+        """Add the incidents of a `snapshot`, converting their times to the monotonic clock."""
         for each in saved:
             by_s = min(now.mono - now.wall, now.mono - each.detected_at)  # the clock may have been set back
             self._by_member.setdefault(each.member, {})[each.service] = each.shift_times(by_s)
@@ -185,65 +220,86 @@ class IncidentTracker:
         is_stable: bool = False,
         is_additional: bool = False,
     ) -> None:
-        """Note that a machine died, or a service of it fails for `since_s`. `is_more`: others, unnamed."""
+        """Record that a member died, or that its check `service` has been failing for `since_s` seconds.
+
+        A failure before the recovery alert continues the existing incident. `is_additional` means that more
+        unnamed checks fail than before, which opens a new incident if the previous one was reported. A death
+        replaces the member's other incidents. See `Incident` for the other flags.
+        """
         services = self._by_member.setdefault(member, {})
-        found = services.get(service)
+        existing = services.get(service)
         for other in services.values():
-            if other.recovery_group is not None and other.recovered_at is not None and other is not found:
-                other.recovered_at = now.mono  # a machine is well again once nothing else of it fails
-        if found is None or "back" in found.deliveries or (is_additional and found.deliveries):
-            began = now.mono - since_s, now.wall - since_s
-            new = Incident(member, service, is_silent, *began, now.mono, is_at_startup=is_at_startup)
-            if found is not None:
-                new.failure_count += found.failure_count * (not is_additional)
-                new.previous_alert_at, new.previous_was_resolved = (
-                    max(sent.at for sent in found.deliveries.values()),
-                    "back" in found.deliveries,
-                )
+            if other.recovery_group is not None and other.recovered_at is not None and other is not existing:
+                other.recovered_at = now.mono  # a host has recovered only once all its checks pass
+        if existing is None or "back" in existing.deliveries or (is_additional and existing.deliveries):
+            new = Incident(
+                member=member,
+                service=service,
+                is_silent=is_silent,
+                began_at=now.mono - since_s,
+                since=now.wall - since_s,
+                detected_at=now.mono,
+                is_at_startup=is_at_startup,
+            )
+            if existing is not None:
+                if not is_additional:
+                    new.failure_count += existing.failure_count
+                new.previous_alert_at = max(sent.at for sent in existing.deliveries.values())
+                new.previous_was_resolved = "back" in existing.deliveries
             services.pop(service, None)
             services[service] = new
-            if len(services) > _SERVICES_MAX:  # forget what is over, or else what is oldest
+            if len(services) > _SERVICES_MAX:  # evict a recovered incident, or else the oldest
                 over = (name for name, each in services.items() if each.recovered_at is not None)
                 del services[next(over, next(iter(services)))]
-        elif found.recovered_at is not None:
-            if found.deliveries or not found._fails_often:  # or else it would never be quiet for long enough
-                found.detected_at = now.mono
-            found.failure_count += 1
-            found.recovered_at, found.suspected_at, found.is_silent = None, None, is_silent
-            if not found.deliveries and not found._fails_often:
-                found.began_at, found.since = (
-                    now.mono,
-                    now.wall - since_s,
-                )  # the short death before was no news
+        elif existing.recovered_at is not None:
+            # Leave the time of an unreported flap alone, or every failure would postpone its alert.
+            if existing.deliveries or not existing._fails_often:
+                existing.detected_at = now.mono
+            existing.failure_count += 1
+            existing.recovered_at = None
+            existing.suspected_at = None
+            existing.is_silent = is_silent
+            if not existing.deliveries and not existing._fails_often:
+                # The earlier failure was too short to report.
+                existing.began_at = now.mono
+                existing.since = now.wall - since_s
         services[service].is_stable = is_stable
-        if not service:  # that it is dead says more
+        if not service:  # a death supersedes failing checks
             self._by_member[member] = {"": services[""]}
 
     def record_suspicion(self, member: Address, now: Instant) -> None:
-        found = self._by_member.get(member, {}).get("")
-        if found is not None and found.recovered_at is not None and found.suspected_at is None:
-            found.suspected_at = now.mono
+        """Record that a member is suspect. If it had recovered from a death, that incident stays open."""
+        death = self._by_member.get(member, {}).get("")
+        if death is not None and death.recovered_at is not None and death.suspected_at is None:
+            death.suspected_at = now.mono
 
     def record_recovery(self, member: Address, now: Instant, service: str = "") -> None:
+        """Record that a member is alive, or that its check `service` passes.
+
+        If this ends a suspicion of `_GAP_S` or more during the hold-down, the gap counts as another failure,
+        unless this node may have been isolated itself.
+        """
         for each in self._by_member.get(member, {}).values():
             each.left_at = None
-        found = self._by_member.get(member, {}).get(service)
-        if found is None:
+        incident = self._by_member.get(member, {}).get(service)
+        if incident is None:
             return
-        if found.recovered_at is None:
-            found.recovered_at = now.mono
-        elif found.suspected_at is not None and self.isolated_at < found.suspected_at <= now.mono - _GAP_S:
-            found.failure_count, found.detected_at, found.recovered_at = (
-                found.failure_count + 1,
-                now.mono,
-                now.mono,
-            )
-        found.suspected_at = None
+        if incident.recovered_at is None:
+            incident.recovered_at = now.mono
+        elif incident.suspected_at is not None:
+            was_isolated = self.isolated_at >= incident.suspected_at
+            if not was_isolated and incident.suspected_at <= now.mono - _GAP_S:
+                incident.failure_count += 1
+                incident.detected_at = now.mono
+                incident.recovered_at = now.mono
+        incident.suspected_at = None
 
     def record_leave(self, member: Address, now: Instant) -> None:
-        """Note that a machine left in order. If it is back soon, people know already what was wrong.
+        """Record that a member left gracefully.
 
-        One that was dead is back elsewhere, or another has its name.
+        Its incidents are suspended rather than deleted, so that a quick return causes no duplicate alert. A
+        dead member counts as recovered: it has returned at another address, or another host has taken its
+        name.
         """
         for each in self._by_member.get(member, {}).values():
             if each.service or each.recovered_at is not None:
@@ -252,64 +308,79 @@ class IncidentTracker:
                 each.recovered_at = now.mono
 
     def record_claim(self, sender: Address, claim: DeliveryClaim, now: Instant) -> None:
-        said_at = min(
-            now.mono, now.mono - now.wall + claim.alert_id / 1000
-        )  # a node that starts hears it late
-        # Clocks differ. What is older has been said again.
-        meant_at = now.mono if said_at > now.mono - _DETECTION_SKEW_S else said_at
-        self.claims.append((meant_at, said_at, sender, claim))
+        """Store a peer's delivery claim. The scheduler decides later whether to trust it."""
+        # A starting node gets claims late.
+        sent_at = min(now.mono, now.mono - now.wall + claim.alert_id / 1000)
+        # A recent claim counts as made now, because clocks differ. An older one is a rebroadcast.
+        effective_at = now.mono if sent_at > now.mono - _DETECTION_SKEW_S else sent_at
+        self.claims.append((effective_at, sent_at, sender, claim))
         self._adopt_earliest_claims([(sender, claim)])
 
     def _adopt_earliest_claims(self, claims: Iterable[tuple[Address, DeliveryClaim]]) -> None:
-        """Take the earliest of those that say that they sent the same, as all nodes do."""
-        by_mark = {each.fingerprint: each.deliveries for each in self}
-        for sender, (kind, number, is_sure, marks) in claims:
-            for told in (by_mark[mark] for mark in marks if mark in by_mark):
-                if kind in told and (number, sender) <= (told[kind].alert_id, told[kind].sender):
-                    told[kind] = Delivery(told[kind].at, sender, number, is_sure or told[kind].is_confirmed)
+        """Attribute each known delivery to its earliest claimant, so that all nodes agree on the sender."""
+        by_fingerprint = {each.fingerprint: each.deliveries for each in self}
+        for sender, claim in claims:
+            for fingerprint in claim.fingerprints:
+                deliveries = by_fingerprint.get(fingerprint, {})
+                known = deliveries.get(claim.kind)
+                if known is not None and (claim.alert_id, sender) <= (known.alert_id, known.sender):
+                    is_confirmed = claim.is_confirmed or known.is_confirmed
+                    deliveries[claim.kind] = Delivery(known.at, sender, claim.alert_id, is_confirmed)
 
     def was_missed(self, kind: AlertKind, incident: Incident, sender: Address) -> bool:
-        """Tell whether a sender could tell people of it before this node could know of it."""
+        """Return whether `sender` could have sent this kind of alert before this node knew of the incident.
+
+        That is so if this node was down or partitioned at the time. Such a claim is trusted even out of turn.
+        """
         if kind == "back":
             return self._absence[0] <= (incident.recovered_at or inf) < self._absence[1]
-        # Both were on the other side of a cut.
-        away = [self._by_member.get(each, {}).get("") for each in (sender, incident.member)]
-        until = min(-inf if each is None else each.recovered_at or -inf for each in away)
+        # Were both the sender and the member partitioned from this node when the check failed?
+        deaths = [self._by_member.get(each, {}).get("") for each in (sender, incident.member)]
+        until = min(-inf if each is None else each.recovered_at or -inf for each in deaths)
         return kind == "lost" and bool(incident.service) and incident.began_at < until
 
     def presume_reported(self, witnesses: Mapping[Address, float], since: float, now: Instant) -> None:
-        """Take as told what was noticed since a time: `others` were there, and people know it from them.
+        """Presume that peers have reported the incidents detected from `since` on, because this node was
+        down.
 
-        With each comes when it started, in Unix seconds. If a service failed before all of them did, and none
-        says that people know it, they don't.
+        `witnesses` maps the peers that could have sent alerts to their start times, in Unix seconds. If a
+        check failed before all of them started, the presumption is unconfirmed, and expires unless a claim
+        backs it. Unless there is no witness, incidents that have already recovered are dropped.
         """
-        if len(witnesses) > 1:  # a single one may lie
+        if len(witnesses) > 1:  # a single witness may be malicious
             self._absence = since, now.mono
-        for each in [*self]:
-            starts = [start for other, start in witnesses.items() if other != each.member]
-            if each.detected_at < since or not starts:
+        for incident in [*self]:
+            starts = [start for other, start in witnesses.items() if other != incident.member]
+            if incident.detected_at < since or not starts:
                 continue
-            if each.recovered_at is not None:
-                del self._by_member[each.member][each.service]
-            told = Delivery(now.mono, each.member, _PRESUMED_ID, min(starts) < each.since)
-            each.deliveries = {"lost": told, "again": told} | each.deliveries
+            if incident.recovered_at is not None:
+                del self._by_member[incident.member][incident.service]
+            is_confirmed = min(starts) < incident.since
+            presumed = Delivery(now.mono, incident.member, _PRESUMED_ID, is_confirmed)
+            incident.deliveries = {"lost": presumed, "again": presumed} | incident.deliveries
         self._adopt_earliest_claims((sender, claim) for _, _, sender, claim in self.claims)
 
     def dismiss(self, member: Address, *, keep_recovery: bool = False) -> None:
-        """Forget a machine: people know of it. If it `is_here`, they still hear that it is back."""
+        """Drop a member's incidents, as when an operator has drained or blocked it.
+
+        With `keep_recovery`, a death from which the member has recovered stays, so that its recovery alert is
+        sent.
+        """
         death = self._by_member.pop(member, {}).get("")
         if keep_recovery and death is not None and death.recovered_at is not None:
             self._by_member[member] = {"": death}
 
     def expire(self, now: float) -> None:
-        for each in [*self]:
-            if now >= each.presumption_expires_at:
-                each.deliveries, each.detected_at = {}, now  # the others were away, too
+        """Reopen incidents whose presumed alert was never confirmed, and delete those that ended long ago."""
+        for incident in [*self]:
+            if now >= incident.presumption_expires_at:
+                incident.deliveries = {}  # the peers were down too
+                incident.detected_at = now
             is_over = (
-                each.recovered_at is not None
-                and each.recovery_group is None
-                and now > each.recovered_at + _RETENTION_S
+                incident.recovered_at is not None
+                and incident.recovery_group is None
+                and now > incident.recovered_at + _RETENTION_S
             )
-            if is_over or (each.left_at is not None and now > each.left_at + _RETENTION_S):
-                del self._by_member[each.member][each.service]
+            if is_over or (incident.left_at is not None and now > incident.left_at + _RETENTION_S):
+                del self._by_member[incident.member][incident.service]
         self._by_member = {member: services for member, services in self._by_member.items() if services}

@@ -1,4 +1,9 @@
-"""Watches a node, and sends messages about outages when it is this node's turn (`turns.py`)."""
+"""Connect a running node to alerting: turn its events into incidents, and send the alerts that are due.
+
+Each receiver in `notify.urls` has an outbox with its own `AlertScheduler` and greenlet, so that a slow
+receiver does not delay the others. The decisions are made in `scheduler`; this module adds the clock and
+the I/O. The incidents are saved in the node's snapshot, so that a restart does not repeat alerts.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +37,19 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
 
-_STALL_S = 2.0  # who wakes so late stood still
+_STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
-_RECONCILE_DELAY_S = 1.0  # after a return: many may come at once
+_RECONCILE_DELAY_S = 1.0  # after a member joins, because many may join at once
 _DAY_S = 86_400.0
-_STARTUP_S = 20.0  # so long after its start a node finds out what happened while it was away
+_STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
 
 
 class _SavedState(Struct):
-    """What people know, by the mark of the recipient, and until when the node heard that from others."""
+    """The alerting part of the snapshot. The field names are part of the file format.
+
+    `incidents` and `spent` (the budget charges) are keyed by the receiver's fingerprint. `at` is the Unix
+    time up to which this node had received its peers' claims.
+    """
 
     at: float = 0.0
     incidents: dict[str, list[Incident]] = {}
@@ -48,7 +57,7 @@ class _SavedState(Struct):
 
 
 class AlertingNode(Protocol):
-    """The part of a `RunningNode` that the notifier needs."""
+    """The part of a running node that the notifier uses."""
 
     @property
     def address(self) -> Address: ...
@@ -61,13 +70,20 @@ class AlertingNode(Protocol):
 
 
 class Notifier:
-    """Sends messages to each recipient in `notify.urls`. `kept`: what `to_keep` returned before a restart."""
+    """Send alerts about a node's cluster. Call `configure` to set the receivers, and pass in every event.
+
+    `on_crash` receives a greenlet that raised. `open_files` is the descriptor limit for receiver programs.
+    `saved` is the result of `snapshot` before a restart; it is ignored if its format is unknown.
+    """
 
     def __init__(
         self, node: AlertingNode, on_crash: Callable[[Greenlet], None], open_files: int, saved: Any = None
     ) -> None:
-        self._node, self._on_crash, self._open_files = node, on_crash, open_files
-        members, self._started = node.members(), _now()
+        self._node = node
+        self._on_crash = on_crash
+        self._open_files = open_files
+        members = node.members()
+        self._started = _now()
         self._known_before = {view.entry.address for view in members}
         self._startup_ends = self._started.wall + _startup_remaining_s(members)
         self._failing: dict[Address, Mapping[str, int]] = {
@@ -76,89 +92,103 @@ class Notifier:
         self._outboxes: dict[str, _Outbox] = {}
         try:
             self._saved = convert(saved or {}, _SavedState)
-        except ValidationError:  # a later version wrote it
+        except ValidationError:  # written by a later version
             self._saved = _SavedState()
         self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
-        self._reconcile_timer = gevent.spawn(bool)  # none is due
+        self._reconcile_timer: Greenlet | None = None
 
     def configure(self, urls: Sequence[str]) -> None:
+        """Start and stop outboxes to match the receivers in `urls`. Unchanged receivers keep their state."""
         wanted = (
             dict(zip(fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR), urls, strict=True))
             if urls
             else {}
         )
-        for mark, outbox in list(self._outboxes.items()):
-            if wanted.get(mark) != outbox.url:
+        for fingerprint, outbox in list(self._outboxes.items()):
+            if wanted.get(fingerprint) != outbox.url:
                 outbox.greenlet.kill()
-                del self._outboxes[mark]
-        for mark, url in wanted.items():
-            if mark not in self._outboxes:
-                self._outboxes[mark] = outbox = _Outbox(self._node, mark, url, self._open_files)
-                known = self._saved.incidents.pop(mark, None)
+                del self._outboxes[fingerprint]
+        for fingerprint, url in wanted.items():
+            if fingerprint not in self._outboxes:
+                self._outboxes[fingerprint] = outbox = _Outbox(self._node, fingerprint, url, self._open_files)
+                known = self._saved.incidents.pop(fingerprint, None)
                 known = self._incidents_from_tombstones() if known is None else known
-                outbox.scheduler.restore(known, self._saved.spent.pop(mark, ()), _now())
+                outbox.scheduler.restore(known, self._saved.spent.pop(fingerprint, ()), _now())
                 outbox.greenlet.link_exception(self._on_crash)
         self._reconcile()
 
     def _incidents_from_tombstones(self) -> list[Incident]:
-        """Return the dead machines as if people knew of them, where an earlier version kept nothing.
+        """Return an already reported incident for each dead member, for a receiver with no saved state.
 
-        All nodes have to name the same sender, so that they agree whose turn it is to say that one is back.
+        The lowest dead address stands in for the sender. All nodes must name the same sender, to agree on
+        whose turn it is to report the recovery.
         """
         now = time.time()
         rows = [
             row for row in filter_former_members(self._node.blacklist()) if row.tombstone_status == "dead"
         ]
-        found = []
+        dead = []
         for row in rows:
-            since, is_silent = now - (row.gone_s or 0.0), row.blacklisted in NO_RESPONSE_REASONS
-            told = Delivery(since, min(each.entry.address for each in rows))
-            sent: dict[AlertKind, Delivery] = {"lost": told, "again": told}
-            found.append(Incident(row.entry.address, "", is_silent, since, since, since, deliveries=sent))
-        return found
+            since = now - (row.gone_s or 0.0)
+            is_silent = row.blacklisted in NO_RESPONSE_REASONS
+            delivery = Delivery(since, min(each.entry.address for each in rows))
+            deliveries: dict[AlertKind, Delivery] = {"lost": delivery, "again": delivery}
+            incident = Incident(
+                member=row.entry.address,
+                service="",
+                is_silent=is_silent,
+                began_at=since,
+                since=since,
+                detected_at=since,
+                deliveries=deliveries,
+            )
+            dead.append(incident)
+        return dead
 
     def snapshot(self) -> Mapping[str, Any]:
-        now, kept = _now(), _SavedState()
-        for mark, outbox in self._outboxes.items():
-            kept.incidents[mark], kept.spent[mark] = outbox.scheduler.snapshot(now)
-        heard_until = self._saved.at if now.wall < self._startup_ends else 0.0
-        return {**to_builtins(kept), "at": heard_until or now.wall}
+        """Return the state to pass as `saved` after a restart, as JSON-compatible values."""
+        now = _now()
+        state = _SavedState()
+        for fingerprint, outbox in self._outboxes.items():
+            state.incidents[fingerprint], state.spent[fingerprint] = outbox.scheduler.snapshot(now)
+        informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
+        return {**to_builtins(state), "at": informed_until or now.wall}
 
     def finish(self, within_s: float) -> None:
-        """Wait until the messages that are on their way have come, and the others know it; send no more."""
+        """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
         gevent.wait([outbox.is_idle for outbox in self._outboxes.values()], min(SEND_S, within_s))
         self.close()
 
     def close(self) -> None:
-        gevent.killall(
-            [
-                self._startup_timer,
-                self._reconcile_timer,
-                *(outbox.greenlet for outbox in self._outboxes.values()),
-            ]
-        )
+        """Stop all greenlets at once, abandoning any alert in flight."""
+        greenlets = [self._startup_timer]
+        if self._reconcile_timer is not None:
+            greenlets.append(self._reconcile_timer)
+        greenlets += [outbox.greenlet for outbox in self._outboxes.values()]
+        gevent.killall(greenlets)
 
     def handle_event(self, event: ev.Event) -> None:
-        """Take what happened; returns at once."""
+        """Update the incidents from one of the node's events. Does not block."""
         now = _now()
         match event:
             case ev.AlertNoticeReceived(sender, name, text):
-                found = claims.parse_claim(name.removeprefix(INTERNAL_NAME_PREFIX), text)
-                if found is not None and (outbox := self._outboxes.get(found[0])):
-                    outbox.scheduler.incidents.record_claim(sender, found[1], now)
+                parsed = claims.parse_claim(name.removeprefix(INTERNAL_NAME_PREFIX), text)
+                if parsed is not None and (outbox := self._outboxes.get(parsed[0])):
+                    outbox.scheduler.incidents.record_claim(sender, parsed[1], now)
                     outbox.wakeup.set()
             case ev.MemberBlacklisted(member, reason):
                 self._handle_death(member, reason, now)
             case ev.MemberSuspected(member):
-                self._update_schedulers(lambda turns: turns.incidents.record_suspicion(member, now))
+                self._update_schedulers(lambda scheduler: scheduler.incidents.record_suspicion(member, now))
             case (
                 ev.MemberAdded(member)
                 | ev.MemberRejoined(member)
                 | ev.SuspicionCleared(member)
                 | ev.MemberUnreachable(member)
             ):
-                self._update_schedulers(lambda turns: turns.incidents.record_recovery(member, now))
-                if isinstance(event, ev.MemberAdded | ev.MemberRejoined) and self._reconcile_timer.ready():
+                self._update_schedulers(lambda scheduler: scheduler.incidents.record_recovery(member, now))
+                is_scheduled = self._reconcile_timer is not None and not self._reconcile_timer.ready()
+                if isinstance(event, ev.MemberAdded | ev.MemberRejoined) and not is_scheduled:
                     self._reconcile_timer = gevent.spawn_later(_RECONCILE_DELAY_S, self._reconcile)
             case ev.MemberUnhealthy(member) if event.drained is None:
                 self._handle_health_change(member, _count_failing(event), now)
@@ -172,11 +202,13 @@ class Notifier:
                 | ev.MemberForgotten(member)
             ):
                 self._failing.pop(member, None)
-                is_here = isinstance(event, ev.MemberUnhealthy)  # its user has drained it
-                self._update_schedulers(lambda turns: turns.incidents.dismiss(member, keep_recovery=is_here))
+                is_drained = isinstance(event, ev.MemberUnhealthy)  # drained by an operator
+                self._update_schedulers(
+                    lambda scheduler: scheduler.incidents.dismiss(member, keep_recovery=is_drained)
+                )
 
     def _finish_startup(self) -> None:
-        """Leave to others what happened while this node was away, if some were here."""
+        """Presume that peers that stayed up have reported what happened while this node was down."""
         was_long_away = self._started.wall > self._saved.at + CLAIM_REPLAY_S
         since = -inf if was_long_away else self._started.mono
         for outbox in self._outboxes.values():
@@ -184,7 +216,7 @@ class Notifier:
             outbox.wakeup.set()
 
     def _reconcile(self) -> None:
-        """Note what is over without an event: another machine has a dead one's name, or a check is gone."""
+        """End the incidents that are over without an event: a dead host was replaced, or a check removed."""
         now = _now()
         for outbox in self._outboxes.values():
             for each in [each for each in outbox.scheduler.incidents if each.recovered_at is None]:
@@ -200,29 +232,35 @@ class Notifier:
             outbox.wakeup.set()
 
     def _handle_death(self, member: Address, reason: str, now: Instant) -> None:
-        """Take a death, unless people expect it."""
+        """Record a member's removal as a leave or a death. Drained and never verified members are ignored."""
         row = self._node.explain(member).row
-        if reason == LEFT or (row is not None and row.tombstone_status == "left"):  # another one has its name
-            self._update_schedulers(lambda turns: turns.incidents.record_leave(member, now))
+        # A dead member has the status "left" if another host has taken its name.
+        if reason == LEFT or (row is not None and row.tombstone_status == "left"):
+            self._update_schedulers(lambda scheduler: scheduler.incidents.record_leave(member, now))
             return
         if row is None or row.tombstone_status is None or row.state is None or row.drained is not None:
             return
         self._failing.pop(member, None)
-        is_silent, is_calm = reason in NO_RESPONSE_REASONS, row.unsteady_s is None
-        is_early = now.wall < self._startup_ends and member in self._known_before
+        is_silent = reason in NO_RESPONSE_REASONS
+        is_stable = row.unsteady_s is None
+        is_at_startup = now.wall < self._startup_ends and member in self._known_before
         for outbox in self._outboxes.values():
             outbox.scheduler.incidents.record_failure(
-                member, now, is_silent=is_silent, is_at_startup=is_early, is_stable=is_calm
+                member, now, is_silent=is_silent, is_at_startup=is_at_startup, is_stable=is_stable
             )
             outbox.wakeup.set()
 
     def _handle_health_change(self, member: Address, services: Mapping[str, int], now: Instant) -> None:
-        """Take which services of a machine fail now, and no others. What has no name is only counted."""
-        before, story = self._failing.get(member, {}), self._node.explain(member)
+        """Open and close incidents so that they match `services`, a member's result of `_count_failing`.
+
+        New unnamed failures open an incident only if no named check began to fail at the same time.
+        """
+        before = self._failing.get(member, {})
+        report = self._node.explain(member)
         self._failing[member] = services
         since = (
-            {each.name: each.since for each in member_text.list_failing_checks(story.row)}
-            if story.row is not None
+            {each.name: each.since for each in member_text.list_failing_checks(report.row)}
+            if report.row is not None
             else {}
         )
         new = [name for name, number in services.items() if number > before.get(name, 0)]
@@ -231,46 +269,54 @@ class Notifier:
                 outbox.scheduler.incidents.record_recovery(member, now, service)
             for service in [name for name in new if name != member_text.UNNAMED_SERVICE] or new:
                 since_s = max(0.0, min(_DAY_S, now.wall - since.get(service, now.wall)))
-                is_calm, is_more = (
-                    find_check_flapping_start(story.history, service, now.wall) is None,
-                    service in before,
-                )
+                is_stable = find_check_flapping_start(report.history, service, now.wall) is None
+                is_additional = service in before
                 outbox.scheduler.incidents.record_failure(
-                    member, now, service, since_s=since_s, is_stable=is_calm, is_additional=is_more
+                    member, now, service, since_s=since_s, is_stable=is_stable, is_additional=is_additional
                 )
             outbox.wakeup.set()
 
-    def _update_schedulers(self, do: Callable[[AlertScheduler], None]) -> None:
+    def _update_schedulers(self, update: Callable[[AlertScheduler], None]) -> None:
+        """Apply `update` to the scheduler of every outbox, and wake the outbox."""
         for outbox in self._outboxes.values():
-            do(outbox.scheduler)
+            update(outbox.scheduler)
             outbox.wakeup.set()
 
 
-def _count_failing(said: MemberView | ev.MemberUnhealthy) -> dict[str, int]:
-    """Return the services that fail, each once; those without a name are one, as often as there are."""
-    names = dict.fromkeys((each.name if isinstance(each, FailingCheck) else each for each in said.failing), 1)
-    return names | ({member_text.UNNAMED_SERVICE: said.more_failing} if said.more_failing else {})
+def _count_failing(source: MemberView | ev.MemberUnhealthy) -> dict[str, int]:
+    """Map each failing check's name to 1, and a placeholder name to the number of unnamed failing checks."""
+    names = dict.fromkeys(
+        (each.name if isinstance(each, FailingCheck) else each for each in source.failing), 1
+    )
+    return names | ({member_text.UNNAMED_SERVICE: source.more_failing} if source.more_failing else {})
 
 
 def _startup_remaining_s(members: Sequence[MemberView]) -> float:
-    """Return for how long this node is new."""
+    """Return the seconds left in the start-up period of this node, which is `members[0]`."""
     return max(0.0, (members[0].started or 0) + _STARTUP_S - time.time())
 
 
 class _Outbox:
-    """Sends messages to one recipient. `is_idle`: none is on its way."""
+    """Schedule and send the alerts for one receiver, in a greenlet that starts at once.
+
+    Set `wakeup` after changing the scheduler's incidents. `is_idle` is set while no alert is in flight.
+    """
 
     def __init__(self, node: AlertingNode, fingerprint: str, url: str, open_files: int) -> None:
-        self._node, self._fingerprint, self._open_files = node, fingerprint, open_files
+        self._node = node
+        self._fingerprint = fingerprint
+        self._open_files = open_files
         self.url = url
         self._recipient: ReceiverSpec = parse_receiver(url)
         self.scheduler = AlertScheduler(node.address)
-        self.wakeup, self.is_idle = Flag(), Flag()
+        self.wakeup = Flag()
+        self.is_idle = Flag()
         self.is_idle.set()
         self._retry_at = -inf
         self.greenlet = gevent.spawn(self._run)
 
     def _run(self) -> None:
+        """Poll the scheduler whenever it is due or `wakeup` is set, until the greenlet is killed."""
         while True:
             began = time.monotonic()
             wait_s = max(_PAUSE_S, self.scheduler.due_at - began)
@@ -279,90 +325,102 @@ class _Outbox:
             if time.monotonic() > began + wait_s + _STALL_S:
                 self.scheduler.pause(_now())
             self._poll()
-            gevent.sleep(_PAUSE_S)  # what happens at once is looked at once
+            gevent.sleep(_PAUSE_S)  # batch events that arrive together
 
     def witnesses(self) -> dict[Address, float]:
-        """Return who can have told people what happened while this node was away, and when each started."""
+        """Return the peers with this receiver that were up well before this node, with their start times."""
         own, *others = self._node.members()
-        before, senders = (own.started or 0) - _STARTUP_S, {*self._node.alert_senders(self._fingerprint)}
+        before = (own.started or 0) - _STARTUP_S
+        senders = {*self._node.alert_senders(self._fingerprint)}
         starts = {view.entry.address: view.started or inf for view in others}
         return {address: at for address, at in starts.items() if at < before and address in senders}
 
     def _poll(self) -> None:
+        """Repeat this node's claims if necessary, and send an alert if one is due. Blocks while sending."""
         members = self._node.members()
-        if (
-            new_s := _startup_remaining_s(members)
-        ) and self.witnesses():  # this node hears from them what is known
-            self.scheduler.pause(_now(), min(1.0, new_s))
-        scene = self._cluster_view(members)
-        for claim in self.scheduler.claims_to_repeat(_now(), scene.senders):
+        # During start-up, wait for the claims of peers that were up in the meantime.
+        if (startup_s := _startup_remaining_s(members)) and self.witnesses():
+            self.scheduler.pause(_now(), min(1.0, startup_s))
+        view = self._cluster_view(members)
+        for claim in self.scheduler.claims_to_repeat(_now(), view.senders):
             self._broadcast_claim(claim)
-        order = self.scheduler.poll(_now(), scene)
-        # Asking too early makes the wait longer, as at Discord.
-        if order is not None and time.monotonic() >= self._retry_at:
-            self._send(order)
+        alert = self.scheduler.poll(_now(), view)
+        # Some receivers, such as Discord, extend a rate limit if a request comes too early.
+        if alert is not None and time.monotonic() >= self._retry_at:
+            self._send(alert)
 
     def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
-        in_doubt = sum(view.failures > 0 for view in members)
-        return SenderView(self._node.alert_senders(self._fingerprint), len(members), in_doubt)
+        """Summarise `members` for the scheduler."""
+        suspected = sum(view.failures > 0 for view in members)
+        return SenderView(self._node.alert_senders(self._fingerprint), len(members), suspected)
 
-    def _send(self, order: PendingAlert) -> None:
-        began, sending, text = time.monotonic(), Flag(), ""
+    def _send(self, alert: PendingAlert) -> None:
+        """Deliver an alert, broadcast the claim, and emit an event with the outcome.
+
+        The text is composed only after the connection is established, so that it is current. If the receiver
+        takes longer than `SEND_S` to respond, an unconfirmed claim goes out first, to keep the next sender
+        from sending a duplicate. A failed delivery is retried in a later turn.
+        """
+        began = time.monotonic()
+        sending = Flag()
+        text = ""
 
         def compose() -> AlertMessage:
-            nonlocal began, order, text
-            is_late = time.monotonic() > began + SEND_S  # perhaps a network has healed just now
-            gevent.sleep(max(HEAL_S * is_late, 0.0 if sending.is_set() else order.wait_s))
+            nonlocal began, alert, text
+            is_late = time.monotonic() > began + SEND_S  # a partition may have just healed
+            gevent.sleep(max(HEAL_S * is_late, 0.0 if sending.is_set() else alert.wait_s))
             began = time.monotonic()
             members = self._node.members()
-            renewed = self.scheduler.refresh(order, _now(), self._cluster_view(members))
-            if renewed is None:
+            refreshed = self.scheduler.refresh(alert, _now(), self._cluster_view(members))
+            if refreshed is None:
                 raise _Outdated
-            order = renewed
-            gone, explain = filter_former_members(self._node.blacklist()), self._node.explain
-            said = compose_alert(
-                order, AlertContext(members, time.time(), gone, lambda each: explain(each).history)
+            alert = refreshed
+            tombstones = filter_former_members(self._node.blacklist())
+            explain = self._node.explain
+            message = compose_alert(
+                alert, AlertContext(members, time.time(), tombstones, lambda each: explain(each).history)
             )
-            if not said.fields["machines"]:  # the node has just forgotten them
-                self.scheduler.record_sent(order, _now(), is_confirmed=True)
+            if not message.fields["machines"]:  # the node has just forgotten these members
+                self.scheduler.record_sent(alert, _now(), is_confirmed=True)
                 raise _Outdated
             sending.set()
             self.is_idle.clear()
-            text = said.text
-            return said
+            text = message.text
+            return message
 
-        call = gevent.spawn(send_alert, self._recipient, compose, self._open_files)
+        request = gevent.spawn(send_alert, self._recipient, compose, self._open_files)
         try:
-            gevent.wait([sending, call], DELIVERY_TIMEOUT_S, 1)
+            gevent.wait([sending, request], timeout=DELIVERY_TIMEOUT_S, count=1)
             if sending.is_set():
-                call.join(SEND_S)
-                if not call.ready():
-                    self._broadcast_claim(self.scheduler.record_sent(order, _now(), is_confirmed=False))
-                    call.join(DELIVERY_TIMEOUT_S)
-            if not call.ready():
+                request.join(SEND_S)
+                if not request.ready():
+                    self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
+                    request.join(DELIVERY_TIMEOUT_S)
+            if not request.ready():
                 raise NotDelivered("it didn't answer in time")
-            call.get()
-            self._broadcast_claim(self.scheduler.record_sent(order, _now(), is_confirmed=True))
+            request.get()
+            self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
             self._node.tell(ev.AlertSent(self._recipient.name, text))
         except _Outdated:
             pass
-        except NotDelivered as problem:
-            if isinstance(problem, MaybeDelivered):
-                self._broadcast_claim(self.scheduler.record_sent(order, _now(), is_confirmed=False))
-            self._retry_at = time.monotonic() + problem.retry_after_s
-            self._node.tell(ev.AlertFailed(self._recipient.name, str(problem)))
+        except NotDelivered as error:
+            if isinstance(error, MaybeDelivered):
+                self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
+            self._retry_at = time.monotonic() + error.retry_after_s
+            self._node.tell(ev.AlertFailed(self._recipient.name, str(error)))
         finally:
-            call.kill()
+            request.kill()
             self.is_idle.set()
 
     def _broadcast_claim(self, claim: DeliveryClaim) -> None:
-        with suppress(ValueError):  # too many in a minute: then others may say it, too
+        """Send a delivery claim to the peers. It is dropped if this node's events are rate-limited."""
+        with suppress(ValueError):  # rate-limited; a peer may then send a duplicate alert
             for text in claims.encode_claim(self._fingerprint, claim):
                 self._node.send_to_notifiers(claim.kind, text)
 
 
 class _Outdated(NotDelivered):
-    """What a message says is no longer so, or others have sent it."""
+    """The alert is no longer true, or a peer has already sent it."""
 
 
 def _now() -> Instant:

@@ -1,4 +1,4 @@
-"""TODO: split from gossip/alerts/delivery.py."""
+"""The subcommand `gossipd notify --test`, which sends a test alert to every receiver."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ from gossip.core.redaction import redact_to_hosts
 from gossip.core.settings import Settings
 from gossip.util.terminal import print_lines
 
-# `gossipd notify --test`.
-
 _EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"
 
 
 def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> int:
-    """Send to all recipients; return 1 if one didn't take it. `planned` reads the options of a start."""
+    """Send a test alert to all of `notify.urls`, print each outcome, and return 1 if any delivery failed.
+
+    `planned` turns a node's command-line options into its settings. Exits on a usage error.
+    """
     parser = CommandLineParser(
         prog="gossipd.py notify",
         usage="gossipd.py notify --test [options of a start]",
@@ -32,25 +33,26 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
     )
     parser.add_argument("--test", action="store_true", required=True, help="send it")
     _, options = parser.parse_known_args(argv)
-    for word in options[:1]:
+    for argument in options[:1]:
         with suppress(ValueError):
-            parse_receiver(word)
-            parser.error(f"use --set {shlex.quote(f'notify.urls={redact_to_hosts(word)}')}")
+            parse_receiver(argument)
+            parser.error(f"use --set {shlex.quote(f'notify.urls={redact_to_hosts(argument)}')}")
     settings = planned(options)
     if not settings.notify.urls:
         parser.error(f"notify.urls is empty: use {_EXAMPLE}")
     name = escape_for_chat(settings.node.name or socket.gethostname())
     text = f"This is a test by {name}: gossipd can reach you here."
-    calls = [
+    requests = [
         gevent.spawn(_send_test_alert, url, AlertMessage(text, {"event": "test"}))
         for url in settings.notify.urls
     ]
-    lines, are_taken = zip(*(call.get() for call in calls), strict=True)
+    lines, delivered = zip(*(request.get() for request in requests), strict=True)
     print_lines(lines)
-    return 0 if all(are_taken) else 1
+    return 0 if all(delivered) else 1
 
 
 def _send_test_alert(url: str, message: AlertMessage) -> tuple[str, bool]:
+    """Send `message` to one receiver. Return a line that describes the outcome, and whether it succeeded."""
     recipient = parse_receiver(url)
     try:
         with gevent.Timeout(DELIVERY_TIMEOUT_S, NotDelivered(f"no answer within {DELIVERY_TIMEOUT_S:g} s")):

@@ -1,1 +1,1 @@
-"""TODO: describe this package."""
+"""Health checks for the services on this host."""

@@ -1,6 +1,6 @@
-"""Connections to web servers, for checks and messages. The caller sets the deadline, as a gevent Timeout.
+"""A small HTTP client for health checks and alerts. The caller sets the deadline with a gevent Timeout.
 
-The way to chats outside may lead through a proxy. Only https takes it: all else is at home.
+Only HTTPS requests can go through a proxy; plain HTTP is assumed to stay on the local network.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from urllib.request import getproxies, proxy_bypass
 from gevent import socket, ssl
 
 from gossip.config.urls import parse_url
+from gossip.net import https
 from gossip.net.bounded_response import BoundedResponse
-from gossip.net.https import parse_retry_after as seconds_until
 from gossip.net.https import start_tls, system_tls_context
 
 _QUICK_S = 0.8  # for each address
@@ -34,14 +34,16 @@ _ERROR_TEXTS: Mapping[type[Exception], str] = {
     socket.gaierror: "its name is unknown",
 }
 _READ_BYTES = 4096
-_USUAL_WAIT_S, _SHORTEST_WAIT_S, _LONGEST_WAIT_S = 5.0, 0.1, 300.0
+_USUAL_WAIT_S = 5.0
+_SHORTEST_WAIT_S = 0.1
+_LONGEST_WAIT_S = 300.0
 
 
 def open_socket(host: str, port: int) -> Any:
-    """Return a socket connected to a host, at the first of its addresses that answers. Raises OSError."""
+    """Return a TCP socket connected to the first of a host's addresses that responds. Raises OSError."""
     try:
-        sock = socket.create_connection((host, port), _QUICK_S)  # IPv6 may lead nowhere
-    except TimeoutError:  # or the network is slow
+        sock = socket.create_connection((host, port), _QUICK_S)  # IPv6 may be unroutable
+    except TimeoutError:  # retry without the limit, for slow networks
         return socket.create_connection((host, port))
     sock.settimeout(None)
     return sock
@@ -51,17 +53,18 @@ def open_socket(host: str, port: int) -> Any:
 def open_connection(
     url: str, open_secure: Callable[[str, int], Any] = open_socket
 ) -> Iterator[HTTPConnection]:
-    """Connect to the host of a URL as `read_url` returns it, and close the connection at the end.
+    """Connect to the host of a validated URL, and close the connection on exit. Raises OSError.
 
-    `open_secure` does what `opened` does, where it is for https. Raises OSError.
+    For HTTPS, `open_secure` opens the TCP socket in place of `open_socket`, and TLS is added on top.
     """
     parts = urlsplit(url)
     is_secure = parts.scheme.lower() == "https"
     assert parts.hostname is not None
     usual = 443 if is_secure else 80
-    host, port = parts.hostname, parts.port or usual
+    host = parts.hostname
+    port = parts.port or usual
     with closing(HTTPConnection(host, port)) as connection:
-        connection.default_port = usual  # which `Host` leaves out
+        connection.default_port = usual  # omitted from the Host header
         connection.response_class = BoundedResponse
         connection.sock = (open_secure if is_secure else open_socket)(host, port)
         if is_secure:  # certificates name neither the dot at the end of a name nor an IP's interface
@@ -74,7 +77,7 @@ def open_connection(
 def send_request(
     connection: HTTPConnection, url: str, method: str = "GET", body: bytes = b"", **headers: str
 ) -> HTTPResponse:
-    """Send a request, with the user and password that a URL names, and return the answer.
+    """Send a request with the URL's credentials, and return the first response that is not 1xx.
 
     Raises OSError or HTTPException.
     """
@@ -92,7 +95,7 @@ def send_request(
 
 
 def basic_auth_header(header: str, parts: SplitResult) -> dict[str, str]:
-    """Return a header with the user and password that a URL names, or nothing."""
+    """Return `header` with the URL's credentials for Basic authentication, or {} if the URL has none."""
     if parts.username is None:
         return {}
     user = unquote_to_bytes(parts.username) + b":" + unquote_to_bytes(parts.password or "")
@@ -100,7 +103,7 @@ def basic_auth_header(header: str, parts: SplitResult) -> dict[str, str]:
 
 
 def describe_error(error: OSError | HTTPException) -> str:
-    """Say in a few words why a host could not be reached, or gave no answer."""
+    """Return a short reason why a host could not be reached or did not respond."""
     for kind, why in _ERROR_TEXTS.items():
         if isinstance(error, kind):
             return why
@@ -112,41 +115,44 @@ def describe_error(error: OSError | HTTPException) -> str:
 
 
 def parse_retry_after(answer: HTTPResponse, now: float) -> float:
-    """Return for how many seconds a server wants no more requests. Raises OSError or HTTPException.
+    """Return the seconds to wait after HTTP 429, limited to a sensible range. `now` is the Unix time.
 
-    The header has seconds or a date. Telegram says it only in its JSON, and ntfy not at all.
+    Retry-After holds seconds or a date. Telegram gives the delay only in its JSON body, and ntfy gives none,
+    so there is a default. Raises OSError or HTTPException.
     """
-    said = answer.getheader("Retry-After", "")
-    found = _SECONDS.fullmatch(said.encode()) or _IN_JSON.search(answer.read(_READ_BYTES))
-    after_s = float(found[1]) if found else seconds_until(said, now)
+    header = answer.getheader("Retry-After", "")
+    found = _SECONDS.fullmatch(header.encode()) or _IN_JSON.search(answer.read(_READ_BYTES))
+    after_s = float(found[1]) if found else https.parse_retry_after(header, now)
     return min(max(_USUAL_WAIT_S if after_s is None else after_s, _SHORTEST_WAIT_S), _LONGEST_WAIT_S)
 
 
 def open_socket_via_proxy(host: str, port: int) -> Any:
-    """Return a socket connected to a host: by the proxy that the environment names, or else directly.
+    """Return a socket to a host through the environment's HTTPS proxy. Raises OSError.
 
-    Raises OSError.
+    Connects directly if there is no proxy for this host, or if the proxy fails.
     """
-    place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    named = getproxies()
-    text = named.get("https") or named.get("all", "")
-    with suppress(ValueError, OSError, HTTPException):  # it may be for others only, or of another kind
+    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    proxies = getproxies()
+    text = proxies.get("https") or proxies.get("all", "")
+    with suppress(ValueError, OSError, HTTPException):  # the proxy may refuse this host, or not speak HTTP
         if text and not proxy_bypass(f"{host}:{port}"):
-            return _open_tunnel(parse_url(text if "://" in text else f"http://{text}", ("http",), ""), place)
+            return _open_tunnel(
+                parse_url(text if "://" in text else f"http://{text}", ("http",), ""), authority
+            )
     return open_socket(host, port)
 
 
-def _open_tunnel(proxy: SplitResult, place: str) -> Any:
-    """Have a proxy connect to a place. Raises OSError or HTTPException."""
+def _open_tunnel(proxy: SplitResult, authority: str) -> Any:
+    """Return a CONNECT tunnel to `authority` (host:port). Raises OSError or HTTPException."""
     sock = open_socket(str(proxy.hostname), proxy.port or 80)
     try:
-        headers = {"Host": place, **basic_auth_header("Proxy-Authorization", proxy)}
-        said = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        sock.sendall(f"CONNECT {place} HTTP/1.1\r\n{said}\r\n".encode("ascii"))
-        with closing(BoundedResponse(sock, method="CONNECT")) as answer:
-            answer.begin()
-        if answer.status != HTTPStatus.OK:
-            raise OSError(f"HTTP {answer.status}")
+        headers = {"Host": authority, **basic_auth_header("Proxy-Authorization", proxy)}
+        header_lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        sock.sendall(f"CONNECT {authority} HTTP/1.1\r\n{header_lines}\r\n".encode("ascii"))
+        with closing(BoundedResponse(sock, method="CONNECT")) as response:
+            response.begin()
+        if response.status != HTTPStatus.OK:
+            raise OSError(f"HTTP {response.status}")
     except BaseException:  # a timeout, too
         sock.close()
         raise

@@ -1,1 +1,4 @@
-"""What a browser sees of running nodes, of their logs, and of simulations."""
+"""The web UI: live views of running nodes, and replays of logs and simulations.
+
+The browser code is in `static/` and has no build step.
+"""

@@ -1,7 +1,7 @@
-"""What the page of a cluster needs: each machine, how it is and since when, and what happened within a day.
+"""Stream the cluster page's data as server-sent events: each host's health, a summary, and the history.
 
-A browser gets all of it first, then only what differs, once a second at most. In between a sign of life comes
-that scripts can see: so an old page never says that all is well.
+A browser gets the full state first, and then only the differences, at most once per second. When nothing
+changes, it gets a heartbeat that scripts can observe, so that a stale page never claims that all is healthy.
 """
 
 from __future__ import annotations
@@ -22,21 +22,20 @@ from gossip.core.views.timeline import TimelineLine, build_timeline
 from gossip.util.slices import in_slices
 
 _POLL_S = 1.0
-_REFRESH_TIME_SHARE = (
-    0.2  # of the time, at most, goes into looking at the node: with 10,000 members that takes a while
-)
+_REFRESH_TIME_SHARE = 0.2  # the largest share of time spent on refreshes, which are slow at 10,000 members
 _HEARTBEAT_S = 5.0
-_DETAILS_MAX = 3  # so many outages are told beside the first
-_UNREMARKABLE = ("well", "in doubt")  # which passes in seconds
+_DETAILS_MAX = 3  # outages described besides the first; also limits the hosts in special states
+_UNREMARKABLE = ("well", "in doubt")  # a suspicion is settled within seconds
 
 
 class HostRow(msgspec.Struct, frozen=True):
-    """A row of the table.
+    """One row of the table of hosts. The browser reads the fields by their encoded names.
 
-    health: reads well after "has been", as in "has been dead for 4 minutes".
-    rank: the smaller, the worse it is.
-    is_ill: somebody should look after it.
-    since: when its health became what it is, in Unix seconds by the node's clock.
+    Attributes:
+        health: A phrase that fits after "has been", as in "has been dead for 4 minutes".
+        rank: The severity; lower is worse.
+        is_unhealthy: The host needs attention.
+        since: When `health` last changed, in Unix seconds by this node's clock.
     """
 
     address: str
@@ -51,10 +50,7 @@ class HostRow(msgspec.Struct, frozen=True):
 
 
 class ClusterSummary(msgspec.Struct, frozen=True):
-    """Whether all is well or, if not, which machine, since when and why.
-
-    headline: one sentence. detail: what one asks next. title: the same in a word, for the tab.
-    """
+    """The cluster's health: a one-sentence `headline`, `detail` sentences, and the browser tab's `title`."""
 
     headline: str
     detail: Sequence[str]
@@ -63,7 +59,7 @@ class ClusterSummary(msgspec.Struct, frozen=True):
 
 
 class ClusterFeed:
-    """Tells browsers how the machines are that `node` knows; `invitation` is the command that adds one."""
+    """Serve the cluster as `node` sees it. `invitation` is the command line that adds another host."""
 
     def __init__(self, node: RunningNode, invitation: str) -> None:
         self._node = node
@@ -76,109 +72,120 @@ class ClusterFeed:
         self._lines: Mapping[int, TimelineLine] = {}
 
     def stream(self) -> Iterator[bytes]:
-        """Yield server-sent events until the browser leaves."""
+        """Yield server-sent events for one browser, until the generator is closed."""
         yield b"retry: 1000\n\n"
-        machines: Mapping[str, HostRow] = {}
+        hosts: Mapping[str, HostRow] = {}
         lines: Mapping[int, TimelineLine] = {}
-        version, said_at = -1, 0.0
+        version = -1
+        sent_at = 0.0
         while True:
             self._refresh()
             now = time.monotonic()
             if version != self._version:
                 first = {"is_all": True, "invitation": self._invitation} if version < 0 else {}
-                before, past = machines, lines
-                version, said_at, machines, lines = self._version, now, self._hosts, self._lines
-                news = {
+                before = hosts
+                past = lines
+                version = self._version
+                sent_at = now
+                hosts = self._hosts
+                lines = self._lines
+                changes = {
                     "verdict": self._summary,
-                    "machines": [each for key, each in machines.items() if before.get(key) != each],
-                    "gone": [key for key in before if key not in machines],
+                    "machines": [each for key, each in hosts.items() if before.get(key) != each],
+                    "gone": [key for key in before if key not in hosts],
                     "lines": [each for key, each in lines.items() if past.get(key) != each],
                     "past": [key for key in past if key not in lines],
                 }
-                yield self._encode_event(first | news)
-            elif now - said_at >= _HEARTBEAT_S:
-                said_at = now
+                yield self._encode_event(first | changes)
+            elif now - sent_at >= _HEARTBEAT_S:
+                sent_at = now
                 yield self._encode_event({})
             gevent.sleep(_POLL_S)
 
     def _refresh(self) -> None:
-        """Look at the node again, if there is something new to see. Other browsers wait for that."""
+        """Rebuild the state that all browsers share, if the history has changed. Rate-limited."""
         with self._refresh_lock:
-            version, began = self._node.history.version, time.monotonic()
+            version = self._node.history.version
+            began = time.monotonic()
             if version == self._version or began < self._next_refresh_at:
                 return
-            now, happened = read_cluster_state(self._node, time.time()), self._node.history.entries_by_id()
+            now = read_cluster_state(self._node, time.time())
+            entries = self._node.history.entries_by_id()
             self._hosts = build_host_rows(self._node, now, time.time())
             self._lines = {
-                line.number: line for line in build_timeline(happened, [*now.members, *now.tombstones])
+                line.number: line for line in build_timeline(entries, [*now.members, *now.tombstones])
             }
             self._summary = summarize_cluster(now, self._hosts, [*self._lines.values()])
             self._version = version
             self._next_refresh_at = time.monotonic() + (time.monotonic() - began) / _REFRESH_TIME_SHARE
 
-    def _encode_event(self, news: Mapping[str, object]) -> bytes:
+    def _encode_event(self, fields: Mapping[str, object]) -> bytes:
+        """Return `fields` as a server-sent event, adding this node's time and address."""
         own = {"now": round(time.time(), 3), "own": str(self._node.address)}
-        return b"data: %s\n\n" % msgspec.json.encode({**own, **news})
+        return b"data: %s\n\n" % msgspec.json.encode({**own, **fields})
 
 
 def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[str, HostRow]:
-    """Return how each machine is, by its address. Those that have left are none any more."""
-    among, machines = outage.infer_conditions(now.outages), dict[str, HostRow]()
+    """Return a row for each member and tombstone, by address, except for hosts that left gracefully."""
+    in_outage = outage.infer_conditions(now.outages)
+    hosts = dict[str, HostRow]()
     for view in in_slices(
         (*now.members, *(view for view in now.tombstones if view.tombstone_status != "left"))
     ):
         address = view.entry.address
-        how = among.get(address) or member_text.describe_condition(view)
-        key, at = (
-            str(address),
-            member_text.find_condition_start(view, node.history.healthy_since(address), wall),
+        condition = in_outage.get(address) or member_text.describe_condition(view)
+        key = str(address)
+        since = member_text.find_condition_start(view, node.history.healthy_since(address), wall)
+        hosts[key] = HostRow(
+            address=key,
+            name=view.name or key,
+            tags=view.tags,
+            state=view.entry.state,
+            health=condition.label,
+            rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
+            is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
+            since=None if since is None else round(since),
+            note=condition.note,
         )
-        since = None if at is None else round(at)
-        name, state, rank = (
-            view.name or key,
-            view.entry.state,
-            member_text.LABELS_BY_SEVERITY.index(how.label),
-        )
-        is_ill = how.label in member_text.PROBLEM_LABELS
-        machines[key] = HostRow(key, name, view.tags, state, how.label, rank, is_ill, since, how.note)
-    return machines
+    return hosts
 
 
 def summarize_cluster(
-    now: ClusterState, machines: Mapping[str, HostRow], lines: Sequence[TimelineLine]
+    now: ClusterState, hosts: Mapping[str, HostRow], lines: Sequence[TimelineLine]
 ) -> ClusterSummary:
-    """Say how the cluster is, in the same words as messages to people."""
+    """Summarise the cluster's health in the wording of alerts. `lines` is the history, oldest first."""
     views = [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left")]
-    aside = [each for each in machines.values() if not (each.is_unhealthy or each.health in _UNREMARKABLE)]
+    special = [each for each in hosts.values() if not (each.is_unhealthy or each.health in _UNREMARKABLE)]
     if not now.outages:
-        kinds = Counter(each.health for each in aside)
-        well = format_count(len(machines) - len(aside), "machine is", "machines are")
-        headline = f"{', '.join([f'{well} well', *(f'{many} {health}' for health, many in kinds.items())])}."
-        if not aside:
-            headline = f"All {format_count(len(machines), 'machine', 'machines')} are well."
-        # The last trouble is told, so that nobody wonders why the phone buzzed.
+        kinds = Counter(each.health for each in special)
+        healthy = format_count(len(hosts) - len(special), "machine is", "machines are")
+        counts = [f"{healthy} well", *(f"{number} {health}" for health, number in kinds.items())]
+        headline = f"{', '.join(counts)}."
+        if not special:
+            headline = f"All {format_count(len(hosts), 'machine', 'machines')} are well."
+        # Mention the last outage, to explain an alert that the reader may just have received.
         last = [each for each in lines if each.kind in ("back", "well")][-1:]
         before = [
-            f"The last trouble ended at {member_text.format_utc_clock(at.at)} UTC: {at.who} {at.what}."
-            for at in last
+            f"The last trouble ended at {member_text.format_utc_clock(line.at)} UTC: {line.who} {line.what}."
+            for line in last
         ]
         return ClusterSummary(
             headline,
-            [*before, *(_describe_host(each, now.wall) for each in aside[:_DETAILS_MAX])],
+            [*before, *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX])],
             "All well",
         )
     first, *others = now.outages
     headline, which = outage_text.describe_outage(first)
     if first.kind == "silent":
-        perhaps = f"Perhaps only {outage_text.format_host_name(now.members[0])} is cut off. Look at the page of another machine."
+        own_name = outage_text.format_host_name(now.members[0])
+        perhaps = f"Perhaps only {own_name} is cut off. Look at the page of another machine."
         return ClusterSummary(f"{headline}.", [perhaps], "Cut off?", is_unhealthy=True)
-    more, works = (
-        len(others) - _DETAILS_MAX,
-        sum(each.health not in member_text.OUT_OF_SERVICE_LABELS for each in machines.values()),
-    )
-    roles = {view.tags.get("role") for view in views}  # if all have the same, it is said who still works
-    is_news = (len(roles) > 1 or None in roles) and any(each.kind != "stopped" for each in now.outages)
+    more = len(others) - _DETAILS_MAX
+    works = sum(each.health not in member_text.OUT_OF_SERVICE_LABELS for each in hosts.values())
+    roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
+    shows_total = (len(roles) > 1 or None in roles) and any(each.kind != "stopped" for each in now.outages)
     begins_with_name = first.kind != "stopped" and len(first.hosts) > 1 and not first.failure_domains
+    total = f"{works} of {first.total_hosts} machines still {'works' if works == 1 else 'work'}."
     detail = [
         member_text.end_sentence(which if begins_with_name else outage_text.capitalize_first(which))
         if which
@@ -188,18 +195,14 @@ def summarize_cluster(
         f"And {format_count(more, 'other outage', 'other outages')}." if more > 0 else "",
         outage_text.format_more_services(outage_text.count_unnamed_checks(now.outages)),
         *outage_text.format_remaining_capacity(now.outages, views),
-        f"{works} of {first.total_hosts} machines still {'works' if works == 1 else 'work'}." * is_news,
-        *(_describe_host(each, now.wall) for each in aside[:_DETAILS_MAX]),
+        total if shows_total else "",
+        *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX]),
     ]
-    title = (
-        f"{sum(each.is_unhealthy for each in machines.values())} ill: {outage_text.format_affected(first)}"
-    )
+    title = f"{sum(each.is_unhealthy for each in hosts.values())} ill: {outage_text.format_affected(first)}"
     return ClusterSummary(f"{headline}.", [*filter(None, detail)], title, is_unhealthy=True)
 
 
-def _describe_host(machine: HostRow, wall: float) -> str:
-    """Say how a machine is that is neither ill nor well."""
-    since = (
-        f" since {member_text.format_time_with_age(machine.since, wall)}" if machine.since is not None else ""
-    )
-    return member_text.end_sentence(f"{machine.name} is {machine.health}{since}: {machine.note}")
+def _describe_host(host: HostRow, wall: float) -> str:
+    """Return a sentence about a host that is neither healthy nor unhealthy, such as a drained one."""
+    since = f" since {member_text.format_time_with_age(host.since, wall)}" if host.since is not None else ""
+    return member_text.end_sentence(f"{host.name} is {host.health}{since}: {host.note}")

@@ -1,6 +1,6 @@
-"""The page of a demo: it can break what it shows, by its buttons, and the shell by the same commands.
+"""The demo's web UI and shell commands, which inject faults: kill a node, partition a rack, fail a service.
 
-Each act needs the token that only the printed address has.
+Every action over HTTP needs a bearer token, which only the URL printed by the demo contains.
 """
 
 from __future__ import annotations
@@ -27,33 +27,39 @@ _BUTTONS = (
 
 
 class DemoControls(Protocol):
-    """What can be done to the nodes of a demo. It calls `show` with the address of one that has changed.
+    """The fault injection that a demo cluster offers.
 
-    act: does something, or raises ValueError with a line for the user. props: what the pages' controls need.
+    `DemoSite` sets `show`. The demo calls it after a change, with the address of the affected node, if any.
     """
 
     show: Callable[[str | None], None]
 
-    def act(self, name: str, given: Mapping[str, str]) -> None: ...
-    def props(self) -> Mapping[str, Any]: ...
+    def act(self, name: str, given: Mapping[str, str]) -> None:
+        """Perform an action with the `given` parameters. Raises ValueError with a line for the user."""
+
+    def props(self) -> Mapping[str, Any]:
+        """Return the JSON-compatible state that the pages need to draw their controls."""
 
 
 class DemoSite(WebSite):
-    """Answers browsers that look at the nodes of a demo, and lets those with the token act on its stage."""
+    """A WebSite that also serves the demo's controls, and performs actions for clients that have `token`."""
 
     def __init__(
         self, nodes: Sequence[RunningNode], stage: DemoControls, token: str, invitation: str = ""
     ) -> None:
         super().__init__(nodes, invitation)
-        self._controls, self._token = stage, token
+        self._controls = stage
+        self._token = token
         self._feed = EventFeed(nodes, stage.props)
         stage.show = self._feed.publish_change
 
     def _resource_name(self, environ: Environ) -> str:
+        """Return the requested resource, adding the lesson at `/?lesson`."""
         is_lesson = environ["PATH_INFO"] == "/" and environ["QUERY_STRING"] == "lesson"
         return "lesson.html" if is_lesson else super()._resource_name(environ)
 
     def _serve(self, name: str, environ: Environ) -> HttpResponse:
+        """Serve the actions and the state of the controls, and add the demo's script to the cluster page."""
         if name.startswith("do/"):
             return self._act(name.removeprefix("do/"), environ)
         if name == "stage":
@@ -64,8 +70,9 @@ class DemoSite(WebSite):
         return page
 
     def _act(self, name: str, environ: Environ) -> HttpResponse:
-        said = environ.get("HTTP_AUTHORIZATION", "")
-        if not compare_digest(said.encode(), f"Bearer {self._token}".encode()):
+        """Perform the action `name`. Raises RequestRefused unless it is an authorised POST that succeeds."""
+        authorization = environ.get("HTTP_AUTHORIZATION", "")
+        if not compare_digest(authorization.encode(), f"Bearer {self._token}".encode()):
             raise RequestRefused(
                 "403 Forbidden", "open the whole address that the demo has printed: it ends in a token"
             )
@@ -78,7 +85,7 @@ class DemoSite(WebSite):
         return HttpResponse("200 OK", b"done\n", headers=HEADERS)
 
 
-# How each is typed, what it does, the act that the stage knows it by, and what follows.
+# Each command: usage, summary, the action and its fixed parameters, and the confirmation.
 _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
     ("kill NAME", "end a machine of this demo at once", "kill", {}, "is killed; revive {} undoes it"),
     ("revive NAME", "start it again", "revive", {}, "runs again"),
@@ -90,36 +97,41 @@ _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
 
 
 def register_demo_commands(stage: DemoControls) -> None:
-    for usage, summary, act, given, done in _COMMANDS:
-        name, _, what = usage.partition(" ")
-        key, listed = ("rack", "racks") if what == "RACK" else ("node", "nodes")
-        handler, offers = (
-            partial(_run_command, stage, act, given, key, done),
-            partial(_complete_target, stage, listed),
-        )
-        is_rare = name not in ("kill", "cut")  # what these answer names the one that undoes it
-        register_command(Command(name, usage, summary, handler, offers, ONE, group=CHANGE, rare=is_rare))
+    """Add the shell commands kill, revive, cut, heal, fail and mend, which act on `stage`."""
+    for usage, summary, action, parameters, confirmation in _COMMANDS:
+        name, _, placeholder = usage.partition(" ")
+        key, listed = ("rack", "racks") if placeholder == "RACK" else ("node", "nodes")
+        handler = partial(_run_command, stage, action, parameters, key, confirmation)
+        complete = partial(_complete_target, stage, listed)
+        is_rare = name not in ("kill", "cut")  # their replies name the commands that undo them
+        register_command(Command(name, usage, summary, handler, complete, ONE, group=CHANGE, rare=is_rare))
 
 
 def _run_command(
     stage: DemoControls,
-    act: str,
-    given: Mapping[str, str],
+    action: str,
+    parameters: Mapping[str, str],
     key: str,
-    done: str,
+    confirmation: str,
     console: NodeApi,
     args: list[str],
 ) -> CommandResult:
-    whom = args[0] if key == "rack" else str(resolve_node(console, args[0]))
+    """Perform `action` on the node or rack in `args[0]`, and return a confirmation. Raises CommandError.
+
+    `key` is "node" or "rack", `parameters` are the action's other parameters, and `confirmation` is the
+    template for the reply.
+    """
+    target = args[0] if key == "rack" else str(resolve_node(console, args[0]))
     try:
-        stage.act(act, {key: whom, **given})
+        stage.act(action, {key: target, **parameters})
     except ValueError as error:
         raise CommandError(as_text.escape_text(str(error))) from None
-    what = f"rack {args[0]}" if key == "rack" else args[0]
-    return CommandResult((f"{what} {done.format(args[0])}",))
+    subject = f"rack {args[0]}" if key == "rack" else args[0]
+    return CommandResult((f"{subject} {confirmation.format(args[0])}",))
 
 
 def _complete_target(
     stage: DemoControls, listed: str, console: NodeApi, before: Sequence[str]
 ) -> list[Suggestion]:
+    """Complete a command's first argument with the demo's "nodes" or "racks", as `listed` says."""
     return [] if before else [Suggestion(each["name"], "") for each in stage.props()[listed]]

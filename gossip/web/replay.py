@@ -1,7 +1,6 @@
-"""`gossipd.py replay`: shows the logs of nodes, or a recorded simulation, on a page with a time line.
+"""The subcommand `gossipd replay`, which plays node logs or a recorded simulation in a browser.
 
-It finds our events in logs, wherever these come from. Of long logs it shows the last events until a time, and
-what was known before.
+Of a long log, the page gets the latest events before `--until`, and the state at their start.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from gossip.web import standalone
 from gossip.web.log_parser import LogExcerpt, normalize_timestamp, parse_log_events
 from gossip.web.standalone import bundle_page
 
-_LOG_MAX = 16 << 30  # a minute or more for each GiB
+_LOG_MAX = 16 << 30  # bytes; parsing takes a minute or more per GiB
 _EPILOG = (
     "`--log-file` and `sim --record` write such files. They may be compressed, or come from `journalctl`, "
     "`docker compose logs` or `kubectl logs`; - is standard input."
@@ -26,7 +25,10 @@ _EPILOG = (
 
 
 def main(argv: Sequence[str]) -> int:
-    """Show the files that the arguments name, and return the exit status; raise ConfigError."""
+    """Write or serve the replay page for the files in `argv`, and return the exit status.
+
+    Raises ConfigError if a file is unreadable or no event is found.
+    """
     parser = CommandLineParser(
         prog="gossipd.py replay", description="Replay logs in a browser.", epilog=_EPILOG
     )
@@ -36,33 +38,36 @@ def main(argv: Sequence[str]) -> int:
     )
     standalone.add_arguments(parser)
     args = parser.parse_args(argv)
-    excerpt, left_out = LogExcerpt(_parse_until(args.until)), Counter[str]()
+    excerpt = LogExcerpt(_parse_until(args.until))
+    skipped = Counter[str]()
     for name in args.files:
         try:
             for event in parse_log_events(read_lines(name, _LOG_MAX)):
                 if isinstance(event, str):
-                    left_out[event] += 1
+                    skipped[event] += 1
                 else:
                     excerpt.add(event)
         except UnreadableError as error:
             raise ConfigError(f"{abbreviate(name)}: {error}") from None
-    log, twice = excerpt.render()
+    log, duplicates = excerpt.render()
     if not log:
         before = f" before {args.until}" if excerpt.later else ""
         raise ConfigError(
             f"{abbreviate(', '.join(args.files))}: expected events{before}, one JSON object a line"
         )
-    left_out["that came twice"] += twice
-    if reasons := ", ".join(f"{many:,} {reason}" for reason, many in left_out.most_common() if many):
+    skipped["that came twice"] += duplicates
+    if reasons := ", ".join(f"{many:,} {reason}" for reason, many in skipped.most_common() if many):
         print_note(f"left out lines: {reasons}")
     if excerpt.begin:
-        begin, earlier = f"{excerpt.begin[:19]}Z", f"{excerpt.earlier:,} events before"
+        begin = f"{excerpt.begin[:19]}Z"
+        earlier = f"{excerpt.earlier:,} events before"
         print_note(f"the page begins at {begin}: a browser can't show the {earlier}; --until {begin} does")
     data = {"log": log} | ({"begin": excerpt.begin.encode()} if excerpt.begin else {})
     return standalone.write_or_serve(bundle_page("index", data), args)
 
 
 def _parse_until(text: str) -> str:
+    """Return the value of `--until` as a log timestamp, or "" if it is empty. Raises ConfigError."""
     try:
         return normalize_timestamp(text.strip()) if text else ""
     except (ValueError, OverflowError):

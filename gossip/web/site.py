@@ -1,7 +1,8 @@
-"""The live page: its files, what happens at the nodes, and what is known of one of them.
+"""The live web UI: static files, event streams, and JSON about members.
 
-What the other nodes see is asked for all browsers together. All is below `/page/`, besides `/` itself, and
-read-only.
+Everything is read-only and lives under `/page/`, except for the home page at `/`. Requests that make the
+node contact its peers are serialised, and the poll of all members is cached, so that more browsers do not
+mean more concurrent load on the cluster.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from gossip.monitoring.http_pages import HttpResponse
 from gossip.web.cluster_feed import ClusterFeed
 from gossip.web.event_feed import EventFeed
 
-_CACHE_S = 5.0  # so long an answer serves other browsers, too
+_CACHE_S = 5.0  # how long a poll of the members is reused
 
 
 _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-# Read with the module, because an upgrade may put others in their place while the node runs.
+# Read at import, because an upgrade may replace the files while the node is running.
 _FILES = {
     path.name: (path.read_bytes(), f"{_CONTENT_TYPES[path.suffix]}; charset=utf-8")
     for path in Path(__file__).with_name("static").iterdir()
@@ -46,33 +47,37 @@ HEADERS = (
     ("Referrer-Policy", "no-referrer"),
     ("Cross-Origin-Resource-Policy", "same-origin"),
 )
-_NO_PROXY_BUFFERING = ("X-Accel-Buffering", "no")  # or nginx, in front of this, waits until it has some KiB
+_NO_PROXY_BUFFERING = ("X-Accel-Buffering", "no")  # otherwise nginx buffers several KiB of the stream
 _LINES_MAX = 2000  # of a raw table
-_HOME_PAGES = {"ring": "index.html", "machines": "machines.html"}  # by what follows `/?`
+_HOME_PAGES = {"ring": "index.html", "machines": "machines.html"}  # by query string
 
 Environ = Mapping[str, Any]
 
 
 class RequestRefused(Exception):
-    """A request that gets a status and a line instead of a page."""
+    """A request is answered with an error. The arguments are the HTTP status line and a one-line message."""
 
 
 class WebSite:
-    """Answers browsers that look at `nodes`; `invitation` is the command that adds one.
+    """Serve the web UI for `nodes`. `invitation` is the command line that adds another host.
 
-    At `/`, one node has a table of the machines, and several have the ring. The other one is a click away.
+    The home page is the cluster page for one node and the ring for several; `/?machines` and `/?ring` choose.
     """
 
     def __init__(self, nodes: Sequence[RunningNode], invitation: str = "") -> None:
         self._nodes = {str(node.address): node for node in nodes}
         self._cluster_feed = ClusterFeed(nodes[0], invitation)
         self._feed = EventFeed(nodes)
-        self._read_lock = Semaphore(1)  # one raw table at a time, however many browsers ask
-        self._poll_lock, self._polled_at, self._polled_version = Semaphore(1), 0.0, -1
+        self._read_lock = Semaphore(1)  # one raw table at a time, across all browsers
+        self._poll_lock = Semaphore(1)
+        self._polled_at = 0.0
+        self._polled_version = -1
         self._cached_disagreement: dict[str, object] = {}
 
     def answer(self, environ: Environ) -> HttpResponse:
-        """Return the page for a request, given as WSGI has it."""
+        """Return the response to a WSGI request. An invalid request gets an error page rather than an
+        exception.
+        """
         try:
             return self._serve(self._resource_name(environ), environ)
         except RequestRefused as refused:
@@ -80,12 +85,13 @@ class WebSite:
             return HttpResponse(status, f"{line}\n".encode(), headers=HEADERS)
 
     def _resource_name(self, environ: Environ) -> str:
-        first = _HOME_PAGES.get(
-            environ["QUERY_STRING"], _HOME_PAGES["ring" if len(self._nodes) > 1 else "machines"]
-        )
-        return environ["PATH_INFO"].removeprefix("/").removeprefix("page/") or first
+        """Return the request's path without `/page/`, or the file name of the home page."""
+        default = _HOME_PAGES["ring" if len(self._nodes) > 1 else "machines"]
+        home = _HOME_PAGES.get(environ["QUERY_STRING"], default)
+        return environ["PATH_INFO"].removeprefix("/").removeprefix("page/") or home
 
     def _serve(self, name: str, environ: Environ) -> HttpResponse:
+        """Return the event stream, JSON or static file called `name`. Raises RequestRefused."""
         if environ["REQUEST_METHOD"] not in ("GET", "HEAD"):
             raise RequestRefused("405 Method Not Allowed", "expected GET")
         if name in ("events", "machines"):
@@ -101,39 +107,46 @@ class WebSite:
         return HttpResponse("200 OK", *_FILES[name], HEADERS)
 
     def _disagreement(self) -> dict[str, object]:
-        """Return where the nodes disagree, and how many others say the same as the first one of whom.
+        """Poll the members. Return where their views differ, and how many agree with ours about each member.
 
-        However many browsers want to know, the members are asked once.
+        Blocks during the poll. The result is reused for `_CACHE_S`, unless the history changes.
         """
         node = next(iter(self._nodes.values()))
         with self._poll_lock:
             version = node.history.version
             if version != self._polled_version or monotonic() - self._polled_at > _CACHE_S:
-                opinions, subjects = survey_members(node), {each.member for each in node.history}
-                says = {str(subject): opinions.count_agreeing(subject) for subject in subjects}
-                self._cached_disagreement = {"lines": describe_survey(opinions), "says": says}
-                self._polled_at, self._polled_version = monotonic(), version
+                opinions = survey_members(node)
+                subjects = {each.member for each in node.history}
+                confirmations = {str(subject): opinions.count_agreeing(subject) for subject in subjects}
+                self._cached_disagreement = {"lines": describe_survey(opinions), "says": confirmations}
+                self._polled_at = monotonic()
+                self._polled_version = version
             return self._cached_disagreement
 
-    def _serve_member(self, what: str, given: Mapping[str, str]) -> HttpResponse:
-        node, asked = self._nodes.get(given.get("node", "")), given.get("of", "")
+    def _serve_member(self, resource: str, query: Mapping[str, str]) -> HttpResponse:
+        """Return the report ("story") or the raw "table" of the member `of`, as obtained by the local `node`.
+
+        Both addresses are in `query`. Reading a table contacts the member and blocks. Raises RequestRefused.
+        """
+        node = self._nodes.get(query.get("node", ""))
+        subject = query.get("of", "")
         if node is None:
             raise RequestRefused("404 Not Found", "no such member")
         try:
-            address = Address.parse(asked)
+            address = Address.parse(subject)
         except ValueError:
             raise RequestRefused("400 Bad Request", "expected an address") from None
-        found = node.explain(address)
-        if what == "story":
-            among = explain.outage_condition(node, found)
-            lines = [str(line) for line in explain.format_report(found, among)]
+        report = node.explain(address)
+        if resource == "story":
+            among = explain.outage_condition(node, report)
+            lines = [str(line) for line in explain.format_report(report, among)]
             return json_page(
-                {"lines": lines, "said": member_text.format_member_report(found, inferred=among)}
+                {"lines": lines, "said": member_text.format_member_report(report, inferred=among)}
             )
-        if found.row is None:
+        if report.row is None:
             raise RequestRefused("404 Not Found", "no such member")
-        if found.row.tombstone_status is not None:
-            return json_page({"lines": [], "gone": found.row.tombstone_status})
+        if report.row.tombstone_status is not None:
+            return json_page({"lines": [], "gone": report.row.tombstone_status})
         with self._read_lock:
             reading = node.read_table(address)
         verdicts = () if reading.inspection is None else reading.inspection.verdicts
@@ -142,6 +155,7 @@ class WebSite:
 
 
 def parse_query_string(environ: Environ) -> dict[str, str]:
+    """Return a WSGI request's query parameters. Raises RequestRefused if there are more than eight."""
     try:
         return dict(parse_qsl(environ["QUERY_STRING"], max_num_fields=8))
     except ValueError:
@@ -149,4 +163,5 @@ def parse_query_string(environ: Environ) -> dict[str, str]:
 
 
 def json_page(value: object) -> HttpResponse:
+    """Return `value` as a JSON response with the security headers."""
     return HttpResponse("200 OK", msgspec.json.encode(value), "application/json", HEADERS)

@@ -1,6 +1,7 @@
-"""A page that is one file: written where the user wants it, or served to browsers of this machine.
+"""Bundle a page into one self-contained HTML file, and write it to disk or serve it on loopback.
 
-It needs no server and no network: its scripts and its data are in it.
+Scripts, styles, icons and data are inlined, so the file needs no server and no network. The bundler uses
+regular expressions, and supports only one-line `import {...} from "./name.js";` and exported declarations.
 """
 
 from __future__ import annotations
@@ -42,7 +43,10 @@ _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const|let) (\w+))",
 
 
 def bundle_page(name: str, data: Mapping[str, bytes]) -> bytes:
-    """Return the page `static/NAME.html` as one file; a script finds `data` compressed, in elements by id."""
+    """Return `static/NAME.html` as one file, with a Content-Security-Policy that allows only its own code.
+
+    Each value of `data` is embedded as gzip in base64, in an element whose id is the key.
+    """
     page = (STATIC / f"{name}.html").read_text("utf-8")
     styles = "".join((STATIC / f"{style}.css").read_text("utf-8") for style in _STYLE.findall(page))
     modules: dict[str, str] = {}
@@ -59,15 +63,15 @@ def bundle_page(name: str, data: Mapping[str, bytes]) -> bytes:
     page = _SCRIPT.sub("", _STYLE.sub("", page)).replace("</title>\n", f"</title>\n{head}", 1)
     icons = {icon: _base64((STATIC / f"{icon}.svg").read_bytes()) for icon in _ICON.findall(page)}
     page = _ICON.sub(lambda icon: f'href="data:image/svg+xml;base64,{icons[icon[1]]}"', page)
-    held = (
+    embedded = (
         f'<script type="application/gzip" id="{key}">{_base64(gzip.compress(value, mtime=0))}</script>\n'
         for key, value in data.items()
     )
-    return (page + "".join(held)).encode()
+    return (page + "".join(embedded)).encode()
 
 
 def _add_module(name: str, modules: dict[str, str]) -> None:
-    """Add a module after all that it imports."""
+    """Add the script `name` to `modules`, after its imports, rewritten so that all can be concatenated."""
     source = (STATIC / f"{name}.js").read_text("utf-8")
     for _, other in _IMPORT.findall(source):
         if other not in modules:
@@ -75,7 +79,7 @@ def _add_module(name: str, modules: dict[str, str]) -> None:
     exports = ", ".join(exported for _, exported in _EXPORT.findall(source))
     source = _IMPORT.sub(lambda found: f"const {{{found[1].replace(' as ', ': ')}}} = {found[2]}_js;", source)
     source = _EXPORT.sub(r"\1", source)
-    if not exports:  # the page's own script, which may wait for something
+    if not exports:  # the entry script, which may use top-level await
         modules[name] = source
         return
     modules[name] = f"const {name}_js = (() => {{\n{source}\nreturn {{ {exports} }};\n}})();"
@@ -91,6 +95,7 @@ _HEADERS = (("Content-Security-Policy", "frame-ancestors 'none'"), ("X-Content-T
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options `--html` and `--port`, which `write_or_serve` reads."""
     parser.add_argument(
         "--html",
         metavar="FILE",
@@ -109,15 +114,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def write_or_serve(
     page: bytes, args: argparse.Namespace, others: Mapping[str, Callable[[], bytes]] | None = None
 ) -> int:
-    """Write the page to `--html`, or serve it until Ctrl-C; raise ConfigError if that fails.
+    """Write `page` to `--html`, or else serve it until SIGINT or SIGTERM. Return the exit status.
 
-    A served page may link to `others`, as `?NAME`. Each is made when somebody opens it.
+    When serving, a browser is opened if there is a display. `others` are further pages, reachable as `?NAME`
+    and built on each request. Raises ConfigError if the file cannot be written or the port cannot be bound.
     """
     if args.html == Path("-"):
         try:
             sys.stdout.buffer.write(page)
             sys.stdout.buffer.flush()
-        except BrokenPipeError:  # such as by `head`
+        except BrokenPipeError:  # the reader, such as `head`, has exited
             redirect_to_null(sys.stdout)
         return 0
     if args.html is not None:
@@ -140,7 +146,7 @@ def write_or_serve(
     url = f"http://{server.address}/"
     print_lines([f"see it:  {url}{private.token}", "Ctrl-C ends it"])
     if sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
-        # In a process of its own: the module would hold up the server.
+        # Use a subprocess, because the webbrowser module would block the server.
         none = subprocess.DEVNULL
         browser = [sys.executable, "-m", "webbrowser", url + private.one_time_token]
         subprocess.Popen(browser, stdin=none, stdout=none, stderr=none)
@@ -152,25 +158,30 @@ def write_or_serve(
 
 
 class PrivatePage:
-    """A page for those who know its address: other users of this machine can call the port, too.
+    """Serve a page under a secret URL, because other users of this host can connect to the port too.
 
-    They can also see the address that a browser is started with. So that one works only once, and leads to
-    the other, which the browser can load again.
+    Those users can also read a browser's command line. The browser is therefore started with
+    `one_time_token`, which works once and redirects to the reusable `token`.
     """
 
     def __init__(self, page: bytes, others: Mapping[str, Callable[[], bytes]]) -> None:
-        self.token, self.one_time_token = token_urlsafe(9), token_urlsafe(9)
-        self._page, self._others = page, others
+        self.token = token_urlsafe(9)
+        self.one_time_token = token_urlsafe(9)
+        self._page = page
+        self._others = others
         self._is_opened = False
 
     def answer(self, environ: Environ) -> HttpResponse:
+        """Return the page for a WSGI request that has the token, a redirect for the one-time token, or an
+        error.
+        """
         if refused := reject_cross_site(environ, ()):
             return refused
-        asked = environ["PATH_INFO"].removeprefix("/").encode()
-        if not self._is_opened and compare_digest(asked, self.one_time_token.encode()):
+        presented = environ["PATH_INFO"].removeprefix("/").encode()
+        if not self._is_opened and compare_digest(presented, self.one_time_token.encode()):
             self._is_opened = True
             return HttpResponse("303 See Other", b"", headers=(("Location", f"/{self.token}"), *_HEADERS))
-        if not compare_digest(asked, self.token.encode()):
+        if not compare_digest(presented, self.token.encode()):
             return _NOT_FOUND
         other = self._others.get(environ.get("QUERY_STRING", ""))
         page = self._page if other is None else other()
