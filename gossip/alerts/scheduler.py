@@ -6,7 +6,7 @@ nodes take turns in a common order, much as Alertmanager's peers wait according 
 - Grouping. Incidents are collected until none is new for `_GROUP_WAIT_S` and no member is suspect, but at
   most for `_GROUP_WAIT_MAX_S`, or twice that if this node may be in a minority.
 - Sender rank. All nodes compute the same order of senders, which changes every hour (`rank_senders`). Each
-  sender has one time slot, its turn. After sending, it broadcasts a delivery claim, and the rest desist.
+  sender has one time slot, its turn. After sending, it broadcasts a delivery claim to stop the others.
 - Malicious members. A claim is trusted only once its sender's turn has come, unless this node was down or
   partitioned. The reminder and the recovery alert come from a different host. A false claim can therefore
   delay an alert once, but cannot suppress it.
@@ -276,7 +276,7 @@ class AlertScheduler:
         return new
 
     def _next_reminder(self, now: float, view: SenderView) -> PendingAlert | None:
-        """Return a reminder, if one is due and it is this node's turn. The first claim may have been false."""
+        """Return a reminder, if one is due and it is this node's turn. The first claim may be false."""
         active = [each for each in self.incidents if {*each.deliveries} == {"lost"} and each.is_active(now)]
         reported = [(each.deliveries["lost"], each) for each in active]
         if not reported:

@@ -1,4 +1,4 @@
-"""Outages that real programs tell people: an ntfy with its usual limits, and apprise."""
+"""Alerts delivered through real programs: ntfy with its default limits, and apprise."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MACHINES, SERVICES = 7, 6
 
 
 class Ntfy:
-    """A server whose visitors may send three messages at once, and then one each second."""
+    """An ntfy server that allows a burst of three requests, and then one per second."""
 
     def __init__(self, folder: Path) -> None:
         port, secure = free_ports(2)
@@ -59,7 +59,7 @@ class Ntfy:
         return False
 
     def listen(self, topic: str) -> list[dict[str, Any]]:
-        """Return the messages of a topic, where further ones will be, too; it takes one request."""
+        """Subscribe to a topic with one request, and return a list to which its messages are appended."""
         heard: list[dict[str, Any]] = []
 
         def read() -> None:
@@ -89,7 +89,7 @@ def test_ntfy_refuses_what_is_too_long(ntfy: Ntfy) -> None:
             assert is_taken
 
 
-def test_a_death_and_dozens_of_failing_services_reach_phones(
+def test_ntfy_delivers_a_death_and_dozens_of_failing_services(
     ntfy: Ntfy, spawn: Spawn, tmp_path: Path
 ) -> None:
     """All services fail at once, as after the loss of a database; their sentences have over 4,096 bytes."""
@@ -119,7 +119,7 @@ def test_a_death_and_dozens_of_failing_services_reach_phones(
     assert rest == f"And {MACHINES * SERVICES - len(told)} other services fail."
 
 
-def test_more_messages_than_are_allowed_arrive_later(ntfy: Ntfy, tmp_path: Path) -> None:
+def test_rate_limited_alerts_arrive_later(ntfy: Ntfy, tmp_path: Path) -> None:
     urls = json.dumps([f"ntfy+{ntfy.url}/topic{nth}" for nth in range(6)])
     command = [*GOSSIPD, "notify", "--test", "--set", f"notify.urls={urls}"]
     done = subprocess.run(command, env=environment(tmp_path), capture_output=True, text=True, check=False)

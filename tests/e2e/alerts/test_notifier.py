@@ -1,4 +1,4 @@
-"""Real nodes tell people of an outage: once, all the same how many could."""
+"""The notifier, in real processes and on a fake node: each outage causes one alert."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def messages(folder: Path) -> list[dict[str, object]]:
     return [json.loads(line) for line in (folder / "chat").read_text().splitlines()]
 
 
-def test_one_dead_member_is_one_message_and_nobody_sees_the_key(spawn: Spawn, tmp_path: Path) -> None:
+def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: Spawn, tmp_path: Path) -> None:
     *ports, chat_port = free_ports(5)
     chat = start_chat(tmp_path, chat_port)
     url = f"http://{HOST}:{chat_port}/hooks/{SECRET}"
@@ -96,7 +96,7 @@ def test_one_dead_member_is_one_message_and_nobody_sees_the_key(spawn: Spawn, tm
 
 
 @pytest.mark.parametrize("released", [Version030, Version051], ids=lambda kind: kind.commit)
-def test_old_and_new_nodes_tell_once_of_a_death_and_once_of_the_return(
+def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:
     *ports, chat_port = free_ports(5)
@@ -123,7 +123,7 @@ def test_old_and_new_nodes_tell_once_of_a_death_and_once_of_the_return(
 
 
 class FakeNode:
-    """A node that started just now, and what it knows."""
+    """A node that has just started, with a member table that tests can change."""
 
     address = OWN
 
@@ -132,8 +132,8 @@ class FakeNode:
         self.dead: set[Address] = set()
         self.drained: set[Address] = set()
         self.failing: tuple[FailingCheck, ...] = ()
-        self.tell_others: set[Address] = set()  # have another chat
-        self.told: list[str] = []
+        self.other_receiver: set[Address] = set()  # members with a different receiver
+        self.claims: list[str] = []
 
     def members(self) -> list[MemberView]:
         alive = [address for address in self.started if address not in self.dead]
@@ -152,7 +152,7 @@ class FakeNode:
         )
 
     def alert_senders(self, fingerprint: str) -> list[Address]:
-        return [address for address in self.started if address not in self.tell_others]
+        return [address for address in self.started if address not in self.other_receiver]
 
     def blacklist(self) -> list[MemberView]:
         return []
@@ -161,7 +161,7 @@ class FakeNode:
         pass
 
     def send_to_notifiers(self, name: str, text: str) -> None:
-        self.told.append(name)
+        self.claims.append(name)
 
     def explain(self, address: Address) -> MemberReport:
         last = self.view(address)
@@ -169,74 +169,79 @@ class FakeNode:
         return MemberReport(address, row, (), time.time())
 
 
-class Heard:
-    """Takes what the turns of a recipient get."""
+class RecordingOutbox:
+    """Stand in for an outbox, and record the calls to its scheduler."""
 
     def __init__(self, notifier: Notifier) -> None:
-        self.turns = Mock()
-        self.news = Mock()
+        self.scheduler = Mock()
+        self.wakeup = Mock()
         self.greenlet = gevent.spawn(lambda: None)
         notifier._outboxes["1f2e3d"] = self  # type: ignore[assignment]
 
     def take(self) -> list[tuple[object, ...]]:
-        """Return what came since the last time, without the times."""
+        """Return the calls since the previous `take`, without their time arguments."""
         calls = [
             (name.removeprefix("incidents."), *[arg for arg in args if not isinstance(arg, Instant)])
-            for name, args, _ in self.turns.mock_calls
+            for name, args, _ in self.scheduler.mock_calls
         ]
-        self.turns.reset_mock()
+        self.scheduler.reset_mock()
         return calls
 
 
-def watched() -> tuple[FakeNode, Notifier, Heard]:
+def make_notifier() -> tuple[FakeNode, Notifier, RecordingOutbox]:
     node = FakeNode()
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
-    return node, notifier, Heard(notifier)
+    return node, notifier, RecordingOutbox(notifier)
 
 
-def test_each_failing_service_is_news_of_its_own_but_not_what_was_drained() -> None:
-    _, notifier, heard = watched()
+def test_each_failing_check_is_an_incident_unless_the_member_is_drained() -> None:
+    _, notifier, recorder = make_notifier()
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 503"}))
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 500", "db": "refused"}))
-    assert heard.take() == [("lost", WEB, "web"), ("lost", WEB, "db")]
+    assert recorder.take() == [("record_failure", WEB, "web"), ("record_failure", WEB, "db")]
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"db": "refused"}))
     notifier.handle_event(ev.MemberHealthy(WEB, 1))
-    assert heard.take() == [("well", WEB, "web"), ("well", WEB, "db")]
+    assert recorder.take() == [("record_recovery", WEB, "web"), ("record_recovery", WEB, "db")]
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": "HTTP 503"}, drained="new disk"))
-    assert heard.take() == [("dismiss", WEB)]
+    assert recorder.take() == [("dismiss", WEB)]
 
 
-def test_more_failures_without_a_name_are_news_too() -> None:
-    _, notifier, heard = watched()
-    for more, news in ((2, []), (2, []), (5, [("lost", WEB, member_text.UNNAMED_SERVICE)]), (4, [])):
+def test_additional_unnamed_failures_are_recorded() -> None:
+    _, notifier, recorder = make_notifier()
+    for more, expected in (
+        (2, []),
+        (2, []),
+        (5, [("record_failure", WEB, member_text.UNNAMED_SERVICE)]),
+        (4, []),
+    ):
         notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}, more_failing=more))
-        assert [call for call in heard.take() if call[2] != "web"] == news
+        assert [call for call in recorder.take() if call[2] != "web"] == expected
     notifier.handle_event(ev.MemberUnhealthy(WEB, "", 1, failing={"web": ""}))
-    assert heard.take() == [("well", WEB, member_text.UNNAMED_SERVICE)]
+    assert recorder.take() == [("record_recovery", WEB, member_text.UNNAMED_SERVICE)]
 
 
-def test_a_member_that_is_shut_out_is_news() -> None:
-    node, notifier, heard = watched()
+def test_a_banned_member_is_an_incident() -> None:
+    node, notifier, recorder = make_notifier()
     node.dead = {WEB}
     notifier.handle_event(ev.MemberBlacklisted(WEB, "misbehaving", 1.0))
-    assert heard.take() == [("lost", WEB)]
+    assert recorder.take() == [("record_failure", WEB)]
 
 
-def test_a_planned_end_is_no_news() -> None:
-    node, notifier, heard = watched()
+def test_a_graceful_leave_or_a_drained_death_is_no_incident() -> None:
+    node, notifier, recorder = make_notifier()
     node.dead = node.drained = {WEB}
     notifier.handle_event(ev.MemberBlacklisted(WEB, "left", 1.0))
     notifier.handle_event(ev.MemberUnhealthy(WEB, "drained", 1, drained=""))
     notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
-    assert heard.take() == [("leave", WEB), ("dismiss", WEB)]
+    assert recorder.take() == [("record_leave", WEB), ("dismiss", WEB)]
 
 
-@pytest.mark.parametrize(("was_there", "tells_the_same"), [(True, True), (True, False), (False, True)])
-def test_who_is_missing_after_a_start_of_all_is_told_unless_somebody_was_there(
-    was_there: bool, tells_the_same: bool
+@pytest.mark.parametrize(("was_there", "has_same_receiver"), [(True, True), (True, False), (False, True)])
+def test_a_host_missing_at_startup_is_reported_unless_a_sender_stayed_up(
+    was_there: bool, has_same_receiver: bool
 ) -> None:
     node = FakeNode()
-    node.tell_others = set() if tells_the_same else {OTHER}
+    node.other_receiver = set() if has_same_receiver else {OTHER}
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
@@ -244,30 +249,28 @@ def test_who_is_missing_after_a_start_of_all_is_told_unless_somebody_was_there(
     node.started[OTHER] = time.time() - 1000 * was_there
     notifier.handle_event(ev.MemberBlacklisted(WEB, "timeout", 1.0))
     notifier._finish_startup()
-    now, orders = Instant(time.time(), time.monotonic()), []
+    now, alerts = Instant(time.time(), time.monotonic()), []
     for after_s in (30, 185):
         later = Instant(now.wall + after_s, now.mono + after_s)
-        orders.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
-    assert [order and order.kind for order in orders] == [
+        alerts.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
+    assert [alert and alert.kind for alert in alerts] == [
         None,
-        None if was_there and tells_the_same else "lost",
+        None if was_there and has_same_receiver else "lost",
     ]
     notifier.close()
 
 
 @pytest.mark.parametrize(("away_s", "services"), [(5, ["web"]), (500, [])])
-def test_what_people_know_is_known_after_a_restart_unless_others_have_gone_on(
-    away_s: float, services: list[str]
-) -> None:
+def test_incidents_survive_a_short_restart_but_not_a_long_absence(away_s: float, services: list[str]) -> None:
     node = FakeNode()
     before = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     before.configure(["exec:true"])
     before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
-    kept = json.loads(json.dumps(before.snapshot()))
+    saved = json.loads(json.dumps(before.snapshot()))
     before.close()
     node.started[OTHER] = time.time() - 1000
     node.failing = (FailingCheck("web", 1),)
-    after = Notifier(node, pytest.fail, 1024, kept | {"at": kept["at"] - away_s})  # type: ignore[arg-type]
+    after = Notifier(node, pytest.fail, 1024, saved | {"at": saved["at"] - away_s})  # type: ignore[arg-type]
     after.configure(["exec:true"])
     after.handle_event(ev.MemberHealthy(WEB, 1.0))
     after._finish_startup()
@@ -276,19 +279,21 @@ def test_what_people_know_is_known_after_a_restart_unless_others_have_gone_on(
     after.close()
 
 
-def test_what_version_0_3_0_kept_is_known() -> None:
-    told = [time.time(), ["10.0.0.1", 5001], 1798073179668, True]
+def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
+    claims = [time.time(), ["10.0.0.1", 5001], 1798073179668, True]
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
-    death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": told}}
-    (mark,) = fingerprint_receivers(("exec:true",)).split(",")
-    notifier = Notifier(FakeNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {mark: [death]}})  # type: ignore[arg-type]
+    death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
+    (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
+    notifier = Notifier(
+        FakeNode(), pytest.fail, 1024, {"at": time.time(), "incidents": {fingerprint: [death]}}
+    )  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
-    ((kept,),) = notifier.snapshot()["incidents"].values()
-    assert ([*kept["member"]], kept["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
+    ((saved,),) = notifier.snapshot()["incidents"].values()
+    assert ([*saved["member"]], saved["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
     notifier.close()
 
 
-def test_people_hear_that_a_machine_is_back_although_an_earlier_version_kept_no_messages(
+def test_a_recovery_is_reported_for_a_tombstone_without_saved_incidents(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     node = FakeNode()
@@ -297,24 +302,24 @@ def test_people_hear_that_a_machine_is_back_although_an_earlier_version_kept_no_
     notifier = Notifier(node, pytest.fail, 1024)  # type: ignore[arg-type]
     notifier.configure(["exec:true"])
     (outbox,) = notifier._outboxes.values()
-    now, orders = Instant(time.time(), time.monotonic()), []
+    now, alerts = Instant(time.time(), time.monotonic()), []
     for after_s in (10, 400, 422):
         if after_s == 422:
             outbox.scheduler.incidents.record_recovery(WEB, Instant(now.wall + 401, now.mono + 401))
         later = Instant(now.wall + after_s, now.mono + after_s)
-        orders.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
-    assert [order and order.kind for order in orders] == [None, None, "back"]
+        alerts.append(outbox.scheduler.poll(later, SenderView([OWN], 2)))
+    assert [alert and alert.kind for alert in alerts] == [None, None, "back"]
     notifier.close()
 
 
-def test_a_node_that_stops_first_tells_the_others_what_it_has_just_sent(
+def test_a_stopping_node_broadcasts_the_claim_for_its_alert_in_flight(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    is_taken = Flag()
+    is_delivered = Flag()
 
     def slowly(recipient: object, compose: Callable[[], object], open_files: int) -> None:
         compose()
-        is_taken.wait()
+        is_delivered.wait()
 
     monkeypatch.setattr(notifier_module, "send_alert", slowly)
     node = FakeNode()
@@ -325,20 +330,22 @@ def test_a_node_that_stops_first_tells_the_others_what_it_has_just_sent(
     (incident,) = outbox.scheduler.incidents
     sending = gevent.spawn(outbox._send, PendingAlert("lost", [incident]))
     gevent.sleep(0.01)
-    assert not node.told
-    gevent.spawn_later(0.01, is_taken.set)
+    assert not node.claims
+    gevent.spawn_later(0.01, is_delivered.set)
     notifier.finish(DEADLINE_S)
-    assert node.told == ["lost"]
+    assert node.claims == ["lost"]
     sending.join()
     notifier.close()
 
 
 @pytest.mark.parametrize(("after_s", "times"), [(0.0, 2), (60.0, 1)])
-def test_a_chat_that_wants_a_rest_gets_it(
+def test_no_alert_is_attempted_before_retry_after_has_passed(
     monkeypatch: pytest.MonkeyPatch, after_s: float, times: int
 ) -> None:
     tries = []
-    node = Mock(address=OWN, members=FakeNode().members, senders=FakeNode().alert_senders, blacklist=list)
+    node = Mock(
+        address=OWN, members=FakeNode().members, alert_senders=FakeNode().alert_senders, blacklist=list
+    )
 
     def refuse(*_: object) -> None:
         tries.append(1)
@@ -349,8 +356,8 @@ def test_a_chat_that_wants_a_rest_gets_it(
     monkeypatch.setattr(notifier_module, "send_alert", refuse)
     outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", 1024)
     outbox.scheduler = Mock()
-    outbox.scheduler.repeated.return_value = []
-    outbox.scheduler.look.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
+    outbox.scheduler.claims_to_repeat.return_value = []
+    outbox.scheduler.poll.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
     for _ in range(2):
         outbox._poll()
     outbox.greenlet.kill()

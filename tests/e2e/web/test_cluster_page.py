@@ -1,4 +1,4 @@
-"""The page of a large cluster in a real browser: what somebody sees first, and that all has room."""
+"""The cluster page with many hosts, in a real browser: the order of rows, and the layout."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from playwright.sync_api import Browser, Page, Route
 from gossip.core.views.member_text import LABELS_BY_SEVERITY
 from tests.support.processes import DEADLINE_S, ROOT
 
-STATIC = ROOT / "gossip" / "page" / "static"
+STATIC = ROOT / "gossip" / "web" / "static"
 _MEMBERS, _DEAD = 1000, 700
 _KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OVER = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 
-# A name, a place and a short sentence, at the end of a line wherever that is.
+# Hyphenated names and a network, which can end up at a line break at some width.
 _HEADLINE = "gossipd on db-master-1, web-frontend-2, web-frontend-12 and network 10.0.12.0/24 is dead."
 _BROKEN = """() => [...document.querySelectorAll("h1 .whole")].filter((each) => {
     const range = document.createRange();
@@ -28,7 +28,7 @@ _BROKEN = """() => [...document.querySelectorAll("h1 .whole")].filter((each) => 
 }).map((each) => each.textContent)"""
 
 
-def _machine(number: int) -> dict[str, Any]:
+def _host_row(number: int) -> dict[str, Any]:
     health = "dead" if number == _DEAD else "well"
     return {
         "address": f"10.0.{number // 250}.{number % 250 + 1}:5001",
@@ -48,8 +48,8 @@ def _machine(number: int) -> dict[str, Any]:
 
 @pytest.fixture
 def page(browser: Browser) -> Iterator[Page]:
-    """The page as a node would serve it, with news that don't change."""
-    machines = [_machine(number) for number in range(_MEMBERS)]
+    """The cluster page, served with a fixed event stream."""
+    machines = [_host_row(number) for number in range(_MEMBERS)]
     news = {"now": 1000, "own": machines[0]["address"], "is_all": True, "invitation": "gossipd"}
     verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 ill", "is_ill": True}
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
@@ -68,14 +68,14 @@ def page(browser: Browser) -> Iterator[Page]:
     opened = browser.new_page(viewport={"width": 1280, "height": 700})
     opened.set_default_timeout(1000 * DEADLINE_S)
     opened.route("**/*", answer)
-    # The page looks at the clock by it, and says after 3 s that this node is silent.
+    # The page uses this clock, and would report the node as silent after 3 s.
     opened.add_init_script("setInterval = () => 0")
     opened.goto("http://127.0.0.1/")
     yield opened
     opened.close()
 
 
-def test_of_a_thousand_machines_the_dead_one_comes_first_and_nothing_is_cut_off(page: Page) -> None:
+def test_the_dead_host_of_a_thousand_is_listed_first_and_nothing_is_clipped(page: Page) -> None:
     rows = page.locator("tbody tr[id]")
     assert "web-700" in rows.first.inner_text()
     assert "web-700 is dead" in page.inner_text("h1")
@@ -89,7 +89,7 @@ def test_of_a_thousand_machines_the_dead_one_comes_first_and_nothing_is_cut_off(
         assert page.evaluate(_OVER) == 0, width
 
 
-def test_a_machine_that_is_not_in_the_table_is_found(page: Page) -> None:
+def test_the_filter_finds_a_host_beyond_the_row_limit(page: Page) -> None:
     page.fill("#filter", "web-999")
     assert page.locator("tbody tr[id]").count() == 1
     page.click("text=web-999")
@@ -100,10 +100,10 @@ def test_a_machine_that_is_not_in_the_table_is_found(page: Page) -> None:
 def test_no_name_in_the_headline_breaks_at_its_hyphens(page: Page) -> None:
     page.evaluate(
         """async (text) => {
-            const { make, writeWhole } = await import("/page/words.js");
-            const headline = make("h1");
+            const { makeElement, setUnbrokenText } = await import("/page/words.js");
+            const headline = makeElement("h1");
             document.querySelector("header").append(headline);
-            writeWhole(headline, text);
+            setUnbrokenText(headline, text);
         }""",
         _HEADLINE,
     )

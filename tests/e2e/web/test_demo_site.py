@@ -1,4 +1,4 @@
-"""The page of a demo: people break what it shows, and read what a chat would get."""
+"""The demo's web UI: its buttons inject faults, and it shows the resulting alerts."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class FakeStage:
         return {"far": []}
 
 
-def test_an_act_needs_the_token() -> None:
+def test_an_action_needs_the_token() -> None:
     stage = FakeStage()
     site = DemoSite([FakeNodeApi()], stage, TOKEN)
     for said in ("", "Bearer", "Bearer x", TOKEN, f"Bearer {TOKEN}x", f"Bearer {TOKEN}\xe4"):
@@ -54,7 +54,7 @@ def test_an_act_needs_the_token() -> None:
 
 
 class Visitor:
-    """Somebody who has typed `make run`, and has opened the first address that it prints."""
+    """A user who has run `make run` and opened the first URL that it prints."""
 
     def __init__(self, home: Path, browser: Browser) -> None:
         listen = f"{HOST}:{free_ports(5)[0]}"
@@ -83,7 +83,7 @@ def visitor(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Itera
     opened.terminal.close()
 
 
-def test_a_machine_is_killed_within_a_minute_of_the_link(visitor: Visitor) -> None:
+def test_a_visitor_can_kill_a_host_within_a_minute(visitor: Visitor) -> None:
     visitor.reads("#headline", "All 5 machines are well")
     visitor.click("Kill web-2")
     visitor.reads("#headline", "gossipd on web-2 is dead since")
@@ -93,7 +93,7 @@ def test_a_machine_is_killed_within_a_minute_of_the_link(visitor: Visitor) -> No
     visitor.reads("#headline", "All 5 machines are well")
 
 
-def test_a_rack_is_cut_off_and_a_service_fails(visitor: Visitor) -> None:
+def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> None:
     visitor.click("Cut off rack b")
     visitor.reads("#headline", "Rack b is cut off since")
     visitor.reads("#messages", "Rack b is cut off since .*: 2 of 5 machines")
@@ -131,15 +131,15 @@ def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
     page.click("text=A lesson")
     visitor.reads("#title", "Who knows it")
     page.go_back()
-    page.click("#table a >> nth=1")  # its story takes the place of the token in the address
+    page.click("#table a >> nth=1")  # the host's address replaces the token in the URL
     page.reload()
     visitor.click("Kill db-1")
     visitor.click("revive db-1")
     assert not visitor.problems
 
 
-def test_another_sites_page_can_kill_nobody(visitor: Visitor) -> None:
-    """Not even if it had the token."""
+def test_a_cross_site_request_cannot_kill_a_node(visitor: Visitor) -> None:
+    """The request is refused even with a valid token."""
     address = urlsplit(visitor.url)
     to = f"http://{address.netloc}/page/do/kill?node=web-1"
     headers = {"Authorization": f"Bearer {address.fragment}"}

@@ -89,7 +89,7 @@ def test_on_a_phone_the_last_step_has_room_for_its_circle(page: Page) -> None:
     assert box["height"] >= 200
 
 
-def test_a_link_to_it_has_a_picture_in_chats(tmp_path: Path) -> None:
+def test_the_lesson_has_a_link_preview_image(tmp_path: Path) -> None:
     file = tmp_path / "gossip.html"
     assert main.main(["lesson", "--html", str(file), "--url", "https://example.org/a/?b&c"]) == 0
     told = dict(re.findall(r'<meta property="og:(.*?)" content="(.*?)">', file.read_text("utf-8")))
@@ -107,15 +107,13 @@ def test_a_link_to_it_has_a_picture_in_chats(tmp_path: Path) -> None:
     "args",
     [["--url", "https://x.org"], ["--html", "-", "--url", "https://x.org"], ["--html", "a", "--url", "x"]],
 )
-def test_an_address_that_chats_can_not_use_is_refused(
-    args: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_unusable_preview_url_is_refused(args: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main.main(["lesson", *args])
     assert "--url is " in capsys.readouterr().err
 
 
-def test_while_it_is_served_it_leads_to_real_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_served_lesson_links_to_the_lesson_with_real_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     shown: list[Any] = []
     monkeypatch.setattr(
         standalone, "write_or_serve", lambda page, args, others: shown.extend([page, *others]) or 0
@@ -125,7 +123,7 @@ def test_while_it_is_served_it_leads_to_real_nodes(monkeypatch: pytest.MonkeyPat
     assert f'href="?{name}"'.encode() in page
 
 
-def test_who_reads_only_the_beginning_is_no_error() -> None:
+def test_a_closed_output_pipe_is_no_error() -> None:
     command = shlex.join([*GOSSIPD, "lesson", "--html", "-"])
     read = subprocess.run(f"{command} | head -c 15", shell=True, capture_output=True, text=True)
     assert (read.stdout, read.stderr) == ("<!doctype html>", "")

@@ -1,4 +1,4 @@
-"""The lesson's people believe what real nodes do, when they ask the same others in the same order."""
+"""The lesson's JavaScript model reaches the same beliefs as simulated nodes, given the same queries."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def _answer(scene: AttackContext) -> Iterator[ReplyStep]:
     yield scene.build_table(_lies(scene))
 
 
-class Classic(World):
-    """Nodes that hear no signatures, as those of Pygossip's family."""
+class UnsignedWorld(World):
+    """A world in which signed records are stripped, as for Pygossip nodes."""
 
     def _deliver_result(self, actor: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
         if isinstance(result, RawReply):
@@ -55,16 +55,16 @@ class Classic(World):
 
 @dataclass
 class Played:
-    """What happened in the simulator: who asked whom, and what all believed of Ann after each round."""
+    """A simulator run: who queried whom, and each node's belief about Ann after each round."""
 
     asked: list[dict[str, Any]]
     believed: list[list[int]]
-    checks: int  # how many questions to Ann came of what others said
+    checks: int  # queries to Ann that were caused by second-hand updates
 
 
 def play(trust: str, seed: int) -> Played:
     links = Links(delay_low_s=TAKES * ROUND_S / 2, delay_high_s=TAKES * ROUND_S / 2)
-    world = (World if trust == "seal" else Classic)(seed, links)
+    world = (World if trust == "seal" else UnsignedWorld)(seed, links)
     for address in ADDRESSES:
         world.add_node(_settings(address, trust), address)
     played, began = Played([], [], 0), WARM_UP * ROUND_S
@@ -100,7 +100,7 @@ def _settings(address: Address, trust: str) -> Settings:
         streams=StreamSettings(dialled=0),
         suspicion=SuspicionSettings(first_answer_s=60.0, silent_s=3600.0),
         pull=PullSettings(pull_timeout_s=60.0),
-        # Questions that news leads to are asked at once.
+        # Probes caused by an update are sent at once.
         attention=AttentionSettings(jitter_rounds=0.0, cooldown_rounds=0.0, distrust_s=86_400.0),
     )
 
@@ -109,7 +109,7 @@ def _settings(address: Address, trust: str) -> Settings:
 def model(browser: Browser) -> Iterator[Page]:
     page = browser.new_page()
     source = (STATIC / "talks.js").read_text("utf-8")
-    page.add_script_tag(type="module", content=f"{source}\nwindow.talks = {{ play, believed }};")
+    page.add_script_tag(type="module", content=f"{source}\nwindow.talks = {{ play, beliefAt }};")
     page.wait_for_function("window.talks")
     yield page
     page.close()
@@ -117,7 +117,7 @@ def model(browser: Browser) -> Iterator[Page]:
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("trust", ["newest", "owner", "seal"])
-def test_after_each_round_all_believe_the_same(
+def test_the_model_matches_real_nodes_after_each_round(
     trust: str, seed: int, model: Page, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     about_ann = Attack("give Ann a new number", _answer, lambda scene: scene.build_updates(_lies(scene)))
@@ -130,7 +130,7 @@ def test_after_each_round_all_believe_the_same(
             start[0] = { number: 7, since: 0 };
             const world = { owner: 0, liars: new Set([liar]), lie, away: new Set(), trust, takes };
             const all = talks.play(start, asked, world);
-            const of = (person, at) => talks.believed(start[person], all[person], at).number;
+            const of = (person, at) => talks.beliefAt(start[person], all[person], at).number;
             const after = (_, round) => start.map((_, person) => of(person, round + 1));
             const checks = all.flat().filter(({ checks, at }) => checks && at + takes < rounds);
             return [Array.from({ length: rounds }, after), checks.length];

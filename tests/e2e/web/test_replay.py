@@ -1,6 +1,7 @@
-"""Replay: logs of many nodes become one page, which a browser plays forward and back.
+"""`replay` merges the logs of several nodes into one page, which a browser plays forwards and backwards.
 
-B is killed after its last line, and so it can't log that. A calls it dead, and then stops properly.
+In the sample logs, B is killed after its last line and cannot log that. A declares B dead, and then stops
+gracefully.
 """
 
 from __future__ import annotations
@@ -41,28 +42,28 @@ OTHER = [
 ]
 
 
-def shown_in(page: Path) -> list[bytes]:
+def embedded_lines(page: Path) -> list[bytes]:
     """Return the lines in a page that `replay` has written."""
     (log,) = re.findall(rb'id="log">([^<]+)<', page.read_bytes())
     return gzip.decompress(b64decode(log)).splitlines()
 
 
-def test_logs_are_merged_by_time_and_what_is_left_out_is_counted(
+def test_logs_are_merged_by_time_and_skipped_lines_are_counted(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     one, other, html = tmp_path / "one", tmp_path / "other", tmp_path / "out.html"
     one.write_bytes(b"\n".join([*ONE, b"Traceback", b"{}", b"", ONE[2][:-9]]))
     other.write_bytes(b"\n".join([*OTHER, ONE[0], b"x" * (2 << 20)]))
     assert main.main(["replay", str(one), str(other), "--html", str(html)]) == 0
-    assert shown_in(html) == [ONE[0], *OTHER, *ONE[1:]]
+    assert embedded_lines(html) == [ONE[0], *OTHER, *ONE[1:]]
     assert (
         "left out lines: 2 of other programs, 1 damaged, 1 too long, 1 that came twice"
         in capsys.readouterr().err
     )
 
 
-def test_the_last_events_stay_of_a_log_that_is_too_long_and_what_was_known_before() -> None:
-    """In any order of the files: a rotated log may come before the one that it continues."""
+def test_an_oversized_log_keeps_its_latest_events_and_the_prior_state() -> None:
+    """The order of the files must not matter, because rotated logs can be given in any order."""
     lines = [
         line(second, A, "state_changed", member=B, previous=0, state=second % 8, timestamp=1, source=B)
         for second in range(60)
@@ -117,7 +118,7 @@ def test_a_file_without_events_is_refused(tmp_path: Path, capsys: pytest.Capture
     assert "expected events, one JSON object a line" in capsys.readouterr().err
 
 
-def test_a_log_without_times_and_sources_of_news_plays_too(browser: Browser, tmp_path: Path) -> None:
+def test_a_log_without_update_timestamps_and_sources_plays(browser: Browser, tmp_path: Path) -> None:
     events = ("state_changed", "member_added", "entry_restamped", "hint_heard", "state_changed")
     log, html = tmp_path / "log", tmp_path / "out.html"
     log.write_bytes(b"\n".join(line(at, A, event, member=B, state=at) for at, event in enumerate(events)))

@@ -1,4 +1,4 @@
-"""The ring in a real browser: a demo that is changed from it, and the reducer that it draws.
+"""The ring page in a real browser: the demo's controls, and the reducer whose state the page draws.
 
 The browser is Debian's `chromium`; without it these tests are skipped.
 """
@@ -86,7 +86,7 @@ def demo(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator
 
 
 def test_a_change_is_seen_at_once(demo: Demo) -> None:
-    """One try has to be quick: a busy machine delays many, and a page that waited delays all."""
+    """One fast attempt is enough: a busy host delays some attempts, but a slow page would delay all."""
     demo.choose(2)
     deadline = monotonic() + DEADLINE_S
     state, took_ms = 7, inf
@@ -121,7 +121,7 @@ def test_a_long_tag_stays_on_the_page(demo: Demo) -> None:
     assert demo.page.evaluate("document.documentElement.scrollWidth <= innerWidth")
 
 
-def test_a_cut_makes_both_sides_wrong_about_each_other(demo: Demo) -> None:
+def test_a_partition_makes_both_sides_wrong_about_each_other(demo: Demo) -> None:
     demo.page.click("text=Cut the network in two")
     demo.sees("#tally", "4 of 12 beliefs are true, 8 wrong")
     demo.page.click("text=Heal the network")
@@ -136,12 +136,12 @@ def test_a_lie_begins_on_the_page_and_is_seen_there(demo: Demo) -> None:
     demo.sees("#news", re.compile("db-1 lied, and is out"))
 
 
-def test_the_page_is_quiet_and_asks_nobody_else(demo: Demo) -> None:
+def test_the_page_logs_no_errors_and_contacts_no_other_origin(demo: Demo) -> None:
     assert demo.hosts == {urlsplit(demo.url).netloc}
     assert not demo.problems
 
 
-def test_a_node_that_is_down_is_said_to_be(demo: Demo) -> None:
+def test_the_page_reports_a_node_that_does_not_respond(demo: Demo) -> None:
     demo.page.context.set_offline(True)
     demo.choose(3)
     demo.sees("#story", re.compile("doesn’t answer"))
@@ -173,7 +173,7 @@ def nginx(tmp_path: Path) -> Iterator[tuple[int, int]]:
     running.wait()
 
 
-def test_behind_nginx_it_is_live_and_comes_back_with_its_node(
+def test_behind_nginx_the_page_updates_live_and_reconnects(
     spawn: Spawn, browser: Browser, nginx: tuple[int, int]
 ) -> None:
     port, behind = nginx
@@ -203,14 +203,14 @@ def test_behind_nginx_it_is_live_and_comes_back_with_its_node(
 
 
 def in_browser(page: Page, script: str) -> Any:
-    """Run a script with the reducer's State and a line's rest as `line(node, event, fields)`."""
+    """Run a script with a fresh `state`, and `line(node, event, fields)` to apply a log line."""
     start = """async () => {
         const { State } = await import("/page/state.js");
         const [state, A, B, C] = [new State(), "10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
         let second = 10;
         const line = (node, event, fields = {}) => {
             const taken = { ts: `2026-01-01T00:00:${second++}.000500Z`, event, node, ...fields };
-            state.take(taken);
+            state.handleLine(taken);
             return taken;
         };
         const verdict = (one, other) => state.verdict(state.node(one), state.node(other));
@@ -225,14 +225,14 @@ def test_the_reducer_knows_who_is_wrong(demo: Demo) -> None:
         for (const node of [A, B, C]) line(node, "own_state_set", { previous: 0, state: 1, timestamp: 10 });
         const found = [verdict(A, B)];
         const source = `signed, through ${C}`;
-        const heard = (state, timestamp) => ({ member: B, previous: 0, state, timestamp, source });
-        line(A, "state_changed", heard(1, 10));
+        const update = (state, timestamp) => ({ member: B, previous: 0, state, timestamp, source });
+        line(A, "state_changed", update(1, 10));
         found.push(verdict(A, B));
         line(B, "own_state_set", { previous: 1, state: 2, timestamp: 20 });
         found.push(verdict(A, B));
-        line(A, "state_changed", heard(5, 21));
+        line(A, "state_changed", update(5, 21));
         found.push(verdict(A, B), state.tally().wrong);
-        line(A, "state_changed", heard(2, 20));
+        line(A, "state_changed", update(2, 20));
         found.push(verdict(A, B), state.change.known, state.change.of);
         line(A, "member_blacklisted", { member: B, reason: "refused", retry_in_s: 10 });
         found.push(verdict(A, B));
@@ -260,22 +260,22 @@ def test_the_last_of_two_changes_in_one_second_counts(demo: Demo) -> None:
     assert found == [[7, 8, 8, 7], 3]
 
 
-def test_a_lie_is_no_fact(demo: Demo) -> None:
-    """The page says who believes it, and that they no longer know the truth."""
+def test_the_timeline_marks_a_false_belief(demo: Demo) -> None:
+    """The page names the nodes that believe the lie, and stops counting them as informed."""
     found = in_browser(
         demo.page,
         """
-        const { News, textOf } = await import("/page/news.js");
-        const news = new News();
-        const tell = (node, event, digit, timestamp) => {
+        const { Timeline, describeEntry } = await import("/page/news.js");
+        const timeline = new Timeline();
+        const report = (node, event, digit, timestamp) => {
             const fields = { member: B, previous: 0, state: digit, timestamp, source: C };
-            news.take(line(node, event, fields), state);
-            return [state.change.known, textOf(news.items[0], state)];
+            timeline.handleLine(line(node, event, fields), state);
+            return [state.change.known, describeEntry(timeline.items[0], state)];
         };
-        for (const node of [A, C, B]) tell(node, "own_state_set", 2, 20);
-        tell(A, "state_changed", 2, 20);
-        const heard = [[C, 2, 20], [A, 5, 30], [C, 5, 30]];
-        return heard.map(([node, ...said]) => tell(node, "state_changed", ...said));
+        for (const node of [A, C, B]) report(node, "own_state_set", 2, 20);
+        report(A, "state_changed", 2, 20);
+        const updates = [[C, 2, 20], [A, 5, 30], [C, 5, 30]];
+        return updates.map(([node, ...change]) => report(node, "state_changed", ...change));
         """,
     )
     assert found == [

@@ -1,4 +1,4 @@
-"""What people read in the chat is what the page and the shell of any node say at that moment."""
+"""An alert agrees with what the web UI and the shell of any node show at that moment."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
 
-def test_all_say_the_same_of_a_machine_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alert_status_and_page_agree_on_a_host_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 5)
     for headline in ("m5 is dead since", "m5 comes and goes since"):
         site.kill(5)
@@ -19,7 +19,7 @@ def test_all_say_the_same_of_a_machine_that_dies_twice(monkeypatch: pytest.Monke
         site.wait(30)
 
 
-def test_people_hear_of_no_machine_that_another_has_replaced_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_alert_for_a_host_that_is_replaced_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.add(5, name="m2")
@@ -27,7 +27,7 @@ def test_people_hear_of_no_machine_that_another_has_replaced_at_once(monkeypatch
     assert site.chat() == [] and site.status() == "" and site.page().startswith("All 4 machines are well.")
 
 
-def test_people_hear_that_a_dead_machine_is_back_as_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replacing_a_dead_host_causes_a_recovery_alert(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.wait(30)
@@ -39,7 +39,7 @@ def test_people_hear_that_a_dead_machine_is_back_as_another_one(monkeypatch: pyt
     ]
 
 
-def test_a_machine_whose_gossipd_was_dead_first_does_not_run_any_more(
+def test_a_dead_process_is_reported_as_a_dead_host_once_the_host_goes_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     site = AlertingCluster(monkeypatch, 4)
@@ -52,7 +52,7 @@ def test_a_machine_whose_gossipd_was_dead_first_does_not_run_any_more(
     assert site.status().endswith("it doesn't answer.")
 
 
-def test_a_return_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recovery_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2)
     site.wait(15)
@@ -63,7 +63,7 @@ def test_a_return_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) ->
     ]
 
 
-def test_after_a_cut_people_read_who_reaches_whom_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_healed_partition_is_reported_once_with_both_sides(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(60)
@@ -87,7 +87,7 @@ def test_an_outage_that_grows_is_described_as_a_whole(monkeypatch: pytest.Monkey
     assert "db fails on 2 of 8 machines since" in site.chat()[-1]
 
 
-def test_nobody_hears_that_a_service_still_fails_whose_check_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_reminder_for_a_check_that_was_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     site.fail(3, db="HTTP 503")
     site.wait(60)
@@ -100,7 +100,7 @@ def test_nobody_hears_that_a_service_still_fails_whose_check_is_gone(monkeypatch
     ]
 
 
-def test_a_machine_that_died_often_an_hour_ago_is_dead_and_does_not_come_and_go(
+def test_a_host_that_flapped_long_ago_is_reported_as_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     site = AlertingCluster(monkeypatch, 4)
@@ -115,7 +115,7 @@ def test_a_machine_that_died_often_an_hour_ago_is_dead_and_does_not_come_and_go(
     assert site.chat()[-1].startswith("m2 is dead since") and site.status() in site.chat()[-1]
 
 
-def test_nobody_hears_that_a_service_still_fails_if_it_was_mended_while_others_restarted(
+def test_no_reminder_for_a_service_that_recovered_while_peers_restarted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     site = AlertingCluster(monkeypatch, 4)
@@ -132,7 +132,9 @@ def test_nobody_hears_that_a_service_still_fails_if_it_was_mended_while_others_r
     assert not [text for text in site.chat() if text.startswith("Still so")]
 
 
-def test_a_message_has_the_address_also_if_its_sender_may_be_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_alert_has_the_address_even_if_its_sender_may_be_partitioned(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(60)
@@ -141,7 +143,7 @@ def test_a_message_has_the_address_also_if_its_sender_may_be_cut_off(monkeypatch
     assert site.chat()[-1].endswith("HTTP 503. Its role is web, its address 10.0.0.2:5001.")
 
 
-def test_a_short_absence_is_no_news_if_a_service_fails_there_later(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_outage_stays_unreported_when_a_check_fails_later(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2, silent=False)
     site.wait(6)
@@ -152,10 +154,10 @@ def test_a_short_absence_is_no_news_if_a_service_fails_there_later(monkeypatch: 
     assert [text.partition(" since")[0] for text in site.chat()] == ["db fails on m2"]
 
 
-def test_nobody_hears_that_a_machine_is_back_that_had_stopped_in_order(
+def test_no_recovery_alert_after_a_graceful_stop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A node that was restarted meanwhile may think that it died."""
+    """A node that restarted in the meantime may mistake the stop for a death."""
     site = AlertingCluster(monkeypatch, 4)
     site.kill(1, 2, silent=False)
     site.stop(3)
@@ -166,7 +168,7 @@ def test_nobody_hears_that_a_machine_is_back_that_had_stopped_in_order(
     assert site.chat() == []
 
 
-def test_nobody_hears_of_a_machine_that_was_replaced_before_others_found_it_dead(
+def test_no_alert_for_a_host_replaced_before_its_death_was_detected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     site = AlertingCluster(monkeypatch, 4)
@@ -179,7 +181,7 @@ def test_nobody_hears_of_a_machine_that_was_replaced_before_others_found_it_dead
     assert site.chat() == []
 
 
-def test_the_end_is_told_once_also_by_a_node_that_was_away_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_was_down_does_not_repeat_a_recovery_alert(monkeypatch: pytest.MonkeyPatch) -> None:
     for away in (1, 2, 3, 4):
         site = AlertingCluster(monkeypatch, 5)
         site.fail(5, db="HTTP 503")
@@ -196,7 +198,7 @@ def test_the_end_is_told_once_also_by_a_node_that_was_away_meanwhile(monkeypatch
         assert [text.partition(" on m5")[0] for text in site.chat()] == ["db fails", "db works again"], away
 
 
-def test_what_a_cut_off_rack_learns_late_is_not_told_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partitioned_rack_does_not_repeat_an_alert_after_healing(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 8)
     site.cut(5, 6, 7, 8)
     site.wait(30)
@@ -207,7 +209,7 @@ def test_what_a_cut_off_rack_learns_late_is_not_told_again(monkeypatch: pytest.M
     assert sum("db fails" in text for text in site.chat()) == 1
 
 
-def test_a_new_machine_repeats_nothing_that_people_heard_from_one_that_has_gone(
+def test_a_new_host_does_not_repeat_the_alert_of_a_departed_sender(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for gone in range(1, 5):
@@ -218,14 +220,14 @@ def test_a_new_machine_repeats_nothing_that_people_heard_from_one_that_has_gone(
         site.wait(60)
         site.add(5)
         site.wait(60)
-        for why in ("HTTP 503", None):  # too short to be told, but all nodes look
+        for why in ("HTTP 503", None):  # too short for an alert, but makes all nodes poll
             site.fail(gone % 4 + 1, web=why)
             site.wait(1)
         site.wait(20)
         assert len(site.chat()) == 1, site.chat()
 
 
-def test_people_hear_of_a_service_that_never_fails_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_service_with_repeated_short_failures_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     for _ in range(8):
         site.fail(3, db="HTTP 503")
@@ -236,7 +238,7 @@ def test_people_hear_of_a_service_that_never_fails_for_long(monkeypatch: pytest.
     assert text.startswith("db fails on m3 again and again since")
 
 
-def test_all_say_the_same_of_a_service_that_fails_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_views_agree_on_a_flapping_service(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 4)
     for _ in range(3):
         site.fail(3, db=None)

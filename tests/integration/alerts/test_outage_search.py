@@ -1,4 +1,4 @@
-"""Random stories of outages: people read what is true, and once."""
+"""In random outage scenarios, every alert is true and is sent once."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from tests.support.alerts.outage_search import generate_steps, run_steps
 
 
 @pytest.mark.parametrize("seed", [6, 10])
-def test_no_message_of_a_random_story_is_wrong(seed: int) -> None:
+def test_a_random_scenario_causes_no_wrong_alert(seed: int) -> None:
     story = run_steps(seed, generate_steps(seed))
     assert story.alerts and not story.problems, "\n".join([*story.lines, *story.problems])
 
 
-def test_the_search_finds_nodes_that_do_not_hear_what_the_others_sent(
+def test_the_search_detects_nodes_that_ignore_delivery_claims(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(IncidentTracker, "record_claim", lambda *_: None)

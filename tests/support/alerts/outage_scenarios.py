@@ -1,4 +1,4 @@
-"""What happens to twelve machines in three racks, and what people should read about it in their chat."""
+"""Outage scenarios for twelve hosts in three racks, each with the alerts that it should cause."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _FOUND = ("member_blacklisted", "member_ill")
 
 
 class HostCluster:
-    """Twelve hosts whose nodes can tell people, and the host of the chat."""
+    """Twelve hosts whose nodes send alerts, and one host for the webhook receiver."""
 
     def __init__(self, lan: HostNetwork) -> None:
         self.lan = lan
@@ -48,7 +48,7 @@ class HostCluster:
             self._chat.wait()
 
     def start(self, *liars: Host) -> None:
-        """Start all nodes. Liars say that they sent messages, and send none."""
+        """Start all nodes. The `liars` claim deliveries, but their alerts are discarded."""
         for host in self.hosts:
             self.run(host, "nowhere" if host in liars else "hook")
         self.lan.wait_all_agree()
@@ -67,12 +67,12 @@ class HostCluster:
         return [by_address[address] for address in rank_senders([*by_address], time.time())]
 
     def messages(self) -> list[dict[str, object]]:
-        """Return what came in the chat since the outage began."""
+        """Return the alerts received since the outage began."""
         posts = map(json.loads, self._posts.read_text().splitlines())
         return [each for each in posts if each["at"] >= self.began]
 
     def found_at(self) -> float:
-        """Return when a node first noticed something."""
+        """Return when any node first detected a failure."""
         first = inf
         for log in self.lan.home.glob("*/*.log"):
             for line in log.read_text().splitlines():
@@ -83,9 +83,9 @@ class HostCluster:
 
 
 class OutageScenario(NamedTuple):
-    """What happens, and how many messages are right in `for_s` seconds; each has one of these words in it.
+    """A fault, and the number of `messages` expected within `for_s` seconds, each containing `expected_text`.
 
-    over: how many others have to say that it is over. If none has to, some may.
+    `recovery_messages` is the number of recovery alerts required in addition. If it is 0, they are ignored.
     """
 
     name: str
@@ -275,7 +275,7 @@ OUTAGES = (
 
 
 class ScenarioOutcome(NamedTuple):
-    """What people read: how many messages about the outage, how many with its cause, and how soon."""
+    """The number of alerts, how many of them named the cause, and the delay of the first after detection."""
 
     messages: int
     right: int
@@ -284,7 +284,7 @@ class ScenarioOutcome(NamedTuple):
 
 
 def run_scenario(lan: HostNetwork, outage: OutageScenario, *, stop_early: bool = False) -> ScenarioOutcome:
-    """Let an outage happen, and return what came in the chat; if hasty, until the message is there."""
+    """Inject a fault and return the outcome. With `stop_early`, return as soon as the alerts have arrived."""
     site = HostCluster(lan)
     try:
         outage.inject(site)

@@ -1,8 +1,8 @@
-"""Plays random stories of outages, and looks for messages that are wrong: `python -m tests.support.alerts.outage_search`.
+"""Search random outage scenarios for wrong alerts: `python -m tests.support.alerts.outage_search`.
 
-A seed gives a story: machines crash, lose power, come and go, are upgraded, replaced and cut off, and
-services fail. Each message has to be true, and to say what `status` says at that moment. Each outage is told
-once, and so is its end.
+Each seed gives a scenario in which hosts crash, lose power, flap, are upgraded, replaced or partitioned, and
+services fail. The invariants: every alert is true, it agrees with `status` at that moment, and each outage
+and each recovery is reported once.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from gossip.core.views import outage_text
 from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 
 _SIZE = 5
-_LATE_S = 12.0  # until nodes notice what a message can't know yet
-_LONG_S = 40.0  # what lasts longer is news
-_FLAPPING_S = 65.0  # a machine that came and went is told as such for so long
-_END_S = 700.0  # then all has been told
+_LATE_S = 12.0  # an alert may be out of date by this much
+_LONG_S = 40.0  # a longer outage must be reported
+_FLAPPING_S = 65.0  # how long a host counts as flapping after its last recovery
+_END_S = 700.0  # all alerts have been sent by then
 
-Key = tuple[int, str]  # a machine, and a service of it or ""
-Step = tuple[float, str, tuple[Any, ...]]  # when, and which method of `Story` to call with what
+Key = tuple[int, str]  # a host, and one of its services or ""
+Step = tuple[float, str, tuple[Any, ...]]  # a time, a method of CheckedCluster, and its arguments
 
 
 class SentAlert(NamedTuple):
@@ -37,11 +37,11 @@ class SentAlert(NamedTuple):
 
 
 class CheckedCluster(AlertingCluster):
-    """A site that knows what is true. Steps that make no sense do nothing."""
+    """A cluster that checks each alert against the ground truth. Impossible steps do nothing."""
 
     def __init__(self, patch: pytest.MonkeyPatch, seed: int) -> None:
         self.alerts: list[SentAlert] = []
-        self.lines: list[str] = []  # what happened, and what people read
+        self.lines: list[str] = []  # the steps and the alerts
         self.problems: list[str] = []
         self.began: dict[Key, list[float]] = {}
         self.ended: dict[Key, list[float]] = {}
@@ -114,23 +114,23 @@ class CheckedCluster(AlertingCluster):
         if self._lasts(key):
             self.ended.setdefault(key, []).append(self.world.now)
 
-    # Laws.
+    # Invariants.
 
-    def post(self, sender: SimulatedNode, order: Any, text: str) -> None:
-        super().post(sender, order, text)
-        self.note(f"  {order.kind}: {text}")
+    def post(self, sender: SimulatedNode, alert: Any, text: str) -> None:
+        super().post(sender, alert, text)
+        self.note(f"  {alert.kind}: {text}")
         own = int(sender.address.host.rpartition(".")[2])
         about = frozenset(
-            (int(each.member.host.rpartition(".")[2]), each.service) for each in order.incidents
+            (int(each.member.host.rpartition(".")[2]), each.service) for each in alert.incidents
         )
-        if not order.is_minority:
-            self.alerts.append(SentAlert(self.world.now, order.kind, about))
+        if not alert.is_minority:
+            self.alerts.append(SentAlert(self.world.now, alert.kind, about))
         for number, service in about:
             if (own in self.apart) == (number in self.apart) and not self._is_true(
-                order.kind, (number, service)
+                alert.kind, (number, service)
             ):
                 self.note(f"that isn't so: {text}", self.problems)
-        for each in read_cluster_state(sender, self.instant().wall).outages if order.kind == "lost" else ():
+        for each in read_cluster_state(sender, self.instant().wall).outages if alert.kind == "lost" else ():
             named = {(int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.hosts}
             if named & about and outage_text.format_outage(each, escape_for_chat) not in text:
                 self.note(
@@ -146,11 +146,13 @@ class CheckedCluster(AlertingCluster):
         return self._lasts(key) or self.was_cut or is_flapping or ended[-1] > now - _LATE_S
 
     def finish(self) -> None:
-        """Judge the whole, once all has been well for long. After a cut both sides tell what they saw."""
+        """Check the sequence of alerts, once all has long been healthy. Skipped after a partition: both sides
+        alert.
+        """
         for key, began in self.began.items() if not self.was_cut else ():
             about = [each for each in self.alerts if key in each.about]
             kinds = "".join(each.kind[0] for each in about)  # of lost, again and back
-            if key[1] and (key[0], "") in self.began:  # that the machine is dead says more
+            if key[1] and (key[0], "") in self.began:  # a death supersedes failing checks
                 continue
             if kinds.replace("la", "l").replace("lb", "").strip("b"):
                 self.note(f"{key} was told like this: {[each.kind for each in about]}", self.problems)
@@ -160,6 +162,7 @@ class CheckedCluster(AlertingCluster):
 
 
 def generate_steps(seed: int) -> list[Step]:
+    """Return the random scenario for `seed`, in chronological order."""
     rng, steps, at = Random(seed), list[Step](), 0.0
     everybody = range(1, _SIZE + 1)
     for _ in range(rng.randint(1, 3)):
@@ -199,15 +202,16 @@ def generate_steps(seed: int) -> list[Step]:
 
 
 def run_steps(seed: int, steps: Sequence[Step]) -> CheckedCluster:
+    """Run a scenario to its end, and return the cluster, whose `problems` lists the violations."""
     with pytest.MonkeyPatch.context() as patch:
-        story = CheckedCluster(patch, seed)
-        began = story.world.now
+        cluster = CheckedCluster(patch, seed)
+        began = cluster.world.now
         for at, what, how in steps:
-            story.wait(max(0.0, began + at - story.world.now))
-            getattr(story, what)(*how)
-        story.wait(_END_S)
-        story.finish()
-    return story
+            cluster.wait(max(0.0, began + at - cluster.world.now))
+            getattr(cluster, what)(*how)
+        cluster.wait(_END_S)
+        cluster.finish()
+    return cluster
 
 
 def main() -> int:
@@ -216,10 +220,10 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=50, metavar="N", help="how many (default 50)")
     args, broke = parser.parse_args(), 0
     for seed in range(args.seed, args.seed + args.seeds):
-        story = run_steps(seed, generate_steps(seed))
-        if story.problems:
+        cluster = run_steps(seed, generate_steps(seed))
+        if cluster.problems:
             broke += 1
-            print(f"WRONG with seed {seed}:", *story.lines, "", *story.problems, "", sep="\n", flush=True)
+            print(f"WRONG with seed {seed}:", *cluster.lines, "", *cluster.problems, "", sep="\n", flush=True)
     print(f"{args.seeds} stories: {broke} with wrong messages")
     return 1 if broke else 0
 

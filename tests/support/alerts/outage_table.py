@@ -1,7 +1,7 @@
-"""Let each outage happen some times, and count the messages: `python -m tests.support.alerts.outage_table [--write FILE]`.
+"""Run each outage scenario repeatedly, and count the alerts: `python -m tests.support.alerts.outage_table`.
 
 With `--write`, the table replaces the text between `<!-- outages -->` and `<!-- end of outages -->` in FILE.
-`--results FILE` keeps what came, and the table has all that is in there.
+`--results FILE` appends the outcomes to FILE, and the table then covers all outcomes in it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.support.hosts.network import create_network, find_skip_reason
 
 
 def run_once(outage: OutageScenario) -> ScenarioOutcome | None:
-    """Let an outage happen in a network of its own; None if that couldn't be made."""
+    """Run a scenario in its own network. Return None if the scenario could not be set up."""
     try:
         with create_network() as lan:
             result = run_scenario(lan, outage)
@@ -46,7 +46,7 @@ def format_row(outage: OutageScenario, outcomes: Sequence[ScenarioOutcome]) -> s
 def merge_results(
     file: Path, results: Sequence[tuple[str, ScenarioOutcome]], took_s: float
 ) -> tuple[list[tuple[str, ScenarioOutcome]], float]:
-    """Add results to those in a file; return all, and how long they took."""
+    """Append results to `file`. Return all results in the file, and the total time that they took."""
     with file.open("a", encoding="utf-8") as out:
         out.writelines(json.dumps([name, *each]) + "\n" for name, each in results)
         out.write(json.dumps(["", took_s]) + "\n")

@@ -1,4 +1,4 @@
-"""Nodes that only decide who tells people of an outage, in a simulated time, with one chat."""
+"""A discrete-event simulation of nodes that run only an AlertScheduler, with one shared receiver."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _WALL = 1_800_000_000.0
 
 
 class Post(NamedTuple):
-    """What came in the chat, when and from whom."""
+    """An alert that the receiver got, with its time and sender."""
 
     at: float
     sender: int
@@ -42,7 +42,9 @@ class Post(NamedTuple):
 
 
 class SchedulerCluster:
-    """Nodes are numbers from 0. A death is found after some three seconds, by each node at another moment."""
+    """Nodes are numbered from 0. Each detects a death after about three seconds, at a slightly different
+    time.
+    """
 
     def __init__(self, size: int, seed: int) -> None:
         self.now = 0.0
@@ -52,12 +54,12 @@ class SchedulerCluster:
         self.schedulers = [AlertScheduler(address) for address in self.nodes]
         self.dead: set[int] = set()
         self.frozen: set[int] = set()
-        self.sides: Callable[[int], int] = lambda node: 0  # who hears whom
+        self.sides: Callable[[int], int] = lambda node: 0  # the side of the partition that a node is on
         self.chat: Callable[[int], str] = lambda node: "takes"
         self.liars: set[int] = set()
-        self.late_s = 0.0  # a busy machine finds deaths so much later
+        self.late_s = 0.0  # extra detection delay, as on a busy host
         self._sending: set[int] = set()
-        self._posted: set[int] = set()  # these don't know yet whether that was taken
+        self._posted: set[int] = set()  # nodes that await the receiver's response
         self._began = dict.fromkeys(range(size), -100.0)
         self._claims: list[tuple[float, int, DeliveryClaim]] = []
         self._lost: list[set[int]] = [set() for _ in self.nodes]
@@ -80,44 +82,44 @@ class SchedulerCluster:
 
     def kill(self, *members: int, is_silent: bool = True) -> None:
         self.dead |= {*members}
-        self._schedule_detection("lost", members, [*range(len(self.nodes))], is_silent=is_silent)
+        self._schedule_detection("record_failure", members, [*range(len(self.nodes))], is_silent=is_silent)
 
     def start(self, *members: int) -> None:
         self.dead -= {*members}
         self._began |= dict.fromkeys(members, self.now)
         self.restart(*members)
-        self._schedule_detection("well", members, [*range(len(self.nodes))])
+        self._schedule_detection("record_recovery", members, [*range(len(self.nodes))])
 
     def restart(self, *members: int) -> None:
-        """Restart nodes so quickly that nobody notices. They know what they had in their snapshots."""
+        """Restart nodes from their snapshots, too quickly for peers to notice."""
         for member in members:
-            kept = json.dumps(to_builtins(self.schedulers[member].snapshot(self._instant())))
+            saved = json.dumps(to_builtins(self.schedulers[member].snapshot(self._instant())))
             self.schedulers[member] = AlertScheduler(self.nodes[member])
             self.schedulers[member].restore(
-                *convert(json.loads(kept), tuple[list[Incident], list[BudgetCharge]]), self._instant()
+                *convert(json.loads(saved), tuple[list[Incident], list[BudgetCharge]]), self._instant()
             )
 
     def upgrade(self, member: int, takes_s: float) -> None:
-        """Stop a node in order, once it has sent what it is sending, and start it again."""
+        """Stop a node gracefully, after any alert in flight, and start it again `takes_s` later."""
         if member in self._posted:
             self.at(self.now + 0.1, lambda: self.upgrade(member, takes_s))
             return
-        kept = self.schedulers[member].snapshot(self._instant())
+        saved = self.schedulers[member].snapshot(self._instant())
         self.dead.add(member)
         for observer in {*range(len(self.nodes))} - self.dead:
             self._lost[observer].add(member)
-            self.schedulers[observer].incidents.leave(self.nodes[member], self._instant())
-        self.at(self.now + takes_s, lambda: self._start_again(member, kept, takes_s))
+            self.schedulers[observer].incidents.record_leave(self.nodes[member], self._instant())
+        self.at(self.now + takes_s, lambda: self._start_again(member, saved, takes_s))
 
-    def _start_again(self, member: int, kept: Any, away_s: float) -> None:
-        """Start a node that was away; it hears what was said in the last minute."""
+    def _start_again(self, member: int, saved: Any, away_s: float) -> None:
+        """Start a node that was down. It receives the claims of the last minute."""
         turns = self.schedulers[member] = AlertScheduler(self.nodes[member])
-        turns.restore(*kept, self._instant())
+        turns.restore(*saved, self._instant())
         began = self._began[member] = self.now
         self.dead.discard(member)
         returned, self._lost[member] = self._lost[member] - self.dead, {*self.dead}
-        self._schedule_detection("well", [*returned], [member])
-        self._schedule_detection("well", [member], [*range(len(self.nodes))])
+        self._schedule_detection("record_recovery", [*returned], [member])
+        self._schedule_detection("record_recovery", [member], [*range(len(self.nodes))])
         for at, sender, claim in self._claims:
             if at > began - 60:
                 self.at(began + self.rng.uniform(0.2, 3), partial(self._receive_claim, turns, sender, claim))
@@ -142,22 +144,28 @@ class SchedulerCluster:
     def cut(self, side: Collection[int]) -> None:
         self.sides = lambda node: node in side
         others = [node for node in range(len(self.nodes)) if node not in side]
-        self._schedule_detection("lost", [*side], others, is_silent=True)
-        self._schedule_detection("lost", others, [*side], is_silent=True)
+        self._schedule_detection("record_failure", [*side], others, is_silent=True)
+        self._schedule_detection("record_failure", others, [*side], is_silent=True)
 
     def heal(self) -> None:
         self.sides = lambda node: 0
         everybody = [*range(len(self.nodes))]
-        self._schedule_detection("well", everybody, everybody)
+        self._schedule_detection("record_recovery", everybody, everybody)
 
     def fail(self, *members: int, **how: Any) -> None:
-        self._schedule_detection("lost", members, [*range(len(self.nodes))], service="web", **how)
+        self._schedule_detection("record_failure", members, [*range(len(self.nodes))], service="web", **how)
 
     def _schedule_detection(
         self, what: str, members: Sequence[int], observers: Sequence[int], **how: Any
     ) -> None:
-        """Let observers notice something, each at its own time. They doubt for a while before a death."""
-        is_death, spread_s = what == "lost" and not how.get("service"), 3.0 if how.get("is_silent") else 0.8
+        """Have each observer call the IncidentTracker method `what` for each member, after a random delay.
+
+        A death is preceded by a suspicion.
+        """
+        is_death, spread_s = (
+            what == "record_failure" and not how.get("service"),
+            3.0 if how.get("is_silent") else 0.8,
+        )
         for member in members:
             takes_s = 0.0 if how.get("service") else self.rng.uniform(0, 2) + (2.5 + self.late_s) * is_death
             for observer in observers:
@@ -179,14 +187,14 @@ class SchedulerCluster:
         lost = self._lost[observer]
         self._suspected[observer].discard(member)
         if (
-            what == "lost"
+            what == "record_failure"
             and member not in self.dead
             and self.sides(member) == self.sides(observer)
             and not how.get("service")
         ):
-            what, how = "well", {}  # it was back before
+            what, how = "record_recovery", {}  # it recovered before the death was detected
         if not how.get("service"):
-            (lost.add if what == "lost" else lost.discard)(member)
+            (lost.add if what == "record_failure" else lost.discard)(member)
         getattr(self.schedulers[observer].incidents, what)(self.nodes[member], self._instant(), **how)
         self.schedulers[observer].due_at = self.now
 
@@ -195,58 +203,58 @@ class SchedulerCluster:
     def _poll(self, node: int, until: float) -> None:
         turns = self.schedulers[node]
         if node not in self.dead | self.frozen | self._sending and turns.due_at <= self.now:
-            scene = self._sender_view(node)
-            for claim in turns.claims_to_repeat(self._instant(), scene.senders):
+            view = self._sender_view(node)
+            for claim in turns.claims_to_repeat(self._instant(), view.senders):
                 self._broadcast(node, claim)
-            order = turns.poll(self._instant(), scene)
-            if order is not None:
-                self._connect(node, order, self.now)
+            alert = turns.poll(self._instant(), view)
+            if alert is not None:
+                self._connect(node, alert, self.now)
         self.at(self.now + 0.5, lambda: self._poll(node, until))
 
     def _sender_view(self, node: int) -> SenderView:
         alive = [each for each in range(len(self.nodes)) if each not in self._lost[node]]
         return SenderView([self.nodes[each] for each in alive], len(alive), len(self._suspected[node]))
 
-    def _connect(self, node: int, order: PendingAlert, began: float, again_s: float = 1.0) -> None:
-        """Reach the chat, and post a message there once that is due."""
+    def _connect(self, node: int, alert: PendingAlert, began: float, again_s: float = 1.0) -> None:
+        """Connect to the receiver, and post the alert after its waiting time."""
         chat = "lies" if node in self.liars else self.chat(node)
         self._sending.add(node)
         if chat == "hangs" and self.now + again_s < began + DELIVERY_TIMEOUT_S:  # TCP tries again
-            self.at(self.now + again_s, lambda: self._connect(node, order, began, 2 * again_s))
+            self.at(self.now + again_s, lambda: self._connect(node, alert, began, 2 * again_s))
         elif chat in ("hangs", "is away", "kills"):
             self._sending.discard(node)
             self.kill(*[node] * (chat == "kills"))
         else:
-            wait_s = max(order.wait_s, HEAL_S * (self.now > began + SEND_S))
-            self.at(self.now + wait_s, lambda: self._post(node, order, chat))
+            wait_s = max(alert.wait_s, HEAL_S * (self.now > began + SEND_S))
+            self.at(self.now + wait_s, lambda: self._post(node, alert, chat))
 
-    def _post(self, node: int, order: PendingAlert, chat: str) -> None:
+    def _post(self, node: int, alert: PendingAlert, chat: str) -> None:
         found = (
             None
             if node in self.dead
-            else self.schedulers[node].refresh(order, self._instant(), self._sender_view(node))
+            else self.schedulers[node].refresh(alert, self._instant(), self._sender_view(node))
         )
         if found is None:
             self._sending.discard(node)
             return
-        order = found
+        alert = found
         if chat != "lies":
-            about = frozenset(self.nodes.index(each.member) for each in order.incidents)
-            self.posts.append(Post(self.now, node, order.kind, about))
+            about = frozenset(self.nodes.index(each.member) for each in alert.incidents)
+            self.posts.append(Post(self.now, node, alert.kind, about))
             self._posted.add(node)
         is_sure = chat in ("takes", "lies")
         self.at(
             self.now + (0.2 if is_sure else SEND_S),
-            lambda: self._finish_sending(node, order, is_sure=is_sure),
+            lambda: self._finish_sending(node, alert, is_sure=is_sure),
         )
 
-    def _finish_sending(self, node: int, order: PendingAlert, *, is_sure: bool) -> None:
+    def _finish_sending(self, node: int, alert: PendingAlert, *, is_sure: bool) -> None:
         self._sending.discard(node)
         self._posted.discard(node)
-        self._broadcast(node, self.schedulers[node].record_sent(order, self._instant(), is_confirmed=is_sure))
+        self._broadcast(node, self.schedulers[node].record_sent(alert, self._instant(), is_confirmed=is_sure))
 
     def claim(self, node: int, kind: AlertKind, *members: int) -> None:
-        """Let a node say that it told people."""
+        """Have a node claim that it sent an alert, without sending one."""
         marks = [incident_fingerprint(self.nodes[member]) for member in members]
         self._broadcast(node, DeliveryClaim(kind, int(1000 * self._instant().wall), True, marks))
 

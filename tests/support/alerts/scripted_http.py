@@ -1,4 +1,4 @@
-"""A web server that answers with whatever bytes a test wants, for checks and messages."""
+"""An HTTP server that sends scripted raw responses, for tests of health checks and alerts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ OK = "HTTP/1.1 200 OK\nContent-Length: 0\n\n"
 
 @contextmanager
 def scripted_servers() -> Iterator[StartServer]:
-    """Give what starts a server with these answers, the last one for all further requests too."""
+    """Yield a function that starts a server with the given responses and returns its URL. The last one
+    repeats.
+    """
     servers = []
 
     def start(*answers: str) -> str:

@@ -1,6 +1,7 @@
-"""Simulated nodes that send messages to a chat, and what each of them shows people meanwhile.
+"""Simulated nodes that send alerts, with access to each node's `status`, history and web summary.
 
-The nodes, what they decide and all sentences are those of real ones. Only time, network and chat are made up.
+The protocol, the notifier and all texts are the real ones. Only the clock, network and receiver are
+simulated.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _CHAT = "exec:true"
 
 
 class AlertingCluster:
-    """A cluster of nodes, m1 and so on, in racks of four. `posts` is what came in the chat, and when."""
+    """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, size: int, seed: int = 1, **names: str) -> None:
         self.world = World(seed)
@@ -69,8 +70,8 @@ class AlertingCluster:
         actor = self.world.add_node(settings, Address.parse(listen))
         self.start(actor)
 
-    def start(self, actor: SimNode, kept: Any = None, happened: Iterable[HistoryEntry] = ()) -> None:
-        self.nodes[actor.address] = SimulatedNode(self, actor, kept, happened)
+    def start(self, actor: SimNode, saved: Any = None, entries: Iterable[HistoryEntry] = ()) -> None:
+        self.nodes[actor.address] = SimulatedNode(self, actor, saved, entries)
 
     def instant(self) -> Instant:
         return self.world.read_clock(self._clock or next(iter(self.world.nodes.values())))
@@ -79,23 +80,23 @@ class AlertingCluster:
         self.world.call_at(self.world.now + after_s, do)
         return Mock()
 
-    def post(self, sender: SimulatedNode, order: Any, text: str) -> None:
+    def post(self, sender: SimulatedNode, alert: Any, text: str) -> None:
         self.posts.append((self.world.now, text))
 
-    # What happens.
+    # Faults.
 
     def wait(self, seconds: float) -> None:
         until = self.world.now + seconds
         while self.world.now < until:
             self.world.run_until(min(until, self.world.now + 0.5))
             for seen in [*self.nodes.values()]:
-                seen.look()
+                seen.poll()
 
     def address(self, number: int) -> Address:
         return Address.parse(f"10.0.0.{number}:5001")
 
     def stop(self, *numbers: int) -> None:
-        """Stop nodes in order, as `systemctl stop` does."""
+        """Stop nodes gracefully, as `systemctl stop` does."""
         for number in numbers:
             self.do(number, "handle_stop")
             self.wait(0.5)
@@ -109,7 +110,7 @@ class AlertingCluster:
         for number in numbers:
             actor = self.world.restart(self.address(number), keep_snapshot=True)
             before = self.nodes[actor.address]
-            self.start(actor, before.kept, before.history)
+            self.start(actor, before.saved, before.history)
 
     def cut(self, *numbers: int) -> None:
         self.world.network.filters.append(isolate({self.address(number) for number in numbers}))
@@ -124,9 +125,9 @@ class AlertingCluster:
 
     def fail(self, number: int, **checks: str | None) -> None:
         for name, why in checks.items():
-            self.do(number, "note_check", name, why)
+            self.do(number, "set_health_check_result", name, why)
 
-    # What people see.
+    # Observations.
 
     def chat(self) -> list[str]:
         return [text for _, text in self.posts]
@@ -147,20 +148,20 @@ class AlertingCluster:
 
 
 class SimulatedNode(FakeNodeApi):
-    """What a simulated node shows, and its notifier."""
+    """The API of a simulated node, with its notifier."""
 
     def __init__(
-        self, site: AlertingCluster, actor: SimNode, kept: Any, happened: Iterable[HistoryEntry]
+        self, site: AlertingCluster, actor: SimNode, saved: Any, entries: Iterable[HistoryEntry]
     ) -> None:
         super().__init__()
         self._site, self._actor, self._life = site, actor, actor.generation
-        self.address, self.kept = actor.address, kept
+        self.address, self.saved = actor.address, saved
         node = actor.node
         known = [each.entry.address for each in actor.snapshot.members] if actor.snapshot is not None else []
-        words = node.membership.last_record_of
-        self.history = History(actor.address, words, self.now.wall, [*happened], known)
+        last_record_of = node.membership.last_record_of
+        self.history = History(actor.address, last_record_of, self.now.wall, [*entries], known)
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
-        self.notifier = Notifier(self, pytest.fail, 1024, kept)  # type: ignore[arg-type]
+        self.notifier = Notifier(self, pytest.fail, 1024, saved)  # type: ignore[arg-type]
         self.notifier.configure([_CHAT])
         self.sending: tuple[float, Any] | None = None
 
@@ -169,25 +170,25 @@ class SimulatedNode(FakeNodeApi):
         return self._site.world.read_clock(self._actor)
 
     @property
-    def _shown(self) -> Any:
+    def _views(self) -> Any:
         return self._actor.node.views
 
     def status(self) -> Any:
-        return self._shown.status() if hasattr(self, "_actor") else super().status()
+        return self._views.status() if hasattr(self, "_actor") else super().status()
 
     def members(self) -> Any:
-        return self._shown.members(self.now)
+        return self._views.members(self.now)
 
     def blacklist(self) -> Any:
-        return self._shown.blacklist(self.now)
+        return self._views.tombstones(self.now)
 
     def alert_senders(self, fingerprint: str) -> Any:
-        return self._shown.senders(fingerprint)
+        return self._views.alert_senders(fingerprint)
 
     def explain(self, address: Address) -> Any:
-        story, history = self._shown.explain(address, self.now), self.history
+        report, history = self._views.explain(address, self.now), self.history
         return replace(
-            story, history=tuple(history.entries_for(address)), healthy_since=history.healthy_since(address)
+            report, history=tuple(history.entries_for(address)), healthy_since=history.healthy_since(address)
         )
 
     def tell(self, event: Any) -> None:
@@ -200,11 +201,11 @@ class SimulatedNode(FakeNodeApi):
         self.history.handle_event(event, self.now.wall)
         self.notifier.handle_event(event)
 
-    def look(self) -> None:
-        """Do what an outbox does, in the time of the world."""
+    def poll(self) -> None:
+        """Do the work of the outbox's greenlet, in simulated time."""
         if not self._actor.alive or self._actor.generation != self._life:
             return
-        self.kept = self.notifier.snapshot()
+        self.saved = self.notifier.snapshot()
         (outbox,) = self.notifier._outboxes.values()
         if self.sending is None:
             if outbox.scheduler.due_at > self.now.mono and not outbox.wakeup.is_set():
@@ -213,24 +214,24 @@ class SimulatedNode(FakeNodeApi):
             outbox._send = self._begin
             outbox._poll()
         elif self.now.mono >= self.sending[0]:
-            (_, order), self.sending = self.sending, None
+            (_, alert), self.sending = self.sending, None
             members = self.members()
-            order = outbox.scheduler.refresh(order, self.now, outbox._cluster_view(members))
-            if order is not None:
-                gone = notifier_module.filter_former_members(self.blacklist())
-                sight = notifier_module.AlertContext(
-                    members, self.now.wall, gone, lambda each: self.explain(each).history
+            alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view(members))
+            if alert is not None:
+                tombstones = notifier_module.filter_former_members(self.blacklist())
+                context = notifier_module.AlertContext(
+                    members, self.now.wall, tombstones, lambda each: self.explain(each).history
                 )
-                said = compose_alert(order, sight)
-                if said.fields["machines"]:
-                    self._site.post(self, order, said.text)
-                outbox._broadcast_claim(outbox.scheduler.record_sent(order, self.now, is_confirmed=True))
+                message = compose_alert(alert, context)
+                if message.fields["machines"]:
+                    self._site.post(self, alert, message.text)
+                outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=True))
 
-    def _begin(self, order: Any) -> None:
-        self.sending = self.now.mono + order.wait_s, order
+    def _begin(self, alert: Any) -> None:
+        self.sending = self.now.mono + alert.wait_s, alert
 
 
 class Outbox(notifier_module._Outbox):
-    def __init__(self, node: Any, mark: str, url: str, open_files: int) -> None:
-        super().__init__(node, mark, url, open_files)
-        assert mark == fingerprint_receivers((_CHAT,))
+    def __init__(self, node: Any, fingerprint: str, url: str, open_files: int) -> None:
+        super().__init__(node, fingerprint, url, open_files)
+        assert fingerprint == fingerprint_receivers((_CHAT,))

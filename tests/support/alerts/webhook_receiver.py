@@ -1,6 +1,6 @@
-"""A chat for test hosts: `hosts_chat.py FILE IP:PORT` takes messages, and writes each as a line of JSON.
+"""A webhook for tests: `webhook_receiver.py FILE IP:PORT` appends each alert to FILE as a line of JSON.
 
-What comes at the path /nowhere is taken and lost.
+Alerts posted to /nowhere are accepted and discarded.
 """
 
 import json

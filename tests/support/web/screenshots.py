@@ -1,4 +1,7 @@
-"""Makes the README's pictures anew: `python -m tests.support.web.screenshots`. It needs Debian's `chromium`."""
+"""Regenerate the README's screenshots: `python -m tests.support.web.screenshots`.
+
+Needs Debian's `chromium`.
+"""
 
 from __future__ import annotations
 

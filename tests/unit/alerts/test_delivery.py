@@ -1,4 +1,4 @@
-"""How a message reaches chats, ntfy and programs, and what nobody may see."""
+"""Delivery of alerts to webhooks, ntfy and programs, and the redaction of their secrets."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ URL = f"https://hooks.slack.com/services/{KEY}"
         ),
     ],
 )
-def test_a_recipient_is_a_url_or_a_program(text: str, recipient: ReceiverSpec) -> None:
+def test_a_receiver_is_a_url_or_a_program(text: str, recipient: ReceiverSpec) -> None:
     assert parse_receiver(text) == recipient
 
 
@@ -79,7 +79,7 @@ def test_a_recipient_is_a_url_or_a_program(text: str, recipient: ReceiverSpec) -
         "https://hooks.slack.com/services/…",
     ],
 )
-def test_a_wrong_one_is_refused_without_its_key(text: str) -> None:
+def test_an_invalid_receiver_is_refused_without_showing_its_secret(text: str) -> None:
     for error in (
         error_of(sets=[f"notify.urls={text}"]),
         error_of(sets=[f'notify.urls=["{text}", "{URL}"]']),
@@ -88,21 +88,21 @@ def test_a_wrong_one_is_refused_without_its_key(text: str) -> None:
         assert not any(part in error for part in KEY.split("/")[2:])
 
 
-def test_several_may_be_one_text() -> None:
+def test_one_string_may_list_several_receivers() -> None:
     text = f" {URL}, ntfy+https://h/t;exec:cat "
     assert load_settings(sets=[f"notify.urls={text}"]).notify.urls == (URL, "ntfy+https://h/t", "exec:cat")
     program = "exec:curl -d @- https://h/a, https://h/b"
     assert load_settings(sets=[f'notify.urls=["{program}"]']).notify.urls == (program,)
 
 
-def test_nobody_sees_more_than_the_host() -> None:
+def test_a_receiver_url_is_displayed_as_its_host_only() -> None:
     urls = load_settings(sets=[f"notify.urls={URL}"]).notify.urls
     assert urls == (URL,) and format_setting(urls) == "https://hooks.slack.com/…"
 
 
 @pytest.mark.parametrize("url", [URL, URL.removeprefix("https://")])
-def test_a_command_without_its_keys_is_still_one(url: str) -> None:
-    """`doctor` reads the settings of a running node so."""
+def test_a_redacted_command_is_still_a_valid_receiver(url: str) -> None:
+    """`doctor` reads a running node's settings in redacted form."""
     (command,) = load_settings(sets=[f"notify.urls=exec:sh -c 'curl -d @- {url}'"]).notify.urls
     assert parse_receiver(format_setting(command)).program == (
         "sh",
@@ -111,13 +111,13 @@ def test_a_command_without_its_keys_is_still_one(url: str) -> None:
     )
 
 
-def test_a_recipient_has_the_same_mark_at_all_nodes_and_no_key_in_it() -> None:
+def test_a_receiver_fingerprint_is_stable_and_reveals_no_secret() -> None:
     assert fingerprint_receivers((URL,)) == fingerprint_receivers(("https://hooks.slack.com/services/other",))
     assert len({*fingerprint_receivers((URL, f"{URL}2", "https://ntfy.sh/x")).split(",")}) == 3
 
 
 class Chat(BaseHTTPRequestHandler):
-    """Takes messages, as strictly as `refuses` says."""
+    """A webhook that records requests, and rejects them as `refuses` specifies."""
 
     got: list[tuple[str, Any, dict[str, str]]]
     refuses = 0
@@ -160,7 +160,7 @@ def post(url: str) -> list[str]:
     return said
 
 
-def test_chats_and_ntfy_get_what_they_take(chat: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_webhooks_and_ntfy_get_a_format_that_they_accept(chat: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert post(f"{chat}/hook?a=b") == ["sending"]
     post(f"ntfy+{chat}/topic")
     monkeypatch.setattr(Chat, "refuses", 400)
@@ -172,7 +172,9 @@ def test_chats_and_ntfy_get_what_they_take(chat: str, monkeypatch: pytest.Monkey
     assert strict == {"text": TEXT.text}
 
 
-def test_who_sends_knows_whether_it_was_taken(chat: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_sender_learns_whether_the_alert_was_delivered(
+    chat: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(Chat, "refuses", 503)
     with pytest.raises(NotDelivered, match="HTTP 503"):
         post(f"{chat}/x")
@@ -191,12 +193,12 @@ def answering() -> Iterator[StartServer]:
 
 
 @pytest.mark.parametrize("status", [301, 307, 308])
-def test_a_message_follows_a_chat_that_has_moved(answering: StartServer, status: int) -> None:
+def test_a_redirect_is_followed(answering: StartServer, status: int) -> None:
     post(f"{answering(f'HTTP/1.1 {status} x{chr(10)}Location: /new?a=b{chr(10) * 2}', OK)}/old")
     assert REQUESTS == [("POST", "/old", "Basic bWU6cGFzcw=="), ("POST", "/new?a=b", "Basic bWU6cGFzcw==")]
 
 
-def test_another_host_gets_no_password(answering: StartServer) -> None:
+def test_a_redirect_to_another_host_drops_the_password(answering: StartServer) -> None:
     new = answering(OK).replace("me:pass@127.0.0.1", "localhost")
     post(answering(f"HTTP/1.1 308 x\nLocation: {new}/\n\n"))
     assert REQUESTS[1:] == [("POST", "/", "")]
@@ -213,7 +215,7 @@ def test_another_host_gets_no_password(answering: StartServer) -> None:
         ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "takes no more messages for 200 s"),
     ],
 )
-def test_what_leads_nowhere_is_no_success(answering: StartServer, answer: str, why: str) -> None:
+def test_an_unusable_redirect_is_a_failure(answering: StartServer, answer: str, why: str) -> None:
     with pytest.raises(NotDelivered, match=why):
         post(answering(answer))
 
@@ -222,27 +224,25 @@ def test_what_leads_nowhere_is_no_success(answering: StartServer, answer: str, w
     ("answer", "why"),
     [("", "without an answer"), ("220 mail\n", "no HTTP"), ("HTTP/1.1 103 x\n\n" * 30, "no HTTP")],
 )
-def test_what_answers_otherwise_may_have_taken_it(answering: StartServer, answer: str, why: str) -> None:
+def test_an_invalid_response_means_maybe_delivered(answering: StartServer, answer: str, why: str) -> None:
     with pytest.raises(MaybeDelivered, match=why):
         post(answering(answer))
 
 
-def test_an_address_that_leads_nowhere_is_passed_over(
-    answering: StartServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As IPv6 often does, which comes first."""
+def test_an_unresponsive_address_is_skipped(answering: StartServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This is common with IPv6 addresses, which are tried first."""
     url = answering(OK)
     look_up = cooperative.getaddrinfo
     monkeypatch.setattr(
         cooperative, "getaddrinfo", lambda _, *how: look_up("127.0.0.2", *how) + look_up("127.0.0.1", *how)
     )
     place = "127.0.0.2", int(url.rpartition(":")[2])
-    with socket.create_server(place, backlog=0), socket.create_connection(place):  # it answers nobody else
+    with socket.create_server(place, backlog=0), socket.create_connection(place):  # the backlog is full
         post(url)
     assert len(REQUESTS) == 1
 
 
-def test_what_comes_before_an_answer_is_none(answering: StartServer) -> None:
+def test_interim_responses_are_skipped(answering: StartServer) -> None:
     post(answering(f"HTTP/1.1 100 x\n\nHTTP/1.1 103 x\nLink: </a>\n\n{OK}"))
 
 
@@ -254,7 +254,7 @@ def test_what_comes_before_an_answer_is_none(answering: StartServer) -> None:
         (f"Retry-After: {formatdate(0, usegmt=True)}", ""),
     ],
 )
-def test_a_chat_that_has_had_too_many_gets_it_later(answering: StartServer, headers: str, body: str) -> None:
+def test_http_429_is_retried_after_the_delay(answering: StartServer, headers: str, body: str) -> None:
     began = time.monotonic()
     post(answering(f"HTTP/1.1 429 x\nContent-Length: {len(body)}\n{headers or 'A: b'}\n\n{body}", OK))
     assert len(REQUESTS) == 2
@@ -277,7 +277,7 @@ def test_a_program_reads_the_text(tmp_path: Path) -> None:
         'test "${#GOSSIPD_JSON}" -gt 20000',
     ],
 )
-def test_a_program_may_do_as_it_likes(script: str) -> None:
+def test_a_program_may_ignore_its_input_write_a_lot_or_leave_a_child(script: str) -> None:
     """It reads the whole text to its end or not at all, writes much, or leaves a child behind."""
     machines = [{"name": "\U0001f600" * 64, "why": "ü" * 64}] * 100
     message = AlertMessage("x" * 1999, {"event": "lost", "machines": machines})
@@ -296,8 +296,8 @@ def test_a_program_may_do_as_it_likes(script: str) -> None:
         (f"echo no answer from {URL} >&2; exit 1", "exit status 1: no answer from https://hooks.slack.com/…"),
     ],
 )
-def test_a_program_that_fails_says_why(script: str, why: str) -> None:
-    get_hub().loop.install_sigchld()  # as after another program: from then on it takes every exit status
+def test_a_failing_program_reports_its_reason(script: str, why: str) -> None:
+    get_hub().loop.install_sigchld()  # as after an earlier subprocess: gevent then reaps every child
     with pytest.raises(NotDelivered) as caught:
         post(f"exec:sh -c '{script}'")
     assert str(caught.value) == why
@@ -311,7 +311,7 @@ def test_a_program_that_fails_says_why(script: str, why: str) -> None:
         (URL, "'notify.urls=https://hooks.slack.com/…'"),
     ],
 )
-def test_a_recipient_alone_is_told_where_it_belongs(
+def test_a_bare_receiver_argument_gets_a_usage_hint(
     word: str, right: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:

@@ -1,4 +1,4 @@
-"""Chats that can't run here: each takes only what its documents allow, and hears of any outage."""
+"""Fakes of chat services that cannot run locally. Each accepts only what its documentation allows."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from gossip.net import http_client
 
 
 class Refused(Exception):
-    """What a chat answers instead of taking a message."""
+    """A chat service's rejection of a message."""
 
 
 def refuse_if(is_wrong: object, status: int = 400) -> None:
@@ -58,7 +58,7 @@ def mattermost(_: str, body: dict[str, Any]) -> str:
 
 
 def teams(_: str, body: dict[str, Any]) -> str:
-    """It takes 28 KB of anything, and shows cards."""
+    """Accept any JSON up to 28 KB, but display only cards."""
     refuse_if(len(json.dumps(body)) > 28_000, 413)
     cards = [each["content"] for each in body.get("attachments", [])]
     return str(cards[0]["body"][0]["text"]) if cards and cards[0]["type"] == "AdaptiveCard" else ""
@@ -85,7 +85,7 @@ HEARD: list[str] = []
 
 @pytest.fixture
 def chats(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Answer for all chats, wherever they are."""
+    """Route the requests for all chat services to the fakes."""
 
     def answer(environ: dict[str, Any], start: Callable[..., object]) -> list[bytes]:
         host, path = environ["HTTP_HOST"], f"{environ['PATH_INFO']}?{environ['QUERY_STRING']}".rstrip("?")
@@ -111,7 +111,7 @@ def chats(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def outage_of(names: list[str]) -> AlertMessage:
-    """Return what is said if on each of these machines a service of its own fails."""
+    """Return the alert for an outage in which a different service fails on each host."""
     views = {
         Address("10.0.0.7", 5001 + number): MemberView(
             str(Address("10.0.0.7", 5001 + number)), 0, 1, 0, 0, name=name, ill=f"{name} fails"
@@ -124,7 +124,7 @@ def outage_of(names: list[str]) -> AlertMessage:
 
 @pytest.mark.parametrize("url", CHATS)
 @pytest.mark.parametrize("mark", ["x", "ü", "\U0001f600"])
-def test_an_outage_is_told_whole_however_much_fails(chats: None, url: str, mark: str) -> None:
+def test_every_receiver_accepts_an_outage_of_any_size(chats: None, url: str, mark: str) -> None:
     for count in (1, 100):
         told = outage_of([f"service-{number}-{mark * 40}" for number in range(count)])
         send_alert(parse_receiver(f"http://{url}"), lambda told=told: told)

@@ -1,4 +1,4 @@
-"""Where only a proxy leads outside, messages at https go through it, and all else goes as before."""
+"""HTTPS alerts go through the environment's proxy; all other requests connect directly."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ASKED: list[bytes] = []
 
 @pytest.fixture
 def chat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A chat at https, which answers to a name only."""
+    """An HTTPS webhook whose certificate is valid only for a host name."""
     ca, context = tmp_path / "ca.pem", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     named_ca("Ours").cert_pem.write_to_path(ca)
     named_ca("Ours").issue_cert(SITE).configure_cert(context)
@@ -88,7 +88,9 @@ def test_a_message_goes_through_the_proxy(chat: str, proxy: str, monkeypatch: py
 @pytest.mark.parametrize(
     "named", ["http://127.0.0.1:{port}", "127.0.0.1:{port}", "socks5://127.0.0.1:1", "x y"]
 )
-def test_one_that_leads_nowhere_is_left_out(chat: str, named: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_broken_proxy_falls_back_to_a_direct_connection(
+    chat: str, named: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("https_proxy", named.format(port=free_ports(1)[0]))
     post(chat)
     assert ASKED == [b"the chat"]

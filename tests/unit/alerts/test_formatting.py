@@ -1,4 +1,4 @@
-"""What people read: the right cause in one sentence, whatever members call themselves."""
+"""The text of alerts: it names the cause, fits the size limits, and escapes members' names."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NOW = Instant(1_800_000_000.0 + 12 * 60, 1000.0)  # 08:00 UTC, and twelve minute
 def view(
     number: int, why: str = "", ill: dict[str, str] | None = None, name: str | None = None
 ) -> MemberView:
-    """Show a machine of twelve, four in each rack; dead for a reason, ill or well."""
+    """Return the view of one of twelve hosts, in racks of four: dead for a reason, unhealthy, or healthy."""
     name = f"web-{number}" if name is None else name
     tags = {"rack": "abc"[(number - 1) // 4], "role": "web"}
     failing = tuple(FailingCheck(service, 1, reason) for service, reason in (ill or {}).items())
@@ -41,8 +41,8 @@ def view(
     )
 
 
-def said(lost: Sequence[MemberView], kind: str = "lost", **more: object) -> str:
-    """Return the message about these; all others of the twelve live."""
+def alert_for(lost: Sequence[MemberView], kind: str = "lost", **more: object) -> str:
+    """Return the alert about these hosts. The rest of the twelve are alive."""
     names = {view.entry.address for view in lost}
     others = [each for each in map(view, range(1, 13)) if each.entry.address not in names]
     incidents = [
@@ -54,8 +54,8 @@ def said(lost: Sequence[MemberView], kind: str = "lost", **more: object) -> str:
         incident.recovered_at = 280.0 + 720 if kind == "back" else None
         incident.deliveries["lost"] = Delivery(300.0, others[0].entry.address)
     dead = [each for each in lost if each.tombstone_status == "dead"]
-    sight = AlertContext([*lost, *others], NOW.wall, dead)
-    return compose_alert(PendingAlert(kind, incidents, **more), sight).text  # type: ignore[arg-type]
+    context = AlertContext([*lost, *others], NOW.wall, dead)
+    return compose_alert(PendingAlert(kind, incidents, **more), context).text  # type: ignore[arg-type]
 
 
 RACK_B = [view(number, "timeout") for number in range(5, 9)]
@@ -66,12 +66,12 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
     [
         (
             [view(number, "timeout") for number in range(5, 13)],
-            {"is_few": True},
+            {"is_minority": True},
             "Rack a can't reach the 8 others, such as web-5, since 08:00 UTC.",
         ),
         (
             [view(number, "timeout") for number in (2, 4, 6, 8, 10, 12)],
-            {"is_few": True},
+            {"is_minority": True},
             "6 of 12 machines, among them web-1, can't reach the 6 others, such as web-2, since 08:00 UTC.",
         ),
         (
@@ -85,20 +85,20 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
         ([view(3), view(5)], {"kind": "back"}, "web-3 and web-5 are back after 12 minutes."),
         (
             [view(3, "timeout")],
-            {"left_out": {view(4).entry.address: 2, view(5).entry.address: 1}},
+            {"suppressed": {view(4).entry.address: 2, view(5).entry.address: 1}},
             "web-3 is dead since 08:00 UTC: it doesn't answer. Its role is web, its address 10.0.0.3:5001. "
             "11 of 12 with role web still work. 3 other failures on web-4 and 1 other machine were left out.",
         ),
         (
             RACK_B,
-            {"kind": "again", "first": view(1).entry.address},
+            {"kind": "again", "first_sender": view(1).entry.address},
             "Still so after 12 minutes: Rack b is cut off since 08:00 UTC: 4 of 12 machines, "
             "among them web-5. 8 of 12 with role web still work. web-1 says that it told you.",
         ),
     ],
 )
-def test_a_message_names_the_cause(lost: list[MemberView], more: dict[str, object], text: str) -> None:
-    assert said(lost, **more) == text  # type: ignore[arg-type]
+def test_an_alert_names_the_cause(lost: list[MemberView], more: dict[str, object], text: str) -> None:
+    assert alert_for(lost, **more) == text  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,9 @@ def test_a_message_names_the_cause(lost: list[MemberView], more: dict[str, objec
         ("web", "web fails on web-3 again and again since", "web fails on web-3 since"),
     ],
 )
-def test_who_came_and_went_and_is_dead_now_is_dead(service: str, often: str, now: str) -> None:
+def test_a_host_that_flapped_and_then_stayed_down_is_reported_as_dead(
+    service: str, often: str, now: str
+) -> None:
     lost = view(3, "" if service else "timeout")
     incident = Incident(lost.entry.address, service, True, 280.0, NOW.wall, 280.0, failure_count=3)
     past = [
@@ -117,16 +119,16 @@ def test_who_came_and_went_and_is_dead_now_is_dead(service: str, often: str, now
         for kind, failing in (("well", {}), ("ill", {"web": ""}))
     ]
     for at, text in ((300.0, often), (600.0, now)):
-        sight = AlertContext([lost, view(1)], NOW.wall + at - 300, history_of=lambda _: past)
-        assert compose_alert(PendingAlert("lost", [incident], refreshed_at=at), sight).text.startswith(text)
+        context = AlertContext([lost, view(1)], NOW.wall + at - 300, history_of=lambda _: past)
+        assert compose_alert(PendingAlert("lost", [incident], refreshed_at=at), context).text.startswith(text)
 
 
-def test_people_hear_of_more_failures_even_if_these_have_no_name() -> None:
+def test_additional_unnamed_failures_are_described() -> None:
     ill = replace(view(2, ill={"web": "HTTP 503"}), more_failing=7)
     incident = Incident(ill.entry.address, member_text.UNNAMED_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
     for kind, text in (("lost", "7 other services fail on web-2 since"), ("back", "All other services work")):
-        sight = AlertContext([ill, view(1)], NOW.wall)
-        assert compose_alert(PendingAlert(kind, [incident]), sight).text.startswith(text)  # type: ignore[arg-type]
+        context = AlertContext([ill, view(1)], NOW.wall)
+        assert compose_alert(PendingAlert(kind, [incident]), context).text.startswith(text)  # type: ignore[arg-type]
 
 
 def test_long_names_that_differ_at_their_ends_can_be_told_apart() -> None:
@@ -153,8 +155,8 @@ def test_a_common_name_stays_as_it_is() -> None:
         "`x`",
     ],
 )
-def test_a_name_means_nothing_to_a_chat(name: str) -> None:
-    for text in (said([view(3, "refused", name=name)]), said([view(2, ill={name: name})])):
+def test_a_name_cannot_become_markup_a_mention_or_a_link(name: str) -> None:
+    for text in (alert_for([view(3, "refused", name=name)]), alert_for([view(2, ill={name: name})])):
         assert name not in text
         assert not re.search(r"[@<>*`\[\]]|://|\.[a-z]|(?<![a-z])_", text)
 
@@ -167,14 +169,14 @@ def test_a_name_is_short_and_on_one_line(name: str) -> None:
 
 @pytest.mark.parametrize(("kind", "rest"), [("lost", "fail"), ("again", "fail"), ("back", "work again")])
 @pytest.mark.parametrize("mark", ["x", "ü", "\U0001f600", "\U000e0100", "@"])
-def test_a_message_fits_into_any_chat_and_counts_what_it_leaves_out(kind: str, rest: str, mark: str) -> None:
+def test_an_alert_fits_all_size_limits_and_counts_what_it_omits(kind: str, rest: str, mark: str) -> None:
     """Discord takes 2,000 characters, and ntfy 4,096 bytes."""
     name = mark * 64
     services = [f"s{number}{mark}" for number in range(200)]
     every = {f"all{mark}": ""}
     lost = [view(3, ill=every | dict.fromkeys(services, name), name=name), view(4, ill=every, name=name)]
-    more = {"first": view(1).entry.address} if kind == "again" else {}
-    text = said([view(2, "timeout"), *lost], kind, **more)
+    more = {"first_sender": view(1).entry.address} if kind == "again" else {}
+    text = alert_for([view(2, "timeout"), *lost], kind, **more)
     assert len(text.encode()) <= 2000
     first, *others = re.split(r"(?<=\.) ", text.removeprefix("Still so after 12 minutes: "))
     assert first.startswith("web-2 is ")
@@ -186,7 +188,7 @@ def test_a_message_fits_into_any_chat_and_counts_what_it_leaves_out(kind: str, r
 
 
 @pytest.mark.parametrize("mark", ["x", "\U0001f600"])
-def test_what_happened_while_the_chat_was_away_fits_into_one_message(mark: str) -> None:
+def test_the_backlog_of_an_unreachable_receiver_fits_into_one_alert(mark: str) -> None:
     dead = [
         replace(view(2, "timeout", name=f"{number}-{mark * 60}"), address=f"10.1.{number}.1:5001")
         for number in range(1, 40)
@@ -195,8 +197,8 @@ def test_what_happened_while_the_chat_was_away_fits_into_one_message(mark: str) 
         Incident(each.entry.address, "", False, 0.0, NOW.wall - 100 * nth, 0.0)
         for nth, each in enumerate(dead)
     ]
-    sight = AlertContext([view(1)], NOW.wall, dead)
-    text = compose_alert(PendingAlert("lost", incidents), sight).text
+    context = AlertContext([view(1)], NOW.wall, dead)
+    text = compose_alert(PendingAlert("lost", incidents), context).text
     found = re.search(r"And (\d+) other machines\. 1 of 40 with role web still works\.", text)
     assert len(text.encode()) <= 2000 and text.startswith("1-") and found is not None
     assert text.count(" is dead since ") + int(found[1]) == len(dead)

@@ -1,4 +1,4 @@
-"""Who tells people of an outage, and when: many nodes in a simulated time, with chance drawn from a seed."""
+"""Which node sends an alert, and when: many schedulers in simulated time, with seeded randomness."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ from tests.support.alerts.scheduler_cluster import SchedulerCluster
 
 OWN, LIAR, OTHER = (Address(f"10.0.0.{number}", 5001) for number in (1, 2, 3))
 
-Story = Callable[[SchedulerCluster], object]
+Scenario = Callable[[SchedulerCluster], object]
 
 
-def says(story: Story, until: float = 140.0, size: int = 12) -> list[list[str]]:
-    """Tell a story with several seeds, and return what came in the chat each time."""
+def run_with_seeds(scenario: Scenario, until: float = 140.0, size: int = 12) -> list[list[str]]:
+    """Run a scenario with several seeds, and return the alerts that the receiver got in each run."""
     found = []
     for seed in range(4):
         stage = SchedulerCluster(size, seed)
-        story(stage)
+        scenario(stage)
         stage.run(until)
         found.append([post.kind for post in stage.posts])
     return found
 
 
-def comes_and_goes(stage: SchedulerCluster) -> None:
+def flaps(stage: SchedulerCluster) -> None:
     for nth in range(6):
         stage.at(20 * nth, lambda: stage.kill(3))
         stage.at(20 * nth + 10, lambda: stage.start(3))
 
 
-def comes_and_goes_and_stays(stage: SchedulerCluster) -> None:
-    comes_and_goes(stage)
+def flaps_then_recovers(stage: SchedulerCluster) -> None:
+    flaps(stage)
     stage.at(120, lambda: stage.start(3))
 
 
@@ -49,7 +49,7 @@ def all_restart_during_an_outage(stage: SchedulerCluster) -> None:
 
 
 def all_others_are_upgraded(stage: SchedulerCluster) -> None:
-    """One after the other, at any time; each is away for a moment, or for longer than anybody remembers."""
+    """A rolling upgrade. Each node is down briefly, or for longer than claims are replayed."""
     stage.kill(3, is_silent=stage.rng.random() < 0.5)
     at = stage.rng.uniform(0, 40)
     for node in stage.rng.sample(range(3), 3):
@@ -59,76 +59,76 @@ def all_others_are_upgraded(stage: SchedulerCluster) -> None:
     stage.at(max(60, at), lambda: stage.start(3))
 
 
-def chat_is_away(stage: SchedulerCluster) -> None:
+def receiver_is_down(stage: SchedulerCluster) -> None:
     stage.chat = lambda node: "is away" if stage.now < 100 else "takes"
     stage.kill(3)
 
 
-def chat_is_away_and_the_machine_is_back(stage: SchedulerCluster) -> None:
-    chat_is_away(stage)
+def receiver_is_down_until_the_host_recovers(stage: SchedulerCluster) -> None:
+    receiver_is_down(stage)
     stage.at(50, lambda: stage.start(3))
 
 
-def only_some_reach_the_chat(side: range, some: range) -> Story:
-    """Cut off a side for a minute. The others' calls to the chat hang, and come through when it heals."""
+def only_some_reach_the_receiver(side: range, some: range) -> Scenario:
+    """Partition one side for a minute. Requests from the side without the receiver hang until it heals."""
 
-    def story(stage: SchedulerCluster) -> None:
+    def scenario(stage: SchedulerCluster) -> None:
         stage.chat = lambda node: "takes" if node in some or stage.now >= 60 else "hangs"
         stage.cut(side)
         stage.at(60, stage.heal)
 
-    return story
+    return scenario
 
 
 def one_is_offline(stage: SchedulerCluster) -> None:
-    """It can't reach the chat either, until the network heals; then the chat is there before the others."""
+    """The host cannot reach the receiver either. After healing, it reaches the receiver before its peers."""
     stage.chat = lambda node: "is away" if node == 5 and stage.now < 60 else "takes"
     stage.cut({5})
     stage.at(60, stage.heal)
 
 
 def one_is_offline_again_and_again(stage: SchedulerCluster) -> None:
-    """It sees all others come and go, and it is the one that does."""
+    """The flapping host sees all its peers flap."""
     stage.chat = lambda node: "is away" if node == 5 and stage.now % 24 < 12 else "takes"
     for nth in range(4):
         stage.at(24 * nth, lambda: stage.cut({5}))
         stage.at(24 * nth + 12, stage.heal)
 
 
-def nobody_knows_whether_it_came(stage: SchedulerCluster) -> None:
+def delivery_is_unconfirmed(stage: SchedulerCluster) -> None:
     stage.chat = lambda node: "takes, but does not say so"
     stage.kill(3)
 
 
 @pytest.mark.parametrize(
-    ("story", "messages"),
+    ("scenario", "messages"),
     [
         (lambda stage: stage.kill(3), ["lost"]),
         (lambda stage: stage.kill(1, 2, 3, 4), ["lost"]),
         (lambda stage: (stage.kill(3), stage.at(3, lambda: stage.kill(4))), ["lost"]),
         (lambda stage: stage.fail(1, 2, 3), ["lost"]),
-        (lambda stage: stage.cut(range(6)), ["lost", "lost"]),  # each half for itself
+        (lambda stage: stage.cut(range(6)), ["lost", "lost"]),  # one alert from each half
         (lambda stage: (stage.cut(range(6)), stage.at(60, stage.heal)), ["lost", "lost", "back"]),
-        (only_some_reach_the_chat(range(6), range(6)), ["lost", "back"]),
-        (only_some_reach_the_chat(range(4), range(4)), ["lost", "back"]),
-        (only_some_reach_the_chat(range(4), range(4, 12)), ["lost", "back"]),
+        (only_some_reach_the_receiver(range(6), range(6)), ["lost", "back"]),
+        (only_some_reach_the_receiver(range(4), range(4)), ["lost", "back"]),
+        (only_some_reach_the_receiver(range(4), range(4, 12)), ["lost", "back"]),
         (lambda stage: (stage.kill(3, is_silent=False), stage.at(12, lambda: stage.start(3))), []),
         (lambda stage: stage.kill(3, is_silent=False), ["lost"]),
         (all_restart_during_an_outage, ["lost", "back"]),
         (lambda stage: (stage.kill(3), stage.at(15, lambda: stage.start(3))), ["lost", "back"]),
-        (comes_and_goes, ["lost"]),
-        (chat_is_away, ["lost"]),
-        (chat_is_away_and_the_machine_is_back, ["back"]),
+        (flaps, ["lost"]),
+        (receiver_is_down, ["lost"]),
+        (receiver_is_down_until_the_host_recovers, ["back"]),
         (one_is_offline, ["lost", "back"]),
         (one_is_offline_again_and_again, ["lost"]),
-        (nobody_knows_whether_it_came, ["lost", "again"]),
+        (delivery_is_unconfirmed, ["lost", "again"]),
     ],
 )
-def test_one_outage_is_one_message(story: Story, messages: list[str]) -> None:
-    assert says(story) == [messages] * 4
+def test_one_outage_causes_one_alert(scenario: Scenario, messages: list[str]) -> None:
+    assert run_with_seeds(scenario) == [messages] * 4
 
 
-def test_people_read_the_same_whoever_has_restarted_meanwhile() -> None:
+def test_restarts_do_not_change_which_alerts_are_sent() -> None:
     for seed in range(150):
         stage = SchedulerCluster(4, seed)
         all_others_are_upgraded(stage)
@@ -136,14 +136,15 @@ def test_people_read_the_same_whoever_has_restarted_meanwhile() -> None:
         assert [post.kind for post in stage.posts] in (["lost", "back"], ["lost", "again", "back"]), seed
 
 
-def test_a_machine_that_has_become_steady_is_back_soon_and_not_reported_again() -> None:
-    assert says(comes_and_goes_and_stays, until=420) == [["lost", "back"]] * 4
+def test_a_host_that_stops_flapping_soon_gets_a_recovery_alert_and_no_reminder() -> None:
+    assert run_with_seeds(flaps_then_recovers, until=420) == [["lost", "back"]] * 4
 
 
-def test_a_machine_that_comes_and_goes_is_not_back_before_it_stays() -> None:
-    """After its first death, nodes are more patient, and call it dead less often or never.
+def test_a_flapping_host_gets_no_recovery_alert_until_it_is_stable() -> None:
+    """After its first death, timeouts grow, so the host is declared dead less often or never.
 
-    Rarely, two count differently, and then each says that it is back: nobody believes who speaks too early.
+    Rarely, two nodes count its failures differently. Both then report the recovery, because a claim
+    that comes too early is not trusted.
     """
     twice = 0
     for seed in range(60):
@@ -190,7 +191,7 @@ def test_a_member_that_invents_failing_services_has_a_budget_and_the_rest_is_cou
     assert about_other[0] < 310 and about_other[3][LIAR] > 50 * (not restarts)
 
 
-def test_a_machine_whose_services_failed_all_day_can_still_die() -> None:
+def test_a_death_is_reported_after_the_service_budget_is_exhausted() -> None:
     budget, sent = AlertBudget(), Instant(1_800_000_000.0, 0.0)
     incidents = IncidentTracker()
     incidents.record_failure(LIAR, sent, "web")
@@ -202,7 +203,7 @@ def test_a_machine_whose_services_failed_all_day_can_still_die() -> None:
     assert budget.allowed_at(web) > 0.0 > budget.allowed_at(death)
 
 
-def test_a_machine_that_is_drained_just_after_its_return_is_said_to_be_back() -> None:
+def test_a_host_drained_just_after_recovering_gets_a_recovery_alert() -> None:
     turns, scene, messages = AlertScheduler(OWN), SenderView([OWN], 9), []
     for second in range(90):
         now = Instant(1_800_000_000.0 + second, float(second))
@@ -220,9 +221,7 @@ def test_a_machine_that_is_drained_just_after_its_return_is_said_to_be_back() ->
 
 
 @pytest.mark.parametrize(("still_fails", "follow"), [(True, []), (False, ["back"])])
-def test_people_know_what_fails_on_a_machine_that_restarts_in_order(
-    still_fails: bool, follow: list[str]
-) -> None:
+def test_a_graceful_restart_does_not_repeat_a_service_alert(still_fails: bool, follow: list[str]) -> None:
     turns, scene, messages = AlertScheduler(OWN), SenderView([OWN], 9), []
     for second in range(200):
         now = Instant(1_800_000_000.0 + second, float(second))
@@ -242,12 +241,12 @@ def test_people_know_what_fails_on_a_machine_that_restarts_in_order(
     assert messages == [("lost", False), *((kind, True) for kind in follow)]
 
 
-def test_a_rack_that_is_away_for_long_is_told_three_times() -> None:
+def test_a_long_rack_outage_causes_failure_reminder_and_recovery_alerts() -> None:
     def rack(stage: SchedulerCluster) -> None:
         stage.kill(1, 2, 3, 4)
         stage.at(600, lambda: stage.start(1, 2, 3, 4))
 
-    assert says(rack, until=700) == [["lost", "again", "back"]] * 4
+    assert run_with_seeds(rack, until=700) == [["lost", "again", "back"]] * 4
 
 
 def test_a_sender_that_dies_in_its_turn_is_reported_with_the_others() -> None:
@@ -260,7 +259,7 @@ def test_a_sender_that_dies_in_its_turn_is_reported_with_the_others() -> None:
         assert post.about == stage.dead and len(stage.dead) == 2
 
 
-def test_a_liar_that_sends_first_delays_a_message_but_does_not_prevent_it() -> None:
+def test_a_false_claim_delays_an_alert_but_does_not_suppress_it() -> None:
     for seed in range(4):
         honest, stage = SchedulerCluster(12, seed), SchedulerCluster(12, seed)
         honest.kill(3)
@@ -292,7 +291,7 @@ def one_dies_while_another_waits_for_its_budget(stage: SchedulerCluster) -> None
 
 
 @pytest.mark.parametrize(
-    ("story", "kind", "at"),
+    ("scenario", "kind", "at"),
     [
         (lambda stage: stage.kill(3), "lost", 8),
         (lambda stage: stage.kill(3, is_silent=False), "lost", 8),
@@ -301,20 +300,22 @@ def one_dies_while_another_waits_for_its_budget(stage: SchedulerCluster) -> None
         (one_dies_while_another_waits_for_its_budget, "lost", 103),
     ],
 )
-def test_who_claims_before_its_turn_is_not_believed(story: Story, kind: AlertKind, at: float) -> None:
+def test_a_claim_before_the_senders_turn_is_not_trusted(
+    scenario: Scenario, kind: AlertKind, at: float
+) -> None:
     honest, stage = SchedulerCluster(12, 0), SchedulerCluster(12, 0)
-    story(honest)
+    scenario(honest)
     honest.run(200)
     told = [(post.sender, post.kind) for post in honest.posts]
     assert kind in dict(told).values()
-    story(stage)
+    scenario(stage)
     for liar in {*range(12)} - {3, 4, *dict(told)}:
         stage.at(at, lambda liar=liar: stage.claim(liar, kind, 3))
     stage.run(200)
     assert [(post.sender, post.kind) for post in stage.posts] == told
 
 
-def test_a_liar_that_fails_since_yesterday_moves_no_turn() -> None:
+def test_a_backdated_failure_does_not_change_the_sender_order() -> None:
     honest = SchedulerCluster(12, 0)
     honest.kill(3)
     honest.run(20)
@@ -329,7 +330,7 @@ def test_a_liar_that_fails_since_yesterday_moves_no_turn() -> None:
 
 
 @pytest.mark.parametrize("honest", [False, True])
-def test_a_node_that_was_away_believes_who_was_there_unless_that_is_a_single_one(honest: bool) -> None:
+def test_a_restarted_node_trusts_missed_claims_only_with_several_witnesses(honest: bool) -> None:
     turns, scene, messages = AlertScheduler(OWN), SenderView([OWN, LIAR], 9), []
     sender = Address("10.0.0.9", 5001)
     for second in range(60):
@@ -355,10 +356,10 @@ def test_a_node_that_was_away_believes_who_was_there_unless_that_is_a_single_one
 
 
 @pytest.mark.parametrize(("started", "messages"), [(20.0, ["lost"]), (0.0, [])])
-def test_a_service_is_reported_only_if_all_others_were_away_as_well(
+def test_a_restarted_node_reports_a_service_only_if_all_peers_were_down_too(
     started: float, messages: list[str]
 ) -> None:
-    """Then nobody says that people know of it. Who was there may have heard it from one that has gone."""
+    """No peer then claims an alert. A peer that stayed up may have had the claim from a departed sender."""
     turns, scene, found = AlertScheduler(OWN), SenderView([OWN, LIAR], 9), []
     for second in range(150):
         now = Instant(1_800_000_000.0 + second, float(second))

@@ -1,4 +1,4 @@
-"""Checks of this machine's services: what they find, and who hears of it."""
+"""Health checks: their definitions, their results, and how the results spread to other members."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OFTEN = HealthSettings(every_s=0.02, timeout_s=5.0)
         ("exec:/bin/disk-ok 'a b'", CheckSpec("exec", program=("/bin/disk-ok", "a b"))),
     ],
 )
-def test_a_check_is_a_web_address_a_port_or_a_program(text: str, check: CheckSpec) -> None:
+def test_a_check_is_a_url_a_tcp_port_or_a_program(text: str, check: CheckSpec) -> None:
     assert parse_check(text) == check
 
 
@@ -47,13 +47,13 @@ def test_a_check_is_a_web_address_a_port_or_a_program(text: str, check: CheckSpe
     "text",
     ["127.0.0.1:80", "http://", "http://a b/", "tcp://host", "tcp://host:x", "exec:", "ftp://a", "exec:'a"],
 )
-def test_anything_else_is_refused(text: str) -> None:
+def test_an_invalid_check_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"expected |no closing"):
         parse_check(text)
     assert "checks.web" in error_of(sets=[f"checks.web={text}"])
 
 
-def test_checks_are_settings_with_names_of_ones_own() -> None:
+def test_checks_are_settings_with_user_defined_names() -> None:
     sets = ["checks.web=http://127.0.0.1/", "checks.db=tcp://127.0.0.1:5432", "checks.db="]
     assert load_settings(sets=sets).checks == {"web": "http://127.0.0.1/"}
 
@@ -78,8 +78,8 @@ def page() -> Iterator[str]:
     server.server_close()
 
 
-class Told:
-    """What the node hears of its checks."""
+class ResultRecorder:
+    """Record the results that a HealthChecker reports."""
 
     def __init__(self, **checks: str) -> None:
         self.now: dict[str, str | None] = {}
@@ -92,22 +92,20 @@ class Told:
         until(lambda: name in self.now and self.now[name] == why, f"{name}: {why}, not {self.now}")
 
 
-def test_a_first_failure_is_looked_at_soon_however_rare_the_check_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_first_failure_is_retried_soon_whatever_the_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "_RETRY_MAX_S", 0.02)
-    told = Told()
-    told.checks.configure({"db": "exec:false"}, HealthSettings(every_s=3600.0))
-    told.wait("db", "exit status 1")
-    told.checks.close()
+    results = ResultRecorder()
+    results.checks.configure({"db": "exec:false"}, HealthSettings(every_s=3600.0))
+    results.wait("db", "exit status 1")
+    results.checks.close()
 
 
-def test_a_service_fails_and_is_well_again(
-    page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_service_fails_and_recovers(page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (port,) = free_ports(1)
     monkeypatch.setenv("DB_PASSWORD", "s3cret")
     full = tmp_path / "full"
     disk = f"exec:sh -c 'test ! -e {full} || {{ echo 97 % full; exit 1; }}'"
-    told = Told(
+    results = ResultRecorder(
         web=page,
         db=f"tcp://127.0.0.1:{port}",
         disk=disk,
@@ -118,24 +116,24 @@ def test_a_service_fails_and_is_well_again(
         login="exec:sh -c 'echo $DB_PASSWORD is wrong at http://app:$DB_PASSWORD@db/; exit 1'",
         plain=page.replace("http", "https"),
     )
-    told.wait("web", None)
-    told.wait("db", "refuses connections")
-    told.wait("disk", None)
-    told.wait("login", "… is wrong at http://…@db/")
-    told.wait("mysql", "No server")
-    told.wait("redis", "Warning: Insecure.")
-    told.wait("load", "WARNING: load 9")
-    told.wait("none", "/no/such/program: No such file or directory")
-    until(lambda: (told.now.get("plain") or "").startswith("TLS: "), "a server that speaks no TLS")
+    results.wait("web", None)
+    results.wait("db", "refuses connections")
+    results.wait("disk", None)
+    results.wait("login", "… is wrong at http://…@db/")
+    results.wait("mysql", "No server")
+    results.wait("redis", "Warning: Insecure.")
+    results.wait("load", "WARNING: load 9")
+    results.wait("none", "/no/such/program: No such file or directory")
+    until(lambda: (results.now.get("plain") or "").startswith("TLS: "), "a server that speaks no TLS")
     monkeypatch.setattr(Page, "status", 503)
     full.touch()
-    told.wait("web", "HTTP 503")
-    told.wait("disk", "97 % full")
+    results.wait("web", "HTTP 503")
+    results.wait("disk", "97 % full")
     monkeypatch.setattr(Page, "status", 302)
-    told.wait("web", None)
-    told.checks.configure({}, OFTEN)
-    assert set(told.now.values()) == {None}  # nothing that is no longer checked fails
-    told.checks.close()
+    results.wait("web", None)
+    results.checks.configure({}, OFTEN)
+    assert set(results.now.values()) == {None}  # nothing that is no longer checked fails
+    results.checks.close()
 
 
 @pytest.mark.parametrize(
@@ -153,7 +151,7 @@ def test_a_service_fails_and_is_well_again(
         ("echo Looking at the queue; sleep 60", "took longer than 1 s"),
     ],
 )
-def test_people_read_the_line_that_says_why(
+def test_the_failure_reason_is_the_relevant_line_of_output(
     page: str, monkeypatch: pytest.MonkeyPatch, program: str, why: str
 ) -> None:
     if shutil.which(program.split()[0]) is None:
@@ -161,14 +159,14 @@ def test_people_read_the_line_that_says_why(
     monkeypatch.setattr(Page, "status", 503)
     (port,) = free_ports(1)
     program, why = (text.replace("{port}", str(port)).replace("{page}", page) for text in (program, why))
-    told = Told()
+    results = ResultRecorder()
     timeout_s = 1.0 if "1 s" in why else DEADLINE_S
-    told.checks.configure(
+    results.checks.configure(
         {"web": f"exec:sh -c {shlex.quote(program)}"}, HealthSettings(every_s=0.02, timeout_s=timeout_s)
     )
-    until(lambda: "web" in told.now, "a failure")
-    told.checks.close()
-    assert (told.now["web"] or "").startswith(why)
+    until(lambda: "web" in results.now, "a failure")
+    results.checks.close()
+    assert (results.now["web"] or "").startswith(why)
 
 
 @pytest.fixture
@@ -189,11 +187,11 @@ def answering() -> Iterator[StartServer]:
         ("HTTP/1.1 200 OK\n" + "A: b\n" * 200, "answers no HTTP"),
     ],
 )
-def test_only_the_status_of_an_answer_counts(answering: StartServer, answer: str, why: str | None) -> None:
-    told = Told()
-    told.checks.configure({"web": f"{answering(answer)}/ä?€"}, OFTEN)
-    told.wait("web", why)
-    told.checks.close()
+def test_only_the_http_status_counts(answering: StartServer, answer: str, why: str | None) -> None:
+    results = ResultRecorder()
+    results.checks.configure({"web": f"{answering(answer)}/ä?€"}, OFTEN)
+    results.wait("web", why)
+    results.checks.close()
     assert REQUESTS[0][:2] == ("GET", "/%C3%A4?%E2%82%AC")
 
 
@@ -204,23 +202,23 @@ def test_a_service_that_hangs_fails(scheme: str, closes_its_sockets: None) -> No
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
-        told = Told()
+        results = ResultRecorder()
         url = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}/"
-        told.checks.configure({"web": url}, HealthSettings(every_s=0.02, timeout_s=0.1))
-        told.wait("web", "no answer within 0.1 s")
-        told.checks.close()
+        results.checks.configure({"web": url}, HealthSettings(every_s=0.02, timeout_s=0.1))
+        results.wait("web", "no answer within 0.1 s")
+        results.checks.close()
 
 
-# What others hear.
+# Propagation to other members.
 
 
-def test_all_members_hear_that_a_machine_should_not_be_used_and_why() -> None:
+def test_all_members_learn_that_a_host_is_unhealthy_and_why() -> None:
     world = NodeHarness(tags={"role": "web"})
     world.admit(A)
-    (told,) = events_of_type(
+    (results,) = events_of_type(
         world.node.set_health_check_result("web", "HTTP 503", world.now), ev.MemberUnhealthy
     )
-    assert told.why == "web fails: HTTP 503"
+    assert results.why == "web fails: HTTP 503"
     word = parse_record(world.node.local_record.line)
     since = int(world.now.wall)
     assert word is not None
@@ -240,7 +238,7 @@ def test_all_members_hear_that_a_machine_should_not_be_used_and_why() -> None:
     assert world.node.views.members(world.now)[0].usable
 
 
-def test_a_drained_machine_stays_so_across_a_restart() -> None:
+def test_a_drained_host_stays_drained_across_a_restart() -> None:
     world = NodeHarness()
     world.node.drain("new disk", world.now)
     world.node = world.new_node(saved=world.node.snapshot(world.now))
@@ -252,17 +250,17 @@ def test_a_drained_machine_stays_so_across_a_restart() -> None:
     assert world.node.local_record.health_failure is None
 
 
-def test_a_member_is_left_out_while_it_says_so_unless_the_settings_keep_it() -> None:
+def test_an_unhealthy_member_is_left_out_unless_the_settings_keep_it() -> None:
     for keep_ill in (False, True):
         world = NodeHarness(health={"keep_ill": keep_ill})
         other = NodeHarness(own=A)
         other.node.drain("", other.now)
-        told = world.connect_and_reply(A, other.node.local_record)
-        assert [event.why for event in events_of_type(told, ev.MemberUnhealthy)] == ["drained"]
+        results = world.connect_and_reply(A, other.node.local_record)
+        assert [event.why for event in events_of_type(results, ev.MemberUnhealthy)] == ["drained"]
         assert world.node.views.members(world.now)[1].usable is keep_ill
 
 
-def test_that_a_machine_fails_fits_beside_any_tags() -> None:
+def test_a_health_failure_fits_into_a_record_with_any_tags() -> None:
     world = NodeHarness(tags={"a": "x" * (MAX_TAGS_BYTES - 40)})
     world.node.set_health_check_result("web", "a long story " * 10, world.now)
     ill = world.node.local_record.health_failure
@@ -270,13 +268,13 @@ def test_that_a_machine_fails_fits_beside_any_tags() -> None:
     assert parse_record(world.node.local_record.line).health_failure == ill  # type: ignore[union-attr]
 
 
-def test_what_fails_on_another_machine_is_checked_at_once(tmp_path: Path) -> None:
-    told = Told()
-    told.checks.configure(
+def test_a_check_that_fails_on_another_host_is_expedited(tmp_path: Path) -> None:
+    results = ResultRecorder()
+    results.checks.configure(
         {"web": f"exec:test ! -e {tmp_path}/ill"}, HealthSettings(every_s=600.0, timeout_s=5.0)
     )
-    told.wait("web", None)
+    results.wait("web", None)
     (tmp_path / "ill").touch()
-    told.checks.expedite({"db": "HTTP 503", "web": ""})
-    told.wait("web", "exit status 1")
-    told.checks.close()
+    results.checks.expedite({"db": "HTTP 503", "web": ""})
+    results.wait("web", "exit status 1")
+    results.checks.close()

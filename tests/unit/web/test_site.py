@@ -1,4 +1,4 @@
-"""The live page without a browser: whom it answers, what it lets them do, and what it sends to slow ones."""
+"""The live web UI without a browser: routing, security headers, and the event streams."""
 
 from __future__ import annotations
 
@@ -47,8 +47,10 @@ def test_every_file_comes_with_the_strict_policy() -> None:
 
 
 def test_no_text_becomes_html_or_code() -> None:
-    """The scripts have no way to do it, so a member's name can't."""
-    for script in (ROOT / "gossip" / "page" / "static").glob("*.js"):
+    """No script uses an API that parses text as HTML or code, so a member's name cannot inject any."""
+    scripts = sorted((ROOT / "gossip" / "web" / "static").glob("*.js"))
+    assert scripts
+    for script in scripts:
         found = re.search(
             r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|eval|Function\(",
             script.read_text(),
@@ -56,7 +58,7 @@ def test_no_text_becomes_html_or_code() -> None:
         assert found is None, f"{script}: {found}"
 
 
-def test_a_real_node_can_only_be_looked_at() -> None:
+def test_the_site_of_a_real_node_is_read_only() -> None:
     site = WebSite([FakeNodeApi()])
     assert status(ask(site, "/page/do/kill", "POST", authorization="Bearer ")) == 405
     assert status(ask(site, "/page/do/kill")) == status(ask(site, "/page/stage")) == 404
@@ -81,7 +83,7 @@ def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
     return json.loads(message[6:])  # type: ignore[no-any-return]
 
 
-def test_a_browser_gets_a_picture_and_then_the_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_browser_gets_a_snapshot_and_then_log_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
     batches = event_feed.EventFeed([node]).stream()
     assert not node.watchers
@@ -99,10 +101,10 @@ def test_a_browser_gets_a_picture_and_then_the_lines(monkeypatch: pytest.MonkeyP
         2,
     )
     batches.close()  # type: ignore[attr-defined]
-    assert not node.watchers  # with nobody looking the page costs nothing
+    assert not node.watchers  # without a browser, the page costs nothing
 
 
-def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of_life(
+def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(cluster_feed, "_POLL_S", 0.001)
@@ -131,11 +133,11 @@ def test_the_page_of_a_cluster_gets_all_machines_then_what_differs_then_signs_of
         node.history.handle_event(MemberBlacklisted(member, "refused", 1.0), 2.0)
     gone = news()
     assert gone["gone"] == [str(PEER)] and not gone["machines"]
-    (line,) = gone["lines"]  # what happens to several at once
+    (line,) = gone["lines"]  # simultaneous events are one line
     assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are dead: they refuse connections")
 
 
-def test_a_browser_hears_where_the_others_disagree() -> None:
+def test_a_browser_can_ask_where_members_disagree() -> None:
     node = FakeNodeApi()
     node.tables[PEER] = f"{PEER},1630281124,1\n".encode()  # it doesn't list this node
     node.history.append("joined", PEER, 1.0)
@@ -143,7 +145,7 @@ def test_a_browser_hears_where_the_others_disagree() -> None:
     assert told == {"lines": [f"{PEER} agrees with {OWN}."], "says": {str(PEER): 0}}
 
 
-def test_a_browser_hears_what_happened_before_it_came() -> None:
+def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     node = FakeNodeApi()
     node.history.handle_event(MemberBlacklisted(PEER, "refused", 1.0), 2.0)
     batches = event_feed.EventFeed([node]).stream()
@@ -153,7 +155,7 @@ def test_a_browser_hears_what_happened_before_it_came() -> None:
     assert picture["event"] == "picture"
 
 
-def test_a_slow_browser_loses_lines_and_gets_a_new_picture(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_browser_loses_lines_and_gets_a_new_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_feed, "_QUEUED_LINES_MAX", 3)
     node = FakeNodeApi()
     one = event_feed.EventFeed([node])

@@ -1,4 +1,4 @@
-"""The page of `replay`: private, because the log may be."""
+"""A standalone page is served only under a secret URL, because the log in it may be confidential."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support import fork_server
 from tests.support.processes import GOSSIPD, wait_until
 
 
-def test_only_those_who_know_the_address_see_the_page() -> None:
+def test_the_page_is_served_only_with_its_token() -> None:
     private = PrivatePage(b"secret", {"more": lambda: b"another secret"})
 
     def ask(path: str, query: str = "") -> bytes:
@@ -27,9 +27,8 @@ def test_only_those_who_know_the_address_see_the_page() -> None:
     assert ask(private.token) == ask(private.token) == b"secret"
     assert ask(private.token, "more") == b"another secret"
     assert ask(private.one_time_token) == f"/{private.token}".encode()  # a browser can load it again
-    assert private.token.encode() not in ask(
-        private.one_time_token
-    )  # other users see how a browser was started
+    # Other users can read a browser's command line.
+    assert private.token.encode() not in ask(private.one_time_token)
 
 
 _BROWSER = """
@@ -40,7 +39,7 @@ os.rename("seen.new", "seen")
 """
 
 
-def test_it_opens_in_the_browser_by_itself(tmp_path: Path) -> None:
+def test_a_browser_is_opened_automatically(tmp_path: Path) -> None:
     (tmp_path / "browser.py").write_text(_BROWSER)
     environ = os.environ | {"DISPLAY": ":9", "BROWSER": f"{sys.executable} browser.py %s"}
     with fork_server.start(
@@ -52,7 +51,7 @@ def test_it_opens_in_the_browser_by_itself(tmp_path: Path) -> None:
     assert b"Gossip, and a lie" in (tmp_path / "seen").read_bytes()
 
 
-def test_the_printed_address_has_it_until_ctrl_c(tmp_path: Path) -> None:
+def test_the_printed_url_serves_the_page_until_ctrl_c(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_text('{"ts":"2026-01-01T00:00:00.000000Z","event":"node_stopped","node":"10.0.0.1:5001"}\n')
     with fork_server.start([*GOSSIPD, "replay", str(log)], stdout=subprocess.PIPE) as process:
