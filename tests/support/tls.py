@@ -37,7 +37,7 @@ CLOCK_PATTERN = r"; this clock says \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 SUBJECT_PATTERN = r"the certificate of CN=n2,.*, issued by .*O=Ours,"
 INVALID_CERTIFICATES: dict[str, tuple[dict[str, Any], str]] = {
     "tls_wrong_ca": (
-        {"of": "Theirs"},
+        {"issuer": "Theirs"},
         r"the certificate of CN=n2,.* issued by .*O=Theirs, is not from our CA; tls.ca holds .*O=Ours",
     ),
     "tls_expired": (

@@ -44,38 +44,38 @@ UNDER_LOAD = ["--duration-s", "600", "--clients", "20", "--rate", "100", "--mix"
 PATIENT = settings(gossip__max_clock_skew_s=86_400)
 
 
-def _keeping(folder: Path) -> list[str]:
-    return settings(node__data_dir=folder)
+def _keeping(directory: Path) -> list[str]:
+    return settings(node__data_dir=directory)
 
 
-def _read_snapshot(folder: Path, address: str) -> dict[str, Any]:
+def _read_snapshot(directory: Path, address: str) -> dict[str, Any]:
     """Read a snapshot file as another program would; the result is empty before the first save."""
-    file = folder / f"{address.replace(':', '_')}.json"
+    file = directory / f"{address.replace(':', '_')}.json"
     if not file.exists():
         return {"members": [], "blacklist": [], "identity": {"latest_ms": 0}}
-    kept: dict[str, Any] = json.loads(file.read_bytes().split(b"\n")[1])
-    return kept
+    saved: dict[str, Any] = json.loads(file.read_bytes().split(b"\n")[1])
+    return saved
 
 
-def _blocked(kept: dict[str, Any]) -> set[tuple[str, int]]:
-    return {tuple(row["address"]) for row in kept["blacklist"] if row["reason"] == "blocked"}
+def _blocked(saved: dict[str, Any]) -> set[tuple[str, int]]:
+    return {tuple(row["address"]) for row in saved["blacklist"] if row["reason"] == "blocked"}
 
 
-def _members(kept: dict[str, Any]) -> set[tuple[str, int]]:
-    return {tuple(member["entry"][0]) for member in kept["members"]}
+def _members(saved: dict[str, Any]) -> set[tuple[str, int]]:
+    return {tuple(member["entry"][0]) for member in saved["members"]}
 
 
-def _known(kept: dict[str, Any]) -> set[tuple[str, int]]:
+def _known(saved: dict[str, Any]) -> set[tuple[str, int]]:
     """Return members and tombstones together, because the other victim is often down."""
-    return _members(kept) | {tuple(row["address"]) for row in kept["blacklist"]}
+    return _members(saved) | {tuple(row["address"]) for row in saved["blacklist"]}
 
 
 class Victim:
     """A node that is started and killed repeatedly. Everything that it has persisted is remembered."""
 
-    def __init__(self, home: Path, folder: Path, port: int, companion: Node) -> None:
+    def __init__(self, home: Path, directory: Path, port: int, companion: Node) -> None:
         self._home = home
-        self._folder = folder
+        self._folder = directory
         self._port = port
         self.companion = companion
         self.address = f"{HOST}:{port}"
@@ -128,17 +128,17 @@ class Victim:
         """Compare the node's output and snapshot with everything that it had saved before this run."""
         names = {event["event"] for event in node.events()}
         assert not names & {"snapshot_damaged", "snapshot_failed", "greenlet_crashed"}, node.log()
-        shown = node.stdout
-        if f"{self.address}," in shown:  # `blacklist` and `!` were answered
+        output = node.stdout
+        if f"{self.address}," in output:  # `blacklist` and `!` were answered
             self.first_served += 1
             for host, port in self._sure_blocks:
-                assert f"{host}:{port} " in shown, f"{host}:{port} is blocked no more: {shown}"
+                assert f"{host}:{port} " in output, f"{host}:{port} is blocked no more: {output}"
             for host, port in self._sure_nodes:  # in one listing or the other
-                assert re.search(rf"^{host}:{port}[ ,]", shown, re.MULTILINE), (
-                    f"{host}:{port} is lost: {shown}"
+                assert re.search(rf"^{host}:{port}[ ,]", output, re.MULTILINE), (
+                    f"{host}:{port} is lost: {output}"
                 )
             if _members(before):
-                assert f"\n{self.companion.address}," in shown
+                assert f"\n{self.companion.address}," in output
         after = _read_snapshot(self._folder, self.address)
         assert _blocked(after) >= self._sure_blocks
         assert _known(after) >= self._sure_nodes
@@ -146,11 +146,11 @@ class Victim:
 
 
 def test_fifty_kills_lose_no_persisted_state(spawn: Spawn, tmp_path: Path) -> None:
-    folder = tmp_path / "data"
+    directory = tmp_path / "data"
     ports = free_ports(VICTIMS + 1)
     companion = spawn(Node, ports[-1], *PATIENT)
     wait_until(lambda: answers(companion.port), "an answer")
-    victims = [Victim(tmp_path / f"victim{p}", folder, p, companion) for p in ports[:-1]]
+    victims = [Victim(tmp_path / f"victim{p}", directory, p, companion) for p in ports[:-1]]
 
     def live_all(victim: Victim) -> None:
         for life in range(LIVES):
@@ -161,10 +161,10 @@ def test_fifty_kills_lose_no_persisted_state(spawn: Spawn, tmp_path: Path) -> No
             outcome.result()
     for victim in victims:
         assert victim.first_served >= LIVES // 3
-        kept = _read_snapshot(folder, victim.address)
-        assert (HOST, companion.port) in _members(kept)
-        assert len(_blocked(kept)) >= LIVES // 3
-    assert not list(folder.glob("*.damaged*"))
+        saved = _read_snapshot(directory, victim.address)
+        assert (HOST, companion.port) in _members(saved)
+        assert len(_blocked(saved)) >= LIVES // 3
+    assert not list(directory.glob("*.damaged*"))
     assert not companion.events("greenlet_crashed")
 
 
@@ -337,9 +337,9 @@ def test_locks_held_by_another_user_do_not_prevent_a_start() -> None:
     with tempfile.TemporaryDirectory() as name, starting(Path(name)) as spawn_there:
         home, port = Path(name), free_ports(1)[0]
         data, spool = home / "data", home / "spool"
-        for folder in (home, data, spool):
-            folder.mkdir(exist_ok=True)
-            folder.chmod(0o755)
+        for directory in (home, data, spool):
+            directory.mkdir(exist_ok=True)
+            directory.chmod(0o755)
         sink = settings(log__sinks='["tcp://127.0.0.1:9"]', log__spool_dir=spool)
         args = [port, *_keeping(data), *sink, *settings(control__socket=home / "c.sock")]
         first = spawn_there(Node, *args)
@@ -353,13 +353,13 @@ def test_locks_held_by_another_user_do_not_prevent_a_start() -> None:
 
 
 def test_a_damaged_file_is_set_aside_and_the_node_starts(spawn: Spawn, tmp_path: Path) -> None:
-    folder, port = tmp_path / "data", free_ports(1)[0]
-    folder.mkdir()
-    file = folder / f"{HOST}_{port}.json"
+    directory, port = tmp_path / "data", free_ports(1)[0]
+    directory.mkdir()
+    file = directory / f"{HOST}_{port}.json"
     file.write_bytes(b"rubbish\n")
-    node = spawn(Node, port, *_keeping(folder))
+    node = spawn(Node, port, *_keeping(directory))
     [damaged] = node.wait_event("snapshot_damaged", path=str(file))
     assert Path(damaged["set_aside"]).read_bytes() == b"rubbish\n"
     wait_until(lambda: answers(port), "an answer")
     assert node.stop() == 0
-    assert _read_snapshot(folder, node.address)["identity"]["latest_ms"] > 0
+    assert _read_snapshot(directory, node.address)["identity"]["latest_ms"] > 0

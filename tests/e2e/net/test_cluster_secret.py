@@ -31,11 +31,11 @@ from tests.support.processes import (
 HOSTS = 4
 
 
-def printed(folder: Path, name: str, *command: str) -> Path:
+def printed(directory: Path, name: str, *command: str) -> Path:
     """Save a command's output in a file."""
-    file = folder / name
+    file = directory / name
     with file.open("wb") as output:
-        assert fork_server.run([*GOSSIPD, *command], stdout=output, cwd=folder).returncode == 0
+        assert fork_server.run([*GOSSIPD, *command], stdout=output, cwd=directory).returncode == 0
     return file
 
 
@@ -90,9 +90,9 @@ def test_only_the_secret_or_a_pass_grants_access(tmp_path: Path) -> None:
         (failed, *_) = stranger.wait_event("join_failed", reason="tls_other_secret")
         assert failed["detail"].startswith("another secret: ")
         stranger.wait_event("control_opened")
-        said = RawControlClient(connect(Path(stranger.events("control_opened")[0]["socket"])))
-        (line,) = said.run(f"pull {first.address}")["lines"]
-        said.close()
+        control = RawControlClient(connect(Path(stranger.events("control_opened")[0]["socket"])))
+        (line,) = control.run(f"pull {first.address}")["lines"]
+        control.close()
         assert f"{first.address} failed: tls_other_secret: another secret: " in line
         (failed, *_) = join(ports[3]).wait_event("join_failed", reason="tls_required")
         assert "start this node with the cluster's secret (--secret FILE)" in failed["detail"]
@@ -133,12 +133,12 @@ def test_secret_rotation_in_a_running_cluster_raises_no_suspicion(tmp_path: Path
             assert fork_server.run([*GOSSIPD, "secret", "--next", str(secret)]).returncode == 0
             for host in present:
                 shutil.copy(secret, host.home)
-                (said,) = reloaded(host)
-                assert said.startswith("tls.secret: ")
-        new = said.rpartition(" -> ")[2]
+                (control,) = reloaded(host)
+                assert control.startswith("tls.secret: ")
+        new = control.rpartition(" -> ")[2]
         lan.wait_all_agree()
-        told = lan.observations.find(members=[host.address for host in present], since=began)
-        assert not [fact for fact in told if fact.status in ("suspect", "dead")]
+        observations = lan.observations.find(members=[host.address for host in present], since=began)
+        assert not [fact for fact in observations if fact.status in ("suspect", "dead")]
         away.run(hosts[0], "--secret", secret.name, "--set", f"http.listen={away.ip}:5101")
         lacks = f"another secret: that node has {new}, this one has 1 ("
         wait_until(

@@ -54,9 +54,9 @@ def test_alerts_health_checks_and_logs_reach_a_site_over_https(
     log = Path(RUNTIME.name) / "haproxy.log"
     config.write_text(CONFIG.format(log=log, pem=pem, site=SITE))
     asked = set[str]()
-    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as heard:
-        heard.bind(str(log))
-        heard.setblocking(False)
+    with closing(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) as received:
+        received.bind(str(log))
+        received.setblocking(False)
         alone = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child")
         node: HeadlessNode = spawn(
             HeadlessNode,
@@ -69,7 +69,7 @@ def test_alerts_health_checks_and_logs_reach_a_site_over_https(
         def asked_for_all() -> bool:
             assert node.popen.poll() is None, node.stderr
             with suppress(BlockingIOError):
-                asked.update(heard.recv(1000).decode().splitlines())
+                asked.update(received.recv(1000).decode().splitlines())
             return len(asked) >= 3
 
         wait_until(asked_for_all, lambda: f"{asked}; {node.stderr}")

@@ -41,13 +41,13 @@ def all_run(nodes: Sequence[HeadlessNode], command: str) -> None:
         run(node, command)
 
 
-def have_pulled(callers: Sequence[HeadlessNode], peers: Sequence[HeadlessNode], since: str) -> bool:
+def have_pulled(clients: Sequence[HeadlessNode], peers: Sequence[HeadlessNode], since: str) -> bool:
     """Return whether each client has pulled from each peer since the given time."""
     wanted = {peer.address for peer in peers}
     return all(
         wanted - {node.address}
         <= {event["peer"] for event in node.events("pull_finished") if event["ts"] > since}
-        for node in callers
+        for node in clients
     )
 
 

@@ -33,9 +33,9 @@ def seen_by(node: Node) -> dict[str, str]:
     return {row["address"]: row["status"] for row in json.loads(node.ask("members --json")[0])}
 
 
-def wait_saved(folder: Path, *texts: str) -> None:
+def wait_saved(directory: Path, *texts: str) -> None:
     def saved() -> str:
-        return "".join(path.read_text() for path in folder.glob("*.json"))
+        return "".join(path.read_text() for path in directory.glob("*.json"))
 
     wait_until(lambda: all(text in saved() for text in texts), saved)
 
@@ -69,8 +69,8 @@ def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
         server.settimeout(60)
         with server.accept()[0] as sock, sock.makefile("rb") as lines:
             sock.settimeout(60)
-            said = [json.loads(line) for line in iter(lines.readline, b"") if b"own_state_set" in line]
-    assert [(event["node"], event["state"]) for event in said] == [(before.address, 7)]
+            logged = [json.loads(line) for line in iter(lines.readline, b"") if b"own_state_set" in line]
+    assert [(event["node"], event["state"]) for event in logged] == [(before.address, 7)]
 
 
 def test_copy_of_a_running_node_generates_its_own_key(spawn: Spawn, tmp_path: Path) -> None:
@@ -108,8 +108,8 @@ def key(node: RunningDaemon) -> bytes:
     return node.daemon._node.local_record.key
 
 
-def files(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.glob("*.json"))
+def files(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.glob("*.json"))
 
 
 def test_crash_during_a_move_loses_nothing_wherever_the_node_starts_next(

@@ -14,20 +14,20 @@ from gossip.config.loader import load_settings
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     """Yield a world-searchable directory; pytest's own are private."""
     with TemporaryDirectory() as path:
         Path(path).chmod(0o755)
         yield Path(path)
 
 
-def test_world_readable_key_is_reported_with_a_remedy(folder: Path) -> None:
-    secret = folder / "a key"
+def test_world_readable_key_is_reported_with_a_remedy(directory: Path) -> None:
+    secret = directory / "a key"
     secret.write_text("Bearer x")
-    sets = [f"log.sinks=https://h/#authorization={secret}", f"node.data_dir={folder}"]
+    sets = [f"log.sinks=https://h/#authorization={secret}", f"node.data_dir={directory}"]
     settings = load_settings(os.devnull, sets)
     for folder_mode, mode, is_exposed in ((0o755, 0o644, True), (0o700, 0o644, False), (0o755, 0o640, False)):
-        folder.chmod(folder_mode)
+        directory.chmod(folder_mode)
         secret.chmod(mode)
         found = [key.remedy for key in find_exposed_keys(settings)]
         assert found == [f"chmod o-rwx '{secret}'"] * is_exposed
@@ -56,8 +56,8 @@ def test_world_readable_tls_key_is_reported_even_in_a_private_directory(tmp_path
         """hooks.run = ["member-failed=curl -H 'Authorization: Bearer letmein' https://h/"]""",
     ],
 )
-def test_settings_file_that_contains_a_key_counts_as_a_key_file(folder: Path, line: str) -> None:
-    file = folder / "gossipd.toml"
+def test_settings_file_that_contains_a_key_counts_as_a_key_file(directory: Path, line: str) -> None:
+    file = directory / "gossipd.toml"
     file.write_text(f'node.data_dir = "/data"\n{line}')
     file.chmod(0o644)
     (found,) = find_exposed_keys(load_settings(file), str(file))

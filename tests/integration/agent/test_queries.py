@@ -24,7 +24,7 @@ pytestmark = ON_LOOPBACK
 
 
 @pytest.mark.parametrize(
-    ("said", "found"),
+    ("response", "found"),
     [
         (b"#answer 2\nup", "up"),
         (b"#answer 0\n", ""),
@@ -39,8 +39,8 @@ pytestmark = ON_LOOPBACK
         (b"x" * 2_000_000, QueryError("it did not hear the question in time")),
     ],
 )
-def test_responses_are_parsed_or_rejected(said: bytes, found: str | QueryError) -> None:
-    with FakePeer(sends(said)) as peer:
+def test_responses_are_parsed_or_rejected(response: bytes, found: str | QueryError) -> None:
+    with FakePeer(sends(response)) as peer:
         try:
             assert send_query(peer.address, b"#question", 20.0, None) == found
         except QueryError as none:
@@ -78,8 +78,8 @@ def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> Non
     answers: list[QueryResponse] = []
     nodes[0].daemon.ask("uptime", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
-    said = f"{first} uptime now"
-    assert found == {first: (said, ""), second: (said, ""), third: ("x" * MAX_ANSWER_BYTES, "")}
+    response = f"{first} uptime now"
+    assert found == {first: (response, ""), second: (response, ""), third: ("x" * MAX_ANSWER_BYTES, "")}
     answers.clear()
     nodes[0].daemon.ask("uptime", "now", {"role": "web"}, 20.0, answers.append)
     assert answers == []
@@ -96,10 +96,10 @@ class Programs:
         self.replies = replies
         self.asked: list[str] = []
 
-    def answers(self, name: str) -> bool:
+    def handles_query(self, name: str) -> bool:
         return name == "load"
 
-    def ask(self, sender: str, name: str, text: str) -> list[AsyncResult[QueryReply]]:
+    def forward_query(self, sender: str, name: str, text: str) -> list[AsyncResult[QueryReply]]:
         self.asked.append(f"{sender} {name} {text}")
         results = [AsyncResult() for _ in self.replies]
         for result, reply in zip(results, self.replies, strict=True):
@@ -108,7 +108,7 @@ class Programs:
 
 
 @pytest.mark.parametrize(
-    ("replies", "said"),
+    ("replies", "response"),
     [
         ((QueryReply(1, "0.5"),), ("0.5", "")),
         ((QueryReply(1, problem="it failed"), QueryReply(1, "0.7")), ("0.7", "")),
@@ -117,7 +117,7 @@ class Programs:
     ],
 )
 def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
-    start: StartDaemon, replies: tuple[QueryReply, ...], said: tuple[str, str]
+    start: StartDaemon, replies: tuple[QueryReply, ...], response: tuple[str, str]
 ) -> None:
     asker, open_one, closed_one = free_addresses(3)
     nodes = [start(asker), start(open_one, asker), start(closed_one, asker)]
@@ -131,7 +131,11 @@ def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
     answers: list[QueryResponse] = []
     nodes[0].daemon.ask("load", "now", {}, 20.0, answers.append)
     found = {answer.member: (answer.text, answer.problem) for answer in answers}
-    assert found == {asker: said, open_one: said, closed_one: ("", f"it accepts nothing from {asker}")}
+    assert found == {
+        asker: response,
+        open_one: response,
+        closed_one: ("", f"it accepts nothing from {asker}"),
+    }
     assert [program.asked for program in programs] == [[f"{asker} load now"], [f"{asker} load now"], []]
     answers.clear()
     nodes[0].daemon.ask("uptime", "", {}, 20.0, answers.append)

@@ -185,14 +185,14 @@ def test_new_join_names_are_resolved_in_the_next_round() -> None:
 
 
 def test_shorter_history_truncates_member_reports_and_zero_drops_them() -> None:
-    told = Provenance(10, 100)
+    provenance = Provenance(10, 100)
     for strikes in range(6):
-        told.observe_events([ev.StrikeGiven(A, "rejected_lines", strikes)], 1.0 + strikes)
-    told.set_limits(2, 100)
-    told.observe_events([ev.StrikeGiven(A, "rejected_lines", 9)], 9.0)
-    assert [record.first for record in told.entries_for(A)] == [1, 6, 9]
-    told.set_limits(0, 100)
-    assert told.entries_for(A) == []
+        provenance.observe_events([ev.StrikeGiven(A, "rejected_lines", strikes)], 1.0 + strikes)
+    provenance.set_limits(2, 100)
+    provenance.observe_events([ev.StrikeGiven(A, "rejected_lines", 9)], 9.0)
+    assert [record.first for record in provenance.entries_for(A)] == [1, 6, 9]
+    provenance.set_limits(0, 100)
+    assert provenance.entries_for(A) == []
 
 
 def test_table_is_rendered_at_the_current_rate() -> None:
@@ -217,8 +217,12 @@ def test_new_name_and_tags_are_broadcast_on_all_streams_at_once() -> None:
         ("tags__role", "db", "web-1", {"role": "db"}),
         ("tags__role", "", "web-1", {}),
     ):
-        told = sent_lines(changed(world, **{setting: value}))
-        assert sorted(told) == streams
-        for (line,) in told.values():
-            word = parse_record(line)
-            assert word is not None and (word.address, word.name, word.tags) == (OWN, name, tags)
+        provenance = sent_lines(changed(world, **{setting: value}))
+        assert sorted(provenance) == streams
+        for (line,) in provenance.values():
+            record_line = parse_record(line)
+            assert record_line is not None and (record_line.address, record_line.name, record_line.tags) == (
+                OWN,
+                name,
+                tags,
+            )

@@ -59,7 +59,7 @@ def test_reconfigured_listener_equals_one_opened_with_those_settings(one: Runnin
         listeners: list[Any] = list(one.daemon._listeners.values())
         assert len(listeners) > 1
         for listener in listeners:
-            for name in ("_timeout_s", "_send_buffer", "_max_callers"):
+            for name in ("_timeout_s", "_send_buffer", "_max_clients"):
                 assert getattr(listener, name) == getattr(fresh, name)
     finally:
         fresh.stop()
@@ -93,20 +93,20 @@ def test_pull_uses_the_current_timeout(start: StartDaemon) -> None:
 def test_reply_uses_the_current_timeout(one: RunningDaemon) -> None:
     set_(one, "listener.answer_timeout_s=0.1")
     one.daemon.set_adversary("silent")
-    with connect_client(one.address) as caller:
-        until(lambda: has_ended(caller), "the end of an answer that never comes")
+    with connect_client(one.address) as client_party:
+        until(lambda: has_ended(client_party), "the end of an answer that never comes")
 
 
 def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
     one.daemon.set_adversary("silent")
-    callers = [connect_client(one.address) for _ in range(4)]
+    clients = [connect_client(one.address) for _ in range(4)]
     until(lambda: len(one.daemon._listeners[one.address]._clients) == 4, "callers")
     set_(one, "listener.max_callers=1")
-    callers.append(connect_client(one.address))
-    until(lambda: all(map(has_ended, callers[:-1])), "the end of the first ones")
-    assert not has_ended(callers[-1])
-    for caller in callers:
-        caller.close()
+    clients.append(connect_client(one.address))
+    until(lambda: all(map(has_ended, clients[:-1])), "the end of the first ones")
+    assert not has_ended(clients[-1])
+    for client_party in clients:
+        client_party.close()
 
 
 def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
@@ -115,14 +115,14 @@ def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
     monkeypatch.setattr(gevent.get_hub(), "print_exception", None)  # restored after the test
     report_hub_errors(one.daemon, one.log)  # type: ignore[arg-type]
     one.daemon.set_adversary("silent")  # which keeps them waiting
-    callers = [connect_client(one.address) for _ in range(4)]
+    clients = [connect_client(one.address) for _ in range(4)]
     until(lambda: one.daemon.stats().clients == 4, "callers")
     set_(one, "listener.max_callers=1")
-    for caller in callers:  # the node finds them all in one poll
-        caller.sendall(b"#ask\n")
+    for client_party in clients:  # the node finds them all in one poll
+        client_party.sendall(b"#ask\n")
     until(lambda: one.daemon.stats().clients <= 1, "the end of those beyond the bound")
-    for caller in callers:
-        caller.close()
+    for client_party in clients:
+        client_party.close()
     one.shut_down()
     assert one.daemon.stats().clients == 0
     assert (one.log.named("hub_error"), one.daemon.exit_status) == ([], 0)

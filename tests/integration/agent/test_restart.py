@@ -29,15 +29,15 @@ def saves_soon(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> str:
+def directory(tmp_path: Path) -> str:
     return str(tmp_path / "data")
 
 
-def on_disk(folder: str, address: Address) -> Snapshot | None:
+def on_disk(directory: str, address: Address) -> Snapshot | None:
     """Return what a crash would leave now."""
-    copy = f"{folder}-copy"
+    copy = f"{directory}-copy"
     store = SnapshotStore(copy, address)
-    if (path := Path(folder, store.path.name)).exists():
+    if (path := Path(directory, store.path.name)).exists():
         shutil.copy(path, copy)
     try:
         return store.load()
@@ -51,14 +51,14 @@ def served_timestamp_ms(node: RunningDaemon) -> int:
     return int(node.daemon._node.table.render().split(b"\n")[1].split()[2])
 
 
-def members_on_disk(folder: str, address: Address) -> set[Address]:
-    kept = on_disk(folder, address)
-    return {member.entry.address for member in kept.members} if kept is not None else set()
+def members_on_disk(directory: str, address: Address) -> set[Address]:
+    saved = on_disk(directory, address)
+    return {member.entry.address for member in saved.members} if saved is not None else set()
 
 
-def blacklist_on_disk(folder: str, address: Address) -> tuple[PersistedTombstone, ...]:
-    kept = on_disk(folder, address)
-    return kept.tombstones if kept is not None else ()
+def blacklist_on_disk(directory: str, address: Address) -> tuple[PersistedTombstone, ...]:
+    saved = on_disk(directory, address)
+    return saved.tombstones if saved is not None else ()
 
 
 # Leaving.
@@ -78,7 +78,7 @@ def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:
 
 
 def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
-    start: StartDaemon, folder: str
+    start: StartDaemon, directory: str
 ) -> None:
     (one,) = free_addresses(1)
     is_silent: list[bool] = []
@@ -92,12 +92,12 @@ def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
 
     with FakePeer(behave) as first, FakePeer(behave) as second, FakePeer(behave) as third:
         peers = {peer.address for peer in (first, second, third)}
-        node = start(one, *peers, pull_timeout_s=600.0, shutdown_s=0.8, data_dir=folder)
+        node = start(one, *peers, pull_timeout_s=600.0, shutdown_s=0.8, data_dir=directory)
         until(lambda: {*node.states()} == {one, *peers}, "three members")
         is_silent.append(True)
         until(lambda: held, "a call that hangs")
         node.daemon.shut_down()
-        assert members_on_disk(folder, one) == peers
+        assert members_on_disk(directory, one) == peers
         assert node.log.rendered[-1][0] == "node_stopped"
         node.daemon.shut_down()
         assert len(node.log.named("node_stopped")) == 1
@@ -106,10 +106,10 @@ def test_silent_members_delay_a_stop_by_shutdown_s_at_most_and_all_is_saved(
 # Rejoining.
 
 
-def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, folder: str) -> None:
+def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, directory: str) -> None:
     one, other, third = free_addresses(3)
     for end in (RunningDaemon.vanish, RunningDaemon.shut_down):
-        own = f"{folder}-{end.__name__}"  # a vanished node may be in the middle of a save
+        own = f"{directory}-{end.__name__}"  # a vanished node may be in the middle of a save
         rest = [start(other, state=2), start(third, other, state=3)]
         node = start(one, other, state=1, data_dir=own)
         until(lambda: members_on_disk(own, one) == {other, third}, "both members on disk")  # noqa: B023
@@ -123,32 +123,32 @@ def test_a_restarted_node_rejoins_without_a_join(start: StartDaemon, folder: str
             stopped.vanish()
 
 
-def test_overrides_persist_until_the_settings_change_them(start: StartDaemon, folder: str) -> None:
+def test_overrides_persist_until_the_settings_change_them(start: StartDaemon, directory: str) -> None:
     (one,) = free_addresses(1)
-    node = start(one, state=1, data_dir=folder)
+    node = start(one, state=1, data_dir=directory)
     node.daemon.set_state(7)
     node.daemon.set_tags({"role": "db"})
     node.daemon.shut_down()
-    again = start(one, state=1, data_dir=folder)
+    again = start(one, state=1, data_dir=directory)
     assert (again.states(), again.daemon.members()[0].tags) == ({one: 7}, {"role": "db"})
     again.daemon.shut_down()
-    again = start(one, state=2, data_dir=folder)
+    again = start(one, state=2, data_dir=directory)
     assert (again.states(), again.daemon.members()[0].tags) == ({one: 2}, {"role": "db"})
 
 
-def test_blocks_tombstones_and_history_persist(start: StartDaemon, folder: str) -> None:
+def test_blocks_tombstones_and_history_persist(start: StartDaemon, directory: str) -> None:
     one, blocked, refused, alive = free_addresses(4)
     peer = start(alive)
     start(blocked)
-    node = start(one, alive, data_dir=folder)
+    node = start(one, alive, data_dir=directory)
     until(lambda: alive in node.states())
     assert node.daemon.block(blocked)
     node.daemon.join(refused)
     before = node.blacklisted()
     assert before == {blocked: "blocked", refused: "refused"}
-    until(lambda: len(blacklist_on_disk(folder, one)) == 2, "both on disk")
+    until(lambda: len(blacklist_on_disk(directory, one)) == 2, "both on disk")
     node.vanish()
-    node = start(one, data_dir=folder)
+    node = start(one, data_dir=directory)
     assert node.blacklisted() == before
     assert node.daemon.join(blocked).failure == "blocked by hand"
     start(refused)
@@ -156,7 +156,7 @@ def test_blocks_tombstones_and_history_persist(start: StartDaemon, folder: str) 
     assert node.blacklisted() == {blocked: "blocked"}
     assert node.daemon.unblock(blocked)
     node.daemon.shut_down()
-    node = start(one, data_dir=folder)
+    node = start(one, data_dir=directory)
     until(lambda: {blocked, refused, alive} <= {*node.states()}, "the unblocked one among the members")
     assert peer.states()
     assert [each.kind for each in node.daemon.history.entries_for(refused)][:1] == ["joined"]
@@ -167,23 +167,25 @@ def test_blocks_tombstones_and_history_persist(start: StartDaemon, folder: str) 
     ]
 
 
-def test_peers_accept_a_node_that_crashed_during_a_burst_of_changes(start: StartDaemon, folder: str) -> None:
+def test_peers_accept_a_node_that_crashed_during_a_burst_of_changes(
+    start: StartDaemon, directory: str
+) -> None:
     one, other = free_addresses(2)
     peer = start(other)
     for state in (1, 2, 3):
-        node = start(one, other, state=state, data_dir=folder)
+        node = start(one, other, state=state, data_dir=directory)
         until(lambda: peer.states().get(one) == state, "the new life")  # noqa: B023
         for further in range(10):
             node.daemon.set_state(further)
         node.vanish()
 
 
-def test_own_timestamp_is_monotonic_across_bursts_and_crashes(start: StartDaemon, folder: str) -> None:
+def test_own_timestamp_is_monotonic_across_bursts_and_crashes(start: StartDaemon, directory: str) -> None:
     (one,) = free_addresses(1)
     times = []
     for _ in range(3):
-        node = start(one, data_dir=folder)
-        until(lambda: on_disk(folder, one), "the first save")
+        node = start(one, data_dir=directory)
+        until(lambda: on_disk(directory, one), "the first save")
         times.append(served_timestamp_ms(node))
         for state in range(1, 10):
             node.daemon.set_state(state)
@@ -210,10 +212,10 @@ def hanging_disk() -> Iterator[None]:
             is_well.set()
 
 
-def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, folder: str) -> None:
+def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
-    node, peer = start(one, data_dir=folder), start(other, one)
-    until(lambda: members_on_disk(folder, one) == {other}, "the first saves")
+    node, peer = start(one, data_dir=directory), start(other, one)
+    until(lambda: members_on_disk(directory, one) == {other}, "the first saves")
     with hanging_disk():
         last = [node.daemon.set_state(state) for state in (1, 2, 3)][-1]
         until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
@@ -225,13 +227,13 @@ def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, 
 
 
 def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
-    start: StartDaemon, folder: str
+    start: StartDaemon, directory: str
 ) -> None:
     (one,) = free_addresses(1)
     for _ in range(10):
-        node = start(one, data_dir=folder)
+        node = start(one, data_dir=directory)
         own = node.daemon.members()[0].entry
-        until(lambda: on_disk(folder, one), "a save")
+        until(lambda: on_disk(directory, one), "a save")
         node.vanish()
     assert own.timestamp <= time.time() + 1
 
@@ -240,56 +242,56 @@ def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
     "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":9,"sha256":""}\n']
 )
 def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
-    start: StartDaemon, folder: str, damage: bytes
+    start: StartDaemon, directory: str, damage: bytes
 ) -> None:
     one, other = free_addresses(2)
     start(other)
-    node = start(one, other, data_dir=folder)
-    until(lambda: members_on_disk(folder, one) == {other}, "the member on disk")
+    node = start(one, other, data_dir=directory)
+    until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
     node.daemon.shut_down()
-    (path,) = Path(folder).glob("*.json")
+    (path,) = Path(directory).glob("*.json")
     for number in (1, 2):
         path.write_bytes(damage)
-        node = start(one, other, data_dir=folder)
+        node = start(one, other, data_dir=directory)
         (served_timestamp_ms,) = node.log.named("snapshot_damaged")
         assert served_timestamp_ms["path"] == str(path)
         assert served_timestamp_ms["set_aside"] == str(path.with_suffix(f".damaged-{number}"))
-        until(lambda: members_on_disk(folder, one) == {other}, "the member on disk again")
+        until(lambda: members_on_disk(directory, one) == {other}, "the member on disk again")
         node.daemon.shut_down()
-    assert [aside.read_bytes() for aside in Path(folder).glob("*.damaged-*")] == [damage, damage]
+    assert [aside.read_bytes() for aside in Path(directory).glob("*.damaged-*")] == [damage, damage]
 
 
 # The data directory's lock.
 
 
-def test_second_node_on_the_same_directory_and_address_is_refused(start: StartDaemon, folder: str) -> None:
+def test_second_node_on_the_same_directory_and_address_is_refused(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
-    node = start(one, data_dir=folder)
+    node = start(one, data_dir=directory)
     with pytest.raises(SnapshotStoreError, match="another process runs"):
-        RunningDaemon(one, data_dir=folder)
-    start(other, data_dir=folder)
+        RunningDaemon(one, data_dir=directory)
+    start(other, data_dir=directory)
     node.daemon.shut_down()
-    node = start(one, data_dir=folder)
+    node = start(one, data_dir=directory)
     assert other not in node.states()
 
 
-def test_failed_start_releases_the_directory_unchanged(start: StartDaemon, folder: str) -> None:
+def test_failed_start_releases_the_directory_unchanged(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
     start(other)
-    node = start(one, other, data_dir=folder)
-    until(lambda: members_on_disk(folder, one) == {other}, "the member on disk")
+    node = start(one, other, data_dir=directory)
+    until(lambda: members_on_disk(directory, one) == {other}, "the member on disk")
     node.vanish()
-    kept = on_disk(folder, one)
+    saved = on_disk(directory, one)
     holder = start(one)
     with pytest.raises(OSError, match="in use"):
-        RunningDaemon(one, data_dir=folder)
-    assert on_disk(folder, one) == kept
+        RunningDaemon(one, data_dir=directory)
+    assert on_disk(directory, one) == saved
     holder.daemon.shut_down()
 
-    (path,) = Path(folder).glob("*.json")
+    (path,) = Path(directory).glob("*.json")
     path.unlink()
     path.mkdir()
     with pytest.raises(SnapshotStoreError, match="cannot be read"):
-        RunningDaemon(one, data_dir=folder)
+        RunningDaemon(one, data_dir=directory)
     path.rmdir()
-    start(one, data_dir=folder)
+    start(one, data_dir=directory)

@@ -135,8 +135,8 @@ def test_a_stream_ends_at_close_notify_even_if_more_bytes_follow(tmp_path, closi
 def test_a_closed_stream_ends_even_if_the_peer_keeps_it_throttled():
     settings = StreamSettings(silent_s=0.5, read_bytes_a_second=1024)
     with FakePeer(sends_forever(b"#word\n" * 1000)) as peer:
-        channel = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
-        running = gevent.spawn(channel.run, lambda _: channel.close())
+        stream = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
+        running = gevent.spawn(stream.run, lambda _: stream.close())
         until(running.successful, "the end of the stream")
 
 
@@ -145,8 +145,8 @@ def test_heartbeats_count_towards_the_read_limit():
     received = []
     with FakePeer(sends(b"#word\n", b"\n" * 300_000, b"#last\n", keep_open=True)) as peer:
         began = monotonic()
-        channel = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
-        running = gevent.spawn(channel.run, received.extend)
+        stream = open_stream(peer.address, b"#stream", settings, WAIT_TIMEOUT_S, None)
+        running = gevent.spawn(stream.run, received.extend)
         until(lambda: b"#last" in received, "the last line")
         assert monotonic() - began > 1.0
         running.kill()
@@ -154,9 +154,9 @@ def test_heartbeats_count_towards_the_read_limit():
 
 def test_a_stream_ends_when_heartbeats_no_longer_fit_into_its_queue():
     with FakePeer(sends_forever(b"#word\n", 0.05)) as peer:
-        channel = open_stream(peer.address, b"#stream", StreamSettings(), WAIT_TIMEOUT_S, None)
-        channel.send(bytes(32 * MIB))  # more than the kernel buffers; the peer never reads
-        running = gevent.spawn(channel.run, lambda _: None)
+        stream = open_stream(peer.address, b"#stream", StreamSettings(), WAIT_TIMEOUT_S, None)
+        stream.send(bytes(32 * MIB))  # more than the kernel buffers; the peer never reads
+        running = gevent.spawn(stream.run, lambda _: None)
         until(running.successful, "the end of the stream")
 
 
@@ -216,8 +216,8 @@ def test_waiting_reads_of_a_table_share_one_request(start):
         connection.sendall(TABLE)
 
     with FakePeer(serve) as peer:
-        reads = [gevent.spawn(node.daemon.read, peer.address) for _ in range(50)]
+        reads = [gevent.spawn(node.daemon.read_table, peer.address) for _ in range(50)]
         gevent.joinall(reads, raise_error=True)
         assert len({id(read.value) for read in reads}) == len(connections) == 1
-        node.daemon.read(peer.address)
+        node.daemon.read_table(peer.address)
         assert len(connections) == 2

@@ -40,36 +40,36 @@ def set_strategy(strategy: str | None) -> FakeNodeApi:
 
 
 def test_reload_replaces_secrets_but_cannot_switch_tls_on_or_off() -> None:
-    def told(before: tuple[str, ...], after: tuple[str, ...], cert: str = "") -> tuple[int, int]:
+    def reload_counts(before: tuple[str, ...], after: tuple[str, ...], cert: str = "") -> tuple[int, int]:
         running, wanted = (
             with_values(Settings(), [("tls.secret", it), ("tls.cert", cert)]) for it in (before, after)
         )
-        tuned = reloader_for(FakeNodeApi(), running, lambda: wanted).reload()
-        return len(tuned.changed), len(tuned.needs_restart)
+        result = reloader_for(FakeNodeApi(), running, lambda: wanted).reload()
+        return len(result.changed), len(result.needs_restart)
 
-    assert told(("old",), ("new", "old")) == told((), ("new",), "cert.pem") == (1, 0)
-    assert told((), ("new",)) == told(("new",), ()) == (0, 1)
+    assert reload_counts(("old",), ("new", "old")) == reload_counts((), ("new",), "cert.pem") == (1, 0)
+    assert reload_counts((), ("new",)) == reload_counts(("new",), ()) == (0, 1)
 
 
 @pytest.mark.parametrize("key", KEYS)
 def test_displayed_value_of_a_setting_is_valid_input(key: str) -> None:
     for settings in (Settings(), with_other_value(Settings(), key) if key in LIVE else Settings()):
         console = FakeNodeApi()
-        tuning = reloader_for(console, settings)
-        done = tuning.change(f"{key}={format_setting(attrgetter(key)(settings))}")
+        reloader = reloader_for(console, settings)
+        done = reloader.change(f"{key}={format_setting(attrgetter(key)(settings))}")
         assert done.changed == () and console.applied_settings == []
         assert (done.problem != "") == (key in NEEDS_RESTART)
 
 
 def test_subscribers_are_notified_in_order_and_only_of_real_changes() -> None:
-    console, told = FakeNodeApi(), list[Settings]()
-    console.config.subscribe(told.append)
+    console, reload_counts = FakeNodeApi(), list[Settings]()
+    console.config.subscribe(reload_counts.append)
     assert console.config.change("streams.dialled=4").changed == ()
-    assert told == []
+    assert reload_counts == []
     assert console.config.change(" streams.dialled = 3 ").changed == (
         SettingDifference("streams.dialled", 4, 3),
     )
-    assert told == console.applied_settings == [console.config.current]
+    assert reload_counts == console.applied_settings == [console.config.current]
     assert console.config.current.streams.dialled == 3
 
 
@@ -110,11 +110,11 @@ REMOTE = [("node.listen", "10.0.0.7:5001"), ("adversary.allow_remote", True)]
 
 def test_requirements_of_a_running_strategy_cannot_be_removed() -> None:
     console = set_strategy("forge")
-    tuning = reloader_for(console, with_values(Settings(), REMOTE))
-    problem = tuning.change("adversary.allow_remote=false").problem
+    reloader = reloader_for(console, with_values(Settings(), REMOTE))
+    problem = reloader.change("adversary.allow_remote=false").problem
     assert problem.startswith("while this node lies (forge): expected a node.listen on loopback for forge")
     console.strategy = None
-    assert tuning.change("adversary.allow_remote=false").problem == ""
+    assert reloader.change("adversary.allow_remote=false").problem == ""
     reflecting = reloader_for(set_strategy("reflect"), Settings())
     refused = reflecting.change("adversary.victim=8.8.8.8:53").problem
     assert "expected an adversary.victim on loopback" in refused
@@ -123,36 +123,38 @@ def test_requirements_of_a_running_strategy_cannot_be_removed() -> None:
 def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
     running = with_values(Settings(), [*REMOTE, ("adversary.on", True), ("adversary.strategy", "forge")])
     wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
-    tuning = reloader_for(FakeNodeApi(), running, lambda: wanted)
-    assert tuning.reload().problem.startswith("while this node lies (forge): expected a node.listen on loop")
-    assert tuning.current == running
+    reloader = reloader_for(FakeNodeApi(), running, lambda: wanted)
+    assert reloader.reload().problem.startswith(
+        "while this node lies (forge): expected a node.listen on loop"
+    )
+    assert reloader.current == running
 
 
 def test_a_reload_undoes_what_was_set_and_keeps_what_needs_a_restart() -> None:
     wanted = with_values(Settings(), [("node.listen", "127.0.0.1:7"), ("streams.dialled", 5)])
     console = FakeNodeApi()
-    tuning = reloader_for(console, Settings(), lambda: wanted)
-    tuning.change("pull.max_new_lines=99")
-    done = tuning.reload()
+    reloader = reloader_for(console, Settings(), lambda: wanted)
+    reloader.change("pull.max_new_lines=99")
+    done = reloader.reload()
     assert done.changed == (
         SettingDifference("pull.max_new_lines", 99, 256),
         SettingDifference("streams.dialled", 4, 5),
     )
     assert done.needs_restart == (SettingDifference("node.listen", "127.0.0.1:5001", "127.0.0.1:7"),)
-    assert tuning.current == with_values(Settings(), [("streams.dialled", 5)])
+    assert reloader.current == with_values(Settings(), [("streams.dialled", 5)])
     assert len(console.applied_settings) == 2
-    assert tuning.reload().changed == () and len(console.applied_settings) == 2
+    assert reloader.reload().changed == () and len(console.applied_settings) == 2
 
 
 def test_what_changes_while_a_reload_waits_comes_after_it() -> None:
     console, answered = FakeNodeApi(), Event()
     dialled = iter((4, 3))
-    tuning = reloader_for(
+    reloader = reloader_for(
         console, Settings(), lambda: with_values(Settings(), [("streams.dialled", next(dialled))])
     )
-    tuning.add_reload_hook(lambda _: None if answered.wait() else "never")
-    waiting = [gevent.spawn(tuning.reload), gevent.spawn(tuning.reload)]
-    waiting.append(gevent.spawn(tuning.change, "streams.dialled=5"))
+    reloader.add_reload_hook(lambda _: None if answered.wait() else "never")
+    waiting = [gevent.spawn(reloader.reload), gevent.spawn(reloader.reload)]
+    waiting.append(gevent.spawn(reloader.change, "streams.dialled=5"))
     gevent.sleep(0)
     answered.set()
     assert len(gevent.joinall(waiting)) == 3

@@ -68,8 +68,8 @@ def snapshot(last: int, members: int = 2, address: Address = ADDRESS) -> Snapsho
 OLD, NEW = snapshot(1), snapshot(2, members=50)
 
 
-def files(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in folder.iterdir() if path.suffix != ".lock"}
+def files(directory: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in directory.iterdir() if path.suffix != ".lock"}
 
 
 def set_aside(store: SnapshotStore, data: bytes) -> str:
@@ -89,16 +89,16 @@ def set_aside(store: SnapshotStore, data: bytes) -> str:
 
 @pytest.mark.parametrize("address", [ADDRESS, SIX])
 def test_what_was_saved_is_loaded_also_by_the_next_process(tmp_path: Path, address: Address) -> None:
-    folder = tmp_path / "made" / "as needed"
-    store = SnapshotStore(str(folder), address)
+    directory = tmp_path / "made" / "as needed"
+    store = SnapshotStore(str(directory), address)
     assert store.load() is None
-    for kept in (snapshot(1, 3, address), snapshot(0, 0, address), snapshot(2, 500, address)):
-        store.save(kept)
-        assert store.load() == kept
+    for expected in (snapshot(1, 3, address), snapshot(0, 0, address), snapshot(2, 500, address)):
+        store.save(expected)
+        assert store.load() == expected
     store.close()
-    again = SnapshotStore(str(folder), address)
-    assert again.load() == kept
-    assert list(files(folder)) == [store.path.name]
+    again = SnapshotStore(str(directory), address)
+    assert again.load() == expected
+    assert list(files(directory)) == [store.path.name]
     again.close()
 
 
@@ -159,9 +159,9 @@ import sys
 from msgspec.structs import replace
 from gossip.core.wire.address import Address
 from gossip.core.membership.local_node import Identity
-from gossip.agent.snapshot_store import Store
+from gossip.agent.snapshot_store import SnapshotStore
 
-store = Store(sys.argv[1], Address("127.0.0.1", 5001))
+store = SnapshotStore(sys.argv[1], Address("127.0.0.1", 5001))
 kept = store.load()
 for number in range(kept.identity.latest_ms + 1, 2**63):
     identity = Identity(kept.identity.secret, number)
@@ -182,18 +182,18 @@ def test_sigkill_during_saves_leaves_the_last_finished_snapshot_or_the_next(tmp_
             [sys.executable, str(program), str(tmp_path)], stdout=subprocess.PIPE
         ) as child:
             assert child.stdout is not None
-            told = child.stdout.readline()
+            output = child.stdout.readline()
             time.sleep(rng.uniform(0, 0.01))  # somewhere during the following saves
             child.kill()
-            told += child.stdout.read()
+            output += child.stdout.read()
         assert child.returncode == -signal.SIGKILL, "the child failed by itself"
-        finished = int(told.split()[-1])
+        finished = int(output.split()[-1])
         store = SnapshotStore(str(tmp_path), ADDRESS)
-        kept = store.load()
-        assert kept is not None
-        last = kept.identity.latest_ms
+        expected = store.load()
+        assert expected is not None
+        last = expected.identity.latest_ms
         assert last in (finished, finished + 1)
-        assert kept == snapshot(last, members=last % 300)
+        assert expected == snapshot(last, members=last % 300)
         store.close()
 
 
@@ -230,13 +230,13 @@ def signed(body: bytes, **header: object) -> bytes:
     return json.dumps(head).encode() + b"\n" + body + b"\n"
 
 
-def body_of(store: SnapshotStore, kept: Snapshot) -> bytes:
-    store.save(kept)
+def body_of(store: SnapshotStore, expected: Snapshot) -> bytes:
+    store.save(expected)
     return store.path.read_bytes().split(b"\n")[1]
 
 
 @pytest.mark.parametrize(
-    ("kept", "header", "change", "reason"),
+    ("expected", "header", "change", "reason"),
     [
         (OLD, {"version": 1}, (b"", b""), "version 1"),
         (OLD, {"format": "another"}, (b"", b""), "'another'"),
@@ -249,9 +249,13 @@ def body_of(store: SnapshotStore, kept: Snapshot) -> bytes:
     ],
 )
 def test_intact_file_with_invalid_contents_is_set_aside(
-    store: SnapshotStore, kept: Snapshot, header: dict[str, object], change: tuple[bytes, bytes], reason: str
+    store: SnapshotStore,
+    expected: Snapshot,
+    header: dict[str, object],
+    change: tuple[bytes, bytes],
+    reason: str,
 ) -> None:
-    body = body_of(store, kept)
+    body = body_of(store, expected)
     assert set_aside(store, signed(body.replace(*change), **header))
     store.path.write_bytes(signed(body.replace(*change), **header))
     with pytest.raises(DamagedSnapshotError, match=f"(?i){reason}"):
@@ -261,8 +265,8 @@ def test_intact_file_with_invalid_contents_is_set_aside(
 def test_file_from_before_overrides_existed_is_loaded(store: SnapshotStore) -> None:
     by_hand = {"node.state": ManualOverride("7", "0"), "tags.role": ManualOverride("db", "")}
     store.save(replace(OLD, identity=replace(OLD.identity, overrides=by_hand)))
-    kept = store.load()
-    assert kept is not None and kept.identity.overrides == by_hand
+    expected = store.load()
+    assert expected is not None and expected.identity.overrides == by_hand
     body = json.loads(body_of(store, OLD))
     del body["identity"]["by_hand"]
     store.path.write_bytes(signed(json.dumps(body).encode()))
@@ -284,14 +288,14 @@ def test_damaged_files_do_not_overwrite_each_other(store: SnapshotStore, tmp_pat
 # Unusable directories, and the lock.
 
 
-@pytest.mark.parametrize("folder", ["file", "file/below", "~no-such-user-here/x", "a\0b", "x" * 300])
+@pytest.mark.parametrize("directory", ["file", "file/below", "~no-such-user-here/x", "a\0b", "x" * 300])
 def test_unusable_directory_gives_a_one_line_error(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, directory: str
 ) -> None:
     (tmp_path / "file").write_text("")
     monkeypatch.chdir(tmp_path)
     with pytest.raises(SnapshotStoreError, match=r"node\.data_dir = .*cannot be used") as error:
-        SnapshotStore(folder, ADDRESS)
+        SnapshotStore(directory, ADDRESS)
     assert "\n" not in str(error.value)
 
 
@@ -311,8 +315,8 @@ def test_file_that_can_be_neither_read_nor_set_aside_gives_a_one_line_error(
 
 def test_other_users_cannot_lock_a_new_directory_or_its_lock_file(tmp_path: Path) -> None:
     SnapshotStore(str(tmp_path / "data"), ADDRESS).close()
-    folder, (lock,) = tmp_path / "data", (tmp_path / "data").iterdir()
-    assert [path.stat().st_mode & 0o777 for path in (folder, lock)] == [0o700, 0o600]
+    directory, (lock,) = tmp_path / "data", (tmp_path / "data").iterdir()
+    assert [path.stat().st_mode & 0o777 for path in (directory, lock)] == [0o700, 0o600]
 
 
 def test_nobody_else_can_read_the_secret_key(store: SnapshotStore) -> None:

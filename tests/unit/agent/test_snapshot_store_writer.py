@@ -62,26 +62,26 @@ class WriterFixture:
         self.crashes: list[Greenlet] = []
         self.taken = 0
         calls: Any = (self._take, self.log, self.crashes.append)
-        self.keeper = SnapshotWriter(self.store, *calls)  # type: ignore[arg-type]
+        self.writer = SnapshotWriter(self.store, *calls)  # type: ignore[arg-type]
 
     def _take(self) -> Any:
         self.taken += 1
         return self.taken
 
     def ask(self) -> None:
-        self.keeper.schedule_save()
+        self.writer.schedule_save()
 
-    def told(self) -> list[tuple[str, object]]:
+    def logged(self) -> list[tuple[str, object]]:
         return [(name, fields.get("reason")) for name, fields in self.log.rendered]
 
 
 @pytest.fixture
-def kept() -> Iterator[WriterFixture]:
+def rig() -> Iterator[WriterFixture]:
     one = WriterFixture()
     yield one
     one.store.gate.set()
     one.store.error = None
-    one.keeper.close(WAIT_TIMEOUT_S)
+    one.writer.close(WAIT_TIMEOUT_S)
 
 
 Times = Callable[[float, float], None]
@@ -106,35 +106,33 @@ RECOVERED = ("snapshot_recovered", None)
 
 
 def test_many_changes_at_once_are_one_save_and_so_are_those_before_the_close(
-    kept: WriterFixture, times: Times
+    rig: WriterFixture, times: Times
 ) -> None:
     times(0.05, NEVER)
     for _ in range(100):
-        kept.ask()
-    until(lambda: kept.store.saved == [1], "the first save")
+        rig.ask()
+    until(lambda: rig.store.saved == [1], "the first save")
     times(NEVER, NEVER)
     for _ in range(100):
-        kept.ask()
+        rig.ask()
     gevent.sleep(0.05)
-    assert (kept.store.saved, kept.taken) == ([1], 1)
-    kept.keeper.close(WAIT_TIMEOUT_S)
-    assert kept.store.saved == [1, 2]
+    assert (rig.store.saved, rig.taken) == ([1], 1)
+    rig.writer.close(WAIT_TIMEOUT_S)
+    assert rig.store.saved == [1, 2]
 
 
-def test_continuous_changes_are_debounced_and_the_last_one_is_saved(
-    kept: WriterFixture, times: Times
-) -> None:
+def test_continuous_changes_are_debounced_and_the_last_one_is_saved(rig: WriterFixture, times: Times) -> None:
     every_s = 0.1
     times(every_s, NEVER)
     began = time.monotonic()
     while time.monotonic() < began + 10 * every_s:
-        kept.ask()
+        rig.ask()
         gevent.sleep(0.003)
-    assert 2 <= len(kept.store.saved) <= 1 + (time.monotonic() - began) / every_s
-    before = kept.store.begun
-    kept.ask()
-    until(lambda: kept.store.begun > before and not kept.store.inside, "the last save")
-    assert kept.store.saved == list(range(1, kept.taken + 1))
+    assert 2 <= len(rig.store.saved) <= 1 + (time.monotonic() - began) / every_s
+    before = rig.store.begun
+    rig.ask()
+    until(lambda: rig.store.begun > before and not rig.store.inside, "the last save")
+    assert rig.store.saved == list(range(1, rig.taken + 1))
 
 
 def test_default_delays() -> None:
@@ -145,136 +143,136 @@ def test_default_delays() -> None:
 
 
 def test_failing_disk_is_logged_once_and_retried_and_recovery_is_logged(
-    kept: WriterFixture, times: Times
+    rig: WriterFixture, times: Times
 ) -> None:
     times(0.001, 0.01)
-    kept.store.error = FULL
-    kept.ask()
-    until(lambda: kept.store.begun >= 4, "the third retry")
-    assert kept.told() == [FAILED]
-    assert kept.log.named("snapshot_failed")[0]["path"] == str(kept.store.path)
-    kept.store.error = None
-    until(lambda: kept.store.saved, "the recovery")
-    until(lambda: kept.told() == [FAILED, RECOVERED], "the news of it")
-    begun = kept.store.begun
+    rig.store.error = FULL
+    rig.ask()
+    until(lambda: rig.store.begun >= 4, "the third retry")
+    assert rig.logged() == [FAILED]
+    assert rig.log.named("snapshot_failed")[0]["path"] == str(rig.store.path)
+    rig.store.error = None
+    until(lambda: rig.store.saved, "the recovery")
+    until(lambda: rig.logged() == [FAILED, RECOVERED], "the news of it")
+    begun = rig.store.begun
     gevent.sleep(0.05)
-    assert kept.store.begun == begun
+    assert rig.store.begun == begun
 
-    kept.store.error = FULL
-    kept.ask()
-    until(lambda: kept.told() == [FAILED, RECOVERED, FAILED], "the second failure")
+    rig.store.error = FULL
+    rig.ask()
+    until(lambda: rig.logged() == [FAILED, RECOVERED, FAILED], "the second failure")
 
 
-def test_changes_while_the_disk_fails_do_not_make_more_retries(kept: WriterFixture, times: Times) -> None:
+def test_changes_while_the_disk_fails_do_not_make_more_retries(rig: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
-    kept.store.error = FULL
+    rig.store.error = FULL
     for _ in range(50):
-        kept.ask()
+        rig.ask()
         gevent.sleep(0.001)
-    until(lambda: kept.told() == [FAILED])
-    assert kept.store.begun == 1
+    until(lambda: rig.logged() == [FAILED])
+    assert rig.store.begun == 1
 
 
-def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(kept: WriterFixture, times: Times) -> None:
+def test_a_bug_in_a_save_is_reported_and_the_next_change_is_saved(rig: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
-    kept.store.error = TypeError("a bug")
-    kept.ask()
-    until(lambda: kept.crashes, "the report")
-    kept.store.error = None
-    kept.ask()
-    until(lambda: kept.store.saved, "the next save")
+    rig.store.error = TypeError("a bug")
+    rig.ask()
+    until(lambda: rig.crashes, "the report")
+    rig.store.error = None
+    rig.ask()
+    until(lambda: rig.store.saved, "the next save")
 
 
-def test_explicit_save_skips_the_delay_and_returns_the_error(kept: WriterFixture, times: Times) -> None:
+def test_explicit_save_skips_the_delay_and_returns_the_error(rig: WriterFixture, times: Times) -> None:
     times(NEVER, NEVER)
-    assert kept.keeper.save() == ""
-    assert kept.store.saved == [1]
-    kept.store.error = FULL
-    why = f"{kept.store.path}: {FULL.strerror}"
-    assert (kept.keeper.save(), kept.keeper.last_error) == (why, why)
-    kept.store.error = None
-    assert (kept.keeper.save(), kept.keeper.last_error) == ("", "")
+    assert rig.writer.save() == ""
+    assert rig.store.saved == [1]
+    rig.store.error = FULL
+    why = f"{rig.store.path}: {FULL.strerror}"
+    assert (rig.writer.save(), rig.writer.last_error) == (why, why)
+    rig.store.error = None
+    assert (rig.writer.save(), rig.writer.last_error) == ("", "")
 
 
-def test_explicit_saves_during_a_save_share_the_next_one(kept: WriterFixture, times: Times) -> None:
+def test_explicit_saves_during_a_save_share_the_next_one(rig: WriterFixture, times: Times) -> None:
     times(0.001, NEVER)
-    kept.store.gate.clear()
-    kept.ask()
-    until(lambda: kept.store.inside, "the slow save")
-    users = [gevent.spawn(kept.keeper.save) for _ in range(9)]
+    rig.store.gate.clear()
+    rig.ask()
+    until(lambda: rig.store.inside, "the slow save")
+    users = [gevent.spawn(rig.writer.save) for _ in range(9)]
     gevent.sleep(0.02)
     assert not any(user.ready() for user in users)
-    kept.store.gate.set()
+    rig.store.gate.set()
     gevent.joinall(users, timeout=WAIT_TIMEOUT_S)
-    assert ([user.value for user in users], kept.store.saved) == ([""] * 9, [1, 2])
+    assert ([user.value for user in users], rig.store.saved) == ([""] * 9, [1, 2])
 
 
 # A disk that is slow.
 
 
 def test_a_slow_save_holds_up_neither_the_hub_nor_more_than_one_thread(
-    kept: WriterFixture, times: Times
+    rig: WriterFixture, times: Times
 ) -> None:
     times(0.001, NEVER)
-    kept.store.gate.clear()
-    kept.ask()
-    until(lambda: kept.store.inside, "the slow save")
+    rig.store.gate.clear()
+    rig.ask()
+    until(lambda: rig.store.inside, "the slow save")
     for _ in range(50):
-        kept.ask()
+        rig.ask()
         gevent.sleep(0.002)  # a blocked hub would never return from this, because the gate is closed
-    assert (kept.store.begun, kept.taken, kept.store.saved) == (1, 1, [])
+    assert (rig.store.begun, rig.taken, rig.store.saved) == (1, 1, [])
     assert gevent.get_hub().threadpool.apply(int) == 0  # such as a name lookup
-    kept.store.gate.set()
-    until(lambda: kept.store.saved == [1, 2], "the one save of all those changes")
-    assert kept.store.most_inside == 1
+    rig.store.gate.set()
+    until(lambda: rig.store.saved == [1, 2], "the one save of all those changes")
+    assert rig.store.most_inside == 1
 
 
 # Closing.
 
 
-def test_close_saves_once_more_and_releases_the_lock(kept: WriterFixture) -> None:
-    kept.ask()
-    kept.keeper.close(WAIT_TIMEOUT_S)
-    kept.keeper.close(WAIT_TIMEOUT_S)
-    kept.ask()
-    kept.ask()
+def test_close_saves_once_more_and_releases_the_lock(rig: WriterFixture) -> None:
+    rig.ask()
+    rig.writer.close(WAIT_TIMEOUT_S)
+    rig.writer.close(WAIT_TIMEOUT_S)
+    rig.ask()
+    rig.ask()
     gevent.sleep(0.02)
-    assert kept.store.saved == [1]
-    assert kept.store.closed_after == [1]
+    assert rig.store.saved == [1]
+    assert rig.store.closed_after == [1]
 
 
 @pytest.mark.parametrize("error", [None, FULL])
 def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
-    kept: WriterFixture, times: Times, error: OSError | None
+    rig: WriterFixture, times: Times, error: OSError | None
 ) -> None:
     times(0.001, 0.001)
-    kept.store.gate.clear()
-    kept.store.error = error
-    kept.ask()
-    until(lambda: kept.store.inside, "the slow save")
-    kept.ask()
-    closing = gevent.spawn(kept.keeper.close, WAIT_TIMEOUT_S)
+    rig.store.gate.clear()
+    rig.store.error = error
+    rig.ask()
+    until(lambda: rig.store.inside, "the slow save")
+    rig.ask()
+    closing = gevent.spawn(rig.writer.close, WAIT_TIMEOUT_S)
     gevent.sleep(0.02)
-    assert kept.store.closed_after == []
-    kept.store.gate.set()
+    assert rig.store.closed_after == []
+    rig.store.gate.set()
     closing.get(timeout=WAIT_TIMEOUT_S)
     gevent.sleep(0.02)
-    assert kept.store.saved == ([] if error else [1, 2])
-    assert (kept.store.begun, len(kept.store.closed_after)) == (2, 1)
-    assert kept.told() == ([FAILED] if error else [])
+    assert rig.store.saved == ([] if error else [1, 2])
+    assert (rig.store.begun, len(rig.store.closed_after)) == (2, 1)
+    assert rig.logged() == ([FAILED] if error else [])
 
 
-def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(kept: WriterFixture) -> None:
-    kept.store.gate.clear()
-    kept.keeper.close(0.1)
-    assert kept.told() == [("snapshot_failed", "not within 0.1 s")]
-    assert kept.store.closed_after == []
-    kept.store.gate.set()
-    until(lambda: kept.store.saved == [1], "the write, which comes about after all")
+def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(rig: WriterFixture) -> None:
+    rig.store.gate.clear()
+    rig.writer.close(0.1)
+    assert rig.logged() == [("snapshot_failed", "not within 0.1 s")]
+    assert rig.store.closed_after == []
+    rig.store.gate.set()
+    until(lambda: rig.store.saved == [1], "the write, which comes about after all")
 
 
-def test_abandon_releases_the_lock_without_saving(kept: WriterFixture) -> None:
-    kept.keeper.abandon()
-    kept.keeper.close(WAIT_TIMEOUT_S)
-    kept.ask()
-    assert (kept.store.saved, kept.store.closed_after) == ([], [0])
+def test_abandon_releases_the_lock_without_saving(rig: WriterFixture) -> None:
+    rig.writer.abandon()
+    rig.writer.close(WAIT_TIMEOUT_S)
+    rig.ask()
+    assert (rig.store.saved, rig.store.closed_after) == ([], [0])

@@ -57,17 +57,17 @@ def test_a_last_line_without_its_newline_is_kept(keep_open: bool, end: ReplyEnd)
 
 
 def test_request_ends_early_at_the_stop_prefix() -> None:
-    word = b"#word 127.0.0.1:5001 1 2 here\n"
-    with FakePeer(sends(b"#cluster red\n" + word[:9], 0.05, word[9:] + TABLE, keep_open=True)) as peer:
+    record = b"#word 127.0.0.1:5001 1 2 here\n"
+    with FakePeer(sends(b"#cluster red\n" + record[:9], 0.05, record[9:] + TABLE, keep_open=True)) as peer:
         result = pull_once(peer.address, PATIENT, None, enough=b"#word 127.0.0.1:5001 ")
-    assert result == RawReply(b"#cluster red\n" + word, ReplyEnd.ENOUGH)
+    assert result == RawReply(b"#cluster red\n" + record, ReplyEnd.ENOUGH)
 
 
 def test_request_line_is_sent_first_and_its_reply_read_to_the_end() -> None:
-    heard: list[bytes] = []
+    received: list[bytes] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
-        heard.append(conn.recv(100, socket.MSG_DONTWAIT))  # it came with the handshake
+        received.append(conn.recv(100, socket.MSG_DONTWAIT))  # it came with the handshake
         conn.sendall(b"#same\n")
 
     with FakePeer(behave) as peer:
@@ -75,7 +75,7 @@ def test_request_line_is_sent_first_and_its_reply_read_to_the_end() -> None:
             assert pull_once(peer.address, PATIENT, None, b"#pull AA==") == RawReply(
                 b"#same\n", ReplyEnd.CLOSED
             )
-    assert (heard, peer.errors) == ([b"#pull AA==\n"] * 20, [])
+    assert (received, peer.errors) == ([b"#pull AA==\n"] * 20, [])
 
 
 def test_a_table_one_byte_at_a_time_is_read_whole() -> None:
@@ -111,18 +111,18 @@ def test_client_does_not_interpret_the_reply(table: bytes) -> None:
 
 
 def test_a_pull_sends_nothing_and_reads_a_large_table_to_the_end_before_it_closes() -> None:
-    heard: list[bytes] = []
+    received: list[bytes] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(LINE * (1024 * 1024 // len(LINE)))
         conn.shutdown(socket.SHUT_WR)
-        heard.append(read_to_end(conn))
+        received.append(read_to_end(conn))
 
     with FakePeer(behave) as peer:
         result = pull_once(peer.address, PATIENT, None)
     assert isinstance(result, RawReply)
     assert (len(result.data), result.end) == (1024 * 1024 // len(LINE) * len(LINE), ReplyEnd.CLOSED)
-    assert (heard, peer.errors) == ([b""], [])
+    assert (received, peer.errors) == ([b""], [])
 
 
 # Limits.
@@ -175,18 +175,18 @@ def test_other_greenlets_run_while_a_peer_is_slow() -> None:
 
 
 def test_data_that_arrived_during_a_process_pause_beats_the_timeout() -> None:
-    said = threading.Event()
+    has_sent = threading.Event()
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         conn.sendall(LINE)
-        said.set()
+        has_sent.set()
         peer.hold()
 
     with FakePeer(behave) as peer:
         began = time.monotonic()
         pulling = gevent.spawn(pull_once, peer.address, HASTY, None)
         gevent.sleep(0)
-        assert said.wait(WAIT_TIMEOUT_S)
+        assert has_sent.wait(WAIT_TIMEOUT_S)
         time.sleep(max(0.0, began + HASTY.pull_timeout_s + 0.1 - time.monotonic()))
         assert pulling.get() == RawReply(LINE, ReplyEnd.TIMEOUT)
 

@@ -95,10 +95,10 @@ def test_client_that_holds_its_connection_open_is_disconnected(table: bytes) -> 
 
 @pytest.mark.skipif(bool(PORTABLE), reason="only Linux has all of 127.0.0.0/8")
 def test_handler_receives_the_client_ip() -> None:
-    callers: list[str] = []
+    clients: list[str] = []
 
-    def answer(caller: str, _: bytes) -> bytes:
-        callers.append(caller)
+    def answer(client: str, _: bytes) -> bytes:
+        clients.append(client)
         return TABLE
 
     with running_listener(answer, SLOW) as address:
@@ -106,15 +106,15 @@ def test_handler_receives_the_client_ip() -> None:
     with running_listener(answer, SLOW, "::") as address:
         assert is_answered(Address("::1", address.port), TABLE)
         assert is_answered(Address("127.0.0.1", address.port), TABLE)
-    assert callers == ["127.0.0.3", "::1", "127.0.0.1"]
+    assert clients == ["127.0.0.3", "::1", "127.0.0.1"]
 
 
 @pytest.mark.skipif(bool(PORTABLE), reason="elsewhere than on Linux, each caller has a moment to speak")
 def test_silent_clients_from_one_ip_share_one_table() -> None:
     asked: list[str] = []
 
-    def answer(caller: str, _: bytes) -> bytes:
-        asked.append(caller)
+    def answer(client: str, _: bytes) -> bytes:
+        asked.append(client)
         return b"%d\n" % len(asked)
 
     with running_listener(answer, SLOW) as address, ExitStack() as stack:
@@ -141,7 +141,7 @@ def echo(_: str, line: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("said", "line"),
+    ("stream_args", "line"),
     [
         (b"#ask\n", b"#ask"),
         (b"#ask\nmore", b"#ask"),
@@ -153,11 +153,11 @@ def echo(_: str, line: bytes) -> bytes:
     ],
 )
 def test_a_line_that_is_there_at_accept_is_a_request_if_it_begins_with_a_hash(
-    said: bytes, line: bytes
+    stream_args: bytes, line: bytes
 ) -> None:
     with (
         running_listener(echo, SLOW) as address,
-        connect_client(address, said) as sock,
+        connect_client(address, stream_args) as sock,
     ):  # accepted once gevent runs
         assert in_thread(read_to_end, sock) == b"<%s>\n" % line
 
@@ -189,20 +189,20 @@ def test_late_line_is_read_and_its_ip_always_gets_a_grace_period() -> None:
         address = Address("127.0.0.1", listener.server_port)
         # A busy listener may find the first lines readable at accept time, so it does not count them as late.
         until(lambda: in_thread(ask_late, address) and listener._late_ips, "a line that comes late")
-        heard: list[bytes] = []
-        while len(heard) < 25:
+        requests: list[bytes] = []
+        while len(requests) < 25:
             answer, is_in_time = in_thread(ask_late, address)
-            heard += [answer] * is_in_time
+            requests += [answer] * is_in_time
         listener.close_clients()
-    assert set(heard) == {b"<#ask>\n"}
+    assert set(requests) == {b"<#ask>\n"}
 
 
 @pytest.mark.parametrize("table", [TABLE, LARGE])
 def test_client_that_sends_too_late_gets_the_whole_table(table: bytes) -> None:
-    callers: list[str] = []
+    clients: list[str] = []
 
-    def answer(caller: str, line: bytes) -> bytes:
-        callers.append(caller)
+    def answer(client: str, line: bytes) -> bytes:
+        clients.append(client)
         return table
 
     def speak_late(sock: socket.socket) -> bytes:
@@ -210,7 +210,7 @@ def test_client_that_sends_too_late_gets_the_whole_table(table: bytes) -> None:
         return read_to_end(sock)
 
     with running_listener(answer, SLOW) as address, connect_client(address, receive_buffer=4096) as sock:
-        until(lambda: callers, "the accept")
+        until(lambda: clients, "the accept")
         assert in_thread(speak_late, sock) == table
 
 
@@ -227,8 +227,8 @@ def test_stream_request_is_handed_over_with_the_following_bytes_unread() -> None
         until(lambda: streams, "the stream")
         crowd = [connect_client(address, b"and more") for _ in range(20)]  # there is only one client slot
         until(lambda: sum(map(has_ended, crowd)) >= 19, "the end of the crowd")
-        ours, *said = streams[0]
-        assert said == ["127.0.0.1", hello, None]
+        ours, *stream_args = streams[0]
+        assert stream_args == ["127.0.0.1", hello, None]
         assert ours.recv(100) == b"#word\n"
         ours.sendall(b"#still here\n")
         assert sock.recv(100) == b"#still here\n"
@@ -392,10 +392,10 @@ def test_handler_crash_is_reported_and_the_next_client_is_served(
 
 
 def test_close_clients_interrupts_a_large_reply() -> None:
-    callers: list[str] = []
-    with running_listener(lambda caller, _: callers.append(caller) or HUGE, SLOW) as address:
+    clients: list[str] = []
+    with running_listener(lambda client, _: clients.append(client) or HUGE, SLOW) as address:
         sock = connect_client(address, receive_buffer=4096)
-        until(lambda: callers, "the caller's greenlet")
+        until(lambda: clients, "the caller's greenlet")
     assert len(in_thread(read_to_end, sock)) < len(HUGE)
     sock.close()
 

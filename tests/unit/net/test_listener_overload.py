@@ -40,9 +40,9 @@ class Exhausted:
 
 
 def test_descriptor_exhaustion_is_reported_once_and_the_client_is_served_later() -> None:
-    told: list[OSError] = []
+    reported: list[OSError] = []
     sock = open_listening_socket("127.0.0.1", 0, 16)
-    with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, told.append) as listener:
+    with Listener(sock, SLOW, lambda *_: LARGE, pytest.fail, pytest.fail, reported.append) as listener:
         listener.start()
         address = Address("127.0.0.1", listener.server_port)
         with connect_client(address):
@@ -50,7 +50,7 @@ def test_descriptor_exhaustion_is_reported_once_and_the_client_is_served_later()
             scarce = listener.socket = Exhausted(listener.socket, times=3)
             assert is_answered(address, LARGE)
             assert scarce.times == 0
-        assert [error.errno for error in told] == [errno.EMFILE]
+        assert [error.errno for error in reported] == [errno.EMFILE]
         listener.close_clients()
 
 
@@ -80,9 +80,9 @@ def test_lingering_clients_are_evicted_before_one_that_still_reads() -> None:
 
 def test_evicted_client_is_not_reset() -> None:
     with running_listener(lambda *_: TABLE, ListenerSettings(max_callers=2)) as address, ExitStack() as stack:
-        callers = [stack.enter_context(connect_client(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
+        clients = [stack.enter_context(connect_client(address, b"GET / HTTP/1.1\r\n\r\n")) for _ in range(40)]
         assert is_answered(address, TABLE)
-        assert [in_thread(read_to_end, sock) for sock in callers[:38]] == [TABLE] * 38
+        assert [in_thread(read_to_end, sock) for sock in clients[:38]] == [TABLE] * 38
 
 
 def test_finished_client_occupies_only_its_own_slot() -> None:

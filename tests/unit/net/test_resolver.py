@@ -36,19 +36,19 @@ def test_hanging_lookup_delays_no_other_name(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_last_result_is_served_until_there_is_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    said: list[Address] | int = [ONE]
+    dns_result: list[Address] | int = [ONE]
 
     def resolve(name: str) -> list[Address]:
-        if isinstance(said, int):
-            raise socket.gaierror(said, "for fun")
-        return said
+        if isinstance(dns_result, int):
+            raise socket.gaierror(dns_result, "for fun")
+        return dns_result
 
     monkeypatch.setattr(resolver, "resolve", resolve)
     places = resolver.ResolverCache()
     assert places.resolve(["a:1"]) == {"a:1": [ONE]}
-    said = socket.EAI_AGAIN
+    dns_result = socket.EAI_AGAIN
     assert places.resolve(["a:1", "b:1"]) == {"a:1": [ONE], "b:1": "for fun"}
-    said = socket.EAI_NONAME
+    dns_result = socket.EAI_NONAME
     assert places.resolve(["a:1"]) == {"a:1": "for fun"}
 
 

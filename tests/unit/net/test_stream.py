@@ -49,13 +49,13 @@ class End:
     """One end of a stream, and the lines that it has received."""
 
     def __init__(self, connection: Connection | PeerStream, settings: StreamSettings = USUAL) -> None:
-        self.channel = connection if isinstance(connection, PeerStream) else PeerStream(connection, settings)
-        self.heard: list[bytes] = []
+        self.stream = connection if isinstance(connection, PeerStream) else PeerStream(connection, settings)
+        self.delivered: list[bytes] = []
         self.chunks: list[int] = []
-        self.running: Greenlet = gevent.spawn(self.channel.run, self._hear)
+        self.running: Greenlet = gevent.spawn(self.stream.run, self._hear)
 
     def _hear(self, lines: list[bytes]) -> None:
-        self.heard += lines
+        self.delivered += lines
         self.chunks.append(len(lines))
 
 
@@ -65,19 +65,19 @@ def streamed(
 ) -> Iterator[tuple[End, End, list[object]]]:
     """Open a stream. Yield the client's end, the listener's end, and what `on_stream` received."""
     ends: list[End] = []
-    told: list[object] = []
+    stream_args: list[object] = []
 
     def on_stream(connection: Connection, *about: object) -> None:
-        told.extend(about)
+        stream_args.extend(about)
         ends.append(End(connection, settings))
-        ends[0].channel.send(WORD + b"\n")
+        ends[0].stream.send(WORD + b"\n")
 
     with running_listener(lambda *_: None, SLOW, host, on_stream=on_stream, tls=tls) as address:
         ours = End(open_stream(address, HELLO, settings, WAIT_TIMEOUT_S, None, tls))
         (theirs,) = ends
-        yield ours, theirs, told
+        yield ours, theirs, stream_args
         for end in (ours, theirs):
-            end.channel.close()
+            end.stream.close()
         gevent.joinall([ours.running, theirs.running], timeout=WAIT_TIMEOUT_S, raise_error=True)
 
 
@@ -86,7 +86,7 @@ def dialled(peer: FakePeer, settings: StreamSettings = USUAL) -> Iterator[End]:
     """Open a stream to a fake peer with the given behaviour."""
     end = End(open_stream(peer.address, HELLO, settings, WAIT_TIMEOUT_S, None))
     yield end
-    end.channel.close()
+    end.stream.close()
     end.running.join(WAIT_TIMEOUT_S)
 
 
@@ -100,18 +100,18 @@ def test_lines_go_both_ways_in_their_order_and_the_last_ones_arrive_before_the_e
     tls = TlsParty(write_tls_files(tmp_path / "n1")).tls if way == "tls" else None
     host = "127.0.0.1" if way == "tls" else way
     news = [b"#word %d" % n + b"x" * 300 for n in range(1000)]
-    with streamed(host=host, tls=tls) as (ours, theirs, told):
-        assert told == [host, HELLO, frozenset({host}) if tls else None]
+    with streamed(host=host, tls=tls) as (ours, theirs, stream_args):
+        assert stream_args == [host, HELLO, frozenset({host}) if tls else None]
         for line in news:
-            assert ours.channel.send(line + b"\n")
-        until(lambda: len(theirs.heard) == len(news), "the news")
-        theirs.channel.send(b"#suspect 1\n\n#suspect 2\n")
-        theirs.channel.close()
-        assert theirs.channel.send(b"#too late\n")
+            assert ours.stream.send(line + b"\n")
+        until(lambda: len(theirs.delivered) == len(news), "the news")
+        theirs.stream.send(b"#suspect 1\n\n#suspect 2\n")
+        theirs.stream.close()
+        assert theirs.stream.send(b"#too late\n")
         until(ours.running.ready, "the end")
         until(theirs.running.ready, "the end at the other side")
-    assert theirs.heard == news
-    assert ours.heard == [WORD, b"#suspect 1", b"#suspect 2"]
+    assert theirs.delivered == news
+    assert ours.delivered == [WORD, b"#suspect 1", b"#suspect 2"]
     assert max(theirs.chunks) > 1  # one write for many lines
 
 
@@ -119,7 +119,7 @@ def test_fragmented_line_is_delivered_whole_after_the_lines_of_the_greeting() ->
     pieces = sends(b"#cluster red\n#wo", 0.05, b"rd 1\n#sus", 0.05, b"pect 2", 0.05, b"\n")
     with FakePeer(pieces) as peer, dialled(peer) as end:
         end.running.join(WAIT_TIMEOUT_S)
-        assert end.heard == [b"#cluster red", b"#word 1", b"#suspect 2"]
+        assert end.delivered == [b"#cluster red", b"#word 1", b"#suspect 2"]
 
 
 def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces(tmp_path):
@@ -131,19 +131,19 @@ def test_a_line_that_spans_tls_records_stays_whole_if_a_record_arrives_in_pieces
         until(lambda: ends, "the stream")
     (end,) = ends
     sender.sendall(b"#the first line is complete\n#beginning")
-    until(lambda: end.heard, "the first line")
+    until(lambda: end.delivered, "the first line")
     record = sender.encrypt(b" and end\n")
     sender.sock.sendall(record[:10])
-    until(lambda: not select.select([end.channel._sock], [], [], 0)[0], "the read of the first piece")
+    until(lambda: not select.select([end.stream._sock], [], [], 0)[0], "the read of the first piece")
     sender.sock.sendall(record[10:] + sender.close_notify())
     end.running.join(WAIT_TIMEOUT_S)
     sender.close()
-    assert end.heard == [b"#the first line is complete", b"#beginning and end"]
+    assert end.delivered == [b"#the first line is complete", b"#beginning and end"]
 
 
 def test_the_callback_may_close_its_stream() -> None:
     with streamed() as (ours, theirs, _):
-        until(lambda: ours.heard, "the first word")
+        until(lambda: ours.delivered, "the first word")
         theirs.running.kill()
         until(ours.running.ready, "the end")
 
@@ -163,15 +163,15 @@ def test_a_table_in_answer_to_a_hello_is_no_stream_and_is_read_to_its_end(table:
 
 
 def test_a_hello_that_comes_late_gets_the_table() -> None:
-    callers: list[bytes] = []
+    clients: list[bytes] = []
     with (
-        running_listener(lambda _, line: callers.append(line) or TABLE, SLOW) as address,
+        running_listener(lambda _, line: clients.append(line) or TABLE, SLOW) as address,
         connect_client(address) as sock,
     ):
-        until(lambda: callers, "the accept")
+        until(lambda: clients, "the accept")
         sock.sendall(HELLO + b"\n")
         assert in_thread(sock.recv, 1000) == TABLE
-    assert callers == [b""]
+    assert clients == [b""]
 
 
 @pytest.mark.parametrize(
@@ -204,7 +204,7 @@ def test_idle_stream_stays_open_and_heartbeats_are_not_delivered() -> None:
     with streamed(QUICK) as (ours, theirs, _):
         gevent.sleep(4 * QUICK.silent_s)  # the rule is about time
         assert not ours.running.ready() and not theirs.running.ready()
-    assert (ours.heard, theirs.heard) == ([WORD], [])
+    assert (ours.delivered, theirs.delivered) == ([WORD], [])
 
 
 def test_a_silent_peer_ends_the_stream_in_time() -> None:
@@ -220,25 +220,27 @@ def test_pause_of_this_process_does_not_count_as_peer_silence() -> None:
         FakePeer(sends(b"#word\n", pause_s, b"#more\n", keep_open=True)) as peer,
         dialled(peer, QUICK) as end,
     ):
-        until(lambda: end.heard, "the first word")
+        until(lambda: end.delivered, "the first word")
         time.sleep(pause_s)  # this blocks gevent too, as if the host had been suspended
-        until(lambda: len(end.heard) == 2, "the second")
+        until(lambda: len(end.delivered) == 2, "the second")
 
 
 def test_node_sends_one_heartbeat_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    heard: list[float] = []
+    delivered: list[float] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         assert conn.recv(1000) == HELLO + b"\n"
         conn.sendall(b"#word\n")
         while conn.recv(1000) == b"\n":
-            heard.append(time.monotonic())
+            delivered.append(time.monotonic())
 
     began = time.monotonic()
     with FakePeer(behave) as peer, dialled(peer) as end:
-        until(lambda: len(heard) == 3, "three heartbeats")
-        assert end.channel.send(b"#end\n")
-    assert 1.9 < heard[2] - began < 3 * WAIT_TIMEOUT_S  # a busy host may receive them late, but never early
+        until(lambda: len(delivered) == 3, "three heartbeats")
+        assert end.stream.send(b"#end\n")
+    assert (
+        1.9 < delivered[2] - began < 3 * WAIT_TIMEOUT_S
+    )  # a busy host may receive them late, but never early
 
 
 # Peers that misbehave.
@@ -248,10 +250,10 @@ def test_send_reports_a_peer_that_does_not_read_without_blocking() -> None:
     small = replace(USUAL, queue_max_bytes=65_536)
     with FakePeer(sends(b"#word\n", keep_open=True)) as peer, dialled(peer, small) as end:
         fitted = 0
-        while end.channel.send(b"x" * 999 + b"\n"):
+        while end.stream.send(b"x" * 999 + b"\n"):
             fitted += 1
             assert fitted < 100_000
-        end.channel.close()
+        end.stream.close()
         end.running.join(WAIT_TIMEOUT_S)
         assert end.running.ready()
 
@@ -267,7 +269,7 @@ def test_a_slow_reader_gets_everything_in_order() -> None:
             peer.finished.wait(0.001)
 
     with FakePeer(behave) as peer, dialled(peer, replace(USUAL, queue_max_bytes=4 * 1024 * 1024)) as end:
-        assert all(end.channel.send(line) for line in lines)
+        assert all(end.stream.send(line) for line in lines)
         until(lambda: sum(map(len, received)) >= len(HELLO) + 1 + sum(map(len, lines)), "all lines")
     assert b"".join(received).replace(b"\n\n", b"\n") == HELLO + b"\n" + b"".join(lines)
 
@@ -282,7 +284,7 @@ def test_a_flood_is_passed_on_in_chunks_and_others_run_between_them() -> None:
 
     other = gevent.spawn(others)
     with FakePeer(sends(b"#word\n", b"#news\n" * 500_000, keep_open=True)) as peer, dialled(peer) as end:
-        until(lambda: len(end.heard) == 500_001, "the flood")
+        until(lambda: len(end.delivered) == 500_001, "the flood")
         assert max(end.chunks) * len(b"#news\n") <= 65_536
         assert len(turns) >= len(end.chunks) / 2
     other.kill()
@@ -293,22 +295,22 @@ def test_a_peer_that_floods_this_node_is_read_at_a_bounded_speed() -> None:
     with FakePeer(sends(WORD + b"\n", (line + b"\n") * 300, keep_open=True)) as peer:
         began = time.monotonic()
         with dialled(peer, replace(USUAL, read_bytes_a_second=100_000)) as end:
-            until(lambda: end.heard.count(line) == 300, "all of it")
+            until(lambda: end.delivered.count(line) == 300, "all of it")
             assert time.monotonic() - began > 1.0
 
 
 def test_unverified_client_gets_a_small_read_budget() -> None:
     proven: list[bool] = []
     with FakePeer(sends(WORD + b"\n", b"#news\n" * 50_000, keep_open=True)) as peer:
-        channel = PeerStream(
+        stream = PeerStream(
             gevent.socket.create_connection(peer.address), QUICK, is_verified=lambda: bool(proven)
         )
-        end = End(channel)
+        end = End(stream)
         until(lambda: len(end.chunks) >= 3, "a few chunks")
         assert max(end.chunks) * len(b"#news\n") <= 1024 + len(WORD)
         proven.append(True)
-        until(lambda: len(end.heard) > 10_000, "much more")
-        channel.close()
+        until(lambda: len(end.delivered) > 10_000, "much more")
+        stream.close()
         end.running.join(WAIT_TIMEOUT_S)
 
 
@@ -319,19 +321,19 @@ def test_busy_streams_are_polled_in_batches_and_return_to_watchers_when_idle() -
         FakePeer(sends(b"#word\n", *often, 0.5, b"#last\n", keep_open=True)) as peer,
         dialled(peer, quick) as end,
     ):
-        until(lambda: len(end.heard) > 5000, "a quarter of them")  # half a second, so it has noticed
+        until(lambda: len(end.delivered) > 5000, "a quarter of them")  # half a second, so it has noticed
         before, began = len(end.chunks), time.monotonic()
-        until(lambda: len(end.heard) > 20_000, "all of them")
+        until(lambda: len(end.delivered) > 20_000, "all of them")
         assert len(end.chunks) - before <= (time.monotonic() - began) / 0.02 + 2
-        until(lambda: end.heard[-1] == b"#last", "the last one")
+        until(lambda: end.delivered[-1] == b"#last", "the last one")
 
 
 @pytest.mark.parametrize("flood", [b"x" * 1025 + b"\n#more\n", b"x" * 5000])
 def test_a_line_that_is_too_long_ends_the_stream(flood: bytes) -> None:
-    said = sends(b"#word\n" + b"y" * 1024 + b"\n", 0.05, flood, keep_open=True)
-    with FakePeer(said) as peer, dialled(peer) as end:
+    behaviour = sends(b"#word\n" + b"y" * 1024 + b"\n", 0.05, flood, keep_open=True)
+    with FakePeer(behaviour) as peer, dialled(peer) as end:
         end.running.join(WAIT_TIMEOUT_S)
-        assert end.heard == [b"#word", b"y" * 1024]
+        assert end.delivered == [b"#word", b"y" * 1024]
 
 
 def test_a_reset_ends_the_stream() -> None:
@@ -343,20 +345,20 @@ def test_a_reset_ends_the_stream() -> None:
     with FakePeer(behave) as peer, dialled(peer) as end:
         end.running.join(WAIT_TIMEOUT_S)
         assert end.running.successful()
-        assert end.channel.send(b"#anybody?\n")
+        assert end.stream.send(b"#anybody?\n")
 
 
 def test_peer_that_keeps_sending_after_close_does_not_keep_the_stream() -> None:
     with FakePeer(sends_forever(b"#word\n" * 100)) as peer, dialled(peer) as end:
-        until(lambda: end.heard, "the first word")
-        end.channel.close()
-        heard = len(end.heard)
+        until(lambda: end.delivered, "the first word")
+        end.stream.close()
+        delivered = len(end.delivered)
         end.running.join(WAIT_TIMEOUT_S)
-        assert len(end.heard) == heard
+        assert len(end.delivered) == delivered
 
 
 def test_a_stream_that_is_closed_before_it_runs_ends_soon() -> None:
     with FakePeer(sends(b"#word\n", keep_open=True)) as peer:
-        channel = open_stream(peer.address, HELLO, QUICK, WAIT_TIMEOUT_S, None)
-        channel.close()
-        channel.run(pytest.fail)
+        stream = open_stream(peer.address, HELLO, QUICK, WAIT_TIMEOUT_S, None)
+        stream.close()
+        stream.run(pytest.fail)

@@ -23,21 +23,21 @@ def test_request_works_where_options_are_refused() -> None:
         system.bind_source_ip(sock, HOST)
         system.defer_handshake_ack(sock)
         sock.connect(server.getsockname())
-        caller, (ip, _) = server.accept()
-        with caller:
+        client, (ip, _) = server.accept()
+        with client:
             sock.sendall(b"#ask\n")
-            assert (ip, caller.recv(5)) == (HOST, b"#ask\n")
+            assert (ip, client.recv(5)) == (HOST, b"#ask\n")
 
 
 @pytest.mark.portable
 def test_what_was_read_is_acknowledged() -> None:
     with socket.create_server((HOST, 0)) as server, socket.create_connection(server.getsockname()) as sock:
-        caller, _ = server.accept()
-        with caller:
+        client, _ = server.accept()
+        with client:
             sock.setblocking(False)
             sent = sock.send(bytes(4 * 1024 * 1024))
             assert 0 < system.unacknowledged_bytes(sock) <= sent
             while sent > 0:
-                sent -= len(caller.recv(65_536))
+                sent -= len(client.recv(65_536))
             while system.unacknowledged_bytes(sock):
                 pass

@@ -35,11 +35,11 @@ def signed(subject: x509.Name, issuer: x509.Name, *alternatives: x509.GeneralNam
 @given(names, names)
 def test_names_are_written_as_rfc_4514_has_them(subject: x509.Name, issuer: x509.Name) -> None:
     cert = signed(subject, issuer)
-    said = parse_certificate(cert.public_bytes(Encoding.DER))
-    for ours, theirs in ((said.subject, subject), (said.issuer, issuer)):
+    parsed = parse_certificate(cert.public_bytes(Encoding.DER))
+    for ours, theirs in ((parsed.subject, subject), (parsed.issuer, issuer)):
         assert ours == (printable(theirs.rfc4514_string(), TEXT_MAX) or "(no name)")
-    assert (said.not_before, said.not_after) == (cert.not_valid_before_utc, cert.not_valid_after_utc)
-    assert (said.ips, said.dns, said.has_wildcard) == (frozenset(), (), False)
+    assert (parsed.not_before, parsed.not_after) == (cert.not_valid_before_utc, cert.not_valid_after_utc)
+    assert (parsed.ips, parsed.dns, parsed.has_wildcard) == (frozenset(), (), False)
 
 
 def test_ips_and_names_are_listed_without_wildcards() -> None:
@@ -49,8 +49,8 @@ def test_ips_and_names_are_listed_without_wildcards() -> None:
         *(x509.IPAddress(ip_address(ip)) for ip in ips),
         x509.RFC822Name("admin@example.org"),
     )
-    said = parse_certificate(signed(x509.Name([]), x509.Name([]), *alternatives).public_bytes(Encoding.DER))
-    assert (said.ips, said.dns, said.has_wildcard) == (frozenset(ips), ("web-7",), True)
+    parsed = parse_certificate(signed(x509.Name([]), x509.Name([]), *alternatives).public_bytes(Encoding.DER))
+    assert (parsed.ips, parsed.dns, parsed.has_wildcard) == (frozenset(ips), ("web-7",), True)
 
 
 @given(st.lists(st.tuples(st.integers(0, 10_000), st.integers(0, 255)), max_size=4), st.integers(0, 10_000))

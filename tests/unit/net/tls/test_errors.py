@@ -179,8 +179,8 @@ def test_chain_that_ends_in_another_ca_is_reported_with_that_ca(ours: TlsSetting
         result = TlsParty(ours).pull(peer.address)
     assert isinstance(result, RequestFailure)
     assert result.reason == "tls_wrong_ca"
-    told = r"the certificate of .*O=Theirs, a CA in its chain, .* tls.ca holds .*O=Ours"
-    assert re.fullmatch(told, result.detail or "")
+    expected = r"the certificate of .*O=Theirs, a CA in its chain, .* tls.ca holds .*O=Ours"
+    assert re.fullmatch(expected, result.detail or "")
 
 
 def test_intermediate_ca_is_presented_and_verified_up_to_our_ca(tmp_path: Path) -> None:

@@ -71,8 +71,8 @@ def test_all_three_files_are_required(ours: TlsSettings, name: str) -> None:
     path = f"{getattr(ours, name)}.not"
     missing = f'tls.{name} = "{path}": cannot be read (No such file or directory); expected a PEM file'
     assert refusal(replace(ours, **{name: path})) == missing
-    folder = str(Path(path).parent)
-    assert "cannot be read (Is a directory)" in refusal(replace(ours, **{name: folder}))
+    directory = str(Path(path).parent)
+    assert "cannot be read (Is a directory)" in refusal(replace(ours, **{name: directory}))
     assert "cannot be read (embedded null byte)" in refusal(replace(ours, **{name: "a\0b"}))
 
 
@@ -106,7 +106,7 @@ def test_a_key_of_another_certificate_is_named(ours: TlsSettings, tmp_path: Path
     [
         ({"not_before": PAST, "not_after": PAST}, f"expired on {PAST:%Y-%m-%dT%H:%M:%SZ}"),
         ({"not_before": FUTURE, "not_after": FUTURE}, f"is valid from {FUTURE:%Y-%m-%dT%H:%M:%SZ} on"),
-        ({"of": "Theirs"}, "is not from our CA"),
+        ({"issuer": "Theirs"}, "is not from our CA"),
     ],
     ids=["expired", "not yet valid", "wrong CA"],
 )
@@ -146,25 +146,25 @@ def test_ipv6_addresses_are_known_in_any_notation(tmp_path: Path) -> None:
 
 
 def test_certificate_in_use_is_logged_at_the_start(ours: TlsSettings) -> None:
-    (told,) = TlsParty(ours).events
-    assert isinstance(told, TlsCertificate)
-    assert (told.mode, told.names, told.level) == ("require", (HOST,), "info")
-    assert told.subject.startswith("CN=n1,")
-    assert told.issuer == told.ca[0]
+    (logged,) = TlsParty(ours).events
+    assert isinstance(logged, TlsCertificate)
+    assert (logged.mode, logged.names, logged.level) == ("require", (HOST,), "info")
+    assert logged.subject.startswith("CN=n1,")
+    assert logged.issuer == logged.ca[0]
 
 
 @pytest.mark.parametrize(
-    ("issued", "told"),
+    ("issued", "logged"),
     [({"not_after": PAST}, "expired on"), ({"not_before": FUTURE, "not_after": FUTURE}, "is valid from")],
 )
 def test_node_with_an_out_of_date_certificate_starts_and_reports_it(
-    tmp_path: Path, issued: dict[str, datetime], told: str
+    tmp_path: Path, issued: dict[str, datetime], logged: str
 ) -> None:
     settings = write_tls_files(tmp_path / "n1", **{"not_before": PAST, **issued})
     party = TlsParty(settings, may_wait=True)
-    assert isinstance(party.events[0], TlsCertificateOutOfDate) and told in party.events[0].reason
-    assert told in (party.tls.certificate_problem() or "")
-    assert told in (party.tls.reload(settings) or "")  # a running node prefers its old files
+    assert isinstance(party.events[0], TlsCertificateOutOfDate) and logged in party.events[0].reason
+    assert logged in (party.tls.certificate_problem() or "")
+    assert logged in (party.tls.reload(settings) or "")  # a running node prefers its old files
 
 
 def test_name_that_resolves_to_loopback_locally_is_left_for_peers_to_verify(
@@ -172,8 +172,8 @@ def test_name_that_resolves_to_loopback_locally_is_left_for_peers_to_verify(
 ) -> None:
     """Debian's /etc/hosts maps the host's own name to 127.0.1.1."""
     monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [Address("127.0.1.1", 1)])
-    told = TlsParty(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7").events
-    assert told[0] == TlsNamesUnanswered(("web-7",), "10.0.0.7")
+    logged = TlsParty(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7").events
+    assert logged[0] == TlsNamesUnanswered(("web-7",), "10.0.0.7")
     assert "not for 10.0.0.7" in refusal(write_tls_files(tmp_path / "n2", "localhost"), "10.0.0.7")
     monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [Address("10.0.0.8", 1)])
     assert "not for 10.0.0.7" in refusal(write_tls_files(tmp_path / "n1", "web-7"), "10.0.0.7")
@@ -184,10 +184,10 @@ def test_name_that_resolves_to_loopback_locally_is_left_for_peers_to_verify(
 
 def test_a_reload_takes_new_files_for_new_connections(ours: TlsSettings) -> None:
     listening, calling = TlsParty(ours), TlsParty(ours)
-    folder = Path(ours.cert).parent
+    directory = Path(ours.cert).parent
     with running_tls_listener(listening, lambda *_: TABLE) as address:
         assert isinstance(calling.pull(address), RawReply)
-        write_tls_files(folder, issuer="Theirs", trusts="Theirs")
+        write_tls_files(directory, issuer="Theirs", trusts="Theirs")
         assert listening.tls.reload(listening.tls.settings) is None
         result = calling.pull(address)
         assert isinstance(result, RequestFailure)
@@ -256,9 +256,9 @@ def test_a_certificate_that_expires_within_14_days_is_warned_of_once_a_day(tmp_p
     for hour in range(24 * 20):
         clock[0] = NOW.timestamp() + 3600 * hour
         party.tls.transports_for(Address("10.0.0.1", 1))  # as every pull does
-    told = [event for event in party.events if isinstance(event, TlsCertificateExpiring)]
-    assert [event.days_left for event in told] == [float(day) for day in range(14, 0, -1)]
-    assert told[0].level == "warning"
+    logged = [event for event in party.events if isinstance(event, TlsCertificateExpiring)]
+    assert [event.days_left for event in logged] == [float(day) for day in range(14, 0, -1)]
+    assert logged[0].level == "warning"
 
 
 def test_a_clock_that_was_years_ahead_silences_no_warning(tmp_path: Path) -> None:

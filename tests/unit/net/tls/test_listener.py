@@ -69,12 +69,12 @@ def test_client_with_an_invalid_certificate_is_refused(
     issued, detail = INVALID_CERTIFICATES[reason]
     theirs, listening = write_tls_files(tmp_path / "n2", **issued), TlsParty(ours)
     with running_tls_listener(listening, lambda *_: TABLE) as address:
-        said = calls(address, theirs, ours)
+        output = calls(address, theirs, ours)
         until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert (refused.caller, refused.reason) == (HOST, reason)
     assert re.fullmatch(detail, refused.detail)
-    assert "alert" in said  # an alert, not just a close
+    assert "alert" in output  # an alert, not just a close
 
 
 def test_client_without_a_certificate_is_refused(ours: TlsSettings) -> None:
@@ -262,9 +262,9 @@ def test_renegotiation_is_refused(ours: TlsSettings) -> None:
     context.set_max_proto_version(SSL.TLS1_2_VERSION)
     context.use_certificate_chain_file(ours.cert)
     context.use_privatekey_file(ours.key)
-    caller, heard, said = SSL.Connection(context, None), ssl.MemoryBIO(), ssl.MemoryBIO()
+    caller, incoming, output = SSL.Connection(context, None), ssl.MemoryBIO(), ssl.MemoryBIO()
     caller.set_connect_state()
-    listener = load_identity(ours, HOST).new_endpoint(heard, said, is_server=True)
+    listener = load_identity(ours, HOST).new_endpoint(incoming, output, is_server=True)
 
     def take_turns() -> None:
         for _ in range(3):
@@ -272,11 +272,11 @@ def test_renegotiation_is_refused(ours: TlsSettings) -> None:
                 with suppress(SSL.WantReadError):
                     act()
             with suppress(SSL.WantReadError):
-                heard.write(caller.bio_read(65_536))
+                incoming.write(caller.bio_read(65_536))
             for act in (listener.do_handshake, lambda: listener.read(1)):
                 with suppress(ssl.SSLWantReadError):
                     act()
-            if answer := said.read():
+            if answer := output.read():
                 caller.bio_write(answer)
 
     take_turns()

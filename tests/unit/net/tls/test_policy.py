@@ -92,17 +92,17 @@ def test_client_with_another_library_is_answered_and_gets_a_close_notify(
 
 def test_a_peer_with_another_library_is_pulled_from(ours: TlsSettings) -> None:
     context = stdlib_context(ours, ssl.Purpose.CLIENT_AUTH)
-    heard: list[bytes] = []
+    received: list[bytes] = []
 
     def behave(conn: socket.socket, peer: FakePeer) -> None:
         with context.wrap_socket(conn, server_side=True) as tls:
-            heard.append(tls.recv(4096))
+            received.append(tls.recv(4096))
             tls.sendall(TABLE)
             tls.unwrap()
 
     with FakePeer(behave) as peer:
         assert TlsParty(ours).pull(peer.address, b"#ask") == whole(TABLE)
-    assert heard == [b"#ask\n"]
+    assert received == [b"#ask\n"]
 
 
 def test_table_truncated_without_close_notify_is_not_reported_as_complete(ours: TlsSettings) -> None:
@@ -143,9 +143,9 @@ def test_certificate_name_that_resolves_to_the_peer_is_accepted(
 
     with running_tls_listener(TlsParty(named), lambda *_: None, on_stream=on_stream) as address:
         assert TlsParty(named).pull(address, b"#stream") == RequestFailure("reset")
-    ((host, hello, vouched),) = streams
+    ((host, hello, certificate_ips),) = streams
     assert (host, hello) == (HOST, b"#stream")
-    assert HOST in vouched
+    assert HOST in certificate_ips
 
 
 def test_garbage_after_the_first_line_ends_a_stream_without_a_crash(tmp_path: Path) -> None:
@@ -232,13 +232,13 @@ def test_last_addresses_stay_valid_during_a_dns_outage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The peers are healthy, so they must not be declared dead."""
-    said: list[Address] | int = socket.EAI_AGAIN
+    dns_result: list[Address] | int = socket.EAI_AGAIN
     clock = [100.0]
 
     def resolve(name: str) -> list[Address]:
-        if isinstance(said, int):
-            raise socket.gaierror(said, "for fun")
-        return said
+        if isinstance(dns_result, int):
+            raise socket.gaierror(dns_result, "for fun")
+        return dns_result
 
     monkeypatch.setattr(certificate_hosts, "resolve", resolve)
     monkeypatch.setattr(certificate_hosts, "monotonic", lambda: clock[0])
@@ -252,15 +252,15 @@ def test_last_addresses_stay_valid_during_a_dns_outage(
         return found.covers(cert, host, clock[0] + 10)
 
     assert not is_for("10.0.0.7") and found.unresolved_names(cert) == ["there.test"]
-    said = [Address("10.0.0.7", 1)]
+    dns_result = [Address("10.0.0.7", 1)]
     assert not is_for("10.0.0.7", 0.5)  # not resolved again within a second
     assert is_for("10.0.0.7", 1.0) and found.unresolved_names(cert) == []
-    said = socket.EAI_AGAIN
+    dns_result = socket.EAI_AGAIN
     assert is_for("10.0.0.7", 3600.0) and not is_for("10.0.0.8")
     assert is_for("10.0.0.7", 3600.0) and found.unresolved_names(cert) == ["there.test"]
-    said = [Address("10.0.0.8", 1)]
+    dns_result = [Address("10.0.0.8", 1)]
     assert is_for("10.0.0.8", 2.0) and not is_for("10.0.0.7")
-    said = socket.EAI_NONAME  # a definite answer from a name server
+    dns_result = socket.EAI_NONAME  # a definite answer from a name server
     assert not is_for("10.0.0.9", 61.0) and not is_for("10.0.0.8")
 
 
@@ -281,11 +281,11 @@ def test_prefer_mode_falls_back_to_plain_text_and_remembers_that(
     tmp_path: Path,
 ) -> None:
     prefers = TlsParty(write_tls_files(tmp_path / "n1", mode="prefer"))
-    heard: list[bytes] = []
-    with running_listener(lambda _, line: heard.append(line) or TABLE) as address:
+    received: list[bytes] = []
+    with running_listener(lambda _, line: received.append(line) or TABLE) as address:
         for _ in range(3):
             assert prefers.pull(address, b"#ask") == whole(TABLE)
-    assert heard == [b""] + [b"#ask"] * 3  # the first is a ClientHello
+    assert received == [b""] + [b"#ask"] * 3  # the first is a ClientHello
 
 
 def test_a_peer_that_has_moved_to_tls_since_is_pulled_by_tls_within_the_same_pull(tmp_path: Path) -> None:
@@ -319,8 +319,8 @@ def test_table_sent_in_reply_to_a_client_hello_is_drained_before_the_fallback(
 def test_a_node_that_requires_tls_takes_nothing_from_a_plain_peer(ours: TlsSettings) -> None:
     with running_listener(lambda *_: TABLE) as address:
         result = TlsParty(ours).pull(address)
-    told = "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode"
-    assert result == RequestFailure("tls_plain_peer", detail=told)
+    expected = "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode"
+    assert result == RequestFailure("tls_plain_peer", detail=expected)
 
 
 def test_plaintext_client_learns_that_tls_is_required(ours: TlsSettings) -> None:
@@ -328,8 +328,10 @@ def test_plaintext_client_learns_that_tls_is_required(ours: TlsSettings) -> None
         with connect_client(address) as sock:
             assert in_thread(read_to_end, sock) == TLS_REQUIRED_LINE
         result = pull_once(address, LIMITS, None)
-    told = "it speaks TLS only: start this node with the cluster's secret (--secret FILE), or set tls.mode"
-    assert result == RequestFailure("tls_required", len(TLS_REQUIRED_LINE), detail=told)
+    expected = (
+        "it speaks TLS only: start this node with the cluster's secret (--secret FILE), or set tls.mode"
+    )
+    assert result == RequestFailure("tls_required", len(TLS_REQUIRED_LINE), detail=expected)
 
 
 def test_peer_that_was_down_is_tried_over_tls_first(tmp_path: Path) -> None:

@@ -73,11 +73,11 @@ def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, d
     node = TlsParty(TlsSettings(secret=(str(file),), mode="require", handshake_timeout_s=30))
     peer = peer_signed_by_old_secret(tmp_path, SPELLINGS[spelling](ca_name(OLD)))
     client, server = (peer, node) if direction == "inbound" else (node, peer)
-    received, channels, running = [], [], []
+    received, streams, running = [], [], []
 
     def keep_open(connection, *_):
-        channels.append(PeerStream(connection, StreamSettings(silent_s=600)))
-        running.append(gevent.spawn(channels[-1].run, received.extend))
+        streams.append(PeerStream(connection, StreamSettings(silent_s=600)))
+        running.append(gevent.spawn(streams[-1].run, received.extend))
 
     def reload(*secrets):
         file.write_text(format_secrets(secrets))
@@ -85,11 +85,11 @@ def test_a_stream_of_the_old_secret_ends_with_the_rotation(tmp_path, spelling, d
 
     with running_tls_listener(server, lambda *_: None, on_stream=keep_open) as address:
         keep_open(connect(address, b"#stream", monotonic() + 60, None, client.tls))
-        until(lambda: len(channels) == 2, "the stream")
+        until(lambda: len(streams) == 2, "the stream")
 
     reload(OLD, NEW)
     reload(NEW, OLD)
-    channels[0].send(b"#still connected\n")
+    streams[0].send(b"#still connected\n")
     until(lambda: received == [b"#still connected"], "a line while both secrets are trusted")
 
     reload(NEW)

@@ -30,7 +30,7 @@ def answer(_: str, request: bytes) -> bytes:
 
 
 def asked(
-    caller: TlsParty, listening: TlsParty, request: bytes = SHORT, *, takes_sealed: bool = True
+    client: TlsParty, listening: TlsParty, request: bytes = SHORT, *, takes_sealed: bool = True
 ) -> RawReply | RequestFailure:
     with running_tls_listener(listening, answer) as address:
         return send_request(
@@ -40,7 +40,7 @@ def asked(
             LIMITS,
             LIMITS.pull_timeout_s,
             None,
-            caller.tls,
+            client.tls,
             accepts_sealed=takes_sealed,
         )
 
@@ -55,10 +55,10 @@ def answered(request: bytes = SHORT) -> RawReply:
 def test_a_request_is_answered_without_a_handshake(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request_line: bytes, takes_sealed: bool
 ) -> None:
-    caller, listening = party(tmp_path, OLD), party(tmp_path, OLD)
+    client, listening = party(tmp_path, OLD), party(tmp_path, OLD)
     monkeypatch.setattr(listening.tls, "server_handshake", pytest.fail)
-    assert asked(caller, listening, request_line, takes_sealed=takes_sealed) == answered(request_line)
-    assert len(caller.tls._tls_peers) == 1
+    assert asked(client, listening, request_line, takes_sealed=takes_sealed) == answered(request_line)
+    assert len(client.tls._tls_peers) == 1
 
 
 @pytest.mark.parametrize("takes_sealed", [True, False])
@@ -123,25 +123,25 @@ def test_a_node_with_its_own_certificate_is_judged_by_that(tmp_path: Path) -> No
 @pytest.mark.parametrize("false", [WORD, b"#sealed", b"#sealed " + b"0" * 32 + b"\0\0\0\x04" + b"none"])
 def test_nobody_answers_without_the_secret(tmp_path: Path, false: bytes, takes_sealed: bool) -> None:
     with running_listener(lambda *_: false) as address:
-        caller = party(tmp_path, OLD)
+        client = party(tmp_path, OLD)
         result = send_request(
-            address, SHORT, b"", LIMITS, LIMITS.pull_timeout_s, None, caller.tls, accepts_sealed=takes_sealed
+            address, SHORT, b"", LIMITS, LIMITS.pull_timeout_s, None, client.tls, accepts_sealed=takes_sealed
         )
     assert isinstance(result, RequestFailure) and result.reason in ("tls_plain_peer", "tls_no_answer")
-    assert not caller.tls.peer_uses_tls(address)
+    assert not client.tls.peer_uses_tls(address)
 
 
 def test_peer_that_rejects_sealed_lines_is_retried_only_occasionally(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    caller, with_pass = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST], [OLD]))
-    said: list[bytes] = []
-    monkeypatch.setattr(with_pass.tls, "answer_sealed", lambda first, *_: said.append(first) or b"")
+    client, with_pass = party(tmp_path, OLD), party(tmp_path, issue_pass([HOST], [OLD]))
+    first_bytes: list[bytes] = []
+    monkeypatch.setattr(with_pass.tls, "answer_sealed", lambda first, *_: first_bytes.append(first) or b"")
     with running_tls_listener(with_pass, answer) as address:
         for _ in range(3):
-            how = LIMITS, LIMITS.pull_timeout_s, None, caller.tls
+            how = LIMITS, LIMITS.pull_timeout_s, None, client.tls
             assert send_request(address, FULL, b"", *how, accepts_sealed=True) == answered(FULL)
-    assert [first.startswith(b"#sealed ") for first in said] == [True, False, False, False]
+    assert [first.startswith(b"#sealed ") for first in first_bytes] == [True, False, False, False]
 
 
 def test_trickled_reply_ends_at_the_request_deadline() -> None:

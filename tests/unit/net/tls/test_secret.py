@@ -41,9 +41,9 @@ TABLE = b"127.0.0.1:5001,1630281124,1\n\n"
 OLD, NEW, OTHER = Secret(1, bytes(32)), generate_secret(2), generate_secret()
 
 
-def party(folder: Path, *secrets: Secret | str, own: str = HOST) -> TlsParty:
+def party(directory: Path, *secrets: Secret | str, own: str = HOST) -> TlsParty:
     """Start a node with a file of secrets, or with a pass."""
-    file = folder / f"{len(list(folder.iterdir()))}.secret"
+    file = directory / f"{len(list(directory.iterdir()))}.secret"
     file.write_text(
         "".join(each if isinstance(each, str) else format_secrets([each]) for each in secrets), "utf-8"
     )
@@ -148,22 +148,22 @@ def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path)
 @pytest.mark.parametrize("calls", [True, False])
 def test_removing_an_old_secret_ends_only_the_streams_that_use_it(tmp_path: Path, calls: bool) -> None:
     changing = party(tmp_path, NEW, OLD)
-    kept: list[list[Greenlet]] = []
+    runners: list[list[Greenlet]] = []
 
     def keep(connection: Connection) -> None:
-        kept[-1].append(gevent.spawn(PeerStream(connection, StreamSettings()).run, pytest.fail))
+        runners[-1].append(gevent.spawn(PeerStream(connection, StreamSettings()).run, pytest.fail))
 
     for other in (party(tmp_path, OLD, NEW), party(tmp_path, NEW, OLD)):
-        kept.append([])
+        runners.append([])
         caller, listening = (changing, other) if calls else (other, changing)
         with running_tls_listener(
             listening, lambda *_: None, on_stream=lambda ours, *_: keep(ours)
         ) as address:
             keep(connect(address, b"#stream", monotonic() + 60, None, caller.tls))
-            until(lambda: len(kept[-1]) == 2, "the stream")
+            until(lambda: len(runners[-1]) == 2, "the stream")
     Path(changing.tls.settings.secret[0]).write_text(format_secrets([NEW]))
     assert changing.tls.reload(changing.tls.settings) is None
-    by_old, by_new = kept
+    by_old, by_new = runners
     assert len(gevent.joinall(by_old, 60)) == 2
     assert all(by_new)  # they run
     gevent.killall(by_new)
@@ -220,7 +220,7 @@ def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("word", "host"),
+    ("record", "host"),
     [
         ("::1", "::1"),
         ("[FD00::7]:5001", "fd00::7"),
@@ -229,13 +229,13 @@ def test_a_cluster_moves_from_certificates_to_a_secret_in_steps(tmp_path: Path) 
     ],
 )
 def test_pass_accepts_addresses_and_names_in_common_notations(
-    tmp_path: Path, word: str, host: str, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, record: str, host: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "cluster.secret"
     file.write_text(format_secrets([OLD]))
-    assert main(["pass", word, "--secret", str(file)]) == 0
+    assert main(["pass", record, "--secret", str(file)]) == 0
     assert capsys.readouterr().out.startswith(f"# A pass for {host}\n")
-    assert main(["pass", f"{word}, 10.0.0.8", "--secret", str(file)]) == 2
+    assert main(["pass", f"{record}, 10.0.0.8", "--secret", str(file)]) == 2
 
 
 # The setting.
