@@ -12,8 +12,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from gossip.core.events import Event, PullFailed, PullFinished
-from gossip.core.events import RequestPurpose as RequestPurpose
+from gossip.core.events import Event, PullFailed, PullFinished, RequestPurpose
 from gossip.core.wire.address import Address
 
 ReplyStep = bytes | float  # one step of a long reply: bytes to send, or seconds to wait

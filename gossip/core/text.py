@@ -19,7 +19,6 @@ _INVISIBLE = (
 _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
-_WORD_START = re.compile(r"(?<!^)(?=[A-Z])")
 _SECOND_TAG = re.compile(r"(?:[,;&]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
 
@@ -80,11 +79,6 @@ def isolate_rtl(line: str) -> str:
 def describe_error(error: Exception) -> str:
     """Return an error's message; for an OSError, without the errno and path."""
     return getattr(error, "strerror", None) or str(error)
-
-
-def snake_case(name: str) -> str:
-    """Convert a class name to snake_case: `PullFailed` becomes `pull_failed`."""
-    return _WORD_START.sub("_", name).lower()
 
 
 def format_count(number: int, singular: str, plural: str) -> str:

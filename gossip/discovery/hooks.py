@@ -29,9 +29,10 @@ from gossip.core import events as ev
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
+from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address, is_in_networks
-from gossip.net.queries import MAX_ANSWER_BYTES, QueryError
+from gossip.net.queries import QueryError
 from gossip.util.child_process import SpawnResourceError, run_program
 from gossip.util.exhaustion import EXHAUSTION_RETRY_S
 from gossip.util.password_redaction import redact_passwords

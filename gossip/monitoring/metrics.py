@@ -27,7 +27,7 @@ from prometheus_client.utils import floatToGoString
 
 from gossip.api import RunningNode
 from gossip.core import events as ev
-from gossip.core.effects import RequestPurpose
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import TOMBSTONE_STATUSES
 from gossip.core.settings import Settings
 from gossip.core.views.node_views import MAX_DEAD_IN_METRICS

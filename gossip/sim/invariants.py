@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from gossip.core import events as ev
-from gossip.core.effects import RequestPurpose, SendRequest
+from gossip.core.effects import SendRequest
+from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import EntryRules, parse_entry

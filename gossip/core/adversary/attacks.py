@@ -18,7 +18,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from gossip.core.effects import ReplyStep as ReplyStep
+from gossip.core.effects import ReplyStep
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import SAME, encode_cluster_header, encode_suspect

@@ -19,7 +19,8 @@ from select import select
 from typing import Any, NamedTuple
 
 from gossip.core import events as ev
-from gossip.core.effects import Instant, RequestPurpose, SendRequest
+from gossip.core.effects import Instant, SendRequest
+from gossip.core.events import RequestPurpose
 from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.wire.address import Address, try_parse_address

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
-from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext, ReplyStep
-from gossip.core.effects import RequestPurpose, SendRequest
+from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext
+from gossip.core.effects import ReplyStep, SendRequest
+from gossip.core.events import RequestPurpose
 from gossip.core.settings import (
     AttentionSettings,
     GossipSettings,

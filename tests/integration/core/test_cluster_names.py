@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.effects import RequestPurpose
+from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
 from gossip.monitoring.health import NodeHealth
 from tests.support.core.harness import (

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.effects import Output, RequestPurpose, SendLines, SendRequest
-from gossip.core.events import Event
+from gossip.core.effects import Output, SendLines, SendRequest
+from gossip.core.events import Event, RequestPurpose
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import sign_record

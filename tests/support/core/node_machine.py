@@ -10,7 +10,6 @@ from gossip.core.effects import (
     CloseStream,
     OpenStream,
     Output,
-    RequestPurpose,
     ResolveJoinNames,
     SaveSnapshot,
     Schedule,
@@ -18,6 +17,7 @@ from gossip.core.effects import (
     SendRequest,
     Timer,
 )
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.local_node import Identity
 from gossip.core.membership.table import MemberTable
 from gossip.core.snapshot import Snapshot

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import settings
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, RequestPurpose, ResolveJoinNames, Timer
+from gossip.core.effects import Output, ResolveJoinNames, Timer
+from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME
 from gossip.core.wire.reply import RawReply, ReplyEnd

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, RequestPurpose, ResolveJoinNames, SaveSnapshot
+from gossip.core.effects import Output, ResolveJoinNames, SaveSnapshot
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode

@@ -16,10 +16,11 @@ import pytest
 from gossip.config.hooks import parse_hook
 from gossip.core import events as ev
 from gossip.core.settings import HookSettings, LiveSettings, Settings
+from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.discovery.hooks import Hooks
-from gossip.net.queries import MAX_ANSWER_BYTES, QueryError
+from gossip.net.queries import QueryError
 from tests.support.peers import until
 from tests.support.processes import ROOT
 

@@ -6,8 +6,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.effects import RequestPurpose
-from gossip.core.events import HintReceived, JoinFailed, JoinRecovered, PullFailed, PullFinished
+from gossip.core.events import (
+    HintReceived,
+    JoinFailed,
+    JoinRecovered,
+    PullFailed,
+    PullFinished,
+    RequestPurpose,
+)
 from gossip.monitoring.health import TICK_S, NodeHealth
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds

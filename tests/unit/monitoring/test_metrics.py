@@ -11,7 +11,7 @@ from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.core import events as ev
-from gossip.core.effects import RequestPurpose
+from gossip.core.events import RequestPurpose
 from gossip.core.views.models import MemberView, NodeStats
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason

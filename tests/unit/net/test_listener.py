@@ -13,7 +13,7 @@ import pytest
 from gevent import Greenlet
 from msgspec.structs import replace
 
-from gossip.core.adversary.attacks import ReplyStep
+from gossip.core.effects import ReplyStep
 from gossip.core.settings import ListenerSettings, PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd

@@ -9,7 +9,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.effects import Output, ReplyStep, RequestPurpose, SendLines, SendRequest
+from gossip.core.effects import Output, ReplyStep, SendLines, SendRequest
+from gossip.core.events import RequestPurpose
 from gossip.core.settings import Settings, StreamSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure

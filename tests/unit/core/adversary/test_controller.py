@@ -10,7 +10,8 @@ from gossip.config.loader import ConfigError, load_settings
 from gossip.core import events as ev
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.adversary.controller import find_unmet_requirement, list_strategies
-from gossip.core.effects import ListenOnAliases, RequestPurpose
+from gossip.core.effects import ListenOnAliases
+from gossip.core.events import RequestPurpose
 from gossip.core.settings import AdversarySettings
 from tests.support.core.harness import OWN, A, NodeHarness, make_settings, requests_by_peer
 

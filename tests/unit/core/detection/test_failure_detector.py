@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from gossip.core import events as ev
 from gossip.core.detection.failure_detector import FailureDetector
-from gossip.core.effects import RequestPurpose
+from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME

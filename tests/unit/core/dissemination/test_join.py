@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.core.effects import Output, RequestPurpose, ResolveJoinNames
-from gossip.core.events import JoinFailed, JoinRecovered
+from gossip.core.effects import Output, ResolveJoinNames
+from gossip.core.events import JoinFailed, JoinRecovered, RequestPurpose
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from tests.support.core.harness import (

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, RequestPurpose
+from gossip.core.effects import Output
+from gossip.core.events import RequestPurpose
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME, encode_suspect
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure

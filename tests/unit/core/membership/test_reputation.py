@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, RequestPurpose
+from gossip.core.effects import Output
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.reputation import Reputation
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address

@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from gossip.core import events as ev
-from gossip.core.effects import Output, RequestPurpose, Timer
+from gossip.core.effects import Output, Timer
+from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import Tombstones
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address

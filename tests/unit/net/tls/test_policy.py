@@ -14,7 +14,7 @@ import pytest
 from gevent import Greenlet
 from gevent.event import Event
 
-from gossip.core.adversary.attacks import ReplyStep
+from gossip.core.effects import ReplyStep
 from gossip.core.settings import ListenerSettings, StreamSettings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
