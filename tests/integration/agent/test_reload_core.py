@@ -28,7 +28,7 @@ from tests.support.core.harness import (
 from tests.support.live_settings import LIVE, other_value, with_other_value
 
 _BY_CHANCE = {"_rng", "_tick_at", "_wake_at", "_signatures", "_by_network", "version"}
-_LEFT_OUT = _BY_CHANCE | {"shown", "_withholds"}  # containers whose contents count as the node's state
+_LEFT_OUT = _BY_CHANCE | {"views", "_should_withhold"}  # these only refer to state held elsewhere in the node
 
 
 def held(thing: object, known: dict[int, object]) -> object:
@@ -56,8 +56,8 @@ def test_after_a_round_a_reconfigured_node_equals_one_started_with_those_setting
     settings = with_other_value(changed.settings, key)
     born = NodeHarness()
     born.settings, born.seed = settings, changed.seed - 1
-    is_said = key in ("node.name", "notify.urls")  # which a node does a millisecond later
-    born.wall_ahead = 0.001 if is_said else 0.0
+    is_announced = key in ("node.name", "notify.urls")  # a new record is signed a millisecond later
+    born.wall_ahead = 0.001 if is_announced else 0.0
     born.node = born.new_node()
     born.wall_ahead = 0.0
     out = changed.node.apply_settings(settings, changed.now)

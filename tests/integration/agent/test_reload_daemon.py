@@ -93,8 +93,8 @@ def test_pull_uses_the_current_timeout(start: StartDaemon) -> None:
 def test_reply_uses_the_current_timeout(one: RunningDaemon) -> None:
     set_(one, "listener.answer_timeout_s=0.1")
     one.daemon.set_adversary("silent")
-    with connect_client(one.address) as client_party:
-        until(lambda: has_ended(client_party), "the end of an answer that never comes")
+    with connect_client(one.address) as sock:
+        until(lambda: has_ended(sock), "the end of an answer that never comes")
 
 
 def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
@@ -105,8 +105,8 @@ def test_clients_beyond_a_new_limit_are_evicted(one: RunningDaemon) -> None:
     clients.append(connect_client(one.address))
     until(lambda: all(map(has_ended, clients[:-1])), "the end of the first ones")
     assert not has_ended(clients[-1])
-    for client_party in clients:
-        client_party.close()
+    for sock in clients:
+        sock.close()
 
 
 def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
@@ -118,11 +118,11 @@ def test_burst_of_requests_after_lowering_the_client_limit_crashes_nothing(
     clients = [connect_client(one.address) for _ in range(4)]
     until(lambda: one.daemon.stats().clients == 4, "callers")
     set_(one, "listener.max_callers=1")
-    for client_party in clients:  # the node finds them all in one poll
-        client_party.sendall(b"#ask\n")
+    for sock in clients:  # the node finds them all in one poll
+        sock.sendall(b"#ask\n")
     until(lambda: one.daemon.stats().clients <= 1, "the end of those beyond the bound")
-    for client_party in clients:
-        client_party.close()
+    for sock in clients:
+        sock.close()
     one.shut_down()
     assert one.daemon.stats().clients == 0
     assert (one.log.named("hub_error"), one.daemon.exit_status) == ([], 0)

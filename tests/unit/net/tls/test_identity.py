@@ -161,7 +161,7 @@ def test_node_with_an_out_of_date_certificate_starts_and_reports_it(
     tmp_path: Path, issued: dict[str, datetime], logged: str
 ) -> None:
     settings = write_tls_files(tmp_path / "n1", **{"not_before": PAST, **issued})
-    party = TlsParty(settings, may_wait=True)
+    party = TlsParty(settings, allow_invalid_dates=True)
     assert isinstance(party.events[0], TlsCertificateOutOfDate) and logged in party.events[0].reason
     assert logged in (party.tls.certificate_problem() or "")
     assert logged in (party.tls.reload(settings) or "")  # a running node prefers its old files
