@@ -127,14 +127,10 @@ def run_daemons(
             return 1
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
-        gc.freeze()  # exclude the objects created at start-up from all later collections
-        gc.set_threshold(10_000, 10, 10)
+        _tune_garbage_collector()
         report_hub_errors(first, first_log)
         _warn_about_security(first, settings, first_log, file)
-        sink_status = SinkStatus(first_log, (lambda _: None) if logs_to_stdio(settings.log) else print_error)
-        first.register(Feature(failing_sinks=lambda: sink_status.failing))
-        if router is not None:
-            router.start_shipping(sink_status.emit, first.report_crash)
+        sink_status = _start_log_shipping(first, settings, first_log, router)
         _install_signal_handlers(daemons, router)
         if has_prompt:
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
@@ -144,6 +140,23 @@ def run_daemons(
                 print_lines([banner(first, settings)[0], attach_hint])
             _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof)
     return max(daemon.exit_status for daemon in daemons)
+
+
+def _tune_garbage_collector() -> None:
+    """Exclude the objects created at start-up from all later collections, and collect less often."""
+    gc.freeze()
+    gc.set_threshold(10_000, 10, 10)
+
+
+def _start_log_shipping(
+    first: Daemon, settings: Settings, log: NodeLog, router: LogRouter | None
+) -> SinkStatus:
+    """Start shipping events to the log sinks, and return the object that tracks which of them fail."""
+    sink_status = SinkStatus(log, (lambda _: None) if logs_to_stdio(settings.log) else print_error)
+    first.register(Feature(failing_sinks=lambda: sink_status.failing))
+    if router is not None:
+        router.start_shipping(sink_status.emit, first.report_crash)
+    return sink_status
 
 
 def _warn_about_security(first: Daemon, settings: Settings, log: NodeLog, file: str | None) -> None:
