@@ -140,12 +140,12 @@ class NodeApi(Protocol):
         text: str,
         tags: Mapping[str, str],
         timeout_s: float,
-        tell: Callable[[QueryResponse], None],
+        on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
         """Query all members that have `tags`, or `only` one of them, and block until all are done.
 
-        `tell` receives one response per member as soon as it answers, refuses or times out. Raise ValueError,
+        `on_response` is called once per member when it answers, refuses or times out. Raise ValueError,
         with a message for the user, if the query is invalid.
         """
 
@@ -170,7 +170,7 @@ class RunningNode(NodeApi, Protocol):
     def dead(self) -> Sequence[MemberView]:
         """Return a bounded number of the members most recently declared dead."""
 
-    def tell(self, event: Event) -> None:
+    def emit(self, event: Event) -> None:
         """Publish an event: log it, and pass it to all watchers."""
 
     def send_to_notifiers(self, name: str, text: str) -> None:

@@ -266,7 +266,7 @@ class Daemon:
         self._watchers.append(watcher)
         return lambda: self._watchers.remove(watcher)
 
-    def tell(self, event: Event) -> None:
+    def emit(self, event: Event) -> None:
         """Publish an event: log it, add it to the member history, and pass it to all watchers."""
         self._log.emit(event)
         self.history.handle_event(event, time.time())
@@ -364,15 +364,15 @@ class Daemon:
         text: str,
         tags: Mapping[str, str],
         timeout_s: float,
-        tell: Callable[[QueryResponse], None],
+        on_response: Callable[[QueryResponse], None],
         only: Address | None = None,
     ) -> None:
-        """Query the matching members, and pass each response to `tell`. See `NodeApi.ask`."""
+        """Query the matching members, and pass each response to `on_response`. See `NodeApi.ask`."""
         self._node.messages.create_query(self.address, name, text, _now())  # raises if the query is invalid
         targets = [view for view in self.members() if matches_tags(view.tags, tags)]
         if only is not None:
             targets = [view for view in targets if view.entry.address == only]
-        query_members(targets, partial(self._query_member, name, text), timeout_s, tell)
+        query_members(targets, partial(self._query_member, name, text), timeout_s, on_response)
 
     def block(self, address: Address) -> bool:
         return bool(self._execute(self._node.block(address, _now())).events)
@@ -412,7 +412,7 @@ class Daemon:
         timers.
         """
         for event in out.events:
-            self.tell(event)
+            self.emit(event)
         for effect in out.effects:
             match effect:
                 case effects.SendLines(stream_id, data):

@@ -192,7 +192,7 @@ def _open_hooks(daemon: Daemon, open_files: int) -> None:
         daemon.address,
         find_member=daemon.member,
         members=daemon.members(),
-        emit=daemon.tell,
+        emit=daemon.emit,
         on_crash=daemon.report_crash,
         on_exhaustion=daemon.report_exhaustion,
         tombstones=filter_former_members(daemon.blacklist()),

@@ -66,7 +66,7 @@ class AlertingNode(Protocol):
     def blacklist(self) -> Sequence[MemberView]: ...
     def explain(self, address: Address) -> MemberReport: ...
     def send_to_notifiers(self, name: str, text: str) -> None: ...
-    def tell(self, event: ev.Event) -> None: ...
+    def emit(self, event: ev.Event) -> None: ...
 
 
 class Notifier:
@@ -400,14 +400,14 @@ class _Outbox:
                 raise NotDelivered("it didn't answer in time")
             request.get()
             self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
-            self._node.tell(ev.AlertSent(self._recipient.name, text))
+            self._node.emit(ev.AlertSent(self._recipient.name, text))
         except _Outdated:
             pass
         except NotDelivered as error:
             if isinstance(error, MaybeDelivered):
                 self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
             self._retry_at = time.monotonic() + error.retry_after_s
-            self._node.tell(ev.AlertFailed(self._recipient.name, str(error)))
+            self._node.emit(ev.AlertFailed(self._recipient.name, str(error)))
         finally:
             request.kill()
             self.is_idle.set()

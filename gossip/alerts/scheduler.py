@@ -9,7 +9,8 @@ nodes take turns in a common order, much as Alertmanager's peers wait according 
   sender has one time slot, its turn. After sending, it broadcasts a delivery claim to stop the others.
 - Malicious members. A claim is trusted only once its sender's turn has come, unless this node was down or
   partitioned. The reminder and the recovery alert come from a different host. A false claim can therefore
-  delay an alert once, but cannot suppress it.
+  delay an alert once. Known limit: claims for invented incidents use up the shared `AlertBudget`, and
+  can hold back other alerts that way.
 - Partitions. When a partition heals, the receiver becomes reachable before the peers are seen alive. A node
   that may have been partitioned therefore connects, waits, and sends only what is still true.
 - Rate limits. Incidents beyond the `AlertBudget` are delayed, and the next alert says how many there were.

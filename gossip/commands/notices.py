@@ -45,7 +45,7 @@ def _member_label(member: Address, name: str | None) -> str:
 
 
 def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> str | None:
-    """Return the text for an event about another member; pass any other event on to `_local_notice`.
+    """Return the text for an event about another member; pass any other on to `_misbehaviour_notice`.
 
     `label_of` formats an address with its member's name.
     """
@@ -107,6 +107,13 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             return f"{label_of(event.member)} is forgotten: {REJECTION_REASONS['not_allowed']}"
         case events.MemberForgotten():
             return f"{label_of(event.member)} forgotten"
+        case _:
+            return _misbehaviour_notice(event, label_of)
+
+
+def _misbehaviour_notice(event: events.Event, label_of: Callable[[Address], str]) -> str | None:
+    """Return the text for an event about a misbehaving peer; pass any other event on to `_local_notice`."""
+    match event:
         case events.OwnEntryRefuted():
             return (
                 f"{label_of(event.peer)} has a false entry for this node, state {event.seen_state}; refuted"

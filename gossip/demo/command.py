@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from functools import cache, partial
+from functools import cached_property, partial
 from itertools import count, cycle
 from random import Random
 from secrets import token_urlsafe
@@ -58,87 +58,108 @@ def run_demo(
     The last `liars` nodes attack. Every `change_every_s` seconds (0: never) a node changes its state. Raise
     ConfigError if the addresses are unusable or the attack is not permitted.
     """
-    free = _choose_free_ports(settings, nodes)
-
-    def all_settings(given: Settings) -> list[Settings]:
-        node_settings = _build_node_settings(with_values(given, free), nodes)
-        return node_settings if liars else _assign_names_and_tags(node_settings)
-
-    def reread_node_settings(index: int) -> Settings:
-        return all_settings(reread())[index]
-
-    node_settings = all_settings(settings)
+    demo = _Demo(settings, reread, nodes, liars, change_every_s)
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
     if refused:
         raise ConfigError(f"demo --liars {liars}: expected {refused}")
+    return process.run_daemons(
+        demo.node_settings[0],
+        demo.build,
+        demo.format_banner,
+        shell=True,
+        narrate=demo.narrate,
+        open_site=demo.open_site,
+    )
 
-    cluster: list[DemoNode] = []
-    controls = cache(partial(DemoControls, cluster))
-    host = parse_listen_address(node_settings[0].http.listen)[0]
-    token = token_urlsafe(9)
-    allow_controls = Address(host, 1).is_loopback  # a web UI that other hosts can reach is read-only
 
-    def spawn(task: Callable[..., None], *arguments: object) -> None:
-        gevent.spawn(task, *arguments).link_exception(cluster[0].report_crash)
+class _Demo:
+    """The nodes of a demo, and the callbacks through which `run_daemons` builds and presents them."""
 
-    def build(log: EventLog) -> Sequence[Daemon]:
+    def __init__(
+        self, settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float
+    ) -> None:
+        self._settings = settings
+        self._reread = reread
+        self._nodes = nodes
+        self._liars = liars
+        self._change_every_s = change_every_s
+        self._free_ports = _choose_free_ports(settings, nodes)
+        self.node_settings = self._derive_node_settings(settings)
+        self._cluster: list[DemoNode] = []
+        self._token = token_urlsafe(9)
+        host = parse_listen_address(self.node_settings[0].http.listen)[0]
+        self._allow_controls = Address(
+            host, 1
+        ).is_loopback  # a web UI that other hosts can reach is read-only
+
+    @cached_property
+    def _controls(self) -> DemoControls:
+        return DemoControls(self._cluster)
+
+    def _derive_node_settings(self, given: Settings) -> list[Settings]:
+        node_settings = _build_node_settings(with_values(given, self._free_ports), self._nodes)
+        return node_settings if self._liars else _assign_names_and_tags(node_settings)
+
+    def _reread_node_settings(self, index: int) -> Settings:
+        return self._derive_node_settings(self._reread())[index]
+
+    def _spawn(self, task: Callable[..., None], *arguments: object) -> None:
+        gevent.spawn(task, *arguments).link_exception(self._cluster[0].report_crash)
+
+    def build(self, log: EventLog) -> Sequence[Daemon]:
+        """Create the nodes, start the demo's background tasks, and register its shell commands."""
+        cluster = self._cluster
         starting = ProgressLine()
-        for i, own in enumerate(node_settings):
-            starting.draw(f"starting node {i + 1} of {nodes} …\r")  # the next output overwrites it
-            reread_own = partial(reread_node_settings, i)
+        for i, own in enumerate(self.node_settings):
+            starting.draw(f"starting node {i + 1} of {self._nodes} …\r")  # the next output overwrites it
+            reread_own = partial(self._reread_node_settings, i)
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
-        if change_every_s and nodes > 1:
-            spawn(change_states_forever, cluster[0], cluster[1:], change_every_s, Random())
-        if liars:
-            spawn(_start_liars, cluster, liars, settings)
-        register_demo_commands(controls())
+        if self._change_every_s and self._nodes > 1:
+            self._spawn(change_states_forever, cluster[0], cluster[1:], self._change_every_s, Random())
+        if self._liars:
+            self._spawn(_start_liars, cluster, self._liars, self._settings)
+        register_demo_commands(self._controls)
         return cluster
 
-    def narrate(print_line: process.PrintLine) -> None:
-        if liars:
-            monitor = LieMonitor(
-                cluster[:-liars], cluster[-liars:], hearsay=settings.gossip.trust == "hearsay"
-            )
-            spawn(report_lies_forever, monitor, print_line, _REPORT_EVERY_ROUNDS * settings.gossip.interval_s)
+    def narrate(self, print_line: process.PrintLine) -> None:
+        """If the demo has liars, start reporting periodically what their attack has achieved."""
+        if self._liars:
+            gossip = self._settings.gossip
+            honest = self._cluster[: -self._liars]
+            monitor = LieMonitor(honest, self._cluster[-self._liars :], hearsay=gossip.trust == "hearsay")
+            self._spawn(report_lies_forever, monitor, print_line, _REPORT_EVERY_ROUNDS * gossip.interval_s)
 
-    def banner(first: Daemon, own: Settings) -> Sequence[str]:
-        key = f"#{token}" if allow_controls else ""
+    def format_banner(self, first: Daemon, own: Settings) -> Sequence[str]:
+        """Return the lines that the demo prints at startup."""
+        cluster = self._cluster
+        key = f"#{self._token}" if self._allow_controls else ""
         ring = f"{web_ui_url(own)}{key}"
         table = f"{web_ui_url(own)}?machines{key}"
-        there = " there, or" if allow_controls else ""
-        changing = f"; every {change_every_s:g} s one changes its state" if change_every_s else ""
-        last = f" to {cluster[-1].address.port}" if nodes > 1 else ""
-        names = ", ".join(own.node.listen for own in node_settings[-liars:])
-        strategy = settings.adversary.strategy
-        lying = [
-            f"adversarial, once all know them: {names}",
-            f"their attack: {strategy}: {STRATEGIES[strategy].summary}",
-        ]
-        return [
-            f"see it:  {ring if liars else table}",
-            *(
-                []
-                if liars or nodes == 1
-                else [f"kill a machine{there} here:  kill {cluster[1].display_name}"]
-            ),
-            f"{format_count(nodes, 'node', 'nodes')} on {first.address}{last}{changing}",
-            *(lying if liars else []),
-            "this is the shell of the first: try members, watch and help; Ctrl-D stops all",
-            *([] if liars else [f"the ring, where nodes can lie:  {ring}"]),
-            f"from another terminal:  {program_command()} members",
-        ]
+        lines = [f"see it:  {ring if self._liars else table}"]
+        if not self._liars and self._nodes > 1:
+            there = " there, or" if self._allow_controls else ""
+            lines.append(f"kill a machine{there} here:  kill {cluster[1].display_name}")
+        every_s = self._change_every_s
+        changing = f"; every {every_s:g} s one changes its state" if every_s else ""
+        last = f" to {cluster[-1].address.port}" if self._nodes > 1 else ""
+        lines.append(f"{format_count(self._nodes, 'node', 'nodes')} on {first.address}{last}{changing}")
+        if self._liars:
+            names = ", ".join(liar.node.listen for liar in self.node_settings[-self._liars :])
+            strategy = self._settings.adversary.strategy
+            lines.append(f"adversarial, once all know them: {names}")
+            lines.append(f"their attack: {strategy}: {STRATEGIES[strategy].summary}")
+        lines.append("this is the shell of the first: try members, watch and help; Ctrl-D stops all")
+        if not self._liars:
+            lines.append(f"the ring, where nodes can lie:  {ring}")
+        lines.append(f"from another terminal:  {program_command()} members")
+        return lines
 
-    def open_site() -> WebSite:
-        invitation = join_command(program_command(), cluster[0].address, node_settings[0])
-        return (
-            DemoSite(cluster, controls(), token, invitation)
-            if allow_controls
-            else WebSite(cluster, invitation)
-        )
-
-    return process.run_daemons(
-        node_settings[0], build, banner, shell=True, narrate=narrate, open_site=open_site
-    )
+    def open_site(self) -> WebSite:
+        """Return the demo's web UI, which has fault controls only if it listens on loopback."""
+        invitation = join_command(program_command(), self._cluster[0].address, self.node_settings[0])
+        if self._allow_controls:
+            return DemoSite(self._cluster, self._controls, self._token, invitation)
+        return WebSite(self._cluster, invitation)
 
 
 def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:

@@ -53,7 +53,7 @@ class DemoNode(Daemon):
         self._is_dead = False
         self.start()
         own = self._node.local_record.entry
-        self.tell(ev.OwnStateSet(before.state, own.state, own.timestamp))
+        self.emit(ev.OwnStateSet(before.state, own.state, own.timestamp))
 
     def break_streams(self) -> None:
         """Close all of the node's streams."""

@@ -119,7 +119,7 @@ def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_d
 
     The record lets the next run restart the service if this one is interrupted. A dry run records nothing.
     """
-    before = (target.read_text(layout.PENDING_CHANGES_FILE) or "").split()
+    before = (target.read_file(layout.PENDING_CHANGES_FILE) or "").split()
     if changed and not is_dry_run:
         target.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
     return {*before}

@@ -74,7 +74,7 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
         raise ConfigError(f"expected {example}, or another address at which others reach this machine")
     was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
     is_other_cluster = not args.join and is_foreign_secret(
-        read_secret_text(args.secret), target.read_text(layout.SECRET_FILE)
+        read_secret_text(args.secret), target.read_file(layout.SECRET_FILE)
     )
     could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
     if target.is_live_system and args.secret and could_lose_peers:

@@ -52,7 +52,7 @@ class InstallTarget:
             path.resolve() if self.is_live_system and (resource.kind == "folder" or resource.reader) else path
         )
 
-    def read_text(self, path: str) -> str | None:
+    def read_file(self, path: str) -> str | None:
         """Return the text of a file, or None if it does not exist. Raises DeployError on other OS errors."""
         try:
             return read_verbatim(self.locate(path), SETTINGS_MAX)
@@ -78,13 +78,13 @@ class InstallTarget:
         if resource.kind == "link" or stat.S_ISLNK(found.st_mode):
             return resource.kind == "link" and path.is_symlink() and os.readlink(path) == resource.content
         if resource.kind == "program":
-            return self.read_text(f"{resource.path}/{VERSION_FILE}") == resource.content
+            return self.read_file(f"{resource.path}/{VERSION_FILE}") == resource.content
         if (resource.kind == "folder") is not stat.S_ISDIR(found.st_mode) or resource.mode not in (
             None,
             mode,
         ):
             return False
-        is_same = resource.kind == "folder" or self.read_text(resource.path) == resource.content
+        is_same = resource.kind == "folder" or self.read_file(resource.path) == resource.content
         return is_same and self._is_owned(resource, found) and self._is_readable(resource, found)
 
     def _walk_owned(self, resource: Resource) -> Iterator[tuple[Path, os.stat_result]]:
@@ -122,7 +122,7 @@ class InstallTarget:
             with suppress(KeyError):
                 return pwd.getpwnam(user).pw_uid, grp.getgrnam(user).gr_gid
             return None
-        for line in (self.read_text("/etc/passwd") or "").splitlines():
+        for line in (self.read_file("/etc/passwd") or "").splitlines():
             name, _, uid, gid, *_ = [*line.split(":"), "", "", ""]
             if name == user:
                 return int(uid), int(gid)

@@ -218,9 +218,10 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
         return super().MessageClass(BytesIO(head), *args)
 
     def handle_error(self, kind: type[BaseException], error: BaseException, trace: object) -> None:
-        """Drop a client that has left or is too slow.
+        """Close the connection after an exception, and raise HandlerCrashError if it indicates a bug.
 
-        For a bug, try to send 500 and raise HandlerCrashError.
+        Eviction and the deadline are never bugs. Any other exception is a bug if the headers are not sent
+        yet, and the client gets status 500. Later, only an exception other than OSError in a stream is a bug.
         """
         self.close_connection = True
         if isinstance(error, GreenletExit) or error is self._deadline:

@@ -298,7 +298,11 @@ def _format_network(host: str, bits: int) -> str:
 
 
 def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
-    """Return a more specific `Condition` for each unresponsive host that an outage explains."""
+    """Return a more specific `Condition` for each unresponsive host that an outage explains.
+
+    The condition is "silent" if this node may be the partitioned one, and "cut off" if the host's whole
+    failure domain is unresponsive.
+    """
     known: dict[Address, Condition] = {}
     for outage in outages:
         if outage.kind == "silent":

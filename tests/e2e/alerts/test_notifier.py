@@ -157,7 +157,7 @@ class FakeNode:
     def blacklist(self) -> list[MemberView]:
         return []
 
-    def tell(self, event: ev.Event) -> None:
+    def emit(self, event: ev.Event) -> None:
         pass
 
     def send_to_notifiers(self, name: str, text: str) -> None:

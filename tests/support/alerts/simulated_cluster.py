@@ -191,7 +191,7 @@ class SimulatedNode(FakeNodeApi):
             report, history=tuple(history.entries_for(address)), healthy_since=history.healthy_since(address)
         )
 
-    def tell(self, event: Any) -> None:
+    def emit(self, event: Any) -> None:
         pass
 
     def send_to_notifiers(self, name: str, text: str) -> None:

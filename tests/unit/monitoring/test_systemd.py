@@ -15,6 +15,7 @@ import gevent
 import pytest
 from gevent import socket
 
+from gossip.agent.features import Feature
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.core.wire.address import Address
 from gossip.log.daemon_events import ServiceManagerUnreachable
@@ -173,7 +174,7 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
     with listening(path) as notifications, informing(one, ServiceManager(path)) as service:
         notifications.wait_for("READY", "1")
         notifications.messages.clear()
-        one.daemon.config.reloading = service.reloading
+        one.daemon.register(Feature(around_reload=service.reloading))
         before = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert one.daemon.config.reload().problem == ""
         notifications.wait_for("READY", "1")
@@ -182,7 +183,7 @@ def test_reload_start_and_end_are_reported_whatever_the_result(start: StartDaemo
         assert before <= int(begun["MONOTONIC_USEC"]) <= time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
         assert ended == {"READY": "1"}
         notifications.messages.clear()
-        one.daemon.config.read_along = lambda _: "the file is wrong"
+        one.daemon.register(Feature(on_reload=lambda _: "the file is wrong"))
         assert one.daemon.config.reload().problem == "the file is wrong"
         notifications.wait_for("READY", "1")
         assert [sorted(message) for message in notifications.messages] == [
