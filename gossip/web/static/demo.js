@@ -32,7 +32,7 @@ function buttonOf(row, { name }) {
   const key = `${row.title} ${name}`;
   if (!buttons.has(key)) {
     const made = makeElement("button", { type: "button" });
-    made.onclick = () => act(row.act(stage[row.things].byId((each) => each.name === name)));
+    made.onclick = () => act(row.act(stage[row.things].find((each) => each.name === name)));
     buttons.set(key, made);
   }
   return buttons.get(key);
