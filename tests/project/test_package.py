@@ -131,9 +131,9 @@ def test_an_installed_wheel_needs_no_clone(tmp_path: Path) -> None:
     assert "rolling_restart" in run(gossipd, "sim", "--list")
     text = """
 from gossip import Cluster
-from gossip.util.program import SHIPPED
+from gossip.util.program import SHIPPED_DIR
 with Cluster(name="web-1") as cluster:
-    print(cluster.me.name, *sorted(path.name for path in SHIPPED.iterdir()))
+    print(cluster.me.name, *sorted(path.name for path in SHIPPED_DIR.iterdir()))
 """
     printed = run(sys.executable, "-c", text).split()
     assert printed == ["web-1", *sorted(path.name for path in (ROOT / "config").iterdir())]

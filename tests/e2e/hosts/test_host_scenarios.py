@@ -51,11 +51,12 @@ def running_scenarios(request: pytest.FixtureRequest) -> Iterator[RunningScenari
     chosen = [item.callspec.params for item in request.session.items if item.path == request.path]
     with ThreadPoolExecutor(len(chosen)) as pool:
         yield {
-            each["story"].__name__: pool.submit(_run_scenario, each["story"], each["args"]) for each in chosen
+            each["scenario"].__name__: pool.submit(_run_scenario, each["scenario"], each["args"])
+            for each in chosen
         }
 
 
-@pytest.mark.parametrize(("story", "args"), SCENARIOS)
+@pytest.mark.parametrize(("scenario", "args"), SCENARIOS)
 def test_measurements_are_within_their_limits(
     scenario: HostScenario, args: Sequence[float], running_scenarios: RunningScenarios
 ) -> None:

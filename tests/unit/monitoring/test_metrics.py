@@ -151,7 +151,7 @@ def test_all_tls_failures_share_one_label(reason: TlsReason) -> None:
 
 
 def test_an_event_of_a_later_version_is_no_crash() -> None:
-    assert added(type("Later", (ev.Event,), {})()) == {}
+    assert added(type("Later", (ev.Event,), {}, name="later")()) == {}
 
 
 def test_peer_supplied_values_create_no_series() -> None:
