@@ -1,4 +1,4 @@
-"""docs/OPERATIONS.md: every name in it exists, and every command in it is accepted."""
+"""The operator's pages of the manual: every name exists, and every command is accepted."""
 
 from __future__ import annotations
 
@@ -27,15 +27,29 @@ from gossip.net.tls import connection
 from gossip.util import text_file
 from tests.support.processes import ROOT
 
-TEXT = (ROOT / "docs" / "OPERATIONS.md").read_text()
+PAGES = (
+    "docs/DEPLOYMENT.md",
+    "docs/HEALTH.md",
+    "docs/ALERTS.md",
+    "docs/ROLLING.md",
+    "docs/SECURITY.md",
+    "docs/TROUBLESHOOTING.md",
+)
+TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
+DEPLOYMENT = (ROOT / "docs" / "DEPLOYMENT.md").read_text()
 SHIPPED = (
-    "docs/OPERATIONS.md",
+    *PAGES,
     "config/gossipd.service",
     "Dockerfile",
     "compose.yaml",
     "config/kubernetes.yaml",
 )
 TYPED = re.findall(r"^    [$#] (.*)$", TEXT, re.MULTILINE)
+
+
+def section(heading: str) -> str:
+    """Return the text of a top-level section of DEPLOYMENT.md."""
+    return DEPLOYMENT.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
 def of_node() -> list[list[str]]:
@@ -48,7 +62,7 @@ def of_node() -> list[list[str]]:
 def test_every_setting_that_is_named_exists(file: str) -> None:
     sections = "|".join({key.partition(".")[0] for key in SETTINGS})
     named = set(re.findall(rf"(?<![\w/.-])((?:{sections})\.[a-z_]+)(?![\w(/.-])", (ROOT / file).read_text()))
-    assert named
+    assert named or file == "docs/ROLLING.md"  # `roll` has options, but no settings
     assert named <= SETTINGS.keys()
 
 
@@ -72,7 +86,7 @@ def test_every_local_install_command_is_accepted(tmp_path: Path) -> None:
 
 
 def test_every_command_of_the_shell_exists() -> None:
-    lines = re.findall(r"(?:gossipd\.py |`)call (\w+)", TEXT)
+    lines = re.findall(r"(?:gossipd\.py |`gossipd |\$ gossipd |`)call (\w+)", TEXT)
     assert len(lines) >= 3
     assert set(lines) <= set(REGISTRY)
 
@@ -85,7 +99,7 @@ def test_every_command_of_the_shell_exists() -> None:
         ("`http.listen`", http_server.HEAD_MAX),
         ("`dns.listen`", dns.QUERY_MAX),
         ("`control.socket`", LINE_MAX_BYTES),
-        ("programs of hooks", user_messages.MAX_ANSWER_BYTES),
+        ("hook programs", user_messages.MAX_ANSWER_BYTES),
         ("HTTP servers", bounded_response.RESPONSE_BYTES_MAX),
         ("slow clients of `node.listen`", reply_memory.REPLY_BYTES_MAX),
         ("files", text_file.SETTINGS_MAX),
@@ -93,7 +107,7 @@ def test_every_command_of_the_shell_exists() -> None:
     ],
 )
 def test_the_limits_are_as_in_the_table(interface: str, size: int) -> None:
-    (row,) = re.findall(rf"^- {interface}: .*$", TEXT.partition("## Limits")[2], re.MULTILINE)
+    (row,) = re.findall(rf"^- {interface}: .*$", section("Limits"), re.MULTILINE)
     assert format_size(size) in row
 
 
@@ -115,5 +129,5 @@ def test_every_event_and_link_exists() -> None:
 
 
 def test_the_exit_statuses_are_those_of_the_command_line() -> None:
-    rows = re.findall(r"^\| (\d+) \|", TEXT, re.MULTILINE)
+    rows = re.findall(r"^\| (\d+) \|", section("Exit statuses"), re.MULTILINE)
     assert rows == re.findall(r"^- (\d+): ", cli.__doc__ or "", re.MULTILINE)
