@@ -1,8 +1,8 @@
-"""A cache on several machines. Each key is kept by one of them, and any of them can be asked for it.
+"""A distributed cache. Each key is stored on one host, and any host can serve a request for any key.
 
 pip install fastapi httpx uvicorn
 python cache.py 10.0.0.5:8080
-python cache.py 10.0.0.6:8080 10.0.0.5:5001       # and members to join
+python cache.py 10.0.0.6:8080 10.0.0.5:5001       # further arguments are members to join
 curl -X PUT --data hello http://10.0.0.6:8080/greeting
 """
 
@@ -20,7 +20,7 @@ from gossip.aio import Cluster
 
 
 def cache(cluster: Cluster, http: AsyncClient, kept: dict[str, bytes]) -> FastAPI:
-    """Return what answers at one machine, and keeps some of the entries."""
+    """Return one host's web app, which stores its own entries and proxies requests to each key's owner."""
     app = FastAPI()
 
     @app.put("/here/{key}")
@@ -33,7 +33,7 @@ def cache(cluster: Cluster, http: AsyncClient, kept: dict[str, bytes]) -> FastAP
 
     @app.api_route("/{key}", methods=["GET", "PUT"])
     async def ask_owner(key: str, request: Request) -> Response:
-        for owner in cluster.owners(key, role="cache")[:2]:  # the second, until the first is known as dead
+        for owner in cluster.owners(key, role="cache")[:2]:  # fall back until a failure is detected
             with suppress(TransportError):
                 found = await http.request(request.method, url(owner, key), content=await request.body())
                 return Response(found.content, found.status_code)
@@ -43,23 +43,23 @@ def cache(cluster: Cluster, http: AsyncClient, kept: dict[str, bytes]) -> FastAP
 
 
 async def hand_over(cluster: Cluster, http: AsyncClient, kept: dict[str, bytes]) -> None:
-    """Bring entries to their new owners whenever machines come."""
+    """Transfer entries to their new owners when hosts join."""
     async for move in cluster.moves(kept, role="cache"):
         while move.key in kept and (owner := cluster.owner(move.key, role="cache")) != cluster.me:
             try:
                 await http.put(url(owner, move.key), content=kept[move.key])
                 del kept[move.key]
             except TransportError:
-                await asyncio.sleep(0.1)  # it may just be starting
+                await asyncio.sleep(0.1)  # the new owner may still be starting
 
 
 def url(member: Member, key: str) -> str:
-    """Return where a member takes entries from others."""
+    """Return the URL of a key in a member's local store."""
     return f"http://{member.host}:{member.tags['http']}/here/{quote(key, safe='')}"
 
 
 async def main(serve: str, *join: str) -> None:
-    """Take part until the program is stopped."""
+    """Join the cluster and serve requests until stopped."""
     host, _, port = serve.rpartition(":")
     tags, kept = {"role": "cache", "http": port}, dict[str, bytes]()
     async with (

@@ -1,8 +1,8 @@
-"""Any number of workers, of which the oldest runs a job. If it dies over it, the next one begins anew.
+"""A scheduled job with failover. The oldest worker runs the job; if it dies, the next oldest starts over.
 
-    python nightly.py 10.0.0.5:5001 86400 ./backup.sh       # through this member, each day at midnight (UTC)
+    python nightly.py 10.0.0.5:5001 86400 ./backup.sh       # join this member; run daily at 00:00 UTC
 
-While the network is split, two may run the job at the same time, so it must be one that may run twice.
+During a partition, two workers may run the job concurrently, so the job must be safe to run twice.
 """
 
 import subprocess
@@ -14,7 +14,7 @@ from gossip import Cluster, Event, MemberDead
 
 
 def take_turn(cluster: Cluster, event: Event | None, job: Callable[[], object]) -> None:
-    """Run the job if it is time (no event), or its worker has died, and no older worker is there to do it."""
+    """On the oldest worker, run the job if it is due (`event` is None) or a busy worker has died."""
     is_left_over = isinstance(event, MemberDead) and "busy" in event.member.tags
     if (event is None or is_left_over) and cluster.oldest(role="worker") == cluster.me:
         cluster.set_tags(busy="yes")
@@ -23,7 +23,7 @@ def take_turn(cluster: Cluster, event: Event | None, job: Callable[[], object]) 
 
 
 def main(join: str, every_s: str, *command: str) -> None:
-    """Take part until the program is stopped."""
+    """Join the cluster and run the job on schedule until stopped."""
     with Cluster(join, tags={"role": "worker"}) as cluster:
         events = cluster.events(role="worker")
         while True:

@@ -1,4 +1,4 @@
-"""A Celery service whose workers say what they do. Anybody can see who is busy, and who has died over what.
+"""Celery workers that publish their current task as a tag, and a monitor that reports tasks and failures.
 
 pip install celery redis
 JOIN=10.0.0.5:5001 celery -A tasks worker
@@ -14,36 +14,36 @@ from celery.signals import task_postrun, task_prerun, worker_process_init
 from gossip import Cluster, Event, MemberDead, MemberUpdated
 
 app = Celery("tasks", broker=os.environ.get("BROKER", "redis://localhost"))
-cluster: Cluster  # one for each process of the pool
+cluster: Cluster  # one per pool process
 
 
 @app.task
 def resize(picture: str) -> None:
-    """Do something that takes a while."""
+    """Simulate a slow task."""
     time.sleep(1)
 
 
 @worker_process_init.connect
 def join(**_: object) -> None:
-    """Become a member; Celery doesn't wait long for this."""
+    """Join the cluster without blocking, because Celery times out a slow worker start."""
     global cluster
     cluster = Cluster(os.environ["JOIN"].split(), tags={"role": "worker"}, wait=False)
 
 
 @task_prerun.connect
 def begin(task: Task, args: tuple[object, ...], **_: object) -> None:
-    """Say what is being done."""
+    """Publish the current task as a tag."""
     cluster.set_tags(task=f"{task.name} {args}"[:100])
 
 
 @task_postrun.connect
 def end(**_: object) -> None:
-    """Say that it is done."""
+    """Remove the task tag."""
     cluster.set_tags(task=None)
 
 
 def line(event: Event) -> str:
-    """Return what a person wants to know of an event."""
+    """Format an event for the monitor, or return an empty string if the event is irrelevant."""
     match event:
         case MemberUpdated(member=worker):
             return f"{worker.address}: {worker.tags.get('task', 'is free')}"
