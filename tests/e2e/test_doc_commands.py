@@ -82,7 +82,7 @@ def part(page: str, heading: str) -> str:
 
 
 def test_the_cluster_of_the_readme(tmp_path: Path) -> None:
-    text = part("README.md", "A cluster with roles")
+    text = part("README.md", "Inspect a cluster in the shell")
     starts = re.findall(r"^    (python .*)", text, re.MULTILINE)
     (table,) = re.findall(r"(?:^    (?!python ).*\n)+", text, re.MULTILINE)
     started = "".join(f"    $ {start} &\n" for start in starts)
@@ -140,14 +140,14 @@ def test_service_discovery(tmp_path: Path) -> None:
 @needs("curl")
 def test_health_and_readiness(tmp_path: Path) -> None:
     text = part("docs/METRICS.md", "Metrics and health")
-    text += part("docs/OPERATIONS.md", "Restarts and upgrades, one node after the other")
+    text += part("docs/DEPLOYMENT.md", "Upgrades")
     text = text.replace("http.listen=:5101\n", "http.listen=:5101 --listen 127.0.0.1:5001 &\n")
     follow_in(tmp_path, typed_steps(text))
 
 
 @needs("openssl")
 def test_certificates(tmp_path: Path) -> None:
-    text = part("docs/TLS.md", "A CA and certificates")
+    text = part("docs/SECURITY.md", "A CA and certificates")
     (settings,) = re.findall(r"^    \[tls\]\n(?:    .*\n)+", text, re.MULTILINE)
     (tmp_path / "n1.toml").write_text(textwrap.dedent(settings))
     start = "    $ python gossipd.py --listen 127.0.0.1:5001 --config n1.toml &\n"
@@ -155,7 +155,7 @@ def test_certificates(tmp_path: Path) -> None:
 
 
 def test_a_simulation_prints_the_same_everywhere() -> None:
-    text = part("docs/LABORATORY.md", "Simulations: a cluster in virtual time")
+    text = part("docs/SIMULATION.md", "Running a simulation")
     command, shown = re.findall(r"^    \$ python gossipd.py (.*)\n((?:    .*\n|\n)+)", text, re.MULTILINE)[0]
     done = fork_server.run([*GOSSIPD, *command.split()])
     assert done.stdout == f"{textwrap.dedent(shown).strip()}\n"
