@@ -147,7 +147,7 @@ class Cluster(cluster.Members):
     def _cluster(self) -> cluster.Cluster:
         """The wrapped blocking Cluster. Raises NodeGone before `start`."""
         if self._opened is None:
-            raise NodeGone("this Cluster has no node yet; begin with `async with Cluster() as cluster`")
+            raise NodeGone("this Cluster is not started; use `async with Cluster() as cluster`")
         return self._opened
 
     @property

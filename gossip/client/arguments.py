@@ -43,5 +43,5 @@ def normalize_tags(tags: Mapping[str, object]) -> dict[str, str]:
     """Convert tag values to strings, and None to "" (no such tag). Raise Refused if a name contains `=`."""
     for name in tags:
         if "=" in name:
-            raise Refused(f"{name!r}: the name of a tag has no =")
+            raise Refused(f"{name!r}: a tag name can't contain =")
     return {name: "" if value is None else str(value) for name, value in tags.items()}

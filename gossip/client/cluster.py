@@ -403,7 +403,7 @@ class Cluster(Members):
 def _require_member(member: Member | None, tags: Mapping[str, object]) -> Member:
     """Return `member`, or raise a NoMember that names `tags` if it is None."""
     if member is None:
-        raise NoMember(f"no live member has {_format_tags(tags)}; set_tags gives this node a tag")
+        raise NoMember(f"no live member has {_format_tags(tags)}; use set_tags to tag this node")
     return member
 
 
@@ -412,7 +412,7 @@ def too_few_error(
 ) -> TooFew:
     """Build the error for a `wait_for` that timed out with only `found` of `count` members."""
     wanted = f" with {_format_tags(tags)}" if tags else ""
-    return TooFew(f"{len(found)} of {count} members{wanted} are there after {timeout_s:g} s")
+    return TooFew(f"found {len(found)} of {count} members{wanted} after {timeout_s:g} s")
 
 
 def _format_tags(tags: Mapping[str, object]) -> str:

@@ -52,7 +52,7 @@ def command_output(outcome: ControlMessage, early: Sequence[str] = ()) -> list[s
     but could not persist it.
     """
     if unsaved := outcome.get("unsaved"):
-        LOG.warning("a restart of the node will undo a change, as it can't be saved: %s", unsaved)
+        LOG.warning("a change can't be saved, so restarting the node will undo it: %s", unsaved)
     lines = [*early, *outcome["lines"]]
     if not outcome["ok"] and not early and "data" not in outcome["kinds"].values():
         raise Refused("; ".join(lines))

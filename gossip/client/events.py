@@ -13,7 +13,7 @@ from gossip.client.callbacks import run_callback
 from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone
 from gossip.client.timeouts import to_lock_timeout
 
-_WAKE_DESCRIPTION = "the `wake` of events()"
+_WAKE_DESCRIPTION = "the `wake` callback of events()"
 _Item = TypeVar("_Item")
 
 
@@ -101,7 +101,7 @@ class Events(Stream[Event]):
     def take(self, timeout_s: float | None = None) -> Event | None:
         """Return the next event, or None after `timeout_s` or at the end. See `Stream.take` for errors."""
         if self._pid != os.getpid():
-            raise NodeGone("these events ended with the fork; call events() again")
+            raise NodeGone("this event stream does not survive a fork; call events() again")
         with self._changed:
             self._changed.wait_for(lambda: self._events or self.is_over, to_lock_timeout(timeout_s))
             if self._lost:

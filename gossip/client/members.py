@@ -18,7 +18,7 @@ class Tags(dict[str, str]):
     """A member's tags: an immutable, hashable dict. Any attempt to change it raises TypeError."""
 
     def _refuse(self, *args: object, **kwargs: object) -> NoReturn:
-        raise TypeError("a member's tags can't be changed here; set_tags changes those of your own node")
+        raise TypeError("a member's tags can't be changed here; use set_tags to change your own node's tags")
 
     __setitem__ = __delitem__ = __ior__ = _refuse
     clear = pop = popitem = setdefault = update = _refuse
@@ -229,8 +229,8 @@ def _age_s(since: float | None) -> float | None:
 
 # Exceptions.
 
-CLOSED_MESSAGE = "this Cluster is closed; make a new one"
-ENDED_MESSAGE = "the node at {} has ended; make a new Cluster"
+CLOSED_MESSAGE = "this Cluster is closed; create a new one"
+ENDED_MESSAGE = "the node at {} has stopped; create a new Cluster"
 
 
 class GossipError(Exception):

@@ -76,7 +76,7 @@ class NodeProcess:
         install_signal_handlers()
         if _is_uwsgi_master():
             warning = (
-                "uWSGI's first process ends without a word to Python, and %s will be taken for dead: set %s"
+                "uWSGI's master process exits without notifying Python, so %s will be reported dead: set %s"
             )
             LOG.warning(warning, self.address, "lazy-apps = true")
 

@@ -27,7 +27,7 @@ class QueryHandlers:
     def add(self, name: str, function: QueryHandler) -> None:
         """Register or replace the handler for `name`. Raise ValueError for an invalid name."""
         if not _QUERY_NAME.fullmatch(name):
-            raise ValueError(f"{name!r}: the name of a question has 1 to 64 letters, digits, or . _ : -")
+            raise ValueError(f"{name!r}: a query name must be 1 to 64 letters, digits, or . _ : -")
         self._handlers[name] = function, threading.Lock()
 
     def handle_query(self, question: Question) -> tuple[str, str]:
@@ -42,5 +42,5 @@ class QueryHandlers:
                 result = function(question)
             return "" if result is None else str(result)
 
-        text, problem = run_callback(answer, f"the function that answers {question.name}")
+        text, problem = run_callback(answer, f"the handler for query {question.name}")
         return text or "", problem and f"its function failed: {problem}"

@@ -143,7 +143,7 @@ def encode_key(key: object) -> bytes:
     if not isinstance(key, str):
         if _DEFAULT_REPR.search(text):
             raise TypeError(
-                f"{text} can't be a key: its text differs in each process; use a text or a number"
+                f"{text} can't be a key: its text differs in each process; use a string or a number"
             )
         if isinstance(key, Set) and len(key) > 1:
             raise TypeError(f"{text} can't be a key: a set has no order; use tuple(sorted(...))")

@@ -99,7 +99,7 @@ class NodeSession:
         """Wait up to `join_s` for the node to finish joining. Log a warning if it is still alone."""
         feed = self._ensure_feed()
         if not feed.is_complete.wait(to_lock_timeout(join_s)) and len(feed.replica.snapshot.members) == 1:
-            LOG.warning("%s goes on alone: %s", self.address, feed.incomplete_reason)
+            LOG.warning("%s is continuing without peers: %s", self.address, feed.incomplete_reason)
 
     @property
     def snapshot(self) -> MemberSnapshot:
@@ -161,7 +161,7 @@ class NodeSession:
         """Finish closing an abandoned session. Runs in the feed's thread."""
         if self._is_abandoned:
             if self.process is not None:
-                LOG.warning("%s leaves, because nothing in the program holds its Cluster", self.address)
+                LOG.warning("%s is leaving because its Cluster was garbage-collected", self.address)
             self.close()
 
     def _live_feed(self) -> Feed:
@@ -206,7 +206,7 @@ class NodeSession:
                     new.start(connect, self._on_feed_exit)
                 except RuntimeError as error:
                     del self._feeds[own_pid]  # the next call tries again
-                    failure = NodeGone(f"the node can't be followed: {error}")
+                    failure = NodeGone(f"can't subscribe to the node's updates: {error}")
                     new.close(failure)  # other threads may already be waiting on this feed
                     raise failure from None
                 for other_pid, old in inherited:

@@ -46,7 +46,7 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     with_blacklisted = [*everyone[: len(members)], *(row.entry.address for row in rows)]
     matches_by_criterion = {
         f"have port {port}": [one for one in with_blacklisted if str(one.port) == port],
-        f"are called {as_text.escape_input(text)}": names.get(text, []),
+        f"are named {as_text.escape_input(text)}": names.get(text, []),
         f"have the IP {as_text.escape_input(text)}": [one for one in everyone if one.host == text],
     }
     criterion, matches = next(
@@ -67,12 +67,13 @@ def resolve_node(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     hint = ": expected ip:port, such as 127.0.0.1:5001"
     if close:
         hint = f"; did you mean {as_text.escape_text(close[0])}?"
-    has = "has port" if is_port else "is called"
+    has = "has port" if is_port else "is named"
     raise UsageError(f"no known node {has} {as_text.escape_input(port)}{hint}")
 
 
 def parse_tag_argument(
-    tag: str, expected: str = "expected --tag KEY=VALUE, such as role=web, or KEY= for those without it"
+    tag: str,
+    expected: str = "expected --tag KEY=VALUE, such as role=web, or KEY= for members without that tag",
 ) -> tuple[str, str]:
     """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError with `expected`."""
     pair = split_key_value(tag)

@@ -38,11 +38,11 @@ _DAY_S = 86_400
 _INPUT_MAX = 40  # characters of user input to quote in an error
 REJECTION_REASONS = {  # why a peer that responded was not admitted
     "cluster_mismatch": "it belongs to another cluster",
-    "no_own_entry": "it doesn't list itself",
+    "no_own_entry": "its table has no entry for itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
     "table_full": "this node already has gossip.max_members members",
     "too_many_on_ip": "its IP, or its /64, already has gossip.max_members_per_ip members",
-    "not_allowed": "gossip.allow has no network with its IP",
+    "not_allowed": "its IP is not in gossip.allow",
 }
 
 
@@ -147,7 +147,7 @@ def format_name_conflicts(members: Iterable[MemberView]) -> list[StyledLine]:
             by_name.setdefault(member.name, []).append(str(member.entry.address))
     return [
         StyledLine(
-            f"{len(addresses)} members are called {escape_text(name)}: {escape_text(', '.join(addresses))}",
+            f"{len(addresses)} members are named {escape_text(name)}: {escape_text(', '.join(addresses))}",
             SUSPECT,
         )
         for name, addresses in by_name.items()
@@ -331,11 +331,11 @@ def format_setting_details(view: SettingRow) -> list[str]:
         else ""
     )
     instead = (
-        f"; {setting_type.restart.instead} takes effect at once"
+        f"; {setting_type.restart.instead} takes effect immediately"
         if setting_type.restart and setting_type.restart.instead
         else ""
     )
-    change = f"needs a restart{instead}" if setting_type.restart else "takes effect at once"
+    change = f"needs a restart{instead}" if setting_type.restart else "takes effect immediately"
     return [
         f"{setting_type.key} is {value}, {as_default}",
         f"allowed: {setting_type.allowed}{choices}",
@@ -354,9 +354,9 @@ def format_toolbar(status: NodeStatus, *, has_round: bool = False) -> str:
         format_count(status.members, "member", "members"),
         format_tombstone_counts(status.tombstones),
         escape_text(status.unhealthy_reason or ""),
-        "" if status.is_reachable else "no member calls it",
-        "cut off" if status.is_partitioned else "",
-        "" if status.clock_ahead_s is None else "its clock is wrong",
+        "" if status.is_reachable else "no inbound connections",
+        "partitioned" if status.is_partitioned else "",
+        "" if status.clock_ahead_s is None else "clock skew",
         *format_lab_modes(status.strategy, status.trust),
         f"round {status.round}" if has_round else "",
     )
@@ -394,5 +394,6 @@ def format_clock_skew(ahead_s: float) -> str:
     """Warn that the local clock is `ahead_s` seconds ahead of the peers' clocks, or behind if negative."""
     where = "ahead of" if ahead_s > 0 else "behind"
     return (
-        f"this machine's clock is {format_duration(abs(ahead_s))} {where} the others': they refuse this node"
+        f"this host's clock is {format_duration(abs(ahead_s))} {where} its peers' clocks, "
+        "so they reject this node"
     )

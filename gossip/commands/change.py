@@ -54,7 +54,7 @@ def _change_result(
     if json:
         lines = [as_json.encode_line(fields | ({"unsaved": unsaved} if unsaved else {}))]
     else:
-        warning = f"careful: a restart undoes this, until it can be saved: {printable(unsaved)}"
+        warning = f"warning: this change is not saved yet, so a restart would undo it: {printable(unsaved)}"
         lines = [StyledLine(text, ""), *([StyledLine(warning, as_text.BAD)] if unsaved else [])]
     return CommandResult((*lines,), ok=ok, unsaved=unsaved, hint=hint)
 
@@ -70,7 +70,7 @@ _join_command = partial(
     _change_command,
     arity=ONE,
     completer=completion.complete_join_target,
-    progress="calling {}, which hasn't answered yet",
+    progress="waiting for {} to respond",
 )
 
 
@@ -117,7 +117,7 @@ def _set_digit(digit: int, node: NodeApi, args: list[str]) -> CommandResult:
     """Run one of the commands `0` to `9`: set the state, with a hint on how to undo a stray keystroke."""
     before = node.status().own.state
     own = node.set_state(digit)
-    hint = "" if digit == before else f"all members see that state now; {before} takes it back"
+    hint = "" if digit == before else f"the new state is visible to all members; type {before} to undo"
     return _change_result(False, format_state(own), {}, hint=hint, unsaved=node.save())
 
 
@@ -168,7 +168,7 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
 
 
 _drain_command = partial(
-    _change_command, "[un]drain [REASON]", "keep this machine out of use, or use it again"
+    _change_command, "[un]drain [REASON]", "take this host out of service, or put it back"
 )
 
 
@@ -183,14 +183,17 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     others = [view for view in node.members() if not view.is_own]
     if reason and any(reason in (view.name, view.address) for view in others):
         raise CommandError(
-            f"drain is for {local_display_name(node)} alone; type it in the shell of {escape_text(reason)}"
+            f"drain applies only to {local_display_name(node)}; run it in the shell of {escape_text(reason)}"
         )
     node.drain(reason)
     if all(view.drained is None for view in node.members() if view.is_own):
         node.drain(None)
-        raise CommandError("the tags leave no room to tell others of it; `tags KEY=` takes one away")
+        raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     return _change_result(
-        False, f"{local_display_name(node)} is drained; undrain ends that", {}, unsaved=node.save()
+        False,
+        f"{local_display_name(node)} is drained; undrain returns it to service",
+        {},
+        unsaved=node.save(),
     )
 
 
@@ -210,7 +213,7 @@ _adversary_command = partial(_change_command, risk="lie to all other members")
 
 @_adversary_command(
     "adversary [on|off|NAME]",
-    "show or set how this node lies",
+    "show or set the adversarial strategy (for tests)",
     arity=MAYBE_ONE,
     completer=completion.complete_strategy,
     help_lists_arguments=True,
@@ -276,7 +279,7 @@ def _unblock(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRe
 
 @_change_command(
     "retire MEMBER",
-    "let all nodes forget a dead machine",
+    "make all nodes forget a dead host",
     arity=ONE,
     completer=completion.complete_blacklisted_node,
     example="retire 127.0.0.1:5009",
@@ -292,13 +295,13 @@ def _retire(node: NodeApi, args: list[str]) -> CommandResult:
         str(address) if normalize_text(args[0]) in str(address) else f"{escape_input(args[0])} ({address})"
     )
     if (row := node.explain(address).row) is not None and row.tombstone_status is None:
-        raise CommandError(f"{label} lives: stop it first")
+        raise CommandError(f"{label} is still alive: stop it first")
     responses: list[QueryResponse] = []
     node.ask(RETIRE_QUERY, str(address), {}, _RETIRE_S, responses.append)
     failed = [response for response in responses if response.problem]
     relevant = [response for response in responses if response.text != RETIRE_UNKNOWN]
     if not relevant:
         raise CommandError(f"no node knows {label}")
-    done = f"{format_count(len(relevant) - len(failed), 'node', 'nodes')} of {len(relevant)} forgot {label}"
+    done = f"{len(relevant) - len(failed)} of {format_count(len(relevant), 'node', 'nodes')} forgot {label}"
     result = _change_result(False, done, {}, ok=not failed, unsaved=node.save())
     return replace(result, lines=(*result.lines, *format_query_failures(failed)))

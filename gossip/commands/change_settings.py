@@ -49,7 +49,7 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     )
 
 
-@command("reload", "read the settings file again", group=CHANGE)
+@command("reload", "reload the settings file", group=CHANGE)
 def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `reload`: read the settings again, and show the changes and any warnings about the new values."""
     change = node.config.reload()
@@ -134,5 +134,5 @@ def _unknown_setting_error(node: NodeApi, name: str) -> UsageError:
     by_name = {key.partition(".")[2]: key for key in reversed(keys)}
     close = difflib.get_close_matches(name[:100], keys, 1)
     close += [by_name[one] for one in difflib.get_close_matches(name[:100].rpartition(".")[2], by_name, 1)]
-    hint = f"did you mean {close[0]}?" if close else "set lists all"
+    hint = f"did you mean {close[0]}?" if close else "set lists all settings"
     return UsageError(f"no such setting: {escape_input(name)}; {hint}")

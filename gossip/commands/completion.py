@@ -121,7 +121,7 @@ def _describe_node(view: MemberView) -> str:
     if view.tombstone_status is not None:
         since = f"{as_text.format_duration(view.gone_s)} ago"
         if view.retry_in_s is None:
-            return f"blocked by hand {since}"
+            return f"blocked manually {since}"
         return f"{as_text.format_status_reason(view.status, view.blacklisted or '')}, {since}"
     state = f"state {view.state}"
     if view.is_own:
@@ -146,9 +146,9 @@ def complete_local_tag(node: NodeApi, before: Sequence[str]) -> list[Suggestion]
     named = {name for member in others for name in member.tags} - {*own.tags}
     given = {word.partition("=")[0] for word in before}
     suggestions = [
-        Suggestion(f"{name}={value}", "what it is now") for name, value in sorted(own.tags.items())
+        Suggestion(f"{name}={value}", "the current value") for name, value in sorted(own.tags.items())
     ]
-    suggestions += [Suggestion(f"{name}=", "other members have it") for name in sorted(named)]
+    suggestions += [Suggestion(f"{name}=", "used by other members") for name in sorted(named)]
     return [suggestion for suggestion in suggestions if suggestion.text.partition("=")[0] not in given]
 
 

@@ -84,7 +84,7 @@ def format_report(report: MemberReport, condition: Condition | None = None) -> l
         [(_format_time(each.at), member_text.format_history_entry(each)) for each in latest] or [("", "")]
     )
     if earlier:
-        history_lines.insert(0, f"({earlier} more before; history {report.address} --all shows them)")
+        history_lines.insert(0, f"({earlier} earlier; history {report.address} --all shows them)")
     return [
         StyledLine(head, "" if row is None else member_line_kind(row)),
         *more,
@@ -152,7 +152,7 @@ def format_provenance(report: MemberReport) -> list[str]:
     elif row.tombstone_status is None:
         head = StyledLine(_format_member_summary(row, report.wall), member_line_kind(row))
     else:
-        what = f"blocked by hand {_format_ago(row.gone_s)}"
+        what = f"blocked manually {_format_ago(row.gone_s)}"
         if row.retry_in_s is not None:
             why = "" if row.blacklisted == row.status else f": {escape_text(row.blacklisted or '')}"
             ended = as_text.format_status_age(row.status, row.gone_s)
@@ -172,7 +172,7 @@ def _format_member_summary(member: MemberView, wall: float) -> str:
         "this node itself" if member.is_own else f"learned from {escape_text(member.learned_from or '')}",
     ]
     source = f" ({format_source(member.told_by)})" if member.told_by else ""
-    more = [f"said {_format_ago(member.age_s)}{source}"]
+    more = [f"announced {_format_ago(member.age_s)}{source}"]
     if not member.is_own:
         failed = f"{format_count(member.failures, 'failed pull', 'failed pulls')} in a row"
         more += [f"last contact {_format_ago(member.contact_s)}", failed if member.failures else "answering"]
@@ -188,7 +188,7 @@ def _provenance_row(report: MemberReport, record: ProvenanceEntry) -> tuple[str,
     when = began if began == ended else f"{began} to {ended}"
     if record.count > 1:
         when = f"{when}, {record.count} times"
-    source = "from itself" if record.source == str(report.address) else format_source(record.source)
+    source = "from the node itself" if record.source == str(report.address) else format_source(record.source)
     return (
         when,
         record.what,

@@ -37,7 +37,7 @@ _TAG = CommandOption(
 
 @command(
     "event NAME [TEXT]",
-    "send an event to all members; hooks run on it",
+    "broadcast an event, which triggers hooks",
     arity=SOME,
     options=(_TAG,),
     example="event deploy v42 --tag role=web",
@@ -60,18 +60,18 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
 
 @command(
     "ask NAME [TEXT]",
-    "ask all members a question; hooks answer",
+    "query all members; their hooks respond",
     arity=SOME,
     options=(
         _TAG,
         CommandOption("to", "only this member", "MEMBER", completer=completion.complete_known_node),
-        CommandOption("timeout", f"how long to wait for answers; {_TIMEOUT_S:g} without it", "SECONDS"),
+        CommandOption("timeout", f"how long to wait for responses (default {_TIMEOUT_S:g})", "SECONDS"),
         CommandOption("json", "one line of JSON per member"),
     ),
     example="ask uptime --tag role=web",
     is_live=True,
     takes_free_text=True,
-    progress="waiting for more answers",
+    progress="waiting for more responses",
     group=CHANGE,
 )
 def _ask(
@@ -121,7 +121,7 @@ def _ask(
     except ValueError as error:
         raise CommandError(str(error)) from None
     if not responses and only is not None:
-        raise CommandError(f"{only} is no member" + (f" with {_format_tag_filters(tag)}" if tag else ""))
+        raise CommandError(f"{only} is not a member" + (f" with {_format_tag_filters(tag)}" if tag else ""))
     if not responses:
         raise _no_match_error(tag)
     failed = [response for response in responses if response.problem]

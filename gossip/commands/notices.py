@@ -52,26 +52,30 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
     match event:
         case events.StateChanged():
             now = f"{_member_label(event.member, event.name)} --> {event.state}"
-            return now if is_authentic_source(event.source) else f"{now}, says {escape_text(event.source)}"
+            return (
+                now
+                if is_authentic_source(event.source)
+                else f"{now}, reported by {escape_text(event.source)}"
+            )
         case events.MemberAdded():
-            return f"{_member_label(event.member, event.name)} has joined, its state is {event.state}"
+            return f"{_member_label(event.member, event.name)} has joined with state {event.state}"
         case events.HintDisproved():
             claim = f"{event.member} --> {event.state}"
-            return f"{label_of(event.source)} said {claim}, which {label_of(event.member)} denies"
+            return f"{label_of(event.source)} reported {claim}, which {label_of(event.member)} denies"
         case events.MemberDescribed(previous_name=None):
             return None  # its first name and tags; it has just joined
         case events.MemberDescribed() if event.name != event.previous_name:
-            now = format_name_and_tags(event.name, event.tags) or "without a name"
-            return f"{_member_label(event.member, event.previous_name)} is {now} now"
+            now = format_name_and_tags(event.name, event.tags) or "unnamed"
+            return f"{_member_label(event.member, event.previous_name)} is now {now}"
         case events.MemberDescribed():
             tags = f"the tags {format_tags(event.tags)}" if event.tags else "no tags"
-            return f"{_member_label(event.member, event.name)} has {tags} now"
+            return f"{_member_label(event.member, event.name)} now has {tags}"
         case events.UserEventReceived():
             return f"event {event.name} from {label_of(event.sender)}{_text_suffix(event.text)}"
         case events.QueryReceived(name=user_messages.RETIRE_QUERY):
-            return f"{label_of(event.sender)} retires {escape_text(event.text)}"
+            return f"{label_of(event.sender)} is retiring {escape_text(event.text)}"
         case events.QueryReceived():
-            return f"{label_of(event.sender)} asks {event.name}{_text_suffix(event.text)}"
+            return f"{label_of(event.sender)} sent query {event.name}{_text_suffix(event.text)}"
         case events.MemberBlacklisted(reason="left"):
             return f"{_member_label(event.member, event.name)} has left"
         case events.MemberBlacklisted():
@@ -80,33 +84,34 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
             why = f"{cause}; next retry in {format_duration(event.retry_in_s)}"
             return f"{_member_label(event.member, event.name)} is {what}: {why}"
         case events.MemberUnreachable() if event.source == event.member:
-            return f"{label_of(event.member)} is alive and calls this node, but this node can't reach it"
+            return f"{label_of(event.member)} connects to this node, but this node can't connect to it"
         case events.MemberUnreachable():
             return (
-                f"{label_of(event.member)} lives, but only others reach it, such as {label_of(event.source)}"
+                f"{label_of(event.member)} is alive, but reachable only through other members, "
+                f"such as {label_of(event.source)}"
             )
         case events.MemberFlapping():
             what = _member_label(event.member, event.name)
-            return f"{what} is unsteady: it died or came back {event.changes} times within five minutes"
+            return f"{what} is flapping: its status changed {event.changes} times in 5 minutes"
         case events.MemberUnhealthy():
             why = member_text.format_health_change(event.failing, event.more_failing, event.drained)
             return f"{_member_label(event.member, event.name)} {escape_text(why)}"
         case events.MemberHealthy():
             member = _member_label(event.member, event.name)
-            return f"{member} can be used again after {format_duration(event.after_s)}"
+            return f"{member} is healthy again after {format_duration(event.after_s)}"
         case events.MemberStable():
             member = _member_label(event.member, event.name)
-            return f"{member} is steady again after {format_duration(event.after_s)}"
+            return f"{member} stopped flapping after {format_duration(event.after_s)}"
         case events.MemberRejoined():
             member = _member_label(event.member, event.name)
             away = format_duration(event.after_s)
-            return f"{member} is back after {away}, its state is {event.state}"
+            return f"{member} is back after {away} with state {event.state}"
         case events.NameConflict():
             return f"{event.member} and {event.other} have the same name, {escape_text(event.name)}"
         case events.MemberExcluded():
-            return f"{label_of(event.member)} is forgotten: {REJECTION_REASONS['not_allowed']}"
+            return f"{label_of(event.member)} was removed: {REJECTION_REASONS['not_allowed']}"
         case events.MemberForgotten():
-            return f"{label_of(event.member)} forgotten"
+            return f"{label_of(event.member)} was forgotten"
         case _:
             return _misbehaviour_notice(event, label_of)
 
@@ -136,31 +141,37 @@ def _local_notice(event: events.Event) -> str | None:
             return f"can't join {escape_text(event.name)}: {why}; trying again"
         case events.HookFailed():
             why = escape_text(event.reason)
-            return f"the hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {why}"
+            return f"hook {escape_text(event.hook)} failed on {escape_text(event.on)}: {why}"
         case events.HookSkipped():
-            why = "too many events wait for it"
+            why = "its event queue is full"
             if event.reason == "not_accepted":
-                why = f"hooks.accept_from doesn't have {event.member.host}"
-            return f"the hook {escape_text(event.hook)} didn't run on {escape_text(event.on)}: {why}"
+                why = f"{event.member.host} is not in hooks.accept_from"
+            return f"hook {escape_text(event.hook)} didn't run on {escape_text(event.on)}: {why}"
         case events.JoinRecovered():
-            return f"{escape_text(event.name)} answers now"
+            return f"{escape_text(event.name)} is responding now"
         case events.SettingChanged():
             return format_setting_change(SettingDifference(event.setting, event.previous, event.value))
         case events.PartitionDetected():
-            return f"this node is probably cut off: it lost {event.lost} members at once, and hears nobody"
+            return (
+                f"this node is probably partitioned: it lost {event.lost} members at once, "
+                "and no peer responds"
+            )
         case events.PartitionHealed():
-            return f"this node is back in touch after {format_duration(event.after_s)}"
+            return f"this node reconnected to the cluster after {format_duration(event.after_s)}"
         case events.ClockSkewed():
             return format_clock_skew(event.ahead_s)
         case events.ClockJumped():
             ahead = format_duration(event.ahead_s)
             return f"the clock jumped: this node's last timestamp was {ahead} ahead, and has been replaced"
         case events.NoInboundConnections():
-            return f"no member calls this node: can they reach {event.address}? If not, they don't list it"
+            return (
+                f"no member has connected to this node: check that they can reach {event.address}, "
+                "or they won't list it"
+            )
         case events.AlertSent():
-            return f"told people: {escape_text(event.text)}"
+            return f"alert sent: {escape_text(event.text)}"
         case events.AlertFailed():
-            return f"can't tell people by {escape_text(event.phone)}: {escape_text(event.reason)}"
+            return f"can't send an alert to {escape_text(event.phone)}: {escape_text(event.reason)}"
         case _:
             return None
 

@@ -34,13 +34,13 @@ from gossip.util.tables import align_columns
 DEFAULT_LINES_MAX = 200  # lines listed without --all
 _LINE_BYTES_MAX = 128  # bytes displayed per line; a valid entry has at most 64
 _VERDICT_DESCRIPTIONS: dict[str, str] = {
-    OK: "a valid entry that this node doesn't have: news, or a lie",
-    KNOWN: "an entry or word that this node has, too",
-    SIGNED: "a word with a good signature that this node doesn't have: news, or another key",
-    FORGED: "a word with a false signature",
-    MALFORMED: "begins as a word does, but isn't one",
-    DIRECTIVE: "another line for our own nodes",
-    UNFINISHED: "cut short, so not judged",
+    OK: "a valid entry that this node doesn't have: new or false",
+    KNOWN: "an entry or record that this node already has",
+    SIGNED: "a validly signed record that this node doesn't have: an update, or a different key",
+    FORGED: "a record with an invalid signature",
+    MALFORMED: "a malformed record",
+    DIRECTIVE: "another gossipd protocol message",
+    UNFINISHED: "truncated, so not checked",
     RejectReason.NOT_ASCII: "a byte outside printable ASCII",
     RejectReason.TOO_LONG: "longer than pull.max_line_bytes",
     RejectReason.BAD_FIELDS: "not exactly address,timestamp,state",
@@ -51,24 +51,24 @@ _VERDICT_DESCRIPTIONS: dict[str, str] = {
     RejectReason.FUTURE: "ahead of this clock by more than gossip.max_clock_skew_s",
 }
 _END_DESCRIPTIONS: dict[str, str] = {
-    ReplyEnd.ENOUGH: "the peer's word, which was enough",
+    ReplyEnd.ENOUGH: "the peer's record, which was sufficient",
     ReplyEnd.CLOSED: "the peer, which closed the connection",
     ReplyEnd.QUIET: "a pause of pull.quiet_s",
-    ReplyEnd.TIMEOUT: "the time-out, pull.pull_timeout_s",
+    ReplyEnd.TIMEOUT: "the timeout, pull.pull_timeout_s",
     ReplyEnd.RESET: "a reset",
     ReplyEnd.MAX_BYTES: "the limit, pull.max_bytes",
     ReplyEnd.MAX_LINES: "the limit, pull.max_lines",
 }
 _REJECTION_DESCRIPTIONS = {
     "cluster_mismatch": "it belongs to another cluster, or to none: this node ignores its table",
-    "no_own_entry": "it doesn't list itself: as a stranger it wouldn't be admitted",
-    "rejected_lines": "most of its lines are invalid: a member gets a strike, a stranger isn't admitted",
+    "no_own_entry": "its table has no entry for itself: it would not be admitted as a new member",
+    "rejected_lines": "most of its lines are invalid: a member gets a strike, a new node is not admitted",
 }
 
 
 @command(
     "pull ADDRESS",
-    "show what a node tells, and what is wrong with it",
+    "fetch a node's table and validate each line",
     arity=ONE,
     completer=completion.complete_known_node,
     options=(
@@ -140,12 +140,10 @@ def _format_summary(inspection: TableInspection) -> list[str]:
     ]
     lines = align_columns(counted) if counted else ["  no lines"]
     if inspection.entry is not None:
-        lines.append(
-            f"it says about itself: state {inspection.entry.state}, since {inspection.entry.timestamp}"
-        )
+        lines.append(f"its own entry: state {inspection.entry.state}, since {inspection.entry.timestamp}")
     is_listed = any(verdict.subject is LineSubject.PEER for verdict in inspection.verdicts)
     if inspection.rejection == "no_own_entry" and is_listed:
-        return [*lines, "its own entry is invalid: as a stranger it wouldn't be admitted"]
+        return [*lines, "its own entry is invalid: it would not be admitted as a new member"]
     return lines + ([_REJECTION_DESCRIPTIONS[inspection.rejection]] if inspection.rejection else [])
 
 
@@ -180,9 +178,9 @@ def _pull_fields(result: TableReadResult, chosen: Sequence[tuple[int, LineVerdic
 
 @command(
     "disagree",
-    "ask all whom they call alive, and show who differs",
+    "compare the members' views of the cluster",
     rare=True,
-    progress="waiting for the answers of the others",
+    progress="waiting for the other members to respond",
 )
 def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `disagree`: survey the members and show the nodes on whose liveness they differ."""

@@ -32,7 +32,7 @@ def format_query_failures(failed: Iterable[QueryResponse]) -> Iterator[str]:
         listed_names = names if len(names) <= _SAME_FAILURE_MAX else names[:1]
         yield from (f"{name}: {problem}" for name in listed_names)
         if len(names) > len(listed_names):
-            yield f"{len(names) - 1} others: the same"
+            yield f"{len(names) - 1} others: same error"
 
 
 def _responder_name(response: QueryResponse) -> str:

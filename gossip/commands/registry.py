@@ -224,7 +224,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     except CommandError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=isinstance(error, UsageError))
     except ImportError as error:  # some modules are imported lazily
-        why = f"a part of the program can't be loaded: {as_text.escape_text(str(error))}"
+        why = f"can't load part of the program: {as_text.escape_text(str(error))}"
         return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)
 
 
@@ -288,7 +288,7 @@ def find_command(name: str, node: NodeApi | None = None) -> Command:
         hint = "an option comes after a command, as in members --json"
     else:
         close = suggest_command(name) if len(name) > 1 else ""  # one letter is too little to guess from
-        hint = f"did you mean {close}? (help lists all)" if close else "help lists all"
+        hint = f"did you mean {close}? (help lists all commands)" if close else "help lists all commands"
     raise UsageError(f"no such command: {as_text.escape_input(name)}; {hint}")
 
 
@@ -338,7 +338,7 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
         word = rest.pop()
         if spec.group == READ_ONLY and word.startswith(("|", ">")):
             instead = f"in a script, put it after {program_command()} {spec.name}"
-            raise UsageError(f"{word[0]} works at a terminal; {instead}")
+            raise UsageError(f"{word[0]} works only in a terminal; {instead}")
         if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
                 raise UsageError(f"{as_text.escape_input(word)}: did you mean {suggestion}?")
@@ -351,7 +351,7 @@ def _parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], di
         if name not in spec.options_by_name:
             close = difflib.get_close_matches(name.lower()[:40], spec.options_by_name, 1)
             available = ", ".join(f"--{other}" for other in spec.options_by_name)
-            hint = f"did you mean --{close[0]}?" if close else f"it has {available or 'none'}"
+            hint = f"did you mean --{close[0]}?" if close else f"available options: {available or 'none'}"
             raise UsageError(f"{spec.name} has no option {as_text.escape_input('--' + name)}; {hint}")
         option = spec.options_by_name[name]
         if option.name in given and not option.repeatable:
@@ -385,5 +385,5 @@ def _check_argument_count(spec: Command, args: Sequence[str]) -> None:
         raise UsageError(f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}")
     got = as_text.escape_input(" ".join(args)) if args else "nothing"
     is_name = len(args) > 1 and spec.usage.endswith("ADDRESS") and not any(":" in word for word in args)
-    hint = ": one node at a time, and a name with spaces in quotes" if is_name else ""
+    hint = ": give one node at a time, and quote a name that contains spaces" if is_name else ""
     raise UsageError(f"expected {spec.usage}, got {got} after {spec.name}{hint}")

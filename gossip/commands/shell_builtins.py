@@ -98,7 +98,7 @@ _quit_command = partial(_shell_command, "quit, exit", "leave the shell; stops th
     "stop the node, even from an attached shell",
     rare=True,
     risk="stop",
-    progress="waiting until it has stopped",
+    progress="waiting for the node to stop",
 )
 @_shell_command("q", "same as quit")
 @_quit_command(name="exit")
@@ -115,7 +115,7 @@ def _quit(node: NodeApi, args: list[str]) -> CommandResult:
 _shell_command("clear", "clear the screen", rare=True)(lambda node, args: CommandResult(opens="clear"))
 
 
-@_shell_command("detach", "leave an attached shell; the node runs on", rare=True)
+@_shell_command("detach", "leave an attached shell; the node keeps running", rare=True)
 def _detach(node: NodeApi, args: list[str]) -> CommandResult:
     """Refuse `detach` in the node's own shell. For attached shells, the control server handles it."""
-    raise CommandError("this shell belongs to the node; quit leaves it and stops the node")
+    raise CommandError("can't detach: this shell runs inside the node; quit exits and stops the node")

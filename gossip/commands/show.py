@@ -78,28 +78,28 @@ def _table(node: NodeApi, args: list[str], *, state: Sequence[str] = (), json: b
 
 @command(
     "members [NAME|KEY=VALUE ...]",
-    "show who is there, and who died or left",
+    "list members, including dead and departed ones",
     arity=ANY,
     completer=completion.complete_name_or_tag,
     options=(
         _STATE,
         CommandOption(
             "name",
-            "only nodes with this name; * stands for any text",
+            "only nodes with this name; * is a wildcard",
             "NAME",
             completer=completion.complete_member_name,
         ),
         CommandOption(
             "tag",
-            "only nodes with this tag; repeatable, * stands for any text",
+            "only nodes with this tag; repeatable, * is a wildcard",
             "KEY=VALUE",
             repeatable=True,
             completer=completion.complete_member_tag,
         ),
         CommandOption("suspect", "only members whose last pull failed"),
-        CommandOption("alive", "without those that died or left"),
-        CommandOption("gone", "only those that died or left"),
-        CommandOption("times", "ages, last contacts and round-trips instead of tags"),
+        CommandOption("alive", "omit members that died or left"),
+        CommandOption("gone", "only members that died or left"),
+        CommandOption("times", "show age, last contact and round-trip time instead of tags"),
         CommandOption("sort", "smallest or most recent first", "KEY", tuple(_MEMBER_KEYS)),
         _REVERSE,
     ),
@@ -126,7 +126,7 @@ def _members(
     column. Text output is sorted by urgency unless `sort` is given.
     """
     if alive and gone:
-        raise UsageError("--alive and --gone leave nobody")
+        raise UsageError("--alive and --gone can't be combined")
     members = [] if gone else list(node.members())
     members += [] if alive else filter_former_members(node.blacklist())
     name_conflicts = as_text.format_name_conflicts(members)
@@ -164,10 +164,10 @@ def _members(
 
 @command(
     "explain ADDRESS",
-    "tell how a node is, since when and why",
+    "show a node's status, its cause and history",
     arity=ONE,
     completer=completion.complete_known_node,
-    options=(CommandOption("records", "what this node heard of it, and from whom"),),
+    options=(CommandOption("records", "show the reports received about the node, and their sources"),),
     example="explain 127.0.0.1:5002",
 )
 def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: bool = False) -> CommandResult:
@@ -183,10 +183,10 @@ def _explain(node: NodeApi, args: list[str], *, records: bool = False, json: boo
 
 @command(
     "history [NAME ...]",
-    "tell what happened within the last day",
+    "show membership changes of the last 24 hours",
     arity=ANY,
     completer=completion.complete_name_or_tag,
-    options=(CommandOption("all", f"not only the last {_HISTORY_LINES}"),),
+    options=(CommandOption("all", f"show all entries, not just the last {_HISTORY_LINES}"),),
     example="history role=web",
 )
 def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = False) -> CommandResult:
@@ -205,9 +205,9 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
         ]
         return CommandResult((as_json.encode_line(rows),))
     if not entries:
-        return CommandResult(("nothing that this node knows of",))
+        return CommandResult(("this node has recorded no changes",))
     latest = entries if all else entries[-_HISTORY_LINES:]
-    earlier = f"({len(entries) - len(latest)} more before; --all shows them)"
+    earlier = f"({len(entries) - len(latest)} earlier; --all shows them)"
     return CommandResult(
         (*([earlier] if len(entries) > len(latest) else []), *explain.format_history(latest, everyone))
     )
@@ -231,8 +231,8 @@ def _trace(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 
 @command(
     "status",
-    "show the node in one line, and what is wrong",
-    options=(CommandOption("brief", "only the line that is under a prompt"),),
+    "summarize this node and any current problems",
+    options=(CommandOption("brief", "only the status line shown below the prompt"),),
     example="status --json",
 )
 def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool = False) -> CommandResult:
@@ -267,7 +267,7 @@ def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool =
             ],
         }
         return CommandResult((as_json.encode_line(fields),))
-    unsaved = node.save_error and f"a restart undoes changes, as none can be saved: {node.save_error}"
+    unsaved = node.save_error and f"changes can't be saved, so a restart would undo them: {node.save_error}"
     problems = [
         node.certificate_problem() or "",
         *map(format_outage, outages),
@@ -279,7 +279,10 @@ def _status(node: NodeApi, args: list[str], *, brief: bool = False, json: bool =
 
 
 @command(
-    "checks", "make this machine's checks now, and show what fails", rare=True, progress="making the checks"
+    "checks",
+    "run this host's health checks and show the results",
+    rare=True,
+    progress="running the health checks",
 )
 def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `checks`: run the local health checks now and show each result."""
@@ -290,13 +293,13 @@ def _checks(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
         (name, "ok" if why is None else f"fails: {as_text.escape_text(why)}") for name, why in results.items()
     ]
     return CommandResult(
-        tuple(align_columns(rows)) or ("this machine has no checks; [checks] in the settings has them",)
+        tuple(align_columns(rows)) or ("this host has no health checks; define them under [checks]",)
     )
 
 
 @command(
     "watch [NAME|KEY=VALUE]",
-    "show the node live, in full screen",
+    "show a live, full-screen view of the cluster",
     arity=MAYBE_ONE,
     completer=completion.complete_name_or_tag,
     example="watch role=web",
@@ -308,9 +311,9 @@ def _watch(node: NodeApi, args: list[str]) -> CommandResult:
 
 @command(
     "blacklist",
-    "show whom this node ignores, and until when",
+    "list ignored nodes and their next retry",
     options=(
-        CommandOption("blocked", "only nodes blocked by hand"),
+        CommandOption("blocked", "only manually blocked nodes"),
         CommandOption("sort", "smallest, most recent or soonest first", "KEY", tuple(_BLACKLIST_KEYS)),
         _REVERSE,
     ),
@@ -334,7 +337,7 @@ def _blacklist(
     if json:
         return CommandResult((as_json.encode_line([*map(as_json.tombstone_fields, rows)]),))
     if blocked and not rows:
-        return CommandResult(("no node is blocked by hand",))
+        return CommandResult(("no node is blocked manually",))
     return CommandResult(tuple(as_text.format_blacklist_table(rows)))
 
 

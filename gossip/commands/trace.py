@@ -31,7 +31,7 @@ _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
     "failures": lambda value: f"failures in a row: {value}",
     "lines": lambda value: format_count(value, "line", "lines"),
     "member": lambda value: f"about {value}",
-    "previous": lambda value: f"before {value}",
+    "previous": lambda value: f"previously {value}",
     "purpose": lambda value: f"for {value}",
     "reason": str,
     "rejected": lambda value: (
@@ -40,8 +40,8 @@ _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
     "sample": lambda value: f'such as "{value}"',
     "source": lambda value: as_text.format_source(str(value)),
     "tags": as_text.format_tags,
-    "taken": lambda value: f"{value} taken",
-    "timestamp": lambda value: f"of {value}",
+    "taken": lambda value: f"{value} accepted",
+    "timestamp": lambda value: f"timestamp {value}",
 }
 
 
@@ -112,7 +112,7 @@ def _format_field(field: str, value: object, address: Address) -> str:
     if value in (None, "") or value is False or value == {}:
         return ""
     if value in (address, str(address)):
-        return "it said so" if field == "source" else ""
+        return "from the node itself" if field == "source" else ""
     if field.endswith("_s") and isinstance(value, int | float):
         return f"{field[:-2].replace('_', ' ')} {as_text.format_duration(value)}"
     if value is True:

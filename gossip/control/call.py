@@ -37,10 +37,10 @@ _CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [-
 _CALL_EPILOG = """\
 NODE is a node's name, port, ip:port or control socket.
 `call help` lists the commands, `call help COMMAND` explains one.
-Without a command, it runs the lines of its standard input; # begins a comment.
-Exit status: 0 done, 1 refused, 2 wrong usage, 3 no node found."""
+Without a command, commands are read from standard input; # starts a comment.
+Exit status: 0 success, 1 refused, 2 usage error, 3 no node found."""
 _HELP = {"-h": "\0-h", "--help": "\0--help"}  # hidden from argparse
-NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; not needed if you run only one node"
+NODE_ARGUMENT_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
 
 
 def run_call(argv: Sequence[str]) -> int:
@@ -51,7 +51,7 @@ def run_call(argv: Sequence[str]) -> int:
     parser = CommandLineParser(
         prog="gossipd.py call",
         usage=_CALL_USAGE,
-        description="Run one command at a running node.",
+        description="Run one command on a running node.",
         epilog=_CALL_EPILOG,
         allow_abbrev=False,
     )
@@ -118,7 +118,7 @@ def _run_script_line(number: int, line: str | None, target: str | None) -> int:
     """Run one line from standard input and return its exit status. Print its number if it fails."""
     status = EXIT_USAGE if line is None else _run_remote_command(line, target)
     if status != EXIT_OK:
-        print_error(f"line {number} failed" + (": it is too long, or no UTF-8" if line is None else ""))
+        print_error(f"line {number} failed" + (": it is too long or not valid UTF-8" if line is None else ""))
     return status
 
 
@@ -214,7 +214,7 @@ def _queue_trace_lines(client: ControlClient, queue: Queue[Sequence[str]]) -> No
         if message.get("is") != "trace":  # a newer node may send other messages
             continue
         lost += message["lost"]
-        lines = [f"({lost} lines left out)"] if lost else []
+        lines = [f"({lost} lines dropped)"] if lost else []
         lines += [message["line"]] if message["line"] else []
         try:
             queue.put_nowait(lines)

@@ -71,7 +71,7 @@ class PendingRequest:
         if self._message is None:
             raise self._disconnected_error
         if self._message["is"] == "problem":
-            older = "the node can't read this; if it runs an older version than this program, restart it"
+            older = "the node can't parse this request; if it runs an older version of gossipd, restart it"
             raise InvalidRequestError(f"{older} ({printable(self._message['problem'], 200)})")
         return self._message
 
@@ -107,16 +107,16 @@ class ControlClient:
         with suppress(TimeoutError):
             self.hello = self.read(_HELLO_S) or {}
         if self.hello.get("is") != "hello":
-            reason = "no answer at the control socket: the node hangs, or it is another program's"
+            reason = "no response on the control socket: the node is hung, or another program owns it"
             if problem := self.hello.get("problem"):
-                reason = f"the node refuses this connection: {printable(problem, 200)}"
+                reason = f"the node refused the connection: {printable(problem, 200)}"
             sock.close()
             raise SocketError(reason)
         self.address = printable(self.hello["node"], 100)
         self.pid = int(self.hello.get("pid", 0))
         self.directory = str(self.hello.get("folder", ""))
         self.target = target or self.address
-        self.disconnected_error = SocketError(f"{self.address} has gone away")
+        self.disconnected_error = SocketError(f"lost the connection to {self.address}")
 
     @staticmethod
     def make_event() -> Any:
@@ -132,9 +132,9 @@ class ControlClient:
         try:
             line = json.dumps(request, ensure_ascii=False).encode() + b"\n"
         except UnicodeEncodeError:  # such as a file name in a legacy encoding
-            raise InvalidRequestError("a word isn't valid UTF-8") from None
+            raise InvalidRequestError("an argument isn't valid UTF-8") from None
         if len(line) > LINE_MAX_BYTES:
-            raise InvalidRequestError(f"that is too long: {len(line)} bytes, at most {LINE_MAX_BYTES}")
+            raise InvalidRequestError(f"the request is too long: {len(line)} bytes, at most {LINE_MAX_BYTES}")
         rest = memoryview(line)
         with self._send_lock:
             while rest:

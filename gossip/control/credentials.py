@@ -43,7 +43,7 @@ def trusted_uids(path: Path) -> set[int]:
             is_world_writable = True
             if info.st_uid not in trusted:
                 raise UntrustedSocketError(
-                    f"{step} belongs to {user_name(info.st_uid)}, and anybody can write to {here}"
+                    f"{step} belongs to {user_name(info.st_uid)}, and {here} is world-writable"
                 )
         if stat.S_ISLNK(info.st_mode):
             links += 1

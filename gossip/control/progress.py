@@ -18,7 +18,7 @@ def progress_note(describe: Callable[[], str]) -> Iterator[Callable[[], None]]:
 
     The context manager yields a function that cancels the note.
     """
-    timer = Timer(PROGRESS_DELAY_S, lambda: print_note(f"{describe()}; Ctrl-C ends that"))
+    timer = Timer(PROGRESS_DELAY_S, lambda: print_note(f"{describe()}; press Ctrl-C to stop waiting"))
     timer.daemon = True
     if sys.stderr is not None and sys.stderr.isatty():  # keep the note out of scripts' logs
         timer.start()

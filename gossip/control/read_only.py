@@ -33,7 +33,7 @@ _READABLE = (
 def read_only_message() -> str:
     """Return the message that refuses a read-only client, naming the users who have full access."""
     owners = " and ".join(dict.fromkeys([user_name(os.geteuid()), "root"]))
-    return f"only {owners} may do that; its group may read, as with members, status and explain"
+    return f"only {owners} may do that; the group has read-only access, such as members, status and explain"
 
 
 class _AllowlistProxy:
@@ -56,7 +56,7 @@ def read_only_node(node: NodeApi) -> NodeApi:
     def read_table(address: Address) -> TableReadResult:
         row = node.explain(address).row
         if row is None or row.tombstone_status is not None:
-            raise CommandError(f"{address} is no member; {read_only_message()}")
+            raise CommandError(f"{address} is not a member; {read_only_message()}")
         return node.read_table(address)
 
     config = _AllowlistProxy(node.config, ("current",))

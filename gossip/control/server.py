@@ -255,7 +255,7 @@ class ControlServer:
             case protocol.RegisterQueryRequest(_, name) if (
                 len(client.query_names | {name}) > _QUERY_NAMES_MAX
             ):
-                problem = f"a client can answer at most {_QUERY_NAMES_MAX} kinds of questions"
+                problem = f"a client can handle at most {_QUERY_NAMES_MAX} query names"
             case protocol.RegisterQueryRequest(_, name):
                 client.query_names.add(name)
         return protocol.ResultMessage(
@@ -278,14 +278,15 @@ class ControlServer:
         """Run a command with the client's privileges. `quit` and its synonyms only end the connection."""
         if command_in_line(line).name in DETACH_COMMANDS:
             return CommandResult(
-                (f"{overview.local_display_name(self._node)} keeps running; stop stops it",), stop=True
+                (f"{overview.local_display_name(self._node)} keeps running; use stop to shut it down",),
+                stop=True,
             )
         if self._is_stopping:
             return CommandResult((f"{self._address} is stopping",), ok=False)
         result = run_command(client.node, line, show)
         if result.stop:
             self.begin_stop()
-            return CommandResult((f"{self._address} stops",), stop=True)
+            return CommandResult((f"{self._address} is shutting down",), stop=True)
         return result
 
 

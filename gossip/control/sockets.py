@@ -48,7 +48,7 @@ _SOCKETS_MAX = 256
 _HELLO_BYTES_MAX = 65_536
 LINE_MAX_BYTES = 32_768  # of a request; fits the longest command, even with every character escaped
 _TEMP_DIRECTORIES = ("/tmp", "/dev/shm")
-_EXPECTED_PRIVATE = "expected a folder with mode 0700 that belongs to you"
+_EXPECTED_PRIVATE = "expected a directory that you own, with mode 0700"
 
 
 class SocketError(Exception):
@@ -184,7 +184,7 @@ def _check_free(path: Path) -> None:
     if not stat.S_ISSOCK(mode):
         raise SocketError(f"{path}: is not a socket; choose another path")
     if not _is_stale(path):
-        raise SocketError(f"{path}: another process listens there; choose another path")
+        raise SocketError(f"{path}: another process is listening there; choose another path")
 
 
 def _is_stale(path: Path) -> bool:
@@ -212,7 +212,7 @@ def connect(path: Path) -> socket.socket:
         trusted = trusted_uids(path)
         _connect_with_retry(sock, str(path), time.monotonic() + _CONNECT_S)
         if hasattr(socket, "SO_PEERCRED") and (peer := peer_uid(sock)) not in trusted:
-            raise UntrustedSocketError(f"{user_name(peer)} listens there")
+            raise UntrustedSocketError(f"{user_name(peer)} is listening there")
         sock.settimeout(None)  # a command may take long
     except OSError as error:
         sock.close()
@@ -220,7 +220,7 @@ def connect(path: Path) -> socket.socket:
     except UntrustedSocketError as why:
         sock.close()
         raise SocketError(
-            f"{path}: not used, because {why}; if it is your node, call it as its user"
+            f"{path}: not used, because {why}; if it is your node, run this command as that node's user"
         ) from None
     return sock
 
@@ -228,12 +228,12 @@ def connect(path: Path) -> socket.socket:
 def _describe_connect_error(error: OSError, path: Path) -> str:
     """Explain to the user why connecting to the socket at `path` failed."""
     if error.errno in (errno.ENOENT, errno.ECONNREFUSED):
-        return "no node listens there"
+        return "no node is listening there"
     if isinstance(error, PermissionError) and path == SERVICE_SOCKET:
         with suppress(OSError, KeyError):
             owner = path.parent.owner()
             group = path.parent.group()
-            return f"only {owner}, root and members of the group {group} can ask this machine's node"
+            return f"only {owner}, root and members of the group {group} can access this host's node"
     return f"can't be reached ({error.strerror or error})"
 
 
@@ -311,7 +311,7 @@ def _resolve_target(target: str, option_name: str) -> Path:
     if len(matches) > 1:
         choices = ", ".join(map(_address_or_path, matches))
         raise AmbiguousNodeError(
-            f"{len(matches)} nodes are called {target}; choose one with {option_name}: {choices}"
+            f"{len(matches)} nodes are named {target}; choose one with {option_name}: {choices}"
         )
     if matches:
         return matches[0]
@@ -320,13 +320,13 @@ def _resolve_target(target: str, option_name: str) -> Path:
     if path != Path(target).expanduser() or path.suffix == ".sock":  # an address or a path
         return path
     unresponsive = "".join(
-        f"; {_address_or_path(path)} doesn't answer" for path in _list_sockets() if _is_unresponsive(path)
+        f"; {_address_or_path(path)} is not responding" for path in _list_sockets() if _is_unresponsive(path)
     )
     running = ", ".join(
         _target_names(path for path in _list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S))
     )
     others = f"; running: {running}" if running else ""
-    raise SocketError(f"no running node of yours is called {printable(target)}{others}{unresponsive}")
+    raise SocketError(f"no running node of yours is named {printable(target)}{others}{unresponsive}")
 
 
 def _is_service(target: str) -> bool:
@@ -361,7 +361,7 @@ def _socket_path(target: str) -> Path:
     private = next(filter(_is_private, existing), None)
     if existing and private is None:
         raise SocketError(
-            f"{existing[0] / name}: not used, because anybody may answer there; {_EXPECTED_PRIVATE}"
+            f"{existing[0] / name}: not used, because any user could be listening there; {_EXPECTED_PRIVATE}"
         )
     return (private or _socket_directories()[0]) / name
 

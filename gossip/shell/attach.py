@@ -18,7 +18,7 @@ from gossip.control.progress import progress_note
 from gossip.control.sockets import SocketError, locate_node
 from gossip.util.program import program_command
 
-_ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop stops it."
+_ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop shuts it down."
 
 
 def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> int:
@@ -42,9 +42,11 @@ def run_attach(argv: Sequence[str], history_file: str, keys: str = "emacs") -> i
 def run_watch(argv: Sequence[str], keys: str = "emacs") -> int:
     """Show a running node's full-screen live view in this terminal, and return the exit status."""
     parser = CommandLineParser(
-        prog="gossipd.py watch", description="Show a running node live, in full screen."
+        prog="gossipd.py watch", description="Show a live, full-screen view of the cluster."
     )
-    parser.add_argument("wanted", nargs="*", metavar="NAME|KEY=VALUE", help="only members with it")
+    parser.add_argument(
+        "wanted", nargs="*", metavar="NAME|KEY=VALUE", help="only members with this name or tag"
+    )
     parser.add_argument("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     args = parser.parse_args(argv)
     return _open_shell(args.socket, "", keys, shlex.join(["watch", *args.wanted]))
@@ -58,7 +60,7 @@ def _open_shell(target: str | None, history_file: str, keys: str, only: str = ""
     from gossip.shell.remote import RemoteShell
 
     try:
-        with progress_note(lambda: f"waiting for {target or 'the node'} to answer"):
+        with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             sock, reconnect_target = locate_node(target)
             client = ControlClient(sock, target=reconnect_target)
     except SocketError as error:
@@ -71,7 +73,7 @@ def _open_shell(target: str | None, history_file: str, keys: str, only: str = ""
         try:
             shell.follow(prompt.notify)
             label = client.address if shell.name() == client.address else f"{shell.name()} ({client.address})"
-            banner = [f"attached to {label}; Ctrl-D leaves it running, stop stops it"]
+            banner = [f"attached to {label}; Ctrl-D detaches, stop shuts the node down"]
             prompt.run([] if only else banner, only)
         finally:
             sigterm_handler.cancel()

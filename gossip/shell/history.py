@@ -75,7 +75,7 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[History, str]:
     expanded = os.path.expanduser(path)
     try:
         if expanded.startswith("~"):
-            raise ValueError(f"{path}: this user has no home")
+            raise ValueError(f"{path}: this user has no home directory")
         os.makedirs(os.path.dirname(expanded) or ".", mode=0o700, exist_ok=True)
         # Other users must not be able to read the history.
         fd = os.open(expanded, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK, 0o600)

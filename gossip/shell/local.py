@@ -47,7 +47,7 @@ class LineQueue:
             if self._lost and self._queue.empty():
                 lost = self._lost
                 self._lost = 0
-                show(f"({lost} lines left out)")
+                show(f"({lost} lines dropped)")
 
 
 class LocalShell:

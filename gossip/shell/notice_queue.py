@@ -35,7 +35,7 @@ class NoticeQueue:
 
     def drain(self) -> list[str]:
         """Remove and return all queued lines, preceded by a count of any that were dropped."""
-        lines = [f"({self._lost} lines of news left out)"] if self._lost else []
+        lines = [f"({self._lost} notices dropped)"] if self._lost else []
         lines += self._lines
         self._lines.clear()
         self._lost = 0

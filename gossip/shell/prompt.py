@@ -189,11 +189,12 @@ class Prompt:
                 text = self._read_input(self._session)
                 if not is_encodable(text):
                     self._print(
-                        ["not run, because the terminal sends no UTF-8; set it to UTF-8"], as_text.BAD
+                        ["not run: the input is not valid UTF-8; set the terminal's encoding to UTF-8"],
+                        as_text.BAD,
                     )
                     continue
                 if not self._confirm(text):
-                    self._print(["not done"])
+                    self._print(["cancelled"])
                     continue
             except _LineCancelled:
                 continue
@@ -216,7 +217,7 @@ class Prompt:
         if not risk:
             return True
         self._confirmation.message = FormattedText(
-            [("class:bad", f"Shall {self._shell.name()} {risk}? [y/N] ")]
+            [("class:bad", f"Make {self._shell.name()} {risk}? [y/N] ")]
         )
         try:
             return self._read_input(self._confirmation).strip().lower() in ("y", "yes")
@@ -280,7 +281,7 @@ class Prompt:
     def _suspend(self) -> None:
         """Handle Ctrl-Z: suspend an attached shell, but refuse if that would also suspend the node."""
         if self._shell.is_local:
-            self.notify("Ctrl-Z would silence this node; use it in an attached shell")
+            self.notify("Ctrl-Z would suspend this node; it works only in an attached shell")
         else:
             run_in_terminal(terminal.suspend)
 
@@ -296,7 +297,7 @@ class Prompt:
             show = partial_lines.append if parsed.operator else lambda line: self._print([line])
             result = self._run_with_progress(parsed.command, show)
             if parsed.operator and result.opens:
-                reason = f"{result.opens.split()[0]} is live, and can't go to a program or a file"
+                reason = f"{result.opens.split()[0]} is a live view and can't be piped or redirected"
                 result = CommandResult((reason,), ok=False)
             if parsed.operator and partial_lines:  # redirect the responses, but print the list of failures
                 self._redirect(partial_lines, parsed)
@@ -316,7 +317,7 @@ class Prompt:
     def _run_with_progress(self, command: str, show: Callable[[str], None]) -> CommandResult:
         """Run a command, showing what it is waiting for if it takes more than a second."""
         hint = gevent.spawn_later(
-            _PROGRESS_DELAY_S, self.notify, f"{progress_message(command)}; Ctrl-C ends that"
+            _PROGRESS_DELAY_S, self.notify, f"{progress_message(command)}; press Ctrl-C to stop waiting"
         )
         try:
             return self._shell.run(command, show)
@@ -375,7 +376,7 @@ class Prompt:
         """Print the trace `trace ADDRESS [--json]` until Ctrl-C; return lines to print afterwards."""
         _, address, *options = opens.split()
         self._running = opens
-        self._print([f"tracing {address}; Ctrl-C ends it"])
+        self._print([f"tracing {address}; press Ctrl-C to stop"])
         try:
             self._shell.trace(address, lambda line: self._print([line]), json="--json" in options)
             return []

@@ -50,7 +50,7 @@ def redirect_output(lines: Sequence[str], redirection: RedirectedLine) -> str:
         with cooked_mode(sys.stdin.fileno()):
             process = subprocess.run(["sh", "-c", redirection.target], input=text.encode(), check=False)
         return (
-            f"{redirection.target} ended with status {process.returncode}" if process.returncode > 1 else ""
+            f"{redirection.target} exited with status {process.returncode}" if process.returncode > 1 else ""
         )
     try:
         (path,) = shlex.split(redirection.target)

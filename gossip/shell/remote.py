@@ -85,7 +85,9 @@ class RemoteShell:
         except SocketError:
             if command_in_line(line).name in DETACH_COMMANDS:
                 self.leave()
-            return CommandResult((f"no answer: {self.name()} has gone away",), ok=False, stop=self.has_left)
+            return CommandResult(
+                (f"no response: {self.name()} is disconnected",), ok=False, stop=self.has_left
+            )
         self.has_left = self.has_left or outcome["stop"]
         kinds = outcome["kinds"]
         lines = (
@@ -134,9 +136,8 @@ class RemoteShell:
         requested_at = self._status_requested_at
         if requested_at is None or time.time() - requested_at < _UNRESPONSIVE_AFTER_S:
             return self._toolbar
-        return (
-            f"{self._client.address} | no answer since {time.strftime('%H:%M', time.localtime(requested_at))}"
-        )
+        since = time.strftime("%H:%M", time.localtime(requested_at))
+        return f"{self._client.address} | no response since {since}"
 
     def fetch_overview(self) -> NodeOverview | None:
         """Return the node's overview, or None if it is disconnected or does not respond within two seconds.
@@ -201,12 +202,12 @@ class RemoteShell:
                 self._client.start_request(do="follow").wait()
                 break
             if attempt == 0:
-                away = f"{name} has gone away; this shell waits for it, and Ctrl-D leaves"
+                away = f"lost the connection to {name}; waiting to reconnect (Ctrl-D exits)"
                 self._notify(StyledLine(away, as_text.SUSPECT))
-                self._toolbar = f"{previous.address} | away since {time.strftime('%H:%M')}"
+                self._toolbar = f"{previous.address} | disconnected since {time.strftime('%H:%M')}"
             gevent.sleep(_RECONNECT_EVERY_S)
         is_same = self._client.pid == previous.pid
-        again = f"connected to {name} again; some news may be missing"
+        again = f"reconnected to {name}; some notices may have been missed"
         self._notify(again if is_same else f"{name} is back")
 
     def _poll_status(self) -> None:
@@ -234,6 +235,6 @@ def _styled_line(message: ControlMessage) -> StyledLine:
 def _show_message(message: ControlMessage, show: Callable[[str], None]) -> None:
     """Pass a notice or trace message to `show`, preceded by a count of any lines lost before it."""
     if message["lost"]:
-        show(f"({message['lost']} lines left out)")
+        show(f"({message['lost']} lines dropped)")
     if message["line"]:
         show(_styled_line(message))

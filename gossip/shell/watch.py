@@ -86,7 +86,7 @@ class WatchScreen:
         asyncio.run(self._run())
         latest = list(self._feed)[-_NOTICES_AFTER_EXIT:]
         left_out = self._notice_count - len(latest)
-        return [f"({format_count(left_out, 'line', 'lines')} of news shown by watch)"] * (
+        return [f"({format_count(left_out, 'earlier notice', 'earlier notices')} shown in watch)"] * (
             left_out > 0
         ) + latest
 

@@ -21,17 +21,17 @@ from gossip.core.views.models import ConvergenceView, MemberView
 
 ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
 FILTER_MAX = 60
-_KEYS = "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q leave"
+_KEYS = "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q quit"
 _FIXED_LINES = ("title", "header", "keys", "spread", "position")  # on a short screen, dropped from the end
 _PAGE_KEYS = "arrows, PgUp, PgDn scroll  Esc or q close"
 HELP = (
-    "arrows, j, k, PgUp, PgDn, Home, End  choose a row",
+    "arrows, j, k, PgUp, PgDn, Home, End  select a row",
     "s        sort by health, address, state, age, contact, round-trip or failures",
     "r        reverse the order; unknown values stay last",
-    "/        filter: an address, a name, a tag, dead or =7; Enter keeps, Esc ends",
+    "/        filter: an address, a name, a tag, dead or =7; Enter keeps, Esc clears",
     "Enter    explain the selected member",
-    "b        show only those that died, left or are blocked, or all again",
-    "q        leave; so do Esc, Ctrl-C and Ctrl-D",
+    "b        toggle showing only dead, departed and blocked nodes",
+    "q        quit (also Esc, Ctrl-C and Ctrl-D)",
 )
 
 # In the order in which the key `s` cycles. An overview's rows are already sorted by address.
@@ -156,7 +156,7 @@ def render_frame(
     if width < 1 or height < 1:
         return []
     if overview is None:
-        return [_render_line("title", "waiting for the node to answer", width)]
+        return [_render_line("title", "waiting for the node to respond", width)]
     if view.page is not None:
         return _render_page(view.page, width, height)
     feed_height = min(max(3, height // 4), max(0, height - 8))
@@ -183,12 +183,12 @@ def render_frame(
         "position": _render_line("position", " | ".join(filter(None, position)), width),
         "keys": _render_line(*keys, width),
     }
-    empty_note = "no row matches; Esc clears the filter" if view.filter else "nobody died or left"
+    empty_note = "no row matches; Esc clears the filter" if view.filter else "no member has died or left"
     visible = rows[view.top : view.top + view.height]
     table = [_render_row(row, view, widths, width) for row in visible] or [
         _render_line("row", empty_note, width)
     ]
-    notices = [_render_line("feed", text, width) for text in feed[-feed_height:] or ["no news yet"]][
+    notices = [_render_line("feed", text, width) for text in feed[-feed_height:] or ["no notices yet"]][
         :feed_height
     ]
     above = [lines[name] for name in ("title", "spread", "header") if name in fixed]
@@ -226,7 +226,7 @@ def _render_page(page: TextPage, width: int, height: int) -> list[ScreenLine]:
     if height < 3:
         return lines
     below = len(wrapped) - body - page.top
-    keys = f"{_PAGE_KEYS}  ({below} lines more)" if below > 0 else _PAGE_KEYS
+    keys = f"{_PAGE_KEYS}  ({below} more lines)" if below > 0 else _PAGE_KEYS
     return [_render_line("title", page.title, width), *lines, _render_line("keys", keys, width)]
 
 
@@ -240,7 +240,7 @@ def _render_title(overview: NodeOverview, view: WatchState, width: int) -> Scree
         f"round {overview.round}",
     ]
     if view.stale_s:
-        parts.insert(1, f"NO ANSWER for {as_text.format_duration(view.stale_s)}")
+        parts.insert(1, f"NO RESPONSE for {as_text.format_duration(view.stale_s)}")
     parts = [part for part in parts if part]
     while len(parts) > 1 and len("  ".join(parts)) > width:  # the least important part is last
         parts.pop()
@@ -333,7 +333,7 @@ def _health_text(row: MemberView, *, is_long: bool) -> str:
     if row.blacklisted is None:
         return "own" if row.is_own else "suspect" if row.failures else as_text.format_live_health(row)
     if row.retry_in_s is None:
-        return "blocked by hand"
+        return "blocked manually"
     why = "" if row.blacklisted == row.status or not is_long else f": {row.blacklisted}"
     return f"{as_text.format_status_age(row.status, row.gone_s)}{why}"
 

@@ -211,9 +211,9 @@ def test_a_key_change_is_reported_as_death_and_join(serve: ControlFactory) -> No
 def test_a_failed_join_logs_a_warning_and_continues(caplog: pytest.LogCaptureFixture) -> None:
     with Cluster("127.0.0.1:1", join_s=0.1) as alone:
         assert len(alone.members()) == 1
-    warnings = [message for message in caplog.messages if "goes on alone" in message]
+    warnings = [message for message in caplog.messages if "is continuing without peers" in message]
     assert len(warnings) == 1 and warnings[0].startswith(
-        f"{alone.address} goes on alone: it knows no other member"
+        f"{alone.address} is continuing without peers: it knows no other member"
     )
 
 
@@ -278,7 +278,7 @@ def test_each_usage_error_has_a_clear_message(cluster: Cluster) -> None:
         NodeFailed, match=r"\"intervall\": 1}}: unknown setting; did you mean gossip\.interval_s"
     ):
         Cluster(settings={"gossip": {"intervall": 1}})
-    with pytest.raises(NodeGone, match="no node listens there"):
+    with pytest.raises(NodeGone, match="no node is listening there"):
         Cluster.attach("127.0.0.1:1")
     with pytest.raises(NoMember, match="no live member has role=db"):
         cluster.owner("key", role="db")
@@ -318,7 +318,7 @@ def test_a_start_that_is_interrupted_leaves_no_node(cluster: Cluster) -> None:
     where = f"127.0.0.1:{free_ports(1)[0]}"
     with pytest.raises(TypeError):  # while it waits for the others, as Ctrl-C would
         Cluster("127.0.0.1:1", listen=where, join_s="2")  # type: ignore[arg-type]
-    with pytest.raises(NodeGone, match="no node listens there"):
+    with pytest.raises(NodeGone, match="no node is listening there"):
         Cluster.attach(where)
 
 
@@ -428,7 +428,7 @@ os.kill(other, signal.SIGKILL)
 def test_a_forked_child_works_and_does_not_keep_the_node_alive(cluster: Cluster, tmp_path: Path) -> None:
     program = Program(tmp_path, FORKING, cluster.address)
     try:
-        program.wait_for("has ended; make a new Cluster")
+        program.wait_for("has stopped; create a new Cluster")
         assert "2 the node at " in program.printed  # newer Pythons warn of the fork first
     finally:
         program.end()
@@ -470,7 +470,7 @@ def test_forked_workers_see_current_members_and_do_not_stop_the_node(
         for state in (2, 4):
             assert lines[:4] == [
                 f"first {state} {state}",
-                "these events ended with the fork; call events() again",
+                "this event stream does not survive a fork; call events() again",
                 f"then {state + 1} {state + 1}",
                 f"its end was 0 and the node is ok {state + 1}",
             ]
@@ -553,7 +553,7 @@ def test_an_attached_node_may_restart(cluster: Cluster) -> None:
         events = attached.events()
         other = Cluster.attach(where)
         other.leave()
-        with pytest.raises(NodeGone, match=r"no node listens there|has gone away"):
+        with pytest.raises(NodeGone, match=r"no node is listening there|lost the connection to"):
             attached.set_state(1)
         assert len(attached.members()) == 2
         suspected = events.take(DEADLINE_S)

@@ -59,9 +59,7 @@ def test_a_garbage_collected_cluster_leaves(cluster: Cluster, caplog: pytest.Log
     first = next(event for event in events if isinstance(event, MemberLeft))
     assert first.member.address != address
     wait_until(lambda: len(caplog.messages) > 0, "the warning")
-    assert (
-        f"{first.member.address} leaves, because nothing in the program holds its Cluster" in caplog.messages
-    )
+    assert f"{first.member.address} is leaving because its Cluster was garbage-collected" in caplog.messages
     assert address in {member.address for member in cluster.members()}
     del guest_events
     gc.collect()
@@ -177,9 +175,9 @@ def test_a_name_with_an_equals_sign_sets_nothing_else(cluster: Cluster) -> None:
     wrong = {"role=x": "db"}
     before = cluster.me.tags
     for use in (cluster.set_tags, lambda **tags: cluster.send_event("x", **tags), cluster.ask):
-        with pytest.raises(Refused, match="the name of a tag has no ="):
+        with pytest.raises(Refused, match="a tag name can't contain ="):
             use(*(["load"] if use == cluster.ask else []), **wrong)  # type: ignore[operator, arg-type]
-    with pytest.raises(Refused, match="the name of a tag has no ="):
+    with pytest.raises(Refused, match="a tag name can't contain ="):
         Cluster(tags=wrong)
     with pytest.raises(NodeFailed, match=r"unknown setting; did you mean node\.name"):
         Cluster(settings={"node": {"name=x": "y"}})
@@ -195,7 +193,7 @@ def test_infinite_and_negative_timeouts_are_accepted(cluster: Cluster) -> None:
     assert cluster.wait_for(1, timeout_s=math.inf, role="cache") == [cluster.me]
     (answer,) = cluster.ask("load", timeout_s=math.inf, role="cache")
     assert answer.problem == "it has no hook for load"
-    with pytest.raises(TooFew, match=r"0 of 1 members with role=nobody are there after 0\.01 s"):
+    with pytest.raises(TooFew, match=r"found 0 of 1 members with role=nobody after 0\.01 s"):
         cluster.wait_for(1, role="nobody", timeout_s=0.01)
 
 
@@ -205,7 +203,7 @@ def test_repr_shows_address_and_member_count() -> None:
     assert repr(one) == "<Cluster 10.0.0.1:5001, 1 member>"
     with world.join() as other:
         assert repr(one) == "<Cluster 10.0.0.1:5001, 2 members>"
-    assert repr(other) == "<Cluster 10.0.0.2:5001: this Cluster is closed; make a new one>"
+    assert repr(other) == "<Cluster 10.0.0.2:5001: this Cluster is closed; create a new one>"
     assert repr(gossip.aio.Cluster()) == "<Cluster, not started>"
 
 

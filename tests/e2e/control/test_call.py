@@ -107,11 +107,11 @@ def test_call_runs_commands_on_a_running_node(spawn: Spawn, tmp_path: Path) -> N
     assert (status, out) == (1, "")
     assert re.fullmatch(r"watch needs a terminal; use \S+ \S+gossipd.py attach\n", err)
     # The end of the call says that the node is down; SIGKILL leaves a socket that the next one replaces.
-    assert _call(tmp_path, "stop", *at) == (0, f"{node.address} stops\n", "")
+    assert _call(tmp_path, "stop", *at) == (0, f"{node.address} is shutting down\n", "")
     assert node.wait_exit() == 0
     assert not _socket(node).exists()
     status, out, err = _call(tmp_path, "members", "--socket", str(_socket(node)))
-    assert (status, out, err) == (3, "", f"gossipd: {_socket(node)}: no node listens there\n")
+    assert (status, out, err) == (3, "", f"gossipd: {_socket(node)}: no node is listening there\n")
     again = _ready(spawn(HeadlessNode, node.port))
     again.kill()
     assert _call(tmp_path, "members", *at)[0] == 3
@@ -128,7 +128,7 @@ def test_help_needs_no_node(tmp_path: Path, line: str) -> None:
     assert _call(tmp_path, "help", "nonsense", *nowhere) == (
         2,
         "",
-        "no such command: nonsense; help lists all\n",
+        "no such command: nonsense; help lists all commands\n",
     )
 
 
@@ -156,9 +156,9 @@ def test_read_only_commands_work_without_the_call_subcommand(spawn: Spawn, tmp_p
     assert _call(tmp_path, name, "state", "5") == (0, f"{node.address} --> 5\n", "")
     assert _call(tmp_path, node.address, "?") == (0, f"{node.address} --> 5\n", "")
     assert _call(tmp_path, name, "6") == (0, f"{node.address} --> 6\n", "")
-    slip = "no such command: sate; did you mean state? (help lists all)\n"
+    slip = "no such command: sate; did you mean state? (help lists all commands)\n"
     assert _call(tmp_path, name, "sate", "5") == (2, "", slip)
-    assert "is called sate" not in _call(tmp_path, "sate", "5")[2]
+    assert "is named sate" not in _call(tmp_path, "sate", "5")[2]
     status, _, err = _ended(tmp_path, "--listen", node.address)
     assert status == 1
     shell = rf"open its shell with `.+ attach {name}`"
@@ -255,7 +255,7 @@ def test_slow_command_prints_a_progress_note_at_a_terminal(
     spawn: Spawn, terminal: Callable[..., Terminal], silent: Peer, tmp_path: Path
 ) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], *settings(pull__pull_timeout_s=3)))
-    called = re.escape(f"calling {silent.address}, which hasn't answered yet; Ctrl-C ends that")
+    called = re.escape(f"waiting for {silent.address} to respond; press Ctrl-C to stop waiting")
     call = terminal("call", "join", str(silent.address), "--socket", node.address)
     call.wait_line(called)
     call.wait_exit()
@@ -269,7 +269,7 @@ def test_slow_command_prints_a_progress_note_at_a_terminal(
         hangs.bind(str(tmp_path / "s"))
         hangs.listen()
         waits = terminal("attach", str(tmp_path / "s"))
-        waits.wait_line(re.escape(f"waiting for {tmp_path}/s to answer; Ctrl-C ends that"))
+        waits.wait_line(re.escape(f"waiting for {tmp_path}/s to respond; press Ctrl-C to stop waiting"))
 
 
 def test_blocked_trace_output_does_not_stall_the_node() -> None:
@@ -295,7 +295,7 @@ def test_truncated_message_counts_as_a_disconnect() -> None:
     with closing(theirs), closing(ControlClient(ours, response_timeout_s=0.1)) as node:
         with pytest.raises(TimeoutError):
             node.read(0.1)
-        with pytest.raises(SocketError, match="n has gone away"):
+        with pytest.raises(SocketError, match=r"lost the connection to .*n$"):
             node.request(do="look")
         theirs.sendall(b':"picture"}\n')
         assert node.read() == {"is": "picture"}
@@ -323,7 +323,7 @@ def test_configured_socket_path_is_used_or_refused(spawn: Spawn, tmp_path: Path)
     assert not _socket(node).exists()
     other = spawn(HeadlessNode, second, *settings(control__socket=chosen))
     assert other.wait_exit() == 1
-    expected = f"gossipd: control.socket: {chosen}: another process listens there; choose another path\n"
+    expected = f"gossipd: control.socket: {chosen}: another process is listening there; choose another path\n"
     assert other.stderr == expected
     assert other.events("node_stopped", exit_status=1)
     without = spawn(Node, second, "--set", "control.socket=")
@@ -349,7 +349,7 @@ def test_script_allows_comments_and_reports_the_failed_line(spawn: Spawn, tmp_pa
         ended = fork_server.run([*GOSSIPD, "call", "--socket", where], lines, env=environment(tmp_path))
         assert ended.returncode == 2
         assert ended.stdout == f"{node.address} --> 4\nnote='a # b'\n"
-        assert ended.stderr.endswith("; help lists all\ngossipd: line 4 failed\n")
+        assert ended.stderr.endswith("; help lists all commands\ngossipd: line 4 failed\n")
     assert _call(tmp_path, "--socket", node.address)[2].startswith("gossipd: expected a command")
 
 
@@ -364,7 +364,7 @@ def test_attached_shell_behaves_like_the_local_shell(
     for one in (shell, other):
         one.wait(lambda one=one: one.prompt() == "")
         one.wait_line(rf" {node.address} --> 3 \| 1 member")
-    assert shell.seen[0] == f"attached to {node.address}; Ctrl-D leaves it running, stop stops it"
+    assert shell.seen[0] == f"attached to {node.address}; Ctrl-D detaches, stop shuts the node down"
     shell.type("mem\t --so\tag\t")
     shell.wait(lambda: shell.prompt() == "members --sort age")
     shell.type(CTRL_C)
@@ -379,7 +379,7 @@ def test_attached_shell_behaves_like_the_local_shell(
     shell.wait_line(re.escape(f"{peer} is off the blacklist"))
     shell.type("4\r")
     shell.wait_line(re.escape(f"{node.address} --> 4"))
-    shell.wait_line("all members see that state now; 3 takes it back")
+    shell.wait_line("the new state is visible to all members; type 3 to undo")
     shell.wait_line(rf" {node.address} --> 4 \| 1 member")
     # Ctrl-C ends the wait for a command, not the shell; the node sees the command through.
     shell.type(f"join {silent.address}\r")
@@ -389,22 +389,22 @@ def test_attached_shell_behaves_like_the_local_shell(
     other.wait_line(".*" + re.escape(f" {silent.address} can't be joined: it doesn't answer") + ".*")
     shell.type("quit\r")
     assert shell.wait_exit() == 0
-    assert shell.seen.count(f"{node.address} keeps running; stop stops it") == 1
+    assert shell.seen.count(f"{node.address} keeps running; use stop to shut it down") == 1
     third = terminal("attach", node.address)
     third.wait(lambda: third.prompt() == "")
     third.type("half" + CTRL_C + CTRL_D)
     assert third.wait_exit() == 0
     # The node goes away, comes back, and goes away for good.
     assert node.stop() == 0
-    other.wait_line(f".* {node.address} has gone away; this shell waits for it, and Ctrl-D leaves")
+    other.wait_line(f".* lost the connection to {node.address}; waiting to reconnect .Ctrl-D exits.")
     other.type("state\r")
-    other.wait_line(f"no answer: {node.address} has gone away")
+    other.wait_line(f"no response: {node.address} is disconnected")
     node = _ready(spawn(HeadlessNode, node.port, state=5))
     other.wait_line(f".* {node.address} is back")
     other.type("state\r")
     other.wait_line(f"{node.address} --> 5")
     assert node.stop() == 0
-    other.wait_line(f" {re.escape(node.address)} \\| away since ..:..")
+    other.wait_line(f" {re.escape(node.address)} \\| disconnected since ..:..")
     other.type("quit\r")
     assert other.wait_exit() == 3
     assert other.modes() == other.modes_before
@@ -465,7 +465,7 @@ def test_stop_in_an_attached_shell_stops_the_node(spawn: Spawn, terminal: Callab
     shell = terminal("attach", node.address)
     shell.wait(lambda: shell.prompt() == "")
     shell.type("stop\ry\r")  # it asks first
-    shell.wait_line(re.escape(f"{node.address} stops"))
+    shell.wait_line(re.escape(f"{node.address} is shutting down"))
     assert shell.wait_exit() == 0
     assert node.wait_exit() == 0
 
@@ -473,4 +473,4 @@ def test_stop_in_an_attached_shell_stops_the_node(spawn: Spawn, terminal: Callab
 def test_attach_fails_if_no_node_is_running(terminal: Callable[..., Terminal]) -> None:
     nowhere = terminal("attach", "/no/such.sock")
     assert nowhere.wait_exit() == 3
-    nowhere.wait_line(r"gossipd: /no/such\.sock: no node listens there")
+    nowhere.wait_line(r"gossipd: /no/such\.sock: no node is listening there")

@@ -67,10 +67,10 @@ def test_dangerous_commands_need_confirmation_and_are_not_saved_to_history(
     terminal: PromptTerminal, history: Path
 ) -> None:
     terminal.type(f"stop\r\rY\rn\rq\r{CTRL_D}")  # Enter alone is no
-    terminal.wait(lambda: terminal.lines().count("not done") == 3)
-    asked = [line for line in terminal.lines() if line.startswith("Shall 127.0.0.1:5001 ")]
+    terminal.wait(lambda: terminal.lines().count("cancelled") == 3)
+    asked = [line for line in terminal.lines() if line.startswith("Make 127.0.0.1:5001 ")]
     ends = ["stop? [y/N]", "lie to all other members? [y/N] n", "stop? [y/N]"]
-    assert [line.removeprefix("Shall 127.0.0.1:5001 ") for line in asked] == ends
+    assert [line.removeprefix("Make 127.0.0.1:5001 ") for line in asked] == ends
     terminal.type("state 5\rstop\ry\r")
     assert terminal.wait_last_line() == "ended, stopped: True"
     assert "\n+state 5\n" in history.read_text()
@@ -190,7 +190,7 @@ def test_blocking_command_shows_notices_and_ends_on_ctrl_c(terminal: PromptTermi
     terminal.wait_line("waiting")
     terminal.emit(signal.SIGUSR1)
     terminal.wait_line(TIME + re.escape("128.84.213.43:9876 --> 7"))
-    terminal.wait_line(TIME + "still waiting; Ctrl-C ends that")
+    terminal.wait_line(TIME + "still waiting; press Ctrl-C to stop waiting")
     terminal.type(CTRL_C)
     terminal.wait_line(r"(\^C)?interrupted")
     terminal.wait_prompt("")
@@ -284,14 +284,14 @@ def test_dumb_terminal_shows_commands_and_notices_without_splitting_lines(tmp_pa
 
 def test_invalid_utf_8_is_not_run(terminal: PromptTerminal) -> None:
     terminal.send("tags city=München\r".encode("latin-1"))
-    terminal.wait_line("not run, because the terminal sends no UTF-8; set it to UTF-8")
+    terminal.wait_line("not run: the input is not valid UTF-8; set the terminal's encoding to UTF-8")
     terminal.type("tags\r")
     terminal.wait_line("this node has no tags; .*")
 
 
 def test_ctrl_z_does_not_suspend_a_local_node(terminal: PromptTerminal) -> None:
     terminal.type("\x1a")
-    terminal.wait_line(f"{TIME}Ctrl-Z would silence this node; use it in an attached shell")
+    terminal.wait_line(f"{TIME}Ctrl-Z would suspend this node; it works only in an attached shell")
 
 
 def test_keys_typed_while_a_command_runs_are_shown_once(terminal: PromptTerminal) -> None:

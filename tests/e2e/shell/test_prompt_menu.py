@@ -73,7 +73,7 @@ def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal)
     terminal.type(CTRL_C + TAB)
     terminal.wait(lambda: any(len(line.split()) > 2 and "members" in line for line in terminal.lines()))
     terminal.type(TAB)  # the first one, with its meaning
-    terminal.wait_line(r" +show who is there, and who died or left")
+    terminal.wait_line(r" +list members, including dead and departed ones")
     terminal.type(CTRL_C)
     terminal.wait_prompt("")
     terminal.type("explain" + TAB)  # a whole word: what comes next
@@ -82,7 +82,7 @@ def test_tab_shows_a_menu_in_columns_with_descriptions(terminal: PromptTerminal)
     terminal.type(CTRL_C + "quit" + TAB)
     terminal.wait_prompt("quit")
     terminal.type(CTRL_C + "xyzzy\r")
-    terminal.wait_line("no such command: xyzzy; help lists all")
+    terminal.wait_line("no such command: xyzzy; help lists all commands")
     assert _colours(terminal)
 
 
@@ -91,7 +91,7 @@ def test_no_colour_is_sent_if_colours_are_disabled(tmp_path: Path, environment: 
     opened = PromptTerminal(tmp_path / "history", **environment)
     try:
         opened.type("xyzzy\rmembers\r")
-        opened.wait_line(r"no such command: xyzzy; help lists all")
+        opened.wait_line(r"no such command: xyzzy; help lists all commands")
         opened.wait_line(r"128\.84\.213\.13:5678 .*")
         opened.wait_prompt("")
         if "TERM" not in environment:  # where there is a menu
@@ -110,9 +110,9 @@ def _colours(terminal: PromptTerminal) -> set[bytes]:
 
 def test_a_trace_goes_on_until_ctrl_c(terminal: PromptTerminal) -> None:
     terminal.type("trace 128.84.213.43:9876\r")
-    terminal.wait_line("tracing 128.84.213.43:9876; Ctrl-C ends it")
+    terminal.wait_line("tracing 128.84.213.43:9876; press Ctrl-C to stop")
     terminal.emit(signal.SIGUSR1)
-    received = r"\d\d:\d\d:\d\d  state changed       before 1, state 7, of 1630281124, first-hand"
+    received = r"\d\d:\d\d:\d\d  state changed       previously 1, state 7, timestamp 1630281124, first-hand"
     terminal.wait_line(received)
     terminal.type(CTRL_C)
     terminal.wait_line("no longer tracing 128.84.213.43:9876")

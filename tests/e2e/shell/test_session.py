@@ -53,11 +53,11 @@ def _explores_help(user: TerminalUser) -> None:
     screen.type(TAB)
     screen.wait_line(r" +members +(watch|status|history) .*")
     screen.type(TAB + TAB)  # the second command, and what it does
-    screen.wait_line(" +tell how a node is, .*")
+    screen.wait_line(" +show a node's status, .*")
     user.type(CTRL_C, "")
-    user.run("help", "show:", r"  members \[.* +show who is there, .*", "shell:")
+    user.run("help", "show:", r"  members \[.* +list members, including .*", "shell:")
     user.run(f"help mem{TAB}", r"  --suspect +only members .*", "example: members --tag role=web --alive")
-    user.run("memebrs", r"no such command: memebrs; did you mean members\? \(help lists all\)")
+    user.run("memebrs", r"no such command: memebrs; did you mean members\? \(help lists all commands\)")
 
 
 def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
@@ -65,7 +65,7 @@ def _joins(user: TerminalUser, peer: Node, liar: Node) -> None:
     user.screen.type(peer.address + ENTER)
     user.screen.wait_line(rf"{peer.address} --> 4: a member")
     user.screen.wait_line(
-        rf"..:..:.. {liar.address} has joined, its state is 5"
+        rf"..:..:.. {liar.address} has joined with state 5"
     )  # found by gossip, so it gives a notice
     for node in (peer, liar):
         node.wait_event("member_added", member=user.own)
@@ -143,7 +143,7 @@ def _resizes_and_watches(user: TerminalUser, peer: Node) -> None:
         user.type("", "members")
     user.type(CTRL_C, "")
     screen.type("watch" + ENTER)
-    user.wait_for_row(-1, "^s sort .* q leave$")
+    user.wait_for_row(-1, "^s sort .* q quit$")
     user.wait_for_row(0, f"^{own} --> 3  3 members  round ")
     peer.type(b"2\n")
     user.wait_for_row(1, f"^{peer.address} --> 2, .s ago: .* known to have it")
@@ -195,7 +195,7 @@ def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> N
     user.wait_for_event("pull_finished", peer=bad, purpose="round")
     user.clear()
     screen.type(f"trace {bad}{ENTER}")
-    screen.wait_line(rf"tracing {bad}; Ctrl-C ends it")
+    screen.wait_line(rf"tracing {bad}; press Ctrl-C to stop")
     screen.wait_line(r"\d\d:\d\d:\d\d  pull finished +for \w+, .* lines, .*")
     screen.type(CTRL_C)
     screen.wait_line(f"no longer tracing {bad}")

@@ -73,7 +73,7 @@ def test_trace_streams_until_it_is_ended(node: Any, tmp_path: Path) -> None:
             assert event["node"] == node.address
             assert node.stop() == 0
             assert data.wait(DEADLINE_S) == 3
-            assert data.stderr.read() == f"gossipd: {node.address} has gone away\n"
+            assert data.stderr.read() == f"gossipd: lost the connection to {node.address}\n"
         finally:
             shell.close()
             for one in (text, data):

@@ -48,7 +48,7 @@ def _shows(screen: Terminal, row: int, pattern: str) -> None:
 
 def _watch(screen: Terminal) -> None:
     screen.type("watch\r")
-    _shows(screen, -1, "^s sort .* q leave$")
+    _shows(screen, -1, "^s sort .* q quit$")
 
 
 def _is_restored(screen: Terminal) -> bool:
@@ -60,7 +60,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, terminal: Callable[..., Terminal])
     node, peer = f"127.0.0.1:{first}", f"127.0.0.1:{second}"
     screen = terminal(*GOSSIPD, "--listen", node, *QUICK)
     other = spawn(Node, second, "--join", node, state=4)
-    screen.wait_line(f"..:..:.. {peer} has joined, its state is 4")
+    screen.wait_line(f"..:..:.. {peer} has joined with state 4")
     _watch(screen)
     _shows(screen, 0, f"^{node} --> 0  2 members  round ")
     _shows(screen, 3, f"^>{node} +0 .* own$")
@@ -90,7 +90,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, terminal: Callable[..., Terminal])
     screen.type("?")
     _shows(screen, 1, "^arrows, ")
     screen.type("qb")
-    _shows(screen, 3, "^nobody died or left$")
+    _shows(screen, 3, "^no member has died or left$")
     assert not _is_restored(screen)
     screen.type("q")
     screen.wait(lambda: screen.prompt() == "")
@@ -126,14 +126,14 @@ def test_in_an_attached_shell(spawn: Spawn, terminal: Callable[..., Terminal]) -
     _shows(screen, 0, f"^explain {node.address}$")
     assert node.stop() == 0
     screen.type("q")
-    _shows(screen, 0, "  NO ANSWER for ")
+    _shows(screen, 0, "  NO RESPONSE for ")
     screen.type("q")
     screen.wait(lambda: screen.prompt() == "")
     screen.type(CTRL_D)
     assert screen.wait_exit() == 3
     assert _is_restored(screen)
     assert screen.modes() == screen.modes_before
-    assert f"gossipd: {node.address} has gone away" in screen.raw.rpartition(LEFT)[2].decode()
+    assert f"gossipd: lost the connection to {node.address}" in screen.raw.rpartition(LEFT)[2].decode()
 
 
 def test_a_bug_ends_the_view_and_restores_the_terminal(
@@ -202,7 +202,7 @@ def test_toolbar_reports_an_unresponsive_node(tmp_path: Path, monkeypatch: pytes
         shell = serve(fake_node).connect_shell()
         until(lambda: " | 2 members" in shell.toolbar())
         fake_node.is_served = True
-        until(lambda: " | no answer since " in shell.toolbar())
+        until(lambda: " | no response since " in shell.toolbar())
         fake_node.may_answer.set()
         until(lambda: " | 2 members" in shell.toolbar())
         shell.close()

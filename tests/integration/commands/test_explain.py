@@ -64,7 +64,7 @@ def test_provenance_of_an_unknown_address() -> None:
 
 def test_provenance_of_the_local_node() -> None:
     own = MemberView(str(A), 7, 1_630_281_124, 76.0, None, None, "self", is_own=True)
-    assert _records(A, own) == ["127.0.0.1:5001 --> 7: this node itself, said 1m16s ago"]
+    assert _records(A, own) == ["127.0.0.1:5001 --> 7: this node itself, announced 1m16s ago"]
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,9 @@ def test_provenance_of_the_local_node() -> None:
 )
 def test_provenance_of_a_member(failures: int, contact_s: float | None, end: str) -> None:
     member = _member(B, failures=failures, contact_s=contact_s)
-    assert _records(B, member) == [f"[::1]:5002 --> 7: learned from 127.0.0.1:5003, said 1m16s ago, {end}"]
+    assert _records(B, member) == [
+        f"[::1]:5002 --> 7: learned from 127.0.0.1:5003, announced 1m16s ago, {end}"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +93,7 @@ def test_provenance_of_a_member(failures: int, contact_s: float | None, end: str
 def test_strikes_and_distrust_come_first(strikes: int, distrusted_s: float | None, held: str) -> None:
     member = replace(_member(A), strikes=strikes, distrusted_s=distrusted_s)
     assert _records(A, member) == [
-        f"127.0.0.1:5001 --> 7: {held}learned from 127.0.0.1:5003, said 1m16s ago, "
+        f"127.0.0.1:5001 --> 7: {held}learned from 127.0.0.1:5003, announced 1m16s ago, "
         "last contact 3s ago, answering"
     ]
 
@@ -100,7 +102,7 @@ def test_strikes_and_distrust_come_first(strikes: int, distrusted_s: float | Non
     ("row", "line"),
     [
         (tombstone_view(A, "refused", 65, 7.5, 2), "dead for 1m05s: refused; next retry in 7s"),
-        (tombstone_view(A, "blocked", 1, None), "blocked by hand 1s ago"),
+        (tombstone_view(A, "blocked", 1, None), "blocked manually 1s ago"),
         (tombstone_view(A, "bad\x1b", 0, 0.0), r"dead for 0s: bad\x1b; next retry in 0s"),
     ],
 )
@@ -119,12 +121,13 @@ def test_provenance_entries_are_aligned_and_oldest_first() -> None:
         _record(5, "said that it leaves", str(A)),
     )
     assert lines == [
-        "127.0.0.1:5001 --> 7: learned from 127.0.0.1:5003, said 1m16s ago, last contact 3s ago, answering",
+        "127.0.0.1:5001 --> 7: learned from 127.0.0.1:5003, announced 1m16s ago, "
+        "last contact 3s ago, answering",
         "  1h02m ago                         mentioned            from 127.0.0.1:5003",
         "  1h02m ago                         admitted             state 2 of 1630277476, from 127.0.0.1:5003",
         "  10m00s ago to 2m05s ago, 3 times  pull failed          timeout (round)",
         "  9s ago, 2 times                   hint disproved",
-        "  5s ago                            said that it leaves  from itself",
+        "  5s ago                            said that it leaves  from the node itself",
     ]
 
 
@@ -133,7 +136,7 @@ def test_summary_shows_the_source_and_content_of_the_latest_record() -> None:
     (line,) = _records(A, through)
     assert line.startswith(
         "127.0.0.1:5001 --> 7: web-1, role=db; learned from 127.0.0.1:5003, "
-        "said 1m16s ago (signed, through [::1]:5002), last contact"
+        "announced 1m16s ago (signed, through [::1]:5002), last contact"
     )
     lines = _records(A, None, _record(9, "entry taken", events.FIRST_HAND), _record(8, "x", through.told_by))
     assert [line.split()[3:] for line in lines[1:]] == [
@@ -214,7 +217,7 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
     )
     lines = explain.format_report(MemberReport(A, _member(A), (), NOW, sent))
     assert len(lines) < 17
-    assert f"  (18 more before; history {A} --all shows them)" in lines
+    assert f"  (18 earlier; history {A} --all shows them)" in lines
 
 
 @pytest.mark.parametrize(
@@ -246,12 +249,12 @@ def test_report_states_the_members_condition(more: dict[str, Any], said: str) ->
 
 def test_history_of_all_members() -> None:
     fake_node = FakeNodeApi()
-    assert run_command(fake_node, "history").lines == ("nothing that this node knows of",)
+    assert run_command(fake_node, "history").lines == ("this node has recorded no changes",)
     for number in range(24):
         fake_node.history.append("event", PEER, time.time(), f"deploy {number}")
     fake_node.history.append("dead", BAD, time.time(), "refused")
     more, *latest = run_command(fake_node, "history").lines
-    assert (more, len(latest)) == ("(5 more before; --all shows them)", 20)
+    assert (more, len(latest)) == ("(5 earlier; --all shows them)", 20)
     assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: it refuses connections", latest[-1])
     assert len(run_command(fake_node, "history --all").lines) == 25
     assert len(run_command(fake_node, f"history {PEER.port} --all").lines) == 24
@@ -271,7 +274,7 @@ def test_real_node_explains_its_peers(spawn: Spawn) -> None:
         [added] = node.wait_event("member_added", member=peer.address)
         summary, *entries = node.ask(f"explain {peer.address} --records")
         assert re.fullmatch(
-            rf"{re.escape(peer.address)} --> 4: learned from join, said \d+s ago \(first-hand\), "
+            rf"{re.escape(peer.address)} --> 4: learned from join, announced \d+s ago \(first-hand\), "
             r"last contact \d+s ago, answering",
             summary,
         )
@@ -294,7 +297,7 @@ def test_real_node_explains_itself_and_blocked_and_unknown_addresses(spawn: Spaw
     node = spawn(Node, free_ports(1)[0], state=3)
     wait_until(lambda: bool(node.ask("state")), "the shell")
     assert re.fullmatch(
-        rf"{node.address} --> 3: this node itself, said \d+s ago, running for \d+s",
+        rf"{node.address} --> 3: this node itself, announced \d+s ago, running for \d+s",
         node.ask(f"explain {node.address} --records")[0],
     )
     assert node.ask(f"explain {HOST}:9") == [f"{HOST}:9: nothing is known about it"]
@@ -305,12 +308,12 @@ def test_real_node_explains_itself_and_blocked_and_unknown_addresses(spawn: Spaw
         f"  {member_text.format_utc_clock(time.time())}  was blocked by hand",
     ]
     summary, happened = node.ask(f"explain {HOST}:9 --records")
-    assert re.fullmatch(rf"{HOST}:9: blocked by hand \d+s ago", summary)
+    assert re.fullmatch(rf"{HOST}:9: blocked manually \d+s ago", summary)
     assert re.fullmatch(r" +\d+s ago  blocked by hand", happened)
     node.ask(f"unblock {HOST}:9")
     assert node.ask(f"explain {HOST}:9")[0] == f"{HOST}:9: not a member"
     assert node.ask("explain nobody") == [
-        "no known node is called nobody: expected ip:port, such as 127.0.0.1:5001"
+        "no known node is named nobody: expected ip:port, such as 127.0.0.1:5001"
     ]
 
 

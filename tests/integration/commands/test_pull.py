@@ -155,10 +155,10 @@ def test_pull_without_options_prints_a_summary(fake_node: FakeNodeApi) -> None:
     assert result.ok
     assert result.lines == (
         f"{PEER}: 3 lines, 57 bytes in 1.25 ms, ended by the peer, which closed the connection",
-        "  known      1  an entry or word that this node has, too",
+        "  known      1  an entry or record that this node already has",
         "  not_ascii  1  a byte outside printable ASCII",
-        "  ok         1  a valid entry that this node doesn't have: news, or a lie",
-        "it says about itself: state 1, since 1630281124",
+        "  ok         1  a valid entry that this node doesn't have: new or false",
+        "its own entry: state 1, since 1630281124",
     )
 
 
@@ -179,7 +179,7 @@ def test_long_listing_is_cut_with_a_hint(fake_node: FakeNodeApi) -> None:
     fake_node.tables[PEER] = b"".join(b"10.0.%d.%d:7000,5,1\n" % (i // 250, i % 250) for i in range(1000))
     lines = run_command(fake_node, f"pull {PEER} --raw").lines
     assert lines[202] == "(800 more lines; --all shows them)"
-    assert lines[-1] == "it doesn't list itself: as a stranger it wouldn't be admitted"
+    assert lines[-1] == "its table has no entry for itself: it would not be admitted as a new member"
     assert len(run_command(fake_node, f"pull {PEER} --raw --all").lines) == len(lines) + 800 - 1
     fake_node.tables[PEER] = b"x" * 100_000 + b"\n"
     row = run_command(fake_node, f"pull {PEER} --raw").lines[2]

@@ -82,9 +82,9 @@ def test_a_killed_member_is_declared_dead_and_its_cluster_raises(world: World | 
     assert [(move.key, move.before, move.owner) for move in received if move] == [
         (key, dead.member, one.me) for key in owned
     ]
-    with pytest.raises(NodeGone, match=f"the node at {two.address} has ended"):
+    with pytest.raises(NodeGone, match=f"the node at {two.address} has stopped"):
         list(own)
-    with pytest.raises(NodeGone, match=f"the node at {two.address} has ended"):
+    with pytest.raises(NodeGone, match=f"the node at {two.address} has stopped"):
         two.members()
     two.close()
 
@@ -182,7 +182,7 @@ def test_it_works_with_asyncio() -> None:
                 assert await anext(events) == MemberJoined(two.me)
                 assert await one.wait_for(2) == [one.me, two.me]
                 assert (await one.ask("name", to=one.me)).text == "one"
-                with pytest.raises(TooFew, match=r"2 of 3 members are there after 0\.01 s"):
+                with pytest.raises(TooFew, match=r"found 2 of 3 members after 0\.01 s"):
                     await one.wait_for(3, timeout_s=0.01)
 
     run_async_in_thread(main())

@@ -120,7 +120,7 @@ def test_a_failing_wake_callback_is_logged_and_the_feed_continues(
         feed.subscribe(events)
         assert is_fresh(served, feed)
         assert isinstance(events.take(0), MemberUpdated)
-    assert "the `wake` of events() failed" in caplog.messages
+    assert "the `wake` callback of events() failed" in caplog.messages
 
 
 def test_the_feed_reconnects_after_running_out_of_descriptors(
@@ -166,7 +166,7 @@ def test_a_crash_of_the_thread_is_raised_in_readers(
         monkeypatch.setattr(feed.replica, "apply_event", None)
         served.server.publish(UserEventReceived(PEER, "tick", ""))
         until(lambda: events.is_over)
-        with pytest.raises(NodeGone, match="a mistake in gossip"):
+        with pytest.raises(NodeGone, match="an internal error in gossip"):
             events.take()
         until(lambda: bool(died))
 
@@ -206,12 +206,12 @@ def test_a_slow_command_blocks_no_other_command(serve: ControlFactory) -> None:
 def test_an_unreadable_request_is_refused_and_the_feed_continues(serve: ControlFactory) -> None:
     served = serve()
     with following(served) as feed:
-        for text, why in (("x" * LINE_MAX_BYTES, "that is too long"), ("\udce9", "isn't valid UTF-8")):
+        for text, why in (("x" * LINE_MAX_BYTES, "the request is too long"), ("\udce9", "isn't valid UTF-8")):
             with pytest.raises(Refused, match=why):
                 call_in_thread(lambda text=text: feed.run_command("event", "--", "x", text))  # type: ignore[misc]
         link = feed._link
         assert link is not None
-        with pytest.raises(InvalidRequestError, match="older version than this program"):
+        with pytest.raises(InvalidRequestError, match="older version of gossipd"):
             call_in_thread(lambda: link.start_request(do="dance").wait())
         assert is_fresh(served, feed)
 
@@ -236,9 +236,9 @@ def test_handlers_answer_queries(serve: ControlFactory, caplog: pytest.LogCaptur
 
         assert [ask(name) for name in ("size", "who", "nothing")] == [("4", ""), (str(PEER), ""), ("", "")]
         assert ask("fails") == ("", "its function failed: ZeroDivisionError")
-        assert "the function that answers fails failed" in caplog.messages
-        assert ask("long")[1].startswith("its answer can't be sent: that is too long")
-        with pytest.raises(ValueError, match="has 1 to 64 letters"):
+        assert "the handler for query fails failed" in caplog.messages
+        assert ask("long")[1].startswith("its answer can't be sent: the request is too long")
+        with pytest.raises(ValueError, match="must be 1 to 64 letters"):
             answers.add("two words", str)
 
 

@@ -110,7 +110,7 @@ def test_blacklist_table() -> None:
         ),
         (
             JoinReport(str(A), None, None, 4, against="no_own_entry"),
-            "127.0.0.1:5001 answered with 4 entries but isn't a member: it doesn't list itself",
+            "127.0.0.1:5001 answered with 4 entries but isn't a member: its table has no entry for itself",
         ),
         (
             JoinReport(str(A), None, None, 4, against="no_own_entry", detail="its own entry is odd"),
@@ -135,7 +135,7 @@ def test_toolbar() -> None:
     honest = NodeStatus(Entry(A, 1, 3), 12, 5, {"dead": 1, "left": 2, "blocked": 0}, None, "verify")
     assert as_text.format_toolbar(honest) == "127.0.0.1:5001 --> 3 | 5 members | 1 dead, 2 left"
     unreached = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", is_reachable=False)
-    assert "5 members | no member calls it | round" in as_text.format_toolbar(unreached, has_round=True)
+    assert "5 members | no inbound connections | round" in as_text.format_toolbar(unreached, has_round=True)
     ill = NodeStatus(Entry(A, 1, 3), 12, 5, {}, None, "verify", unhealthy_reason="drained: new disk")
     assert as_text.format_toolbar(ill).endswith("5 members | drained: new disk")
     liar = NodeStatus(Entry(A, 1, 3), 12, 1, {}, "rubbish", "hearsay")
@@ -148,10 +148,10 @@ def test_toolbar() -> None:
     ("event", "text"),
     [
         (events.StateChanged(A, 1, 4, 1, events.FIRST_HAND), "127.0.0.1:5001 --> 4"),
-        (events.StateChanged(A, 1, 4, 1, str(B)), "127.0.0.1:5001 --> 4, says [::1]:5002"),
+        (events.StateChanged(A, 1, 4, 1, str(B)), "127.0.0.1:5001 --> 4, reported by [::1]:5002"),
         (
             events.HintDisproved(A, B, 1, 4),
-            "[::1]:5002 said 127.0.0.1:5001 --> 4, which 127.0.0.1:5001 denies",
+            "[::1]:5002 reported 127.0.0.1:5001 --> 4, which 127.0.0.1:5001 denies",
         ),
         (
             events.MemberBlacklisted(A, "refused", 10),
@@ -162,66 +162,66 @@ def test_toolbar() -> None:
             "127.0.0.1:5001 is blacklisted: misbehaving; next retry in 10s",
         ),
         (events.MemberBlacklisted(A, "left", 10), "127.0.0.1:5001 has left"),
-        (events.QueryReceived(A, "gossipd:retire", str(B)), "127.0.0.1:5001 retires [::1]:5002"),
+        (events.QueryReceived(A, "gossipd:retire", str(B)), "127.0.0.1:5001 is retiring [::1]:5002"),
         (
             events.MemberUnreachable(A, B),
-            "127.0.0.1:5001 lives, but only others reach it, such as [::1]:5002",
+            "127.0.0.1:5001 is alive, but reachable only through other members, such as [::1]:5002",
         ),
         (
             events.MemberUnreachable(A, A),
-            "127.0.0.1:5001 is alive and calls this node, but this node can't reach it",
+            "127.0.0.1:5001 connects to this node, but this node can't connect to it",
         ),
         (
             events.MemberFlapping(A, 3, "web-1"),
-            "web-1 (127.0.0.1:5001) is unsteady: it died or came back 3 times within five minutes",
+            "web-1 (127.0.0.1:5001) is flapping: its status changed 3 times in 5 minutes",
         ),
         (events.MemberUnhealthy(A, "", 1, drained="new disk"), "127.0.0.1:5001 is drained: new disk"),
         (
             events.MemberUnhealthy(A, "", 1, failing={"web": "HTTP 503"}),
             "127.0.0.1:5001 says that web fails: HTTP 503",
         ),
-        (events.MemberStable(A, 61.0), "127.0.0.1:5001 is steady again after 1m01s"),
+        (events.MemberStable(A, 61.0), "127.0.0.1:5001 stopped flapping after 1m01s"),
         (
             events.PartitionDetected(7),
-            "this node is probably cut off: it lost 7 members at once, and hears nobody",
+            "this node is probably partitioned: it lost 7 members at once, and no peer responds",
         ),
-        (events.PartitionHealed(9.0), "this node is back in touch after 9s"),
+        (events.PartitionHealed(9.0), "this node reconnected to the cluster after 9s"),
         (
             events.ClockSkewed(3600.0),
-            "this machine's clock is 1h00m ahead of the others': they refuse this node",
+            "this host's clock is 1h00m ahead of its peers' clocks, so they reject this node",
         ),
         (
             events.ClockSkewed(-90.0),
-            "this machine's clock is 1m30s behind the others': they refuse this node",
+            "this host's clock is 1m30s behind its peers' clocks, so they reject this node",
         ),
-        (events.MemberAdded(A, 2, 3, "first-hand"), "127.0.0.1:5001 has joined, its state is 2"),
+        (events.MemberAdded(A, 2, 3, "first-hand"), "127.0.0.1:5001 has joined with state 2"),
         (
             events.MemberAdded(A, 2, 3, "first-hand", "web\x1b"),
-            r"web\x1b (127.0.0.1:5001) has joined, its state is 2",
+            r"web\x1b (127.0.0.1:5001) has joined with state 2",
         ),
         (events.MemberDescribed(A, "web-1", {"role": "db"}, "first-hand"), None),  # it has just joined
-        (events.MemberDescribed(A, "web\x1b", {}, "first-hand", "", {}), r"127.0.0.1:5001 is web\x1b now"),
+        (events.MemberDescribed(A, "web\x1b", {}, "first-hand", "", {}), r"127.0.0.1:5001 is now web\x1b"),
         (
             events.MemberDescribed(A, "web-1", {"zone": "eu", "role": "db"}, "first-hand", "web-1", {}),
-            "web-1 (127.0.0.1:5001) has the tags role=db zone=eu now",
+            "web-1 (127.0.0.1:5001) now has the tags role=db zone=eu",
         ),
         (
             events.MemberDescribed(A, "db-1", {"role": "db"}, "first-hand", "web-1", {}),
-            "web-1 (127.0.0.1:5001) is db-1, role=db now",
+            "web-1 (127.0.0.1:5001) is now db-1, role=db",
         ),
         (
             events.MemberDescribed(A, "web-1", {}, "first-hand", "web-1", {"role": "db"}),
-            "web-1 (127.0.0.1:5001) has no tags now",
+            "web-1 (127.0.0.1:5001) now has no tags",
         ),
         (
             events.MemberDescribed(A, "", {}, "first-hand", "web-1", {}),
-            "web-1 (127.0.0.1:5001) is without a name now",
+            "web-1 (127.0.0.1:5001) is now unnamed",
         ),
         (events.StateChanged(A, 1, 2, 3, events.format_relayed_source(B)), "127.0.0.1:5001 --> 2"),
         (events.StateChanged(A, 1, 2, 3, "first-hand", "web-1"), "web-1 (127.0.0.1:5001) --> 2"),
         (events.KeyChanged(A), None),
-        (events.MemberRejoined(A, 2, 125), "127.0.0.1:5001 is back after 2m05s, its state is 2"),
-        (events.MemberForgotten(A), "127.0.0.1:5001 forgotten"),
+        (events.MemberRejoined(A, 2, 125), "127.0.0.1:5001 is back after 2m05s with state 2"),
+        (events.MemberForgotten(A), "127.0.0.1:5001 was forgotten"),
         (
             events.OwnEntryRefuted(B, 9, 4, 10),
             "[::1]:5002 has a false entry for this node, state 4; refuted",
@@ -232,7 +232,8 @@ def test_toolbar() -> None:
         ),
         (
             events.NoInboundConnections(A),
-            "no member calls this node: can they reach 127.0.0.1:5001? If not, they don't list it",
+            "no member has connected to this node: check that they can reach 127.0.0.1:5001, "
+            "or they won't list it",
         ),
         (events.StrikeGiven(B, "a\x1b", 2), r"[::1]:5002 misbehaved: a\x1b (strike 2)"),
         (
@@ -250,18 +251,18 @@ def test_toolbar() -> None:
         (events.JoinFailed("a:1", "refused"), "can't join a:1: refused; trying again"),
         (events.JoinFailed("a:1", "tls_x", "why"), "can't join a:1: tls_x: why; trying again"),
         (events.JoinFailed("a:1", "cluster_mismatch", "it is"), None),
-        (events.JoinRecovered("a:1"), "a:1 answers now"),
+        (events.JoinRecovered("a:1"), "a:1 is responding now"),
         (
             events.HookFailed("query=x\x1b", "query:up", A, 1.0, None, "exit status 1"),
-            r"the hook query=x\x1b failed on query:up: exit status 1",
+            r"hook query=x\x1b failed on query:up: exit status 1",
         ),
         (
             events.HookSkipped("user=x", "user:up", A, "not_accepted"),
-            "the hook user=x didn't run on user:up: hooks.accept_from doesn't have 127.0.0.1",
+            "hook user=x didn't run on user:up: 127.0.0.1 is not in hooks.accept_from",
         ),
         (
             events.HookSkipped("x", "member-join", A, "queue_full"),
-            "the hook x didn't run on member-join: too many events wait for it",
+            "hook x didn't run on member-join: its event queue is full",
         ),
         (events.HookFinished("x", "member-join", A, 1.0, None), None),
         (events.SuspicionReceived(A, B), None),
@@ -282,7 +283,10 @@ def test_notices_use_member_names() -> None:
     line = notices.format_notice(
         events.MemberUnreachable(A, B), lambda node: MemberView(str(node), 0, name=names[node])
     )
-    assert line == r"web-1 (127.0.0.1:5001) lives, but only others reach it, such as db\x1b ([::1]:5002)"
+    assert (
+        line == r"web-1 (127.0.0.1:5001) is alive, but reachable only through other members, "
+        r"such as db\x1b ([::1]:5002)"
+    )
 
 
 def test_columns_are_aligned_as_terminals_show_them() -> None:

@@ -84,7 +84,7 @@ def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> 
             (
                 "gossip.interval_s is 3.0, the default",
                 "allowed: a number from 0.02 to 3600",
-                "a change takes effect at once",
+                "a change takes effect immediately",
             ),
         ),
         (
@@ -92,7 +92,7 @@ def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> 
             (
                 "node.state is 0, the default",
                 "allowed: a whole number from 0 to 9",
-                "a change needs a restart; state DIGIT takes effect at once",
+                "a change needs a restart; state DIGIT takes effect immediately",
             ),
         ),
         (
@@ -100,7 +100,7 @@ def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> 
             (
                 "gossip.trust is verify, the default",
                 'allowed: "verify" or "hearsay"',
-                "a change takes effect at once",
+                "a change takes effect immediately",
             ),
         ),
         ("set gossip.interval_s 1.5", ("gossip.interval_s: 3.0 -> 1.5",)),
@@ -132,9 +132,9 @@ def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...
             "no such setting: gossip.intervals; did you mean gossip.interval_s?",
             True,
         ),
-        ("set xyzzy", "no such setting: xyzzy; set lists all", True),
+        ("set xyzzy", "no such setting: xyzzy; set lists all settings", True),
         ("set gossip 3", "no such setting: gossip; did you mean", True),
-        ("set =3", "no such setting: ; set lists all", True),
+        ("set =3", "no such setting: ; set lists all settings", True),
         ("set streams.dialled", "", False),
         ("set streams.dialled=", "set streams.dialled=: expected a whole number from 0 to 32", True),
         ("set streams.dialled 1 2", "set streams.dialled=1 2: expected a whole number from 0 to 32", True),

@@ -59,7 +59,10 @@ def test_words_in_quotes_may_have_spaces() -> None:
         ("zone=", None),
         ("role=", "no member has role="),
         ("role=d*", "no member has role=d*"),
-        ("role", "expected --tag KEY=VALUE, such as role=web, or KEY= for those without it; got role"),
+        (
+            "role",
+            "expected --tag KEY=VALUE, such as role=web, or KEY= for members without that tag; got role",
+        ),
     ],
 )
 def test_a_tag_means_the_same_everywhere(tag: str, says: str | None) -> None:

@@ -19,7 +19,7 @@ MEANINGS = {
     str(PEER): "member, state 1, answered 3s ago",
     str(ILL): "suspect, state 7, 2 failed pulls",
     str(BAD): "dead: refused, 1m05s ago",
-    str(BLOCKED): "blocked by hand 4s ago",
+    str(BLOCKED): "blocked manually 4s ago",
 }
 
 

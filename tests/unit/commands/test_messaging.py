@@ -58,7 +58,7 @@ def test_an_event_takes_a_text_of_several_words_and_tags(fake_node: FakeNodeApi)
         ("ask x --timeout soon", "expected --timeout SECONDS, more than 0 and at most 600; got soon", True),
         ("ask x --timeout nan", "expected --timeout SECONDS, more than 0 and at most 600; got nan", True),
         ("ask x --tag role=db", "no member has role=db", False),
-        (f"ask x --to {PEER}", f"{PEER} is no member", False),
+        (f"ask x --to {PEER}", f"{PEER} is not a member", False),
     ],
 )
 def test_invalid_message_gives_a_one_line_error(line: str, error: str, is_misuse: bool) -> None:
@@ -81,7 +81,7 @@ def test_many_identical_failures_take_two_lines(fake_node: FakeNodeApi) -> None:
     fake_node.answers += [QueryResponse(MUTE, "", "", "no answer within 5 s")]
     assert run_command(fake_node, "ask up").lines == (
         "web-0: it has no hook for up",
-        "11 others: the same",
+        "11 others: same error",
         MISSING,
     )
 

@@ -69,8 +69,8 @@ def fake_node() -> FakeNodeApi:
         (
             "help explain",
             (
-                "explain ADDRESS  tell how a node is, since when and why",
-                "  --records  what this node heard of it, and from whom",
+                "explain ADDRESS  show a node's status, its cause and history",
+                "  --records  show the reports received about the node, and their sources",
                 "  --json     one line of JSON, for scripts",
                 "example: explain 127.0.0.1:5002",
             ),
@@ -89,7 +89,7 @@ def fake_node() -> FakeNodeApi:
         (
             "help adversary",
             (
-                "adversary [on|off|NAME]  show or set how this node lies",
+                "adversary [on|off|NAME]  show or set the adversarial strategy (for tests)",
                 "  --json   one line of JSON, for scripts",
                 "  on       same as rubbish",
                 "  off      be honest",
@@ -112,50 +112,50 @@ def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...
             "no such command: 1.2.3.4:5; type +1.2.3.4:5 to join it, or explain 1.2.3.4:5",
         ),
         ("--state 7", "no such command: --state; an option comes after a command, as in members --json"),
-        ("bl", "no such command: bl; did you mean blacklist? (help lists all)"),
-        ("jion 1.2.3.4:5", "no such command: jion; did you mean join? (help lists all)"),
+        ("bl", "no such command: bl; did you mean blacklist? (help lists all commands)"),
+        ("jion 1.2.3.4:5", "no such command: jion; did you mean join? (help lists all commands)"),
         (
             "adversary reply",
             "no such strategy: reply; did you mean replay? (help adversary lists the strategies)",
         ),
-        ("trace x", "no known node is called x: expected ip:port, such as 127.0.0.1:5001"),
+        ("trace x", "no known node is named x: expected ip:port, such as 127.0.0.1:5001"),
         ("10", "the state is one digit, 0 to 9, not 10"),
         ("-1", "the state is one digit, 0 to 9, not -1"),
         ("٣", "the state is one digit, 0 to 9, not ٣"),
         ("state 12", "the state is one digit, 0 to 9, not 12"),
         ("state ٣", "the state is one digit, 0 to 9, not ٣"),
-        ("tabel", "no such command: tabel; did you mean table? (help lists all)"),
-        ("Table", "no such command: Table; did you mean table? (help lists all)"),
-        ("y", "no such command: y; help lists all"),
-        ("ls", "no such command: ls; did you mean members? (help lists all)"),
-        ("settings", "no such command: settings; did you mean set? (help lists all)"),
+        ("tabel", "no such command: tabel; did you mean table? (help lists all commands)"),
+        ("Table", "no such command: Table; did you mean table? (help lists all commands)"),
+        ("y", "no such command: y; help lists all commands"),
+        ("ls", "no such command: ls; did you mean members? (help lists all commands)"),
+        ("settings", "no such command: settings; did you mean set? (help lists all commands)"),
         ("doctor", "no such command: doctor; in a terminal, type python gossipd.py doctor"),
-        (r"\q", r"no such command: \q; did you mean quit? (help lists all)"),
+        (r"\q", r"no such command: \q; did you mean quit? (help lists all commands)"),
         (
             "explain Ann box",
-            "expected explain ADDRESS, got Ann box after explain: one node at a time, "
-            "and a name with spaces in quotes",
+            "expected explain ADDRESS, got Ann box after explain: give one node at a time, "
+            "and quote a name that contains spaces",
         ),
-        ("explian x", "no such command: explian; did you mean explain? (help lists all)"),
+        ("explian x", "no such command: explian; did you mean explain? (help lists all commands)"),
         ("explain", "expected explain ADDRESS, got nothing after explain"),
-        ("explain x", "no known node is called x: expected ip:port, such as 127.0.0.1:5001"),
+        ("explain x", "no known node is named x: expected ip:port, such as 127.0.0.1:5001"),
         ("explain 5", "no known node has port 5: expected ip:port, such as 127.0.0.1:5001"),
         ("block 5001", "127.0.0.1:5001 is this node; it can't block itself"),
-        ("xyzzy", "no such command: xyzzy; help lists all"),
-        ("\x1b[2J", r"no such command: \x1b[2J; help lists all"),
-        ("help tabel", "no such command: tabel; did you mean table? (help lists all)"),
-        ("+foo", "no known node is called foo: expected ip:port, such as 127.0.0.1:5001"),
+        ("xyzzy", "no such command: xyzzy; help lists all commands"),
+        ("\x1b[2J", r"no such command: \x1b[2J; help lists all commands"),
+        ("help tabel", "no such command: tabel; did you mean table? (help lists all commands)"),
+        ("+foo", "no known node is named foo: expected ip:port, such as 127.0.0.1:5001"),
         ("+", "expected +IP:PORT, got nothing after +"),
         ("join", "expected join ADDRESS, got nothing after join"),
         ("join 1.2.3.4:5 6", "expected join ADDRESS, got 1.2.3.4:5 6 after join"),
         ("! x", "! takes no arguments, got x"),
-        ("drain --json", "drain has no option --json; it has none"),
-        ("retire --force web-1", "retire has no option --force; it has none"),
+        ("drain --json", "drain has no option --json; available options: none"),
+        ("retire --force web-1", "retire has no option --force; available options: none"),
         (
             "members | grep web",
-            "| works at a terminal; in a script, put it after python gossipd.py members",
+            "| works only in a terminal; in a script, put it after python gossipd.py members",
         ),
-        ("history >file", "> works at a terminal; in a script, put it after python gossipd.py history"),
+        ("history >file", "> works only in a terminal; in a script, put it after python gossipd.py history"),
         (
             "+1.2.3.4:0",
             "1.2.3.4:0 is not an address: the port is a whole number from 1 to 65535, without leading zeros",
@@ -166,7 +166,7 @@ def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...
         ("adversary x\ny", "expected adversary [on|off|NAME], got x y after adversary"),
         ("adversary nope", "no such strategy: nope; help adversary lists the strategies"),
         ("x" * 5000, "the line is too long: 5000 characters, at most 4096"),
-        ("x" * 100, f"no such command: {'x' * 37}...; help lists all"),
+        ("x" * 100, f"no such command: {'x' * 37}...; help lists all commands"),
     ],
 )
 def test_bad_input_gives_a_one_line_error_with_a_hint(fake_node: FakeNodeApi, line: str, error: str) -> None:
@@ -287,7 +287,7 @@ def test_comments_are_stripped_but_a_hash_in_free_text_is_kept(line: str, kept: 
 
 @pytest.mark.parametrize(("line", "digit"), [("0", 0), (" 9\r\n", 9), ("7 # by mistake", 7)])
 def test_digit_sets_the_state_and_hints_how_to_undo_it(fake_node: FakeNodeApi, line: str, digit: int) -> None:
-    hint = "all members see that state now; 3 takes it back"
+    hint = "the new state is visible to all members; type 3 to undo"
     assert run_command(fake_node, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",), hint=hint)
     assert run_command(fake_node, line) == CommandResult((f"127.0.0.1:5001 --> {digit}",))
 

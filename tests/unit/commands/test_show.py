@@ -111,7 +111,7 @@ def test_the_text_is_filtered_and_sorted_as_the_json(fake_node: FakeNodeApi) -> 
     assert run_command(fake_node, "members --gone --state 9").lines == ("no member matches",)
     assert run_command(fake_node, "? --state 7").lines == ("10.0.0.9:5001 --> 7",)
     assert len(run_command(fake_node, "blacklist --blocked").lines) == 2
-    assert run_command(FakeNodeApi(), "blacklist --blocked").lines == ("no node is blocked by hand",)
+    assert run_command(FakeNodeApi(), "blacklist --blocked").lines == ("no node is blocked manually",)
     assert run_command(fake_node, "members --gone --alive").is_usage_error
 
 
@@ -184,7 +184,7 @@ def test_name_conflicts_among_live_members_are_listed(fake_node: FakeNodeApi) ->
     fake_node.blocked[-1] = replace(fake_node.blocked[-1], name="web-1")
     assert "called" not in run_command(fake_node, "members").lines[-1]
     fake_node.others[1] = replace(fake_node.others[1], name="web-1")
-    received = "2 members are called web-1: 128.84.213.13:5678, 10.0.0.9:5001"
+    received = "2 members are named web-1: 128.84.213.13:5678, 10.0.0.9:5001"
     assert (
         run_command(fake_node, "members").lines[-1]
         == run_command(fake_node, "members --state 7").lines[-1]
@@ -246,8 +246,8 @@ def test_fast_member_encoding_matches_the_general_encoder(fake_node: FakeNodeApi
     ("line", "error"),
     [
         ("members --staet 7", "members has no option --staet; did you mean --state?"),
-        ("table --xyz", "table has no option --xyz; it has --state, --json"),
-        ("table --\x1b", r"table has no option --\x1b; it has --state, --json"),
+        ("table --xyz", "table has no option --xyz; available options: --state, --json"),
+        ("table --\x1b", r"table has no option --\x1b; available options: --state, --json"),
         ("members --state", "expected --state DIGIT, one of 0, 1, 2, 3, 4, 5, 6, 7, 8, 9; got nothing"),
         ("table --state ٣", "expected --state DIGIT, one of 0, 1, 2, 3, 4, 5, 6, 7, 8, 9; got ٣"),
         (

@@ -42,7 +42,7 @@ def _trace_line(event: events.Event, about: Address = PEER) -> str:
     [
         (
             events.PullFinished(PEER, "check", 1.25, 84, 3, 1, {"future": 2}, "closed", r"\x1b[2J", 1),
-            "pull finished | for check, 1.25 ms, 84 bytes, 3 lines, 1 taken, rejected future 2, "
+            "pull finished | for check, 1.25 ms, 84 bytes, 3 lines, 1 accepted, rejected future 2, "
             r'such as "\x1b[2J", entries 1',
         ),
         (
@@ -51,16 +51,16 @@ def _trace_line(event: events.Event, about: Address = PEER) -> str:
         ),
         (
             events.HintReceived(PEER, str(OTHER), 1_630_281_124, 7),
-            f"hint heard | from {OTHER}, of 1630281124, state 7",
+            f"hint heard | from {OTHER}, timestamp 1630281124, state 7",
         ),
         (
             events.HintReceived(OTHER, str(PEER), 1_630_281_124, 7),
-            f"hint heard | about {OTHER}, it said so, of 1630281124, state 7",
+            f"hint heard | about {OTHER}, from the node itself, timestamp 1630281124, state 7",
         ),
         (events.SuspicionReceived(PEER, OTHER), f"suspicion heard | from {OTHER}"),
         (
             events.StateChanged(PEER, 1, 2, 5, "first-hand"),
-            "state changed | before 1, state 2, of 5, first-hand",
+            "state changed | previously 1, state 2, timestamp 5, first-hand",
         ),
         (events.MemberBlacklisted(PEER, "timeout", 75.0), "member gone | timeout, retry in 1m15s"),
         (events.StrikeGiven(PEER, "rejected_lines", 2), "strike given | rejected_lines, strikes 2"),
@@ -75,7 +75,7 @@ def _trace_line(event: events.Event, about: Address = PEER) -> str:
         ),
         (
             events.StateChanged(OTHER, 1, 2, 5, events.format_relayed_source(PEER)),
-            f"state changed | about {OTHER}, before 1, state 2, of 5, signed, through {PEER}",
+            f"state changed | about {OTHER}, previously 1, state 2, timestamp 5, signed, through {PEER}",
         ),
         (
             events.ClusterMismatch(PEER, "\u202e\x1b", "prod"),
@@ -96,7 +96,7 @@ def test_unrelated_events_are_omitted_and_local_events_need_no_address() -> None
         events.ClientRefused("10.0.0.9", "bad_hello"),
     ):
         assert not trace.event_concerns(event, PEER, OWN)
-    assert _trace_line(own_set, OWN) == "own state set | before 1, state 2, of 5"
+    assert _trace_line(own_set, OWN) == "own state set | previously 1, state 2, timestamp 5"
     assert _trace_line(events.OwnEntryRefuted(PEER, 9, 4, 10)).startswith(
         "own entry refuted | seen timestamp 9"
     )
@@ -224,6 +224,6 @@ def test_dropped_lines_are_counted() -> None:
     for number in range(600):
         again.put(str(number))
     following = gevent.spawn(again.consume, shown.append)
-    until(lambda: shown[-1] == "(100 lines left out)")
+    until(lambda: shown[-1] == "(100 lines dropped)")
     again.put(None)
     following.get(timeout=60)

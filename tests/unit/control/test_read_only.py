@@ -109,7 +109,7 @@ def test_peer_credentials_use_the_platforms_field_order(
 
 
 def test_service_is_the_fallback_after_the_users_own_node(service: Path, serve: ControlFactory) -> None:
-    with pytest.raises(SocketError, match=r"^c\.sock: no node listens there$"):
+    with pytest.raises(SocketError, match=r"^c\.sock: no node is listening there$"):
         connect_to_node(None)
     serve(FakeNodeApi())
     assert stat.S_IMODE(service.stat().st_mode) == 0o660
@@ -164,5 +164,5 @@ def test_permission_error_names_who_has_access(service: Path, monkeypatch: pytes
         raise PermissionError(13, "Permission denied")
 
     monkeypatch.setattr(sockets, "trusted_uids", refuse)
-    with pytest.raises(SocketError, match=r"only .*, root and members of the group .* can ask this machine"):
+    with pytest.raises(SocketError, match=r"only .*, root and members of the group .* can access this host"):
         connect_to_node(None)

@@ -62,7 +62,11 @@ def test_documented_session(serve: ControlFactory) -> None:
             {"text": str(PEER), "meaning": "member, state 1, answered 3s ago", "replaces": 2},
         ],
     }
-    assert client.run("quit") == {**outcome, "lines": [f"{OWN} keeps running; stop stops it"], "stop": True}
+    assert client.run("quit") == {
+        **outcome,
+        "lines": [f"{OWN} keeps running; use stop to shut it down"],
+        "stop": True,
+    }
     assert client.read() is None
 
 
@@ -139,7 +143,7 @@ def test_lost_count_is_reported_even_if_no_event_follows(serve: ControlFactory, 
 @pytest.mark.parametrize("line", ["quit", "exit", "detach"])
 def test_leaving_an_attached_shell_keeps_the_node_running(serve: ControlFactory, line: str) -> None:
     served = serve()
-    assert served.connect_raw().run(line)["lines"] == [f"{OWN} keeps running; stop stops it"]
+    assert served.connect_raw().run(line)["lines"] == [f"{OWN} keeps running; use stop to shut it down"]
     assert served.connect_raw().run("state")["ok"]
 
 
@@ -327,7 +331,7 @@ def test_crash_in_a_command_is_reported_and_ends_only_that_connection(
     fake_node = FakeNodeApi()
     served = serve(fake_node)
     fake_node.on_join = _crash
-    assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no answer: {OWN} has gone away",)
+    assert served.connect_shell().run("join 10.0.0.2:7000").lines == (f"no response: {OWN} is disconnected",)
     until(lambda: bool(served.crashes))
     assert isinstance(served.crashes.pop().exception, ValueError)
     assert served.connect_shell().run("state").ok
@@ -357,11 +361,11 @@ def test_stop_closes_the_connection_only_once_the_node_is_down(
     served = serve(fake_node)
     first, second = served.connect_shell(), served.connect_shell()
     outcome = first.run("stop")
-    assert (outcome.ok, outcome.stop, outcome.lines) == (True, True, (f"{OWN} stops",))
+    assert (outcome.ok, outcome.stop, outcome.lines) == (True, True, (f"{OWN} is shutting down",))
     assert fake_node.is_stopped
     assert second.run("state 7").lines == (f"{OWN} is stopping",)
     assert fake_node.own.state == 3
-    gone = f"no answer: {OWN} has gone away"
+    gone = f"no response: {OWN} is disconnected"
     assert not first._client.disconnected.is_set()
     served.server.close()
     for shell in (first, second):
@@ -409,5 +413,5 @@ def test_a_shell_learns_the_nodes_new_name(serve: ControlFactory) -> None:
     assert client.read()["is"] == "news"
     assert (client.read()["name"], client.run("quit")["lines"]) == (
         "web-2",
-        ["web-2 keeps running; stop stops it"],
+        ["web-2 keeps running; use stop to shut it down"],
     )

@@ -38,7 +38,9 @@ def test_a_stale_socket_is_replaced_and_a_live_one_respected(
     with closing(native.socket(native.AF_UNIX)) as left:
         left.bind(str(socket_path))
     served = serve()
-    with pytest.raises(SocketError, match=r"^c\.sock: another process listens there; choose another path$"):
+    with pytest.raises(
+        SocketError, match=r"^c\.sock: another process is listening there; choose another path$"
+    ):
         listen_at(socket_path, is_default=False)
     assert served.connect_raw().run("?")["ok"]
 
@@ -71,7 +73,10 @@ def test_hung_listener_neither_blocks_a_start_nor_causes_busy_waiting(socket_pat
                 caller = waiting.enter_context(closing(native.socket(native.AF_UNIX)))
                 caller.setblocking(False)
                 caller.connect(str(socket_path))
-        with Timeout(sockets._CONNECT_S / 2), pytest.raises(SocketError, match="another process listens"):
+        with (
+            Timeout(sockets._CONNECT_S / 2),
+            pytest.raises(SocketError, match="another process is listening"),
+        ):
             listen_at(socket_path, is_default=False)
         began = time.process_time()
         with pytest.raises(SocketError, match=r"c\.sock: can't be reached \(timed out\)"):
@@ -84,7 +89,7 @@ def test_file_that_is_not_a_socket_is_left_alone(socket_path: Path) -> None:
     with pytest.raises(SocketError, match=r"^c\.sock: is not a socket; choose another path"):
         listen_at(socket_path, is_default=False)
     assert socket_path.read_text() == "precious"
-    with pytest.raises(SocketError, match="no node listens there"):
+    with pytest.raises(SocketError, match="no node is listening there"):
         connect_to_node(str(socket_path))
 
 
@@ -150,7 +155,7 @@ def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monke
         monkeypatch.setenv("GOSSIPD_SOCKET_DIR", str(runtime / "isolated"))
         monkeypatch.setattr(sockets, "_read_hello", pytest.fail)
         for choice in (None, "127.0.0.1:5001", "127.0.0.1:5002", "5001", "web-1"):
-            with pytest.raises(SocketError, match=r"no running node|no node listens there"):
+            with pytest.raises(SocketError, match=r"no running node|no node is listening there"):
                 connect_to_node(choice)
         assert inventory([]) == 3
         assert bootstrap.control_sockets() == []
@@ -178,7 +183,7 @@ def test_ambiguous_nodes_are_listed_as_typable_targets(
     with closing(_listen("127.0.0.1:5001")), closing(_listen("127.0.0.1:5002")):
         with pytest.raises(AmbiguousNodeError, match=f"--socket: {re.escape(listed)}$"):
             connect_to_node(None)
-        with pytest.raises(SocketError, match=f"is called web-9; running: {re.escape(listed)}$"):
+        with pytest.raises(SocketError, match=f"is named web-9; running: {re.escape(listed)}$"):
             connect_to_node("web-9")
         assert inventory([]) == 2  # as for any other command
 
@@ -187,9 +192,9 @@ def test_hung_node_is_reported_as_unresponsive(runtime: Path, monkeypatch: pytes
     monkeypatch.setattr(sockets, "_CONNECT_S", 0.05)
     monkeypatch.setattr(client, "_HELLO_S", 0.05)
     with closing(_listen("127.0.0.1:5001")):
-        with pytest.raises(SocketError, match=r"is called web-1; 127\.0\.0\.1:5001 doesn't answer$"):
+        with pytest.raises(SocketError, match=r"is named web-1; 127\.0\.0\.1:5001 is not responding$"):
             connect_to_node("web-1")
-        with pytest.raises(SocketError, match="no answer at the control socket: the node hangs"):
+        with pytest.raises(SocketError, match="no response on the control socket: the node is hung"):
             client.ControlClient(connect_to_node("127.0.0.1:5001"))
 
 
@@ -211,9 +216,9 @@ def test_directory_writable_by_others_is_not_used(runtime: Path) -> None:
         directory.chmod(0o770)
         with pytest.raises(SocketError, match="no running node of yours"):
             connect_to_node(None)
-        with pytest.raises(SocketError, match="gossipd: expected a folder with mode 0700 that belongs"):
+        with pytest.raises(SocketError, match="gossipd: expected a directory that you own, with mode 0700"):
             listen_at(directory / "s", is_default=True)
-        with pytest.raises(SocketError, match="not used, because anybody may answer there"):
+        with pytest.raises(SocketError, match="not used, because any user could be listening there"):
             connect_to_node("127.0.0.1:5001")
         with closing(_listen("127.0.0.1:5002")):  # in the next directory
             connect_to_node(None).close()
@@ -237,7 +242,7 @@ def test_possibly_planted_socket_is_not_used(runtime: Path, monkeypatch: pytest.
         if not is_root:  # the test cannot chown, so it pretends to be another user
             monkeypatch.setattr(os, "geteuid", lambda: OTHER_UID)
         for path in (open_to_all / "s", private / "link" / "s"):
-            with pytest.raises(SocketError, match=r" belongs to .*, and anybody can write to .*/tmp;"):
+            with pytest.raises(SocketError, match=r" belongs to .*, and .*/tmp is world-writable;"):
                 connect_to_node(str(path))
         if is_root:  # to other users, the whole directory is untrusted
             connect_to_node(str(private / "s")).close()  # only its owner can write there

@@ -61,7 +61,7 @@ def test_narrow_table_keeps_the_health_and_drops_the_address() -> None:
     ]
     lines = [
         *as_text.format_table(rows[0], rows[1:], [""]),
-        "2 members are called web: 10.0.0.1:5001, 10.0.0.2:5001",
+        "2 members are named web: 10.0.0.1:5001, 10.0.0.2:5001",
     ]
     assert narrow_table(lines, 55) == lines
     assert narrow_table(lines, 45) == [

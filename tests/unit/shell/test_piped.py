@@ -31,7 +31,7 @@ def test_lines_are_run_in_order(tmp_path: Path) -> None:
         "127.0.0.1:5001 --> 4",
         "127.0.0.1:5001 --> 4",
         "128.84.213.13:5678 --> 1",
-        "no such command: xyzzy; help lists all",
+        "no such command: xyzzy; help lists all commands",
         "127.0.0.1:5001 --> 5",
     ]
     assert not fake_node.is_stopped

@@ -71,13 +71,13 @@ def test_a_screen_of_80_by_24() -> None:
         " 127.0.0.1:5001  7      9s       -        -           0      own",
         " 10.0.0.1:7000   3      50s      never    -           0      ok",
         " 10.0.0.3:7000   1      8m20s    3s       250ms       0      ok",
-        " 10.0.0.5:7000   2      7s       -        -           -      blocked by hand",
+        " 10.0.0.5:7000   2      7s       -        -           -      blocked manually",
         *[""] * 7,
         "1 to 6 of 6 | by health",
         "08:00:00 old",
         "08:00:01 new",
         *[""] * 4,
-        "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q leave",
+        "s sort  r reverse  / filter  Enter explain  b gone  ? keys  q quit",
     ]
 
 
@@ -147,11 +147,11 @@ def test_dead_members_are_visible_at_any_width(width: int) -> None:
 
 
 def test_placeholders_are_shown_for_missing_data() -> None:
-    assert _text(WatchState(), None)[0].rstrip() == "waiting for the node to answer"
+    assert _text(WatchState(), None)[0].rstrip() == "waiting for the node to respond"
     lines = [line.rstrip() for line in _text(WatchState(stale_s=65.0), _overview(strategy="forge"))]
-    assert lines[0] == "127.0.0.1:5001 --> 7  NO ANSWER for 1m05s  1 member  ADVERSARIAL: forge"
+    assert lines[0] == "127.0.0.1:5001 --> 7  NO RESPONSE for 1m05s  1 member  ADVERSARIAL: forge"
     assert lines[1] == "no state change seen yet"
-    assert "no news yet" in lines
+    assert "no notices yet" in lines
     done = ConvergenceView("10.0.0.2:7000", 7, 1, 60.0, 4, 4, 12.3)
     assert _text(WatchState(), _overview(convergence=done))[1].startswith(
         "10.0.0.2:7000 --> 7, 1m00s ago: all 4 known to have it, after 12.3s [==="
@@ -287,7 +287,7 @@ def test_a_page_is_wrapped_and_scrolled_within_its_bounds() -> None:
     view, shown = WatchState(page=TextPage("explain 10.0.0.1:7000", text)), _many()
     top = [line.rstrip() for line in _text(view, shown, 80, 10)]
     assert (top[0], top[1]) == ("explain 10.0.0.1:7000", "  0s ago  answered")
-    assert top[-1].endswith("(44 lines more)")
+    assert top[-1].endswith("(44 more lines)")
     view.move(shown, 3)
     assert _text(view, shown, 80, 10)[1].rstrip() == "  3s ago  answered"
     view.move(shown, 1 << 30)
