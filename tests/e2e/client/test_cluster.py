@@ -272,7 +272,7 @@ def test_each_usage_error_has_a_clear_message(cluster: Cluster) -> None:
         Cluster(settings={"control": {"socket": ""}})
     with pytest.raises(TypeError, match=f"Cluster.attach\\('{cluster.address}'\\) in that one"):
         pickle.dumps(cluster)
-    with pytest.raises(NodeGone, match="begin with `async with"):
+    with pytest.raises(NodeGone, match="not started; use `async with"):
         gossip.aio.Cluster().members()
     with pytest.raises(
         NodeFailed, match=r"\"intervall\": 1}}: unknown setting; did you mean gossip\.interval_s"

@@ -253,7 +253,7 @@ def test_no_history_directory_is_created_without_a_home(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     _, problem = open_history("~nobody.here/history", lambda line: None)
-    assert problem == "can't save the history: ~nobody.here/history: this user has no home"
+    assert problem == "can't save the history: ~nobody.here/history: this user has no home directory"
     assert not list(tmp_path.iterdir())
 
 
