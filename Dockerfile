@@ -1,4 +1,4 @@
-# A gossip node in a container. docs/OPERATIONS.md tells how to use it, compose.yaml runs five.
+# A gossipd node in a container. See docs/DEPLOYMENT.md for usage; compose.yaml runs a five-node cluster.
 FROM python:3.11-slim
 
 WORKDIR /opt/gossipd
@@ -9,20 +9,20 @@ COPY gossipd.py ./
 COPY config ./config
 COPY gossip ./gossip
 RUN ["python", "-m", "compileall", "-q", "gossip"]
-# A number, so that the owner of a volume is known outside, too.
+# A fixed UID, so that volume ownership is predictable on the host.
 RUN ["useradd", "--uid", "10001", "--home-dir", "/data", "--create-home", "gossipd"]
 USER 10001
 VOLUME /data
 
-# A node reads the cluster's secret from here, if there is one: the Docker secret `cluster.secret`.
+# The node reads the cluster secret from the Docker secret `cluster.secret`, if it exists.
 ENV CREDENTIALS_DIRECTORY=/run/secrets
-# Gossip; metrics and health, which are on loopback only until http.listen says otherwise (then change HEALTHZ, too).
+# The gossip port, and the metrics and health port (loopback only; if you change http.listen, change HEALTHZ too).
 EXPOSE 5001 5101
 ENV HEALTHZ=http://127.0.0.1:5101/healthz
 STOPSIGNAL SIGTERM
-# Docker may give a container a proxy, and the node is not behind that.
+# Bypass any HTTP proxy that Docker configures for the container.
 HEALTHCHECK --interval=15s --timeout=3s --start-period=15s --retries=3 CMD ["python", "-c", "import os; from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open(os.environ['HEALTHZ'], timeout=2)"]
 
-# What is always so; then what a `docker run IMAGE …` replaces.
+# ENTRYPOINT has the fixed arguments. Arguments to `docker run IMAGE …` replace CMD.
 ENTRYPOINT ["python", "gossipd.py", "--no-shell", "--set", "node.data_dir=/data", "--set", "http.listen=:5101"]
 CMD ["--listen", "127.0.0.1:5001"]

@@ -1,26 +1,26 @@
-# Five nodes and, if wanted, a Prometheus:
+# A five-node cluster with an optional Prometheus:
 #
 #     docker compose up --build --detach --wait
 #     docker compose --profile watch up --detach
 #     docker compose exec node1 python gossipd.py call members
 #
-# To close the cluster to strangers, make its secret first, and name it in .env for all later commands, too. Only user
-# 10001, as whom the nodes run, and root can read it then:
+# To enable encryption and authentication, create a cluster secret first and name it in .env, so that later commands
+# use it too. Only root and UID 10001, which runs the nodes, can then read the secret:
 #
 #     python gossipd.py secret > cluster.secret
 #     sudo chown 10001 cluster.secret
 #     echo GOSSIPD_SECRET_FILE=./cluster.secret >> .env
 #
-# Addresses are fixed, for a member is its ip:port: other nodes remember it by that, also across its restarts. `gossip`
-# is for gossip and has no way out; metrics and health are on `watch` only, whose members need no password to read them.
-# node1 is the seed: the others join it by its name on `gossip`, and it joins node2, so that any of them can be restarted.
+# Addresses are fixed because nodes identify a member by its ip:port, even across restarts. The `gossip` network is
+# internal and carries only gossip. Metrics and health endpoints are served, without authentication, only on `watch`.
+# node1 is the seed: the others join it by its name on `gossip`. node1 joins node2, so that any node can be restarted.
 
 x-node: &node
   build: .
   image: gossipd
-  # Also after a reboot, which on-failure leaves out. Docker waits longer before each try, up to a minute.
+  # Unlike on-failure, this also restarts after a reboot. Docker backs off between attempts, up to a minute.
   restart: unless-stopped
-  # More than node.shutdown_s, 5 s by default.
+  # Must exceed node.shutdown_s (default 5 s).
   stop_grace_period: 15s
   read_only: true
   tmpfs: /tmp

@@ -1,18 +1,18 @@
-# Three nodes in Kubernetes. Put the image of the Dockerfile into your registry, and its name below. Then:
+# A three-node cluster in Kubernetes. Push the Dockerfile's image to your registry and set its name below. Then:
 #
 #     python gossipd.py secret > cluster.secret
 #     kubectl create secret generic gossipd --from-file=cluster.secret
 #     kubectl apply -f config/kubernetes.yaml
 #     kubectl exec gossipd-0 -- python gossipd.py call members
 #
-# Other programs find the members at http://gossipd:5101/sd, Prometheus its targets, too.
+# Service discovery, including Prometheus targets, is served at http://gossipd:5101/sd.
 apiVersion: v1
 kind: Service
 metadata:
   name: gossipd
 spec:
   clusterIP: None
-  # A node is ready once it has met another one, so they have to find each other before that.
+  # A node becomes ready only after it has found a peer, so pods must be resolvable before they are ready.
   publishNotReadyAddresses: true
   selector: {app: gossipd}
   ports:
@@ -34,7 +34,7 @@ spec:
       labels: {app: gossipd}
     spec:
       automountServiceAccountToken: false
-      # More than node.shutdown_s, 5 s by default.
+      # Must exceed node.shutdown_s (default 5 s).
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true
@@ -52,7 +52,7 @@ spec:
             - --name=$(POD)
             - --join=gossipd:5001
             - --secret=/etc/gossipd/cluster.secret
-            # For the probes, which come from outside. Everybody in the cluster can read the members there.
+            # The kubelet's probes come from outside the pod. Anything in the cluster can read the member list here.
             - --set=http.listen=0.0.0.0:5101
           ports:
             - {name: gossip, containerPort: 5001}
@@ -77,7 +77,7 @@ spec:
       volumes:
         - name: secret
           secret: {secretName: gossipd, defaultMode: 0400}
-  # With its key, a node stays the same one at another address.
+  # The persisted key preserves a node's identity when its address changes.
   volumeClaimTemplates:
     - metadata:
         name: data

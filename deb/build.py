@@ -30,7 +30,7 @@ SCRIPTS: Final = ("postinst", "prerm", "postrm")
 def main() -> None:
     """Build the package, and print where it is."""
     if shutil.which("dpkg-deb") is None:
-        sys.exit("make deb needs dpkg-deb, so run it on Debian, or in a container of Debian")
+        sys.exit("make deb requires dpkg-deb; run it on Debian or in a Debian container")
     number = full_version()
     architecture = output("dpkg", "--print-architecture")
     target = ROOT / "dist" / f"gossipd_{number}_{architecture}.deb"
@@ -75,7 +75,7 @@ def fill(root: Path) -> None:
 def licences() -> str:
     """Say what others have written that is in the package, and where its licences are."""
     listed = "".join(f"  {pin.replace('==', ' ')}\n" for pin in pinned_requirements())
-    head = f"Besides gossipd {__version__}, this package has these ones. Their licences are in\n{PACKAGES}:\n"
+    head = f"gossipd {__version__} bundles the following packages. Their licences are in\n{PACKAGES}:\n"
     return f"{head}\n{listed}"
 
 

@@ -1,4 +1,4 @@
-# Prometheus for the five nodes of compose.yaml: prometheus.yml with their addresses on its network `watch`.
+# Prometheus for the five nodes of compose.yaml: prometheus.yml with their addresses on the `watch` network.
 
 global:
   scrape_interval: 15s

@@ -1,5 +1,5 @@
 # promtool test rules gossipd.rules.test.yml
-# Each alert fires for a node that is ill, and none for one that is well.
+# Each alert must fire for an unhealthy node, and none for a healthy node.
 
 rule_files:
   - gossipd.rules.yml
@@ -59,8 +59,8 @@ tests:
           - exp_labels: {severity: warning, job: gossipd, address: "10.0.0.7:5001", name: web-03}
             exp_annotations:
               summary: 10.0.0.7:5001 web-03 is dead
-              description: "So say 2 nodes. If others still reach it, look at the network of those that don't. If it will not be back, `retire` it."
-              do: "Look at that machine. If it is gone for good, run `call retire NAME` at a node. Otherwise the alert ends when it is back, or after `blacklist.forget_after_s`."
+              description: "2 nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
+              do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
 
   - name: the node and its process
     interval: 1m
@@ -82,33 +82,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: gossipd, instance: gone}
             exp_annotations:
-              summary: gone is not answering
-              description: Prometheus could not scrape it for a minute. The process is gone, or http.listen is not what the scrape configuration says.
-              do: "`systemctl status gossipd`. Status 2: mend the settings it names. Running: is `http.listen` what Prometheus scrapes?"
+              summary: "gone is down"
+              description: "Prometheus has been unable to scrape the node for a minute. The process is down, or http.listen does not match the scrape configuration."
+              do: "Run `systemctl status gossipd`. If the exit status is 2, fix the reported settings. If the node is running, check that Prometheus scrapes its `http.listen` address."
       - alertname: GossipdCrashed
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, instance: crashed}
             exp_annotations:
-              summary: crashed lost a part of itself to a bug
-              description: "Its log says greenlet_crashed or hub_error, with a traceback: report that. /healthz is 503 until a restart."
-              do: "Report the traceback of `greenlet_crashed` or `hub_error`. Without a watchdog, restart the node."
+              summary: "An internal task crashed on crashed"
+              description: "This is a bug in gossipd. The log has a greenlet_crashed or hub_error event with a traceback. /healthz returns 503 until the node restarts."
+              do: "Report the traceback from `greenlet_crashed` or `hub_error`. Restart the node unless a watchdog does so."
       - alertname: GossipdUnsaved
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations:
-              summary: full can't save what it knows
-              description: "Its node.data_dir takes nothing, so a restart undoes what changes meanwhile. `gossipd status` there says why."
-              do: "Make room on that disk, or let the node write there. It then saves all by itself."
+              summary: "full cannot save its state"
+              description: "Writes to node.data_dir are failing, so recent changes would be lost on restart. `gossipd status` on that host shows the cause."
+              do: "Free disk space or fix the directory's permissions. The node then saves its state automatically."
       - alertname: GossipdNotCalled
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: alone}
             exp_annotations:
-              summary: alone is called by no member
-              description: "It knows them, but they don't list a node that they can't reach. `gossipd doctor` says what is wrong."
-              do: "`gossipd doctor` there. Mostly it is a firewall, or `node.advertise`."
+              summary: "No member connects to alone"
+              description: "The node knows other members, but they do not list a node that they cannot reach."
+              do: "Run `gossipd doctor` on that host. The usual cause is a firewall or a wrong `node.advertise`."
       - {alertname: GossipdNotReady, eval_time: 4m, exp_alerts: []}
       - alertname: GossipdNotReady
         eval_time: 10m
@@ -116,24 +116,24 @@ tests:
           - exp_labels: {severity: warning, instance: alone}
             exp_annotations:
               summary: alone has not joined the cluster
-              description: It was told to join others, and none is a member. Its /readyz says more; check node.join and the network.
-              do: "`/readyz` says why. Can this node reach one of `node.join`, with the same `node.cluster` and the same secret?"
+              description: "The node has seeds but is not ready. Its /readyz endpoint gives the reason."
+              do: "Read `/readyz`. Check that the node can reach a seed in `node.join`, and that both have the same `node.cluster` and secret."
       - alertname: GossipdNoRounds
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, instance: stuck}
             exp_annotations:
-              summary: stuck begins no rounds
-              description: It still answers HTTP but has pulled from nobody for five minutes. Restart it, and keep its log.
-              do: "Restart it and keep its log. With all nodes of a machine: is the machine stuck?"
+              summary: "Gossip has stalled on stuck"
+              description: "The node still serves HTTP but has not started a gossip round for five minutes."
+              do: "Restart the node and keep its log. If all nodes on a host are affected, check whether the host is hung."
       - alertname: GossipdEventLoopSlow
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: warning, instance: slow}
             exp_annotations:
-              summary: slow is held up
-              description: "Its event loop is late by 982ms (p99): too little CPU, or more members and callers than this machine takes."
-              do: "Look for what else takes the CPU; ask for `/members` less often."
+              summary: "The event loop of slow is lagging"
+              description: "Event loop lag is 982ms (p99). The node is short of CPU, or has more members and clients than the host can handle."
+              do: "Look for other processes that use the CPU, and poll `/members` less often."
 
   - name: the cluster, as the node sees it
     interval: 1m
@@ -156,25 +156,25 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: cut}
             exp_annotations:
-              summary: cut has lost 3 nodes, over a quarter
-              description: "Many nodes are down, a part of the network is cut off, or this node's own network is at fault: compare with what other nodes see."
-              do: "Do other nodes see the same? If not: this node's network, clock, certificate. If so: what the lost nodes share (rack, switch, CA)."
+              summary: "cut has lost 3 nodes, over a quarter of the cluster"
+              description: "Many nodes are down, the network is partitioned, or this node's own network has failed."
+              do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what the lost nodes share (rack, switch, CA)."
       - alertname: GossipdPullsFail
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: warning, instance: cut}
             exp_annotations:
-              summary: 40% of the pulls of cut fail
-              description: gossipd_pulls_total by result says of what. With no_descriptors, no_local_port or no_memory it is this machine.
-              do: "See `gossipd_pulls_total` by result. `refused`, `timeout`: the others, or the network. `no_descriptors`, `no_local_port`, `no_memory`: this machine; raise `LimitNOFILE`, find what uses it up."
+              summary: "40% of pulls by cut are failing"
+              description: "The result label of gossipd_pulls_total gives the cause. no_descriptors, no_local_port and no_memory indicate resource exhaustion on this host."
+              do: "Group `gossipd_pulls_total` by result. For `refused` or `timeout`, check the peers and the network. For `no_descriptors`, `no_local_port` or `no_memory`, raise `LimitNOFILE` or find what exhausts the resource."
       - alertname: GossipdConvergenceSlow
         eval_time: 50m
         exp_alerts:
           - exp_labels: {severity: warning, instance: cut}
             exp_annotations:
-              summary: News reaches cut after 57s (p95)
-              description: It should take less than a second, and some rounds from nodes without streams. Look for a clock that is off, a partition that healed, or pulls that time out.
-              do: "Compare clocks (`chronyc tracking`). After a partition it passes by itself. Otherwise as for `GossipdPullsFail`."
+              summary: "Updates take 57s (p95) to reach cut"
+              description: "Updates normally take under a second, or a few rounds from nodes without streams. Likely causes are clock skew, a recently healed partition or pull timeouts."
+              do: "Compare clocks (`chronyc tracking`). After a partition, the alert resolves by itself. Otherwise follow the steps for `GossipdPullsFail`."
 
   - name: lies
     interval: 1m
@@ -188,17 +188,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: told}
             exp_annotations:
-              summary: Somebody tells told what is not so
-              description: "20 hints in ten minutes were older than the member's own word. The log's hint_disproved names each source. Nothing of it was believed."
-              do: "`hint_disproved` names the source, and `explain ADDRESS` tells its story. Mend its clock, or, if it lies, `block ADDRESS` and look at that machine."
+              summary: "told is receiving false hints"
+              description: "20 hints in ten minutes were disproved by the member's own record. None was accepted. The hint_disproved events name each source."
+              do: "Find the source in `hint_disproved` and inspect it with `explain ADDRESS`. Fix its clock or, if it is malicious, run `block ADDRESS` and investigate that host."
       - alertname: GossipdStrikes
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: told, reason: false_hints}
             exp_annotations:
               summary: "told gave a member a strike: false_hints"
-              description: "A member serves rubbish or false hints. The log's strike_given names it; `explain` in the node's shell tells its story."
-              do: "`strike_given` names the source, and `explain ADDRESS` tells its story. Mend its clock, or, if it lies, `block ADDRESS` and look at that machine."
+              description: "A member is sending invalid data or false hints. The strike_given event names the member."
+              do: "Find the source in `strike_given` and inspect it with `explain ADDRESS`. Fix its clock or, if it is malicious, run `block ADDRESS` and investigate that host."
       - {alertname: GossipdStrikes, eval_time: 40m, exp_alerts: []}
       - {alertname: GossipdAdversarial, eval_time: 4m, exp_alerts: []}
       - alertname: GossipdAdversarial
@@ -206,9 +206,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: liar}
             exp_annotations:
-              summary: liar lies on purpose
-              description: "Adversarial gossip is on. If this is no test, `adversary off` in the node's shell ends it."
-              do: "`call adversary off`, and ask who did that."
+              summary: "Adversarial gossip is enabled on liar"
+              description: "The node is deliberately sending false information. This mode is meant only for tests."
+              do: "Unless this is a test, run `call adversary off` and find out who enabled it."
 
   - name: TLS
     interval: 1m
@@ -222,9 +222,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: late}
             exp_annotations:
-              summary: The certificate of late is good for 13d 23h 55m 0s yet
-              description: Once it has expired all others refuse this node. New files are taken by a reload.
-              do: "Replace the certificate and `reload`. Once it has expired, all other nodes refuse this one."
+              summary: "The certificate of late expires in 13d 23h 55m 0s"
+              description: "Once the certificate expires, all other nodes will reject this node."
+              do: "Replace the certificate files and run `reload`."
 
   - name: the log
     interval: 1m
@@ -239,14 +239,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations:
-              summary: full drops log lines
-              description: What the log goes to is slower than the events, is gone, or refuses some. The node goes on; its log has gaps.
-              do: "A disk or collector is slow or full. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
+              summary: "full is dropping log lines"
+              description: "A log destination is too slow, is unavailable or rejects some events. The node keeps running, but its log has gaps."
+              do: "Check for a slow or full disk or collector. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
           - exp_labels: {severity: warning, instance: lost, shipper: s}
             exp_annotations: &lost
-              summary: lost drops log lines
-              description: What the log goes to is slower than the events, is gone, or refuses some. The node goes on; its log has gaps.
-              do: "A disk or collector is slow or full. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
+              summary: "lost is dropping log lines"
+              description: "A log destination is too slow, is unavailable or rejects some events. The node keeps running, but its log has gaps."
+              do: "Check for a slow or full disk or collector. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
           - {exp_labels: {severity: warning, instance: lost, shipper: r}, exp_annotations: *lost}
       - {alertname: GossipdLogDropped, eval_time: 30m, exp_alerts: []}
       - alertname: GossipdShipperLags
@@ -254,6 +254,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: behind, shipper: s}
             exp_annotations:
-              summary: The log of behind is 1m 30s behind at s
-              description: The collector does not take what is sent. Lines wait, and are dropped once there is no more room.
-              do: "`shipping_failed` says why. Nothing is lost before the spool has `log.spool_max_bytes`."
+              summary: "Log shipping from behind to s is 1m 30s behind"
+              description: "The collector is not accepting events. Lines are spooled, and dropped once the spool is full."
+              do: "The `shipping_failed` event gives the cause. Nothing is lost until the spool reaches `log.spool_max_bytes`."

@@ -1,4 +1,4 @@
-# When somebody should look at a gossipd node. docs/METRICS.md says what each metric is.
+# Prometheus alert rules for gossipd. docs/METRICS.md describes each metric.
 # Check: promtool check rules gossipd.rules.yml; promtool test rules gossipd.rules.test.yml
 #
 # Thresholds suit a cluster with the default settings. `warning` can wait for the morning, `critical` cannot.
@@ -12,56 +12,56 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is not answering"
-          description: "Prometheus could not scrape it for a minute. The process is gone, or http.listen is not what the scrape configuration says."
-          do: "`systemctl status gossipd`. Status 2: mend the settings it names. Running: is `http.listen` what Prometheus scrapes?"
+          summary: "{{ $labels.instance }} is down"
+          description: "Prometheus has been unable to scrape the node for a minute. The process is down, or http.listen does not match the scrape configuration."
+          do: "Run `systemctl status gossipd`. If the exit status is 2, fix the reported settings. If the node is running, check that Prometheus scrapes its `http.listen` address."
       - alert: GossipdCrashed
         expr: gossipd_crashed == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} lost a part of itself to a bug"
-          description: "Its log says greenlet_crashed or hub_error, with a traceback: report that. /healthz is 503 until a restart."
-          do: "Report the traceback of `greenlet_crashed` or `hub_error`. Without a watchdog, restart the node."
+          summary: "An internal task crashed on {{ $labels.instance }}"
+          description: "This is a bug in gossipd. The log has a greenlet_crashed or hub_error event with a traceback. /healthz returns 503 until the node restarts."
+          do: "Report the traceback from `greenlet_crashed` or `hub_error`. Restart the node unless a watchdog does so."
       - alert: GossipdUnsaved
         expr: gossipd_unsaved == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} can't save what it knows"
-          description: "Its node.data_dir takes nothing, so a restart undoes what changes meanwhile. `gossipd status` there says why."
-          do: "Make room on that disk, or let the node write there. It then saves all by itself."
+          summary: "{{ $labels.instance }} cannot save its state"
+          description: "Writes to node.data_dir are failing, so recent changes would be lost on restart. `gossipd status` on that host shows the cause."
+          do: "Free disk space or fix the directory's permissions. The node then saves its state automatically."
       - alert: GossipdNoRounds
         expr: increase(gossipd_rounds_total[5m]) == 0 and gossipd_round_seconds < 60
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} begins no rounds"
-          description: "It still answers HTTP but has pulled from nobody for five minutes. Restart it, and keep its log."
-          do: "Restart it and keep its log. With all nodes of a machine: is the machine stuck?"
+          summary: "Gossip has stalled on {{ $labels.instance }}"
+          description: "The node still serves HTTP but has not started a gossip round for five minutes."
+          do: "Restart the node and keep its log. If all nodes on a host are affected, check whether the host is hung."
       - alert: GossipdNotReady
         expr: gossipd_ready == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not joined the cluster"
-          description: "It was told to join others, and none is a member. Its /readyz says more; check node.join and the network."
-          do: "`/readyz` says why. Can this node reach one of `node.join`, with the same `node.cluster` and the same secret?"
+          description: "The node has seeds but is not ready. Its /readyz endpoint gives the reason."
+          do: "Read `/readyz`. Check that the node can reach a seed in `node.join`, and that both have the same `node.cluster` and secret."
       - alert: GossipdNotCalled
         expr: gossipd_called == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is called by no member"
-          description: "It knows them, but they don't list a node that they can't reach. `gossipd doctor` says what is wrong."
-          do: "`gossipd doctor` there. Mostly it is a firewall, or `node.advertise`."
+          summary: "No member connects to {{ $labels.instance }}"
+          description: "The node knows other members, but they do not list a node that they cannot reach."
+          do: "Run `gossipd doctor` on that host. The usual cause is a firewall or a wrong `node.advertise`."
       - alert: GossipdEventLoopSlow
         expr: histogram_quantile(0.99, rate(gossipd_event_loop_lag_seconds_bucket[10m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is held up"
-          description: "Its event loop is late by {{ $value | humanizeDuration }} (p99): too little CPU, or more members and callers than this machine takes."
-          do: "Look for what else takes the CPU; ask for `/members` less often."
+          summary: "The event loop of {{ $labels.instance }} is lagging"
+          description: "Event loop lag is {{ $value | humanizeDuration }} (p99). The node is short of CPU, or has more members and clients than the host can handle."
+          do: "Look for other processes that use the CPU, and poll `/members` less often."
 
       # The cluster, as the node sees it.
       - alert: GossipdMemberDead
@@ -70,8 +70,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.address }} {{ $labels.name }} is dead"
-          description: "So say {{ $value }} nodes. If others still reach it, look at the network of those that don't. If it will not be back, `retire` it."
-          do: "Look at that machine. If it is gone for good, run `call retire NAME` at a node. Otherwise the alert ends when it is back, or after `blacklist.forget_after_s`."
+          description: "{{ $value }} nodes report this member as dead. If other nodes still reach it, check the network of the reporting nodes."
+          do: "Check that host. If it is permanently gone, run `call retire NAME` on any node. Otherwise the alert resolves when the member rejoins, or after `blacklist.forget_after_s`."
       - alert: GossipdManyBlacklisted
         expr: >-
           sum without(status) (gossipd_members{status=~"unreachable|dead"}) > 2
@@ -81,9 +81,9 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost {{ $value }} nodes, over a quarter"
-          description: "Many nodes are down, a part of the network is cut off, or this node's own network is at fault: compare with what other nodes see."
-          do: "Do other nodes see the same? If not: this node's network, clock, certificate. If so: what the lost nodes share (rack, switch, CA)."
+          summary: "{{ $labels.instance }} has lost {{ $value }} nodes, over a quarter of the cluster"
+          description: "Many nodes are down, the network is partitioned, or this node's own network has failed."
+          do: "Compare with other nodes. If only this node is affected, check its network, clock and certificate. Otherwise look for what the lost nodes share (rack, switch, CA)."
       - alert: GossipdPullsFail
         expr: >-
           sum without(purpose, result) (rate(gossipd_pulls_total{result!="answered",purpose=~"round|check"}[10m]))
@@ -91,67 +91,67 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the pulls of {{ $labels.instance }} fail"
-          description: "gossipd_pulls_total by result says of what. With no_descriptors, no_local_port or no_memory it is this machine."
-          do: "See `gossipd_pulls_total` by result. `refused`, `timeout`: the others, or the network. `no_descriptors`, `no_local_port`, `no_memory`: this machine; raise `LimitNOFILE`, find what uses it up."
+          summary: "{{ $value | humanizePercentage }} of pulls by {{ $labels.instance }} are failing"
+          description: "The result label of gossipd_pulls_total gives the cause. no_descriptors, no_local_port and no_memory indicate resource exhaustion on this host."
+          do: "Group `gossipd_pulls_total` by result. For `refused` or `timeout`, check the peers and the network. For `no_descriptors`, `no_local_port` or `no_memory`, raise `LimitNOFILE` or find what exhausts the resource."
       - alert: GossipdConvergenceSlow
         expr: >-
           histogram_quantile(0.95, rate(gossipd_convergence_lag_seconds_bucket[30m])) > 15
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "News reaches {{ $labels.instance }} after {{ $value | humanizeDuration }} (p95)"
-          description: "It should take less than a second, and some rounds from nodes without streams. Look for a clock that is off, a partition that healed, or pulls that time out."
-          do: "Compare clocks (`chronyc tracking`). After a partition it passes by itself. Otherwise as for `GossipdPullsFail`."
+          summary: "Updates take {{ $value | humanizeDuration }} (p95) to reach {{ $labels.instance }}"
+          description: "Updates normally take under a second, or a few rounds from nodes without streams. Likely causes are clock skew, a recently healed partition or pull timeouts."
+          do: "Compare clocks (`chronyc tracking`). After a partition, the alert resolves by itself. Otherwise follow the steps for `GossipdPullsFail`."
 
-      # Lies.
+      # Misbehaving members.
       - alert: GossipdHintsDisproved
         expr: increase(gossipd_hints_disproved_total[10m]) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Somebody tells {{ $labels.instance }} what is not so"
-          description: "{{ $value | humanize }} hints in ten minutes were older than the member's own word. The log's hint_disproved names each source. Nothing of it was believed."
-          do: "`hint_disproved` names the source, and `explain ADDRESS` tells its story. Mend its clock, or, if it lies, `block ADDRESS` and look at that machine."
+          summary: "{{ $labels.instance }} is receiving false hints"
+          description: "{{ $value | humanize }} hints in ten minutes were disproved by the member's own record. None was accepted. The hint_disproved events name each source."
+          do: "Find the source in `hint_disproved` and inspect it with `explain ADDRESS`. Fix its clock or, if it is malicious, run `block ADDRESS` and investigate that host."
       - alert: GossipdStrikes
         expr: increase(gossipd_strikes_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} gave a member a strike: {{ $labels.reason }}"
-          description: "A member serves rubbish or false hints. The log's strike_given names it; `explain` in the node's shell tells its story."
-          do: "`strike_given` names the source, and `explain ADDRESS` tells its story. Mend its clock, or, if it lies, `block ADDRESS` and look at that machine."
+          description: "A member is sending invalid data or false hints. The strike_given event names the member."
+          do: "Find the source in `strike_given` and inspect it with `explain ADDRESS`. Fix its clock or, if it is malicious, run `block ADDRESS` and investigate that host."
       - alert: GossipdAdversarial
         expr: gossipd_adversarial == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} lies on purpose"
-          description: "Adversarial gossip is on. If this is no test, `adversary off` in the node's shell ends it."
-          do: "`call adversary off`, and ask who did that."
+          summary: "Adversarial gossip is enabled on {{ $labels.instance }}"
+          description: "The node is deliberately sending false information. This mode is meant only for tests."
+          do: "Unless this is a test, run `call adversary off` and find out who enabled it."
 
       # TLS.
       - alert: GossipdCertificateExpires
         expr: gossipd_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} is good for {{ $value | humanizeDuration }} yet"
-          description: "Once it has expired all others refuse this node. New files are taken by a reload."
-          do: "Replace the certificate and `reload`. Once it has expired, all other nodes refuse this one."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Once the certificate expires, all other nodes will reject this node."
+          do: "Replace the certificate files and run `reload`."
 
-      # The log.
+      # Logging.
       - alert: GossipdLogDropped
         expr: >-
           increase(gossipd_log_lines_dropped_total[5m]) > 0 or increase(gossipd_ship_lines_dropped_total[5m]) > 0
           or increase(gossipd_ship_lines_refused_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} drops log lines"
-          description: "What the log goes to is slower than the events, is gone, or refuses some. The node goes on; its log has gaps."
-          do: "A disk or collector is slow or full. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
+          summary: "{{ $labels.instance }} is dropping log lines"
+          description: "A log destination is too slow, is unavailable or rejects some events. The node keeps running, but its log has gaps."
+          do: "Check for a slow or full disk or collector. Raise `log.buffer_max_events`, `log.spool_max_bytes` or `log.level`."
       - alert: GossipdShipperLags
         expr: gossipd_ship_lag_seconds > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The log of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind at {{ $labels.shipper }}"
-          description: "The collector does not take what is sent. Lines wait, and are dropped once there is no more room."
-          do: "`shipping_failed` says why. Nothing is lost before the spool has `log.spool_max_bytes`."
+          summary: "Log shipping from {{ $labels.instance }} to {{ $labels.shipper }} is {{ $value | humanizeDuration }} behind"
+          description: "The collector is not accepting events. Lines are spooled, and dropped once the spool is full."
+          do: "The `shipping_failed` event gives the cause. Nothing is lost until the spool reaches `log.spool_max_bytes`."

@@ -1,7 +1,7 @@
-# Alerts from the events alone, for Loki's ruler. gossipd.rules.yml has those from the metrics, for Prometheus.
+# Event-based alert rules for Loki's ruler. See gossipd.rules.yml for the metric-based Prometheus rules.
 #   install:  put it into RULES_DIRECTORY/TENANT/; without tenants, TENANT is `fake`
 #   check:    logcli fmt < EXPRESSION
-# Each node writes what it finds out itself, so the value says how many agree. Members need names: node.name.
+# Every node logs its own observations, so an alert's value is the number of nodes that agree. Requires node.name.
 
 groups:
   - name: gossipd-events
@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member_name }} died"
-          description: "So say {{ $value }} nodes of {{ $labels.member }}."
+          description: "{{ $value }} nodes report that {{ $labels.member }} is dead."
       - alert: GossipdMemberCameBack
         expr: |
           sum by (member, member_name) (count_over_time(
@@ -26,7 +26,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.member_name }} is back"
-          description: "So say {{ $value }} nodes of {{ $labels.member }}."
+          description: "{{ $value }} nodes report that {{ $labels.member }} has rejoined."
       - alert: GossipdMemberKeepsChanging
         expr: |
           sum by (member, member_name) (count_over_time(
@@ -35,5 +35,5 @@ groups:
           )) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member_name }} dies and comes back"
-          description: "Look at its load and its network. So say {{ $value }} nodes of {{ $labels.member }}."
+          summary: "{{ $labels.member_name }} is flapping"
+          description: "{{ $value }} nodes report that {{ $labels.member }} is flapping. Check its load and network."

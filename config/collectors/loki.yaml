@@ -1,10 +1,10 @@
-# gossipd to Loki: its own push format, one stream for each node and level, the event's JSON as the line.
+# gossipd to Loki: Loki's push format, with one stream per node and level and the event's JSON as the line.
 #   gossipd:  log.sinks = ["loki+http://127.0.0.1:3100/loki/api/v1/push?label=job:gossipd&label=host:web1"]
 #   check:    loki -config.file=loki.yaml -verify-config
 #   try:      loki -config.file=loki.yaml
 #   tenants:  with auth_enabled, add &header=X-Scope-OrgID:TENANT
-#   ask:      {job="gossipd", level="warning"} | json | event="pull_failed"
-# The same event sent twice, with the same time and labels, is stored once. A single process for one machine:
+#   query:    {job="gossipd", level="warning"} | json | event="pull_failed"
+# Loki stores duplicates with the same time and labels once. This configures a single process on one host:
 
 auth_enabled: false
 
@@ -35,6 +35,6 @@ schema_config:
         period: 24h
 
 limits_config:
-  # With true, events that waited in the spool for a week would be refused, and so given up.
+  # If true, Loki would reject events that were spooled for a week, and they would be lost.
   reject_old_samples: false
   max_line_size: 1MB

@@ -1,4 +1,4 @@
-# Prometheus for gossipd: scrapes the nodes and watches the rules beside this file.
+# Prometheus for gossipd: scrapes the nodes and evaluates the alert rules in this directory.
 #
 #     python gossipd.py --set http.listen=:5101
 #     prometheus --config.file config/collectors/prometheus.yml --storage.tsdb.path /tmp/prometheus \
