@@ -52,29 +52,29 @@ _COMMAND_TIMEOUT_S = 60.0
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
 _OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
 _EPILOG = """\
-These templates come with gossipd: {}.
+Bundled templates: {}.
 
-A template of your own is written in Jinja, as docs/DISCOVERY.md shows. It gets:
+Custom templates are written in Jinja; see docs/DISCOVERY.md. Template variables:
 
-  members                     the live members, by address; with --tag only those that have it
-  dead                        those that died or left
-  node                        the node that is asked
-  other_lines                 what the file has outside the lines "# gossipd: begin" to "# gossipd: end"
+  members                     the live members, sorted by address and filtered by --tag
+  dead                        the members that died or left
+  node                        the node being queried
+  other_lines                 the output file's text outside "# gossipd: begin" to "# gossipd: end"
 
-and each member has:
+Attributes of a member:
 
-  name, tags, state           what it says of itself; without a name, `name` is its address
-  address, host, port         where it gossips or, after `at_port`, where it serves
-  health                      ok, or suspect while it doesn't answer; of the dead, why they are gone
-  ill                         why it says that its machine should not be used, or nothing
-  hostname                    its name if a host can have it and nobody else does, or one made of its address
+  name, tags, state           as the member announces them; `name` defaults to the address
+  address, host, port         the gossip address or, after `at_port`, the service address
+  health                      ok, or suspect while not responding; for a member in `dead`, the reason
+  ill                         why the member reports its host as unhealthy; empty if healthy
+  hostname                    the name if it is a valid, unique hostname; otherwise derived from the address
 
-These filters choose among them:
+Filters for lists of members:
 
-  tagged(role="web")          those with this tag; tagged("canary") with any value, tagged("zone=") without it
-  at_port("http")             those with a port in the tag `http`, which becomes their address and port
+  tagged(role="web")          members with this tag; tagged("canary"): any value; tagged("zone="): tag absent
+  at_port("http")             members with a port in the tag `http`, which is used in their address and port
 """
-_SOCKET_HELP = "the node's name, port, ip:port or control socket; not needed if you run only one"
+_SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
 
 
 class ExecError(FollowError):
@@ -118,12 +118,26 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     )
     add = parser.add_argument
     add("--template", metavar="FILE", required=True, help="a Jinja2 template, or the name of a bundled one")
-    add("--output", metavar="PATH", required=True, help="the file to write; - only prints the text")
-    add("--exec", metavar="CMD", default="", help='run this after each change, such as "nginx -s reload"')
-    add("--tag", metavar="KEY=VALUE", action="append", default=[], help="only members with it; repeatable")
-    add("--var", metavar="NAME=VALUE", action="append", default=[], help="what a template takes; repeatable")
+    add("--output", metavar="PATH", required=True, help="file to write, or - for standard output")
+    add("--exec", metavar="CMD", default="", help='command to run after each change, e.g. "nginx -s reload"')
+    add(
+        "--tag",
+        metavar="KEY=VALUE",
+        action="append",
+        default=[],
+        help="include only members with this tag; repeatable",
+    )
+    add(
+        "--var", metavar="NAME=VALUE", action="append", default=[], help="set a template variable; repeatable"
+    )
     add("--once", action="store_true", help="write the file once, for scripts and cron")
-    add("--wait-s", metavar="S", type=float, default=1.0, help="write after S quiet seconds (default 1)")
+    add(
+        "--wait-s",
+        metavar="S",
+        type=float,
+        default=1.0,
+        help="write once the members have not changed for S seconds (default 1)",
+    )
     add("--socket", metavar="NODE", help=_SOCKET_HELP)
     args = parser.parse_args(argv)
     for each in args.var:
@@ -136,13 +150,13 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     except ValueError as error:
         parser.error(f"argument --exec: {error}")
     if args.command and shutil.which(args.command[0]) is None:
-        parser.error(f"argument --exec: there is no program {args.command[0]}")
+        parser.error(f"argument --exec: program not found: {args.command[0]}")
     args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
     if args.path is None:
         args.once = True
         args.command = []
     elif os.path.exists(args.path) and not os.path.isfile(args.path):
-        parser.error(f"argument --output: {args.path} is no file")
+        parser.error(f"argument --output: {args.path} is not a regular file")
     return args
 
 
@@ -180,7 +194,7 @@ class Follower:
                 with closing(link) as node:
                     selector = selector or node.address  # reconnect only to the same node
                     if is_disconnected:
-                        _print_status(f"{node.address} is there")
+                        _print_status(f"connected to {node.address}")
                         is_disconnected = False
                     self.follow(node)
                     return
@@ -188,7 +202,7 @@ class Follower:
                 if self._args.once or isinstance(error, AmbiguousNodeError):
                     raise
                 if not is_disconnected:
-                    _print_status(f"{error}; {self._args.output} stays as it is until a node answers")
+                    _print_status(f"{error}; {self._args.output} is left unchanged until a node responds")
                 is_disconnected = True
             sleep(_RECONNECT_INTERVAL_S)
 
@@ -241,7 +255,7 @@ class Follower:
         A node without seeds is ready at once, but may be alone until a peer contacts it. Missing members are
         accepted `_REJOIN_GRACE_S` after the node has found a peer.
         """
-        unchanged = f"{self._args.output} stays as it is"
+        unchanged = f"{self._args.output} is left unchanged"
         if reply.get("incomplete") is not None:
             raise FollowError(f"{node.address} is joining: {reply['incomplete']}; {unchanged}")
         rows = reply["picture"]["rows"]
@@ -251,7 +265,7 @@ class Follower:
             self._grace_until = monotonic() + _REJOIN_GRACE_S
         if missing and monotonic() < self._grace_until:
             members = format_count(len(missing), "member", "members")
-            raise FollowError(f"{node.address} has started again and doesn't know {members} yet; {unchanged}")
+            raise FollowError(f"{node.address} restarted and has not rediscovered {members} yet; {unchanged}")
         self._known = live
 
     def _update(self, view: dict[str, Any]) -> bool:
@@ -268,7 +282,7 @@ class Follower:
         except ExecError as problem:  # the file was still written
             if self._args.once:
                 raise
-            _print_status(f"{self._args.output}: written, but {problem}; tried again at the next change")
+            _print_status(f"{self._args.output}: written, but {problem}; will retry at the next change")
         finally:
             self._is_busy = False
         return True
@@ -296,7 +310,7 @@ class Follower:
         except UnreadableError as error:
             raise FollowError(f"{path}: {error}") from None
         except OSError as error:
-            raise FollowError(f"{self._args.output}: can't be written ({error.strerror or error})") from None
+            raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
         return True
 
 
@@ -355,7 +369,7 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
         # Its output goes to stderr, to keep stdout clean. A separate session shields it from Ctrl-C.
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
     except OSError as error:
-        raise ExecError(f"{command_line} can't run ({error.strerror})") from None
+        raise ExecError(f"{command_line} could not be started ({error.strerror})") from None
     try:
         status = process.wait(timeout_s)
     except subprocess.TimeoutExpired:
@@ -365,4 +379,4 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
     if status:
-        raise ExecError(f"{command_line} ended with status {status}")
+        raise ExecError(f"{command_line} exited with status {status}")

@@ -138,10 +138,10 @@ class Template:
         location = str(self._path)
         message = str(error) or type(error).__name__
         if isinstance(error, jinja2.TemplateNotFound):
-            message = f"there is no {error.name} beside it"
+            message = f"{error.name} was not found in the template's directory"
             if error.name == self._path.name:
                 bundled = ", ".join(list_shipped_directory("templates"))
-                message = f"there is no such file; these come with gossipd: {bundled}"
+                message = f"no such file; the bundled templates are: {bundled}"
         if isinstance(error, jinja2.TemplateSyntaxError):
             location = f"{error.filename or location}:{error.lineno}"
         else:
@@ -176,10 +176,10 @@ def _require_safe(value: object) -> object:
     if isinstance(value, SafeText | int | float | jinja2.Undefined):  # Undefined raises its own error
         return value
     if not isinstance(value, str):
-        raise ValueError(f"found {type(value).__name__} where a text or a number is expected; try `| tojson`")
+        raise ValueError(f"expected a string or a number, found {type(value).__name__}; try `| tojson`")
     if not all(character.isalnum() or character in _SAFE_PUNCTUATION for character in value):
         raise ValueError(
-            f"{printable(value, 100)!r} could mean more than a word there; write it with `| tojson`, or with "
-            "`| safe` if no member chose any of it"
+            f"{printable(value, 100)!r} could inject syntax into the output; use `| tojson`, or "
+            "`| safe` if no part of the value comes from a member"
         )
     return value

@@ -33,7 +33,7 @@ def reject_cross_site(environ: Mapping[str, Any], names: Collection[str]) -> Htt
         return None
     if not _is_allowed_host(host, names):
         name = printable(ascii(_PORT.sub("", host))[1:-1], _NAME_MAX)
-        advice = f"add {name} to http.names" if name else "say by which name"
+        advice = f"add {name} to http.names" if name else "send a Host header"
         return HttpResponse(
             "421 Misdirected Request", f"open this page by an IP address, or {advice}\n".encode()
         )
@@ -42,7 +42,7 @@ def reject_cross_site(environ: Mapping[str, Any], names: Collection[str]) -> Htt
     origin = environ.get("HTTP_ORIGIN", f"http://{host}").partition("://")[2]
     if (site in ("none", "same-origin") or is_link) and origin == host:
         return None
-    return HttpResponse("403 Forbidden", b"another site's page asked for this\n")
+    return HttpResponse("403 Forbidden", b"cross-site requests are not allowed\n")
 
 
 def _is_browser(environ: Mapping[str, Any]) -> bool:

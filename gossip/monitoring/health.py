@@ -73,10 +73,10 @@ class NodeHealth:
     def why_unhealthy(self) -> str | None:
         """Return why the node is unhealthy (a greenlet crashed, or gossip rounds have stalled), or None."""
         if self._node.exit_status:
-            return "a part of this process crashed; look for greenlet_crashed or hub_error in the log"
+            return "an internal task crashed; look for greenlet_crashed or hub_error in the log"
         stall_limit_s = max(_STALL_S_MIN, _STALL_ROUNDS * self._interval_s)
         if self._stalled_s > stall_limit_s and not self._node.stopping.is_set():
-            return f"no round began for {self._stalled_s:g} s; there is one every {self._interval_s:g} s"
+            return f"no gossip round for {self._stalled_s:g} s; expected one every {self._interval_s:g} s"
         return None
 
     def why_not_ready(self) -> str | None:
@@ -95,18 +95,19 @@ class NodeHealth:
         if not is_alone and (problem := self._why_not_joined()):
             return problem
         if not status.is_reachable:
-            return f"no member calls it{self._tls_error or '; `doctor` says what to look at'}"
+            return f"no member connects to this node{self._tls_error or '; run `doctor` to diagnose'}"
         return None
 
     def _why_not_joined(self) -> str | None:
         """Return why the node has not joined through its seeds, or is stopping; otherwise None."""
         if self._node.stopping.is_set():
-            return "it is stopping"
+            return "the node is stopping"
         if self._seeds and self._node.status().members < 2:
             names = format_count(len(self._seeds), "name", "names")
-            return f"it knows no other member yet; node.join has {names}{self._join_error or self._tls_error}"
+            error = self._join_error or self._tls_error
+            return f"the node knows no other member yet; node.join has {names}{error}"
         if self._seeds and self._joined_round is None:
-            return f"none of the members in its snapshot has answered yet{self._tls_error}"
+            return f"no member from the snapshot has responded yet{self._tls_error}"
         return None
 
     def why_incomplete(self) -> str | None:
@@ -132,7 +133,7 @@ class NodeHealth:
             return self.why_incomplete()
         if self._joined_round is not None:
             return self._why_syncing(self._joined_round)
-        alone = f"it knows no other member yet, and waits {_REDISCOVERY_S:g} s for one to call"
+        alone = f"the node knows no other member yet; waiting up to {_REDISCOVERY_S:g} s for one to connect"
         return alone if status.members < 2 else None
 
     def _why_syncing(self, joined_round: int) -> str | None:
@@ -143,4 +144,4 @@ class NodeHealth:
             stats = self._node.stats()
             is_idle = not stats.open_pulls and not stats.pending_probes
             self._is_synced = is_idle or self._node.status().round >= joined_round + _SYNC_ROUNDS
-        return None if self._is_synced else "it still checks the members that it has heard of"
+        return None if self._is_synced else "the node is still probing newly discovered members"

@@ -35,7 +35,7 @@ gossipd {node}
 /healthz  200 if the node is healthy; otherwise 503 and the reason
 /readyz   200 if the node is ready and has joined; otherwise 503 and the reason
 /members  the members as JSON, and those that died or left; /members?state=7 lists only those with state 7
-/sd       the members as targets for Prometheus; /sd?port_tag=metrics&role=api chooses
+/sd       the members as Prometheus targets; filter with /sd?port_tag=metrics&role=api
 """
 
 
@@ -88,7 +88,7 @@ class HttpEndpoints:
         handler = self._routes.get(path)
         if handler is None:
             return _text_response(
-                "404 Not Found", f"no such page: {_sanitize(path)}; there are {', '.join(self._routes)}"
+                "404 Not Found", f"no such page: {_sanitize(path)}; available: {', '.join(self._routes)}"
             )
         if method not in _METHODS:
             refusal = _text_response("405 Method Not Allowed", f"{_sanitize(method)}: expected GET or HEAD")
@@ -117,7 +117,7 @@ class HttpEndpoints:
         state = params.pop("state", "")
         if params or (query and state not in tuple("0123456789")):
             return _text_response(
-                "400 Bad Request", f"?{_sanitize(query)}: expected nothing, or ?state= and one digit"
+                "400 Bad Request", f"?{_sanitize(query)}: expected no query, or ?state= and one digit"
             )
         everyone = [*self._node.members(), *filter_former_members(self._node.blacklist())]
         members = [view for view in everyone if not state or view.entry.state == int(state)]
@@ -138,7 +138,7 @@ class HttpEndpoints:
             params = parse_qsl(query, keep_blank_values=True, strict_parsing=True, max_num_fields=_FIELDS_MAX)
         except ValueError:
             return _text_response(
-                "400 Bad Request", f"?{_sanitize(query)}: expected TAG=VALUE, several with & between"
+                "400 Bad Request", f"?{_sanitize(query)}: expected TAG=VALUE pairs separated by &"
             )
         tags = dict(params)
         if len(tags) < len(params):
@@ -153,7 +153,7 @@ class HttpEndpoints:
             for name, value in tags.items():
                 if two := split_at_second_tag(value):  # two filters joined by something other than &
                     both = f"?{_sanitize(name)}={_sanitize(two[0])}&{_sanitize(two[1])}"
-                    problem = f"?{_sanitize(query)}: no member has this tag; two are written {both}"
+                    problem = f"?{_sanitize(query)}: no member has this tag; for two tags, write {both}"
                     return _text_response("400 Bad Request", problem)
         groups = []
         for view in in_slices(filter_usable(chosen)):

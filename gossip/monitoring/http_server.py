@@ -194,7 +194,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
 
     def write(self, data: bytes) -> None:
         """Send one chunk. For a stream, raises TimeoutError if the client does not read it in time."""
-        too_slow = TimeoutError(errno.ETIMEDOUT, "the browser doesn't read")  # gevent needs an errno
+        too_slow = TimeoutError(errno.ETIMEDOUT, "the client is not reading")  # gevent needs an errno
         with Timeout(self.server.timeout_s if self._is_streaming else None, too_slow):
             super().write(data)
 

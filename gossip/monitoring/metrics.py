@@ -106,58 +106,62 @@ _LOOP_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5)
 
 _EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.MemberAdded, "members_added", "Nodes admitted as members."),
-    (ev.EntryRefreshed, "entries_restamped", "New timestamps of members whose state stayed the same."),
-    (ev.OwnStateSet, "own_states_set", "States that the user set."),
-    (ev.OwnEntryRefuted, "refutations", "New timestamps for this node, to beat a wrong entry about it."),
-    (ev.NoInboundConnections, "not_called", "Times that members had not called this node for a while."),
+    (ev.EntryRefreshed, "entries_restamped", "Member records refreshed without a state change."),
+    (ev.OwnStateSet, "own_states_set", "Times the user set this node's state."),
+    (ev.OwnEntryRefuted, "refutations", "False entries about this node that it refuted."),
+    (ev.NoInboundConnections, "not_called", "Times no member had connected to this node for a while."),
     (
         ev.PartitionDetected,
         "cut_offs",
-        "Times that this node lost several members at once and heard from nobody.",
+        "Times this node was partitioned: it lost several members at once and received nothing.",
     ),
-    (ev.PartitionHealed, "reunions", "Times that it heard from the others again."),
-    (ev.ClockSkewed, "clock_refusals", "Times that others refused this node's words because of its clock."),
-    (ev.ClockJumped, "clock_jumps", "New timestamps for this node, because the old one was too far ahead."),
-    (ev.CandidateDiscovered, "candidates_heard", "Unknown addresses from peers, to be checked."),
-    (ev.HintReceived, "hints_heard", "Newer entries about members from other peers, to be checked."),
-    (ev.HintDisproved, "hints_disproved", "Hints that the member itself disproved: false or outdated."),
-    (ev.SuspicionReceived, "suspicions_heard", "Members that a peer couldn't reach, to be checked."),
-    (ev.StreamOpened, "streams_opened", "Streams that this node or a member opened."),
+    (ev.PartitionHealed, "reunions", "Times this node recovered from a partition."),
+    (ev.ClockSkewed, "clock_refusals", "Times peers rejected this node's records due to clock skew."),
+    (ev.ClockJumped, "clock_jumps", "Times this node reset a timestamp that was too far in the future."),
+    (ev.CandidateDiscovered, "candidates_heard", "Unknown addresses reported by peers, to be probed."),
+    (ev.HintReceived, "hints_heard", "Unverified newer entries about members, received from peers."),
+    (ev.HintDisproved, "hints_disproved", "Hints that a direct probe showed to be false or outdated."),
+    (ev.SuspicionReceived, "suspicions_heard", "Reports that a peer could not reach a member."),
+    (ev.StreamOpened, "streams_opened", "Streams opened, inbound and outbound."),
     (ev.StreamEnded, "streams_ended", "Streams that ended."),
     (ev.MemberDescribed, "descriptions", "Changes of a member's name or tags."),
-    (ev.NameConflict, "names_shared", "Pairs of members with the same name."),
-    (ev.KeyChanged, "keys_changed", "Members that sign with another key since a restart."),
-    (ev.MemberUnreachable, "unreachable", "Members that lived, but couldn't be called from here."),
-    (ev.MemberFlapping, "became_unsteady", "Members that died or came back three times within five minutes."),
-    (ev.MemberUnhealthy, "became_ill", "Times that a node said that its machine should not be used."),
-    (ev.MemberHealthy, "became_well", "Times that one could be used again."),
-    (ev.MemberStable, "became_steady", "Unsteady members that have not changed for a while."),
-    (ev.UserEventReceived, "user_events", "Events that users sent to nodes such as this one."),
-    (ev.AlertNoticeReceived, "notifier_events", "What nodes said of messages that they sent to people."),
-    (ev.QueryReceived, "questions", "Questions that users asked this node."),
-    (ev.JoinFailed, "joins_failed", "Names in `node.join` that led to no member, once for each reason."),
-    (ev.JoinRecovered, "joins_answered", "Names in `node.join` that led to a member after a failure."),
-    (ev.ClusterMismatch, "cluster_mismatches", "Peers of another cluster, at most once a minute for each."),
-    (ev.PeerDistrusted, "peers_distrusted", "Peers whose hints the node ignores for a while."),
-    (ev.MemberSuspected, "suspects", "Failed pulls from members that led to another check."),
+    (ev.NameConflict, "names_shared", "Name conflicts between two members."),
+    (ev.KeyChanged, "keys_changed", "Members that restarted with a different signing key."),
+    (ev.MemberUnreachable, "unreachable", "Times a live member was not directly reachable from this node."),
+    (ev.MemberFlapping, "became_unsteady", "Times a member began flapping: 3 status changes in 5 minutes."),
+    (ev.MemberUnhealthy, "became_ill", "Times a node reported its host as unhealthy."),
+    (ev.MemberHealthy, "became_well", "Times a node reported its host as healthy again."),
+    (ev.MemberStable, "became_steady", "Times a member stopped flapping."),
+    (ev.UserEventReceived, "user_events", "User events received by this node."),
+    (ev.AlertNoticeReceived, "notifier_events", "Notices received about alerts that nodes have sent."),
+    (ev.QueryReceived, "questions", "User queries received by this node."),
+    (ev.JoinFailed, "joins_failed", "Failures to join through a `node.join` entry, once per reason."),
+    (ev.JoinRecovered, "joins_answered", "Entries in `node.join` that succeeded after a failure."),
+    (
+        ev.ClusterMismatch,
+        "cluster_mismatches",
+        "Contacts with another cluster, at most one per peer per minute.",
+    ),
+    (ev.PeerDistrusted, "peers_distrusted", "Times this node began ignoring a peer's hints."),
+    (ev.MemberSuspected, "suspects", "Failed pulls from members that triggered another probe."),
     (
         ev.SuspicionCleared,
         "suspects_cleared",
-        "Suspect members that answered or gave a sign of life after all.",
+        "Suspicions cleared by a reply or an ack from the member.",
     ),
     (ev.RetryFailed, "retries_failed", "Retries of blacklisted nodes that failed."),
-    (ev.MemberRejoined, "forgiven", "Blacklisted nodes that answered a retry and are members again."),
-    (ev.MemberForgotten, "forgotten", "Nodes that were blacklisted for so long that they were forgotten."),
+    (ev.MemberRejoined, "forgiven", "Blacklisted nodes that answered a retry and rejoined."),
+    (ev.MemberForgotten, "forgotten", "Blacklisted nodes whose tombstones expired."),
     (ev.MemberExcluded, "exclusions", "Nodes forgotten because a change of `gossip.allow` excludes them."),
     (ev.MemberBlocked, "blocks", "Addresses that the user blocked."),
-    (ev.MemberUnblocked, "unblocks", "Addresses that the user took off the blacklist."),
-    (ev.HookFinished, "hooks_finished", "Programs of hooks that ran."),
-    (ev.HookFailed, "hooks_failed", "Programs of hooks that failed, didn't start or took too long."),
-    (ev.HookSkipped, "hooks_skipped", "Events on which a hook's program didn't run."),
-    (ev.AlertSent, "messages_sent", "Messages about outages that this node sent to people."),
-    (ev.AlertFailed, "messages_failed", "Messages about outages that this node couldn't send."),
-    (ev.SettingChanged, "settings_changed", "Settings that changed while the node ran."),
-    (ev.AdversarySet, "adversary_switches", "How often adversarial gossip was switched on or off."),
+    (ev.MemberUnblocked, "unblocks", "Addresses that the user removed from the blacklist."),
+    (ev.HookFinished, "hooks_finished", "Hook runs that finished."),
+    (ev.HookFailed, "hooks_failed", "Hook runs that failed, could not start or timed out."),
+    (ev.HookSkipped, "hooks_skipped", "Events for which a hook was skipped."),
+    (ev.AlertSent, "messages_sent", "Alerts that this node sent."),
+    (ev.AlertFailed, "messages_failed", "Alerts that this node failed to send."),
+    (ev.SettingChanged, "settings_changed", "Settings changed at runtime."),
+    (ev.AdversarySet, "adversary_switches", "Times adversarial gossip was switched on or off."),
 )
 
 # Events counted with a `reason` label: event class, metric name, help text and all label values.
@@ -165,26 +169,26 @@ _BY_REASON: tuple[tuple[type[ev.Event], str, str, tuple[str, ...]], ...] = (
     (
         ev.CandidateRefused,
         "candidates_refused",
-        "Unknown addresses that weren't admitted.",
+        "Candidate addresses that were not admitted as members.",
         (*REFUSALS, OTHER),
     ),
     (
         ev.MemberBlacklisted,
         "blacklistings",
-        "Nodes that this node blacklisted by itself.",
+        "Nodes that this node blacklisted automatically.",
         (*TOMBSTONE_REASONS, OTHER),
     ),
     (ev.StrikeGiven, "strikes", "Strikes against members.", get_args(ev.StrikeReason)),
     (
         ev.HintIgnored,
         "hints_ignored",
-        "Hints that were not checked, because their source gave false ones before.",
+        "Hints ignored because their source sent false hints before.",
         get_args(ev.DistrustReason),
     ),
     (
         ev.ClientRefused,
         "callers_refused",
-        "Callers that wanted a stream or asked a question, and whose first line was not acceptable.",
+        "Stream or query connections refused because their first line was invalid.",
         get_args(ev.ClientRejection),
     ),
 )
@@ -201,12 +205,12 @@ class EventMetrics:
         self._series: list[CounterSeries | HistogramSeries] = []
         self.loop_lag = self._histogram(
             "event_loop_lag_seconds",
-            "How late a one-second timer fired; everything else waited as long.",
+            "Event loop lag, measured as the delay of a one-second timer.",
             _LOOP_S,
         )
         self.http_responses = self._counter(
             "http_answers",
-            "Answers of this HTTP server.",
+            "Responses sent by this HTTP server.",
             code=("200", "303", "400", "403", "404", "405", "409", "421", "503", OTHER),
         )
         self._handlers: dict[type[ev.Event], Callable[[Any], None]] = {
@@ -238,15 +242,15 @@ class EventMetrics:
         purposes = tuple(map(str, RequestPurpose))
         pulls = self._counter(
             "pulls",
-            "Pulls that ended, by their purpose and whether the peer answered, or why not.",
+            "Completed pulls, by purpose and result.",
             purpose=purposes,
             result=(ANSWERED, *FAILURES, OTHER),
         )
         durations = self._histogram(
-            "pull_duration_seconds", "How long pulls took.", _PULL_S, result=(ANSWERED, FAILED)
+            "pull_duration_seconds", "Duration of pulls.", _PULL_S, result=(ANSWERED, FAILED)
         )
-        size = self._counter("pull_bytes", "Bytes that pulls read.")
-        lines = self._counter("pull_lines", "Lines that pulls read.")
+        size = self._counter("pull_bytes", "Bytes received by pulls.")
+        lines = self._counter("pull_lines", "Lines received by pulls.")
         taken = self._counter("entries_taken", "Entries that changed this node's table.")
         rejected = self._counter(
             "lines_rejected",
@@ -278,9 +282,9 @@ class EventMetrics:
         changes = self._counter("state_changes", "Changes of a member's state.")
         lag = self._histogram(
             "convergence_lag_seconds",
-            "How old a member's new state was when this node learned it: the clock here minus the entry's "
-            "timestamp. That is up to 1 s too much, because timestamps have whole seconds, and wrong by the "
-            "difference between the clocks. Below 0 counts as 0.",
+            "Age of a member's new state on arrival: the local clock minus the entry's timestamp. "
+            "Overestimated by up to 1 s, because timestamps are whole seconds, and affected by "
+            "clock skew. Negative values count as 0.",
             _LAG_S,
         )
 
@@ -324,10 +328,10 @@ def _reason_label(reason: str) -> str:
 
 # The metrics of each log shipper: type, name and help text. `_shipper_values` has the same order.
 _SHIPPER_METRICS: Final = (
-    (GaugeMetricFamily, "lag_seconds", "Age of the oldest log line that hasn't arrived."),
-    (GaugeMetricFamily, "lag_bytes", "Log bytes that haven't arrived."),
-    (GaugeMetricFamily, "lag_lines", "Log lines that haven't arrived."),
-    (CounterMetricFamily, "lines", "Log lines that arrived."),
+    (GaugeMetricFamily, "lag_seconds", "Age of the oldest undelivered log line."),
+    (GaugeMetricFamily, "lag_bytes", "Log bytes not yet delivered."),
+    (GaugeMetricFamily, "lag_lines", "Log lines not yet delivered."),
+    (CounterMetricFamily, "lines", "Log lines delivered."),
     (CounterMetricFamily, "retries", "Attempts to send log lines after a failure."),
     (CounterMetricFamily, "lines_dropped", "Log lines lost because the spool was full."),
     (CounterMetricFamily, "lines_refused", "Log lines that the collector rejected."),
@@ -365,11 +369,10 @@ class StateMetrics(Struct, frozen=True, eq=False):
         now = self.node.status()
         stats = self.node.stats()
         about = {"node": str(now.own.address), "trust": now.trust, "cluster": settings.node.cluster}
-        yield InfoMetricFamily("gossipd", "Which node this is.", value=about)
+        yield InfoMetricFamily("gossipd", "Identity of this node.", value=about)
         members = GaugeMetricFamily(
             "gossipd_members",
-            "Known nodes by status, this one included. The table has those that are ok or suspect, and no "
-            "others.",
+            "Known nodes by status, including this node. Only ok and suspect nodes are in the table.",
             labels=["status"],
         )
         members.add_metric(["ok"], now.members - stats.suspects)
@@ -379,25 +382,23 @@ class StateMetrics(Struct, frozen=True, eq=False):
         members.add_metric(["unreachable"], 0)  # always 0: unreachable nodes remain members
         yield members
         yield _gauge(
-            "members_unreachable", "Members that live, but that this node can't call.", stats.unreachable
+            "members_unreachable", "Live members that this node cannot reach directly.", stats.unreachable
         )
-        yield _gauge("members_unsteady", "Nodes that come and go all the time.", stats.flapping)
+        yield _gauge("members_unsteady", "Nodes that are flapping.", stats.flapping)
         yield self._dead_since_metric()
-        yield _counter("rounds", "Rounds that began.", now.round)
-        yield _gauge("round_seconds", "The length of a round in the settings.", settings.gossip.interval_s)
+        yield _counter("rounds", "Gossip rounds started.", now.round)
+        yield _gauge("round_seconds", "Configured length of a gossip round.", settings.gossip.interval_s)
         yield _gauge("state", "This node's state, one digit.", now.own.state)
-        yield _gauge("adversarial", "1 while the node lies on purpose.", now.strategy is not None)
+        yield _gauge("adversarial", "1 while adversarial gossip is enabled.", now.strategy is not None)
         yield _gauge(
-            "called", "0 while no member calls this node: perhaps none reaches it.", now.is_reachable
+            "called", "0 while no member connects to this node, which may be unreachable.", now.is_reachable
         )
-        yield _gauge(
-            "cut_off", "1 while this node hears from nobody after it lost several.", now.is_partitioned
-        )
-        yield _gauge("open_pulls", "Pulls that are running.", stats.open_pulls)
-        yield _gauge("streams", "Open streams, of both directions.", stats.streams)
-        yield _gauge("checks_waiting", "Nodes that wait to be checked.", stats.pending_probes)
+        yield _gauge("cut_off", "1 while this node is partitioned from all its peers.", now.is_partitioned)
+        yield _gauge("open_pulls", "Pulls in progress.", stats.open_pulls)
+        yield _gauge("streams", "Open streams, inbound and outbound.", stats.streams)
+        yield _gauge("checks_waiting", "Nodes waiting to be probed.", stats.pending_probes)
         yield _gauge("table_bytes", "The size of the table when it was last served.", stats.table_bytes)
-        yield _gauge("callers", "Callers that are connected now.", stats.clients)
+        yield _gauge("callers", "Clients currently connected.", stats.clients)
         expiry = GaugeMetricFamily(
             "gossipd_tls_certificate_expiry_timestamp_seconds",
             "When this node's certificate expires, in Unix seconds.",
@@ -405,13 +406,13 @@ class StateMetrics(Struct, frozen=True, eq=False):
         if (expires_at := self.certificate_expiry()) is not None:
             expiry.add_metric([], expires_at)
         yield expiry
-        yield _counter("callers_accepted", "Callers that were accepted.", stats.accepted)
+        yield _counter("callers_accepted", "Client connections accepted.", stats.accepted)
 
     def _dead_since_metric(self) -> Metric:
         """Return a gauge with the time of death of each of the most recently failed members."""
         since = GaugeMetricFamily(
             "gossipd_dead_since_timestamp_seconds",
-            f"When this node found a member dead, in Unix seconds, for the latest {MAX_DEAD_IN_METRICS}.",
+            f"When this node declared a member dead, in Unix seconds (latest {MAX_DEAD_IN_METRICS} only).",
             labels=["address", "name"],
         )
         for row in self.node.dead():
@@ -420,10 +421,12 @@ class StateMetrics(Struct, frozen=True, eq=False):
 
     def _process_metrics(self) -> Iterator[Metric]:
         """Yield the metrics about readiness, crashes, persistence, the event loop and lost log lines."""
-        yield _gauge("ready", "1 if /readyz says that the node is ready.", self.is_ready())
-        yield _gauge("crashed", "1 if a bug has stopped a part of the process.", self.node.exit_status != 0)
+        yield _gauge("ready", "1 if /readyz reports the node as ready.", self.is_ready())
+        yield _gauge("crashed", "1 if an internal task has crashed.", self.node.exit_status != 0)
         yield _gauge(
-            "unsaved", "1 while changes can't be saved: a restart undoes them.", self.node.save_error != ""
+            "unsaved",
+            "1 while changes cannot be saved and would be lost on restart.",
+            self.node.save_error != "",
         )
         yield _gauge(
             "event_loop_watchers",

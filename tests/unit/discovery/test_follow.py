@@ -114,15 +114,15 @@ def test_a_node_that_is_still_joining_empties_no_file(
 ) -> None:
     assert bench.show(look(TWO, THREE)) == ["5001,5002,5003"]
     # The node has restarted with seeds, so it reports that it is joining.
-    assert bench.show(look(incomplete="it knows no other member yet")) == ["5001,5002,5003"]
+    assert bench.show(look(incomplete="the node knows no other member yet")) == ["5001,5002,5003"]
     # Without seeds, it is alone until peers connect. It never learns what became of the last member.
     monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 600.0)
     assert bench.show(*[look()] * 3, look(TWO)) == ["5001,5002,5003"] * 4
     shown = capsys.readouterr().err.splitlines()
     assert [line.partition("; ")[0] for line in shown[1:]] == [
-        f"gossipd: {OWN} is joining: it knows no other member yet",
-        f"gossipd: {OWN} has started again and doesn't know 2 members yet",
-        f"gossipd: {OWN} has started again and doesn't know 1 member yet",
+        f"gossipd: {OWN} is joining: the node knows no other member yet",
+        f"gossipd: {OWN} restarted and has not rediscovered 2 members yet",
+        f"gossipd: {OWN} restarted and has not rediscovered 1 member yet",
     ]
     monkeypatch.setattr(follow, "_REJOIN_GRACE_S", 0)
     assert bench.show(look(TWO)) == ["5001,5002"]
@@ -156,9 +156,9 @@ def test_a_command_that_fails_runs_again_at_the_next_change(
     bench = Bench(tmp_path, "--exec", f"sh -c 'echo x >> {tmp_path}/runs; exit 3'")
     bench.show(look(TWO), look(TWO), look(TWO, THREE))
     assert bench.count() == 2
-    assert capsys.readouterr().err.count("ended with status 3; tried again at the next change") == 2
+    assert capsys.readouterr().err.count("exited with status 3; will retry at the next change") == 2
     bench.args.once = True
-    with pytest.raises(ExecError, match="ended with status 3"):
+    with pytest.raises(ExecError, match="exited with status 3"):
         bench.show(look(TWO, dead=[THREE]))
 
 
@@ -228,18 +228,18 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
 def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     bench = Bench(tmp_path, "--output", str(tmp_path / "no" / "out"), "--once")
     node: Any = ScriptedNode([look()], bench.text)
-    with pytest.raises(FollowError, match=r"no/out: can't be written \(No such file or directory\)"):
+    with pytest.raises(FollowError, match=r"no/out: cannot be written \(No such file or directory\)"):
         bench.follower.follow(node)
 
 
 @pytest.mark.parametrize(
     ("args", "error"),
     [
-        (["--exec", "no-such-program -x"], "argument --exec: there is no program no-such-program"),
+        (["--exec", "no-such-program -x"], "argument --exec: program not found: no-such-program"),
         (["--exec", "a 'b"], "argument --exec: No closing quotation"),
         (["--var", "x"], "argument --var: expected NAME=VALUE, got x"),
         (["--wait-s", "nan"], "argument --wait-s: expected 0 to 3600 seconds, got nan"),
-        (["--output", "/"], "argument --output: / is no file"),
+        (["--output", "/"], "argument --output: / is not a regular file"),
     ],
 )
 def test_wrong_usage_is_one_line(args: list[str], error: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -278,7 +278,9 @@ def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
     # The node goes away, and another member with it. It starts again without `node.join`, and is alone.
     held = output.stat().st_ino
     first.kill()
-    wait_until(lambda: "stays as it is until a node answers" in following.stderr, lambda: following.stderr)
+    wait_until(
+        lambda: "is left unchanged until a node responds" in following.stderr, lambda: following.stderr
+    )
     second.kill()
     spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
     wait_until(lambda: "doesn't know 1 member yet" in following.stderr, lambda: following.stderr)

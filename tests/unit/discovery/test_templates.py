@@ -78,7 +78,7 @@ def test_a_tag_ends_no_line_or_word(render: Render, expression: str, value: str)
         + expression
         + " }};\n{% endfor %}\n}"
     )
-    with pytest.raises(TemplateError, match=r"t\.j2:3: .* could mean more than a word there"):
+    with pytest.raises(TemplateError, match=r"t\.j2:3: .* could inject syntax into the output"):
         render(text, member(2, http=value))
 
 
@@ -100,9 +100,9 @@ def test_explicitly_safe_values_are_written(render: Render) -> None:
         ),
         ("a\n{{ nobody }}", r"t\.j2:2: 'nobody' is undefined"),
         ("a\n\n{% if %}", r"t\.j2:3: Expected an expression, got 'end of statement block'"),
-        ("{{ node.tags }}", r"t\.j2:1: found dict where a text or a number is expected; try `\| tojson`"),
+        ("{{ node.tags }}", r"t\.j2:1: expected a string or a number, found dict; try `\| tojson`"),
         ("{{ 1 / 0 }}", r"t\.j2:1: division by zero"),
-        ("\n{% include 'x' %}", r"t\.j2:2: there is no x beside it"),
+        ("\n{% include 'x' %}", r"t\.j2:2: x was not found in the template's directory"),
     ],
 )
 def test_a_mistake_names_file_and_line(render: Render, text: str, problem: str) -> None:

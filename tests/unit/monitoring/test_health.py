@@ -49,7 +49,7 @@ def test_unhealthy_after_three_intervals_without_a_round(interval_s: float, pati
     assert health.why_unhealthy() is None
     health.tick()
     assert health.why_unhealthy() == (
-        f"no round began for {patience_s + 1:g} s; there is one every {interval_s:g} s"
+        f"no gossip round for {patience_s + 1:g} s; expected one every {interval_s:g} s"
     )
     node.round += 1
     health.tick()
@@ -62,15 +62,15 @@ def test_a_node_that_lacks_the_new_secret_says_so() -> None:
     health.handle_event(
         PullFailed(PEER, RequestPurpose.JOIN, 1.0, 0, "tls_other_secret", 1, "another secret: …")
     )
-    told = "none of the members in its snapshot has answered yet: another secret: …"
+    told = "no member from the snapshot has responded yet: another secret: …"
     assert health.why_not_ready() == told
     health.handle_event(ANSWER)
     node.is_called = False
-    assert health.why_not_ready() == "no member calls it; `doctor` says what to look at"
+    assert health.why_not_ready() == "no member connects to this node; run `doctor` to diagnose"
     health.handle_event(
         PullFailed(PEER, RequestPurpose.ROUND, 1.0, 0, "tls_other_secret", 1, "another secret: …")
     )
-    assert health.why_not_ready() == "no member calls it: another secret: …"
+    assert health.why_not_ready() == "no member connects to this node: another secret: …"
 
 
 def test_stopping_node_stays_healthy_without_rounds() -> None:
@@ -99,9 +99,9 @@ def test_node_without_seeds_is_ready_at_once() -> None:
 def test_node_with_seeds_is_ready_once_a_member_replies() -> None:
     node = alone()
     health = NodeHealth(node, settings_with_seeds(str(PEER), "seed.example.org:5001", str(OWN)))
-    assert health.why_not_ready() == "it knows no other member yet; node.join has 2 names"
+    assert health.why_not_ready() == "the node knows no other member yet; node.join has 2 names"
     known, node.others = FakeNodeApi().others, FakeNodeApi().others
-    assert health.why_not_ready() == "none of the members in its snapshot has answered yet"
+    assert health.why_not_ready() == "no member from the snapshot has responded yet"
     health.handle_event(PullFailed(PEER, RequestPurpose.JOIN, 1.0, 0, "refused", 1))
     health.handle_event(HintReceived(PEER, str(OWN), 1, 1))
     health.handle_event(msgspec.structs.replace(ANSWER, against="cluster_mismatch"))
@@ -114,14 +114,14 @@ def test_node_with_seeds_is_ready_once_a_member_replies() -> None:
     node.others = known
     assert health.why_not_ready() is None
     node.stopping.set()
-    assert health.why_not_ready() == "it is stopping"
+    assert health.why_not_ready() == "the node is stopping"
 
 
 def test_node_without_inbound_connections_is_complete_but_not_ready() -> None:
     node = FakeNodeApi()
     node.is_called = False
     health = NodeHealth(node, settings_with_seeds())
-    assert health.why_not_ready() == "no member calls it; `doctor` says what to look at"
+    assert health.why_not_ready() == "no member connects to this node; run `doctor` to diagnose"
     assert health.why_incomplete() is None
 
 
@@ -130,7 +130,7 @@ def test_list_is_incomplete_until_all_candidates_are_probed() -> None:
     health = NodeHealth(node, settings_with_seeds(str(PEER)))
     assert health.why_incomplete() == health.why_not_ready() is not None
     health.handle_event(ANSWER)
-    checks = "it still checks the members that it has heard of"
+    checks = "the node is still probing newly discovered members"
     assert (health.why_not_ready(), health.why_incomplete()) == (None, checks)
     busy = node.fake_stats
     node.fake_stats = replace(busy, open_pulls=1, pending_probes=0)
@@ -161,18 +161,21 @@ def test_list_stays_complete_after_losing_all_peers() -> None:
     assert health.why_not_ready() is not None
     assert health.why_incomplete() is None
     node.stopping.set()
-    assert health.why_incomplete() == "it is stopping"
+    assert health.why_incomplete() == "the node is stopping"
 
 
 def test_restarted_seed_is_not_discoverable_while_alone() -> None:
     node, others = alone(), FakeNodeApi().others
     health = NodeHealth(node, settings_with_seeds(interval_s=3.0))
     node.round = 9
-    assert health.why_not_discoverable() == "it knows no other member yet, and waits 30 s for one to call"
+    assert (
+        health.why_not_discoverable()
+        == "the node knows no other member yet; waiting up to 30 s for one to connect"
+    )
     assert (health.why_not_ready(), health.why_incomplete()) == (None, None)
     node.others = others
     health.handle_event(ANSWER)
-    assert health.why_not_discoverable() == "it still checks the members that it has heard of"
+    assert health.why_not_discoverable() == "the node is still probing newly discovered members"
     node.fake_stats = replace(node.fake_stats, open_pulls=0, pending_probes=0)
     assert health.why_not_discoverable() is None
     node.others = []
@@ -187,7 +190,7 @@ def test_restarted_seed_is_not_discoverable_while_alone() -> None:
 
 def test_a_node_that_is_not_ready_says_why_it_could_not_join() -> None:
     health = NodeHealth(alone(), settings_with_seeds(str(PEER)))
-    none = "it knows no other member yet; node.join has 1 name"
+    none = "the node knows no other member yet; node.join has 1 name"
     health.handle_event(JoinFailed(str(PEER), "refused"))
     assert health.why_not_ready() == f"{none}: {PEER}: refused"
     health.handle_event(JoinFailed(str(PEER), "cluster_mismatch", "it is of cluster prod"))

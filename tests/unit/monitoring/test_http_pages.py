@@ -105,7 +105,7 @@ def test_members_are_those_of_the_shell() -> None:
 def test_invalid_state_filter_is_rejected_with_advice(query: str) -> None:
     page = Site().get("/members", query)
     assert page.status == "400 Bad Request"
-    assert page.body.endswith(b": expected nothing, or ?state= and one digit\n")
+    assert page.body.endswith(b": expected no query, or ?state= and one digit\n")
     assert page.body.isascii() and len(page.body) < 150
 
 
@@ -163,12 +163,12 @@ def test_tags_choose_targets_and_their_port() -> None:
 @pytest.mark.parametrize(
     ("query", "problem"),
     [
-        ("role", "expected TAG=VALUE, several with & between"),
-        ("&", "expected TAG=VALUE, several with & between"),
-        ("a=1&" * 99, "expected TAG=VALUE, several with & between"),
+        ("role", "expected TAG=VALUE pairs separated by &"),
+        ("&", "expected TAG=VALUE pairs separated by &"),
+        ("a=1&" * 99, "expected TAG=VALUE pairs separated by &"),
         ("role=api&role=db", "expected each name once"),
         ("port_tag=", "expected the name of the tag that has the port"),
-        ("role=web,http=8080", "no member has this tag; two are written ?role=web&http=8080"),
+        ("role=web,http=8080", "no member has this tag; for two tags, write ?role=web&http=8080"),
     ],
 )
 def test_invalid_target_filter_is_rejected_with_advice(query: str, problem: str) -> None:

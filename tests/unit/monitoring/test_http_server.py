@@ -256,7 +256,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
     try:
         assert get(port, "/healthz") == (200, b"ok\n")
         status, why = get(port, "/readyz")
-        assert (status, why[:17]) == (503, b"it knows no other")
+        assert (status, why[:23]) == (503, b"the node knows no other")
         assert get(port, "/page/icon.svg")[0] == 421  # no browser sends so few headers
         assert get(port, "/healthz") == (200, b"ok\n")
         assert parse_samples(get(port, "/metrics")[1].decode())["gossipd_ready"] == 0
@@ -284,7 +284,7 @@ def test_a_node_is_watched_over_http(start: StartDaemon) -> None:
         assert found["gossipd_ready"] == 1
 
         node.daemon.stop()
-        assert get(port, "/readyz") == (503, b"it is stopping\n")
+        assert get(port, "/readyz") == (503, b"the node is stopping\n")
         assert get(port, "/healthz") == (200, b"ok\n")
     finally:
         server.close()

@@ -119,7 +119,7 @@ def test_ready_once_listening_and_status_describes_the_cluster(
     one = start(at(port))
     with listening(path) as notifications, informing(one, ServiceManager(path, 0.1), f"{HOST}:{other}"):
         ready = notifications.wait_for("READY", "1")
-        assert "not ready: it knows no other member" in ready["STATUS"]
+        assert "not ready: the node knows no other member" in ready["STATUS"]
         start(at(other), at(port))
         notifications.wait_for("STATUS", "2 members; ready")
         notifications.wait_for("WATCHDOG", "1")
@@ -137,7 +137,7 @@ def test_only_changes_are_sent_without_a_watchdog(start: StartDaemon, tmp_path: 
         service._health.tick()
         service._health.tick(1000)  # as if no round had begun for so long
         service._send(*service._new_status())
-        notifications.wait_for("STATUS", "not ready: no round began for 1000 s")
+        notifications.wait_for("STATUS", "not ready: no gossip round for 1000 s")
         assert len(notifications.messages) == 2
         assert not [message for message in notifications.messages if "WATCHDOG" in message]
 
@@ -147,7 +147,7 @@ def test_unhealthy_node_does_not_feed_the_watchdog(start: StartDaemon, tmp_path:
     with listening(path) as notifications, informing(one, ServiceManager(path, 0.02)):
         notifications.wait_for("WATCHDOG", "1")
         one.daemon.exit_status = 1
-        notifications.wait_for("STATUS", "not ready: a part of this process crashed")
+        notifications.wait_for("STATUS", "not ready: an internal task crashed")
         fed, begun = len(notifications.messages), one.daemon.status().round
         with gevent.Timeout(DEADLINE_S):
             while one.daemon.status().round < begun + 2:  # about ten times the watchdog's
