@@ -5,7 +5,7 @@ Python 3.11. It reads JSON lines from standard input. Each reply is a line of JS
 other output is for the user.
 
 1. The script sends the host's facts (see `HostFacts`).
-2. It serves any number of requests, for `roll`, `inventory` and `secret --replace`:
+2. It serves any number of requests, for `roll`, `inventory` and `secret --rotate`:
    `{"node", "request"}` is forwarded to a local node's control socket, and `{"new_secret", "over"}` inspects
    or replaces the secret file.
 3. For `install` and `uninstall`, `{"program", "size", "is_package"}` names a copy of gossipd on the host, or
@@ -96,9 +96,7 @@ def choose_staging_dir() -> str:
             ):
                 free_bytes[directory] = stats.f_bavail * stats.f_frsize
     if not free_bytes:
-        sys.exit(
-            f"gossipd: programs can run in none of {', '.join(STAGING_DIRS)}: they are read-only, or noexec"
-        )
+        sys.exit(f"gossipd: cannot run programs in {', '.join(STAGING_DIRS)}: all are read-only or noexec")
     return max(free_bytes, key=lambda directory: free_bytes[directory])
 
 
@@ -169,7 +167,7 @@ def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
     The reply gains `leaves`, which is true if the host is shutting down. If no such node responds, the result
     has `problem` and the systemd `state` of the service instead.
     """
-    problem = "no node answers there"
+    problem = "no node is responding on this host"
     for path in control_sockets():
         with suppress(OSError, ValueError, KeyError), socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(REPLY_TIMEOUT_S)
@@ -179,7 +177,7 @@ def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
             if node in ("", address):
                 print(json.dumps({"id": 1, **request}), file=lines, flush=True)
                 return {"leaves": is_shutting_down(), **json.loads(lines.readline())}
-            problem = f"another node is there: {address}"
+            problem = f"a different node is running on this host: {address}"
     state = command_output("systemctl", "show", "--property=ActiveState", "--value", "gossipd").strip()
     return {"problem": problem, "state": state}
 
@@ -231,7 +229,7 @@ def update_secret(new_secret: str, expected_hash: str) -> dict[str, Any]:
     try:
         path = find_secret_file()
     except ValueError:
-        return {"problem": f"{SETTINGS_FILE} can't be read"}
+        return {"problem": f"cannot read {SETTINGS_FILE}"}
     try:
         with open(path, "rb") as file:
             is_utf16 = file.read(2) in (b"\xff\xfe", b"\xfe\xff")  # UTF-16, as PowerShell's `>` writes it
@@ -239,15 +237,15 @@ def update_secret(new_secret: str, expected_hash: str) -> dict[str, Any]:
             text = file.read()
         if new_secret and hash_secret(text) != hash_secret(new_secret):
             if hash_secret(text) != expected_hash:
-                return {"problem": "somebody else is replacing its secret, too", "is_changed": True}
+                return {"problem": "another key rotation is in progress on this host", "is_changed": True}
             replace_file(path, new_secret)
             text = new_secret
     except FileNotFoundError:
-        return {"problem": f"{path} is missing; `gossipd install --secret` closes a node"}
+        return {"problem": f"{path} is missing; secure the node with `gossipd install --secret`"}
     except OSError as error:
         return {"problem": f"{path}: {error.strerror}"}
     except ValueError:
-        return {"problem": f"{path} is no secret"}
+        return {"problem": f"{path} does not contain a valid secret"}
     lines = re.findall(rf"^\s*({SECRET_PREFIX}\S+)", text, re.M)
     return {
         "secrets": {hash_secret(line): int(line.split("-")[2]) for line in lines},
@@ -292,7 +290,7 @@ def install_package(package: str) -> str:
     command += ["-o", "DPkg::Lock::Timeout=600", "-o", f"Dir::Cache::Archives={os.path.dirname(package)}/"]
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C"}
     if shutil.which(command[0]) is None:
-        sys.exit("gossipd: there is no apt-get for a Debian package; leave out --package")
+        sys.exit("gossipd: apt-get is required to install a Debian package; omit --package")
     output = []
     apt = subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment
@@ -300,12 +298,12 @@ def install_package(package: str) -> str:
     for data in apt.stdout or ():
         output.append(data.decode(errors="replace").strip())
         if "lock" in output[-1]:
-            print("waits for another apt", flush=True)
+            print("waiting for the apt lock", flush=True)
     if apt.wait():
         reasons = [line for line in output if " Depends: " in line] or [
             line for line in output if line[:2] == "E:"
         ]
-        sys.exit(f"gossipd: the Debian package can't be installed: {[*reasons, *output][0]}")
+        sys.exit(f"gossipd: cannot install the Debian package: {[*reasons, *output][0]}")
     return glob(PACKAGE_DIR_GLOB)[0]
 
 

@@ -49,7 +49,7 @@ class ProgressBoard:
     def add_hosts(self, names: Sequence[str]) -> None:
         """Add a progress line for each host. `names` must not be empty."""
         with self._lock:
-            self._in_progress |= dict.fromkeys(names, "connects")
+            self._in_progress |= dict.fromkeys(names, "connecting")
             self._column = max(self._column, *(len(name) + 2 for name in names))
             self._draw()
 
@@ -230,9 +230,9 @@ class Fleet:
     def _read_answer(self, name: str, prompt: LoginPrompt) -> str:
         """Show a prompt and return what the user types. Raises UnansweredPromptError if nobody can answer."""
         if not prompt.is_pending():
-            raise UnansweredPromptError("nobody waits for the answer any more")
+            raise UnansweredPromptError("the connection closed before the prompt was answered")
         if not self._may_prompt:
-            raise UnansweredPromptError(f"{prompt.remedy}, or type the same command at a terminal")
+            raise UnansweredPromptError(f"{prompt.remedy}, or run the same command in a terminal")
         *before, last = [printable(line) for line in prompt.text.splitlines() if line.strip()]
         with self.board.paused():
             for line in before:

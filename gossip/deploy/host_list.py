@@ -18,7 +18,7 @@ from gossip.util.formatting import abbreviate
 from gossip.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.util.typos import find_quote_typo
 
-_EXPECTED: Final = "expected HOST, then NAME, KEY=VALUE or nothing, such as: root@10.0.0.7 web-7 role=web"
+_EXPECTED: Final = "expected HOST [NAME] [KEY=VALUE...], such as: root@10.0.0.7 web-7 role=web"
 _TOKEN: Final = re.compile(r"""(?:"[^"]*"|'[^']*'|[“”„][^“”„]*[“”„]|[^\s"'“”„])+\s*""")  # as in a shell
 _QUOTED: Final = re.compile(r""""([^"]*)"|'([^']*)'|[“”„]([^“”„]*)[“”„]""")
 _INVALID_HOST: Final = re.compile(r"-.*|.*[=,;|<>()].*|\W*")
@@ -37,7 +37,7 @@ def hosts_from_args(args: argparse.Namespace) -> list[HostSpec]:
     try:
         listed = parse_host_list(read_text(args.machines, SETTINGS_MAX).splitlines()) if args.machines else []
         if args.machines and not listed:  # an empty list would mean the local host
-            raise ValueError("no machine is in it")
+            raise ValueError("the file lists no hosts")
     except (UnreadableError, ValueError) as error:
         raise ConfigError(f"{abbreviate(args.machines)}: {error}") from None
     known = {spec.destination for spec in listed}
@@ -58,7 +58,7 @@ def parse_host_list(lines: Iterable[str]) -> list[HostSpec]:
         try:
             if host := _parse_host_line(line):
                 if host.destination in hosts:
-                    raise ValueError(f"{abbreviate(host.destination)} is there twice")
+                    raise ValueError(f"{abbreviate(host.destination)} is listed twice")
                 hosts[host.destination] = host
         except (ValueError, ConfigError) as error:
             raise ValueError(f"line {number}: {error}") from None
@@ -83,7 +83,7 @@ def _tokenize(line: str) -> Iterator[str]:
     while position < len(line) and line[position] != "#":
         token = _TOKEN.match(line, position)
         if token is None:
-            raise ValueError(f"{abbreviate(line[position:])}: the other quote is missing")
+            raise ValueError(f"{abbreviate(line[position:])}: missing closing quote")
         yield normalize_text(_QUOTED.sub(lambda quoted: "".join(quoted.groups("")), token[0]))
         position = token.end()
 

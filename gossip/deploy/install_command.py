@@ -41,13 +41,13 @@ _LOCAL_OPTIONS: Final = ("machines", "package", "secret")  # local files: never 
 _PACKAGE_NAME: Final = re.compile(r"(.*/)?gossipd_[^_/]+_\w+\.deb")
 # The result line for each outcome of `local_install`. Without an outcome, the host's last line is shown.
 _OUTCOME_TEXTS: Final = {
-    local_install.MEMBER: "a member",
-    local_install.ALONE: "runs, and knows no other member yet; --join leads to one",
+    local_install.MEMBER: "joined the cluster",
+    local_install.ALONE: "running, but has no peers yet; use --join to join a cluster",
     local_install.NO_SYSTEMD: (
-        "systemd isn't running there; `gossipd install` says there how to start the node"
+        "systemd is not running; run `gossipd install` on that host to see how to start the node"
     ),
     local_install.REMOVED: "removed",
-    local_install.PACKAGE_STAYS: "removed, but the Debian package stays; `apt remove gossipd` removes it",
+    local_install.PACKAGE_STAYS: "removed, except for the Debian package; run `apt remove gossipd`",
 }
 _SEED_WAIT_S: Final = 5.0  # how long to wait for slower hosts that could serve as seeds
 _POLL_INTERVAL_S: Final = 0.1
@@ -60,29 +60,30 @@ def install(argv: Sequence[str]) -> int:
     """Run `gossipd install` and return the exit status. Raises ConfigError for invalid input."""
     parser = CommandLineParser(
         prog="gossipd.py install",
-        description="Run a node as a service, on this machine or by ssh. Run again, it changes what differs.",
-        epilog="docs/OPERATIONS.md has more.",
+        description="Install gossipd as a systemd service, on this host or over SSH. "
+        "Running the command again changes only what differs.",
+        epilog="See docs/DEPLOYMENT.md for details.",
     )
     add = parser.add_argument
     _add_common_arguments(parser)
-    add("--package", metavar="FILE", help="bring them this Debian package, from `make deb`")
-    add("--secret", metavar="FILE", help="the cluster's secret, or a pass; it is copied")
-    add("--listen", metavar="ADDR", help="an address of this machine that the others reach: 10.0.0.7:5001")
-    add("--join", metavar="ADDR", action="append", default=[], help="a member to join; repeatable")
-    add("--name", metavar="NAME", help="what people call this node")
-    add("--tag", metavar="KEY=VALUE", action="append", default=[], help="what else it says about itself")
-    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="a setting; repeatable")
+    add("--package", metavar="FILE", help="install this Debian package (from `make deb`) on the hosts")
+    add("--secret", metavar="FILE", help="cluster secret or pass (node certificate) to copy to the hosts")
+    add("--listen", metavar="ADDR", help="address at which peers reach this host, such as 10.0.0.7:5001")
+    add("--join", metavar="ADDR", action="append", default=[], help="address of a member to join; repeatable")
+    add("--name", metavar="NAME", help="node name (default: the hostname)")
+    add("--tag", metavar="KEY=VALUE", action="append", default=[], help="tag for the node; repeatable")
+    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="set a setting; repeatable")
     add("--at-first", action="append", default=[], help=argparse.SUPPRESS)  # --set, for a new file only
     # The phase of securing a running cluster; see `_install_remotely`.
     add("--close", choices=[*TLS_MODE_BY_PHASE], help=argparse.SUPPRESS)
     args = parser.parse_args(argv)
     hosts = hosts_from_args(args)
     if args.package and not (hosts and _PACKAGE_NAME.fullmatch(args.package)):
-        parser.error("--package is a file such as gossipd_VERSION_amd64.deb, for machines that are named")
+        parser.error("--package requires remote hosts and a file named like gossipd_VERSION_amd64.deb")
     if not hosts:
         return _run_locally(local_install.install, args)
     if (args.listen or args.name) and len(hosts) > 1:
-        parser.error("--listen and --name are for one machine; a file for --machines has a line for each")
+        parser.error("--listen and --name apply to a single host; set them per host in a --machines file")
     return _install_remotely(hosts, args, _forwarded_options(parser, args))
 
 
@@ -90,10 +91,12 @@ def uninstall(argv: Sequence[str]) -> int:
     """Run `gossipd uninstall` and return the exit status. Raises ConfigError for an invalid host list."""
     parser = CommandLineParser(
         prog="gossipd.py uninstall",
-        description="Stop the service and remove it. Settings, members and the node's key stay.",
+        description="Stop and remove the service. The settings, member list and node key are kept.",
     )
     _add_common_arguments(parser)
-    parser.add_argument("--purge", action="store_true", help="remove these, too, with the user gossipd")
+    parser.add_argument(
+        "--purge", action="store_true", help="also remove the settings, data, logs and the gossipd user"
+    )
     args = parser.parse_args(argv)
     hosts = hosts_from_args(args)
     if not hosts:
@@ -105,10 +108,15 @@ def uninstall(argv: Sequence[str]) -> int:
 def _add_common_arguments(parser: CommandLineParser) -> None:
     """Add the arguments that `install` and `uninstall` share."""
     add = parser.add_argument
-    add("host", nargs="*", metavar="HOST", help="a machine, as ssh takes it, such as root@10.0.0.5")
-    add("--machines", metavar="FILE", help="a file with a line for each: root@10.0.0.7 web-7 role=web")
-    add("--dry-run", action="store_true", help="only say what would be done")
-    add("--root", metavar="DIR", default="/", help="the machine's files, such as an image's")
+    add("host", nargs="*", metavar="HOST", help="SSH destination, such as root@10.0.0.5 (default: this host)")
+    add("--machines", metavar="FILE", help="file with one host per line: root@10.0.0.7 web-7 role=web")
+    add("--dry-run", action="store_true", help="print the planned changes without making them")
+    add(
+        "--root",
+        metavar="DIR",
+        default="/",
+        help="root directory to operate on, such as an image's (default /)",
+    )
 
 
 def _run_locally(
@@ -122,7 +130,7 @@ def _run_locally(
     outcome = ""
     try:
         if target.is_live_system and not (target.is_superuser or args.dry_run):
-            raise DeployError("only root can do that: try sudo")
+            raise DeployError("this command requires root; run it with sudo")
         outcome = command(args, target)
     except DeployError as error:
         # In a remote run, omit the program name: it is that of a temporary copy.
@@ -172,7 +180,7 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
 
     package = Path(expand_path(args.package)) if args.package else None
     if package is not None and not os.path.isfile(package):
-        raise ConfigError(f"{abbreviate(args.package)}: there is no such file")
+        raise ConfigError(f"{abbreviate(args.package)}: no such file")
     secret = read_secret_text(args.secret) or ""
     phase = both
     given = (*args.set, *(arg for host in hosts for arg in host.args))
@@ -180,7 +188,7 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
     installer = RemoteInstaller(hosts, build_args, secret, package, is_dry_run=args.dry_run)
     failed = installer.run()
     if may_secure and installer.has_unsecured_node and not (failed or args.dry_run):
-        print_lines(["All that run have the secret, and still speak plain text, too. That ends now:"])
+        print_lines(["All running nodes have the secret but still accept plain text. Now requiring TLS:"])
         phase = only_tls
         failed = installer.run()
     return failed
@@ -231,7 +239,7 @@ class RemoteInstaller:
         if not self._failed:
             return _DONE
         failed = f"{len(self._failed)} of {len(self._hosts)} failed"
-        print_lines([f"{failed}: mend that, then run the same command again"])
+        print_lines([f"{failed}: fix the errors above, then run the same command again"])
         return _FAILED
 
     def _process_host(self, archive_dir: Path, host: HostSpec) -> None:
@@ -285,7 +293,7 @@ class RemoteInstaller:
             free = facts.free_bytes >> 20
             needs = _REQUIRED_BYTES >> 20
             raise DeployError(f"the disk is full: {free} MiB are free, and gossipd needs {needs}")
-        on_progress("gets the program")
+        on_progress("uploading gossipd")
         remote.upload_program(package or build_archive(facts.suffix, facts.libc, archive_dir))
 
     def _run_on_host(
@@ -297,10 +305,10 @@ class RemoteInstaller:
         args = self._build_args(host, remote.facts, self._choose_seeds(host.destination))
         is_running = remote.facts.is_running
         if is_running:
-            self._fleet.board.update(host.destination, "waits for its turn")
+            self._fleet.board.update(host.destination, "waiting for other hosts to finish")
         with self._restart_lock if is_running else nullcontext():
             if is_running and self._broken_host:
-                raise DeployError(f"runs as before, because {self._broken_host} isn't ready")
+                raise DeployError(f"left unchanged because {self._broken_host} is not ready")
             try:
                 remote.run_program(args, self._secret, on_output)
             except DeployError:

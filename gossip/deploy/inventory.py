@@ -30,8 +30,8 @@ _HOSTNAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*", re.ASCII)  # safe a
 
 def add_node_arguments(parser: CommandLineParser) -> None:
     """Add `--at` and `--socket`, which select the node that supplies the member list."""
-    parser.add_argument("--at", metavar="HOST", default="", help="ask the node there by ssh, not one here")
-    parser.add_argument("--socket", metavar="NODE", help="a node of this machine, if several run here")
+    parser.add_argument("--at", metavar="HOST", default="", help="query the node on HOST over SSH")
+    parser.add_argument("--socket", metavar="NODE", help="local node to query, if this host runs several")
 
 
 def connect_local_node(selector: str | None, *, may_change: bool) -> ControlClient | None:
@@ -63,7 +63,7 @@ def fetch_cluster_view(at: str, socket: str | None, fleet: Fleet) -> dict[str, A
         with closing(node):
             return dict(node.request(do="look")["picture"])
     reply: dict[str, Any] = {}
-    name = at or "this machine"
+    name = at or "this host"
 
     def fetch(destination: str) -> None:
         with closing(fleet.connect(name, destination)) as remote:
@@ -102,12 +102,14 @@ def inventory(argv: Sequence[str]) -> int:
     """Run `gossipd inventory`: print the live members as JSON, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py inventory",
-        description="Print the live members as an inventory for Ansible, with a group for each tag.",
-        epilog="docs/DISCOVERY.md has more.",
+        description="Print the live members as an Ansible inventory, with a group for each tag.",
+        epilog="See docs/DISCOVERY.md for details.",
     )
     add_node_arguments(parser)
-    parser.add_argument("--list", action="store_true", help="as Ansible calls it; it is the same without")
-    parser.add_argument("--host", metavar="NAME", help="as Ansible calls it: only the variables of this one")
+    parser.add_argument(
+        "--list", action="store_true", help="print the whole inventory (the default; for Ansible)"
+    )
+    parser.add_argument("--host", metavar="NAME", help="print only this host's variables (for Ansible)")
     args = parser.parse_args(argv)
     try:
         live, _ = members_from_view(fetch_cluster_view(args.at, args.socket, Fleet(show_progress=False)))

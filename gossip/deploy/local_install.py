@@ -78,17 +78,17 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     for resource in todo:
         is_new = not target.exists(resource.path)
         if args.dry_run:
-            _print_line(f"would {'make' if is_new else 'change'} {_describe_path(resource.path)}")
+            _print_line(f"would {'create' if is_new else 'change'} {_describe_path(resource.path)}")
         else:
             target.apply(resource)
-            _print_line(f"{'made' if is_new else 'changed'} {_describe_path(resource.path)}")
+            _print_line(f"{'created' if is_new else 'changed'} {_describe_path(resource.path)}")
         if args.dry_run and resource.path == layout.SETTINGS_FILE:
             print_lines(f"    {line}" for line in new_settings)
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
     if not (args.close or settings.tls.mode == "require" or settings.gossip.allow):
         option = "--set tls.mode=require" if settings.tls.secret else "--secret"
-        _print_line(f"careful: anybody who can reach this node can join; {option} closes the cluster")
+        _print_line(f"warning: anyone who can reach this node can join; secure the cluster with {option}")
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
     action = layout.service_action(changed, _is_service_running())
@@ -127,8 +127,8 @@ def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_d
 
 def _print_manual_start(location: ProgramLocation, args: argparse.Namespace) -> str:
     """Print the commands that start the node without systemd, and return NO_SYSTEMD."""
-    this = "After the installation, this" if args.dry_run else "This"
-    _print_line(f"systemd isn't running here. {this} starts the node:")
+    advice = "After installing, start" if args.dry_run else "Start"
+    _print_line(f"systemd is not running on this host. {advice} the node with:")
     print_lines(f"    {line}" for line in service.manual_start_commands(location.unit_text()))
     return NO_SYSTEMD
 
@@ -154,7 +154,7 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
     parts = (*layout.UNINSTALL_PATHS, *(layout.PURGE_PATHS if args.purge else ()))
     found = [*_manually_copied_paths(target), *filter(target.exists, parts)]
     if not found:
-        _print_line("gossipd isn't installed here")
+        _print_line("gossipd is not installed")
         return ""
     target.has_begun = not args.dry_run
     has_service = target.is_live_system and service.has_systemd() and not args.dry_run
@@ -169,9 +169,9 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
         run_tool("systemctl", "daemon-reload")
     has_package = target.locate(layout.PACKAGE_DIR).exists()
     if has_package:
-        _print_line("the Debian package stays; `apt remove gossipd` removes it")
+        _print_line("the Debian package is still installed; remove it with `apt remove gossipd`")
     if not args.purge and target.exists(layout.DATA_DIR):
-        _print_line(f"kept {layout.CONFIG_DIR} and {layout.DATA_DIR}; --purge removes them, too")
+        _print_line(f"kept {layout.CONFIG_DIR} and {layout.DATA_DIR}; use --purge to remove them")
     if args.dry_run:
         return ""
     return PACKAGE_STAYS if has_package else REMOVED
@@ -258,8 +258,8 @@ def _system_python(target: InstallTarget) -> Path:
         if os.path.lexists(target.locate(f"{directory}/{name}")):
             return Path(directory, name)
     detail = (
-        f"a service can't use the one in {sys.base_prefix}"
+        f"the service cannot use the Python in {sys.base_prefix}"
         if target.is_live_system
-        else f"not in {target.root}"
+        else f"not found in {target.root}"
     )
     raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {detail}")

@@ -163,9 +163,9 @@ def _download_dependencies(suffix: str, libc: str, directory: Path) -> dict[str,
 
     Raises DeployError.
     """
-    failure = f"packages for its Python ({suffix.strip('.').removesuffix('.so')}) can't be fetched here"
+    failure = f"cannot download packages for the host's Python ({suffix.strip('.').removesuffix('.so')})"
     if find_spec("pip") is None:
-        raise DeployError(f"{failure}: there is no pip")
+        raise DeployError(f"{failure}: pip is not installed locally")
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]
     command += [
         f"--dest={directory}",
@@ -194,7 +194,7 @@ def _pip_platform_options(suffix: str, libc: str) -> list[str]:
     """
     found = _SUFFIX.fullmatch(suffix)
     if found is None:
-        raise DeployError(f"there are no packages for a Python like {printable(suffix, 60)}")
+        raise DeployError(f"no packages are available for the host's Python ({printable(suffix, 60)})")
     minor, processor = found.groups()
     glibc = _GLIBC.fullmatch(libc)
     newest = int(glibc[1]) if glibc else _GLIBC_MINOR_MIN

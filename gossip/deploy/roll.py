@@ -124,9 +124,9 @@ def find_blocker(group: Sequence[Member], batch: Sequence[Member]) -> str:
         if member.health not in LIVE_STATUSES:
             return f"{member.name} is {member.health}"
         if member.ill and not is_manually_drained(member):
-            return f"{member.name} is out of use: {member.ill}"
+            return f"{member.name} is out of service: {member.ill}"
     if len(group) > 1 and all(member.ill for member in others):
-        return "nobody else of the group would be in use"
+        return "no other host in the group would remain in service"
     return ""
 
 
@@ -204,23 +204,23 @@ class _HostUpdate:
         current = {each.id: each for each in (*live, *tombstones)}
         current_group = [current.get(member.id, member) for member in group]
         if not self._args.force and (why := find_blocker(current_group, batch)):
-            raise DeployError(f"not begun, as {why}; --force begins all the same")
+            raise DeployError(f"not started because {why}; use --force to override")
         is_manual = is_manually_drained(current[self.member.id])
         if not is_manual:
             self._change_drain("drain", DRAIN_REASON)
-            self._show_progress("waits for open requests")
+            self._show_progress("waiting for open requests")
             self._fleet.stopped.wait(self._args.settle_s)
         began = time.monotonic()
         boot_id = self._boot_id
         try:
             self._run_user_command()
             self._fleet.stopped.wait(_RECHECK_S)
-            self._wait_until_clear(self._why_unhealthy, self._args.well_s)
+            self._wait_until_clear(self._why_unhealthy, self._args.health_timeout_s)
         finally:
             if self._boot_id != boot_id:
                 self.steps_done[-1] = "rebooted"
         took = f"after {time.monotonic() - began:.0f} s"
-        self.steps_done.append(f"well {took}" if self._has_checks else f"back {took}, without [checks]")
+        self.steps_done.append(f"healthy {took}" if self._has_checks else f"up {took} (no health checks)")
         if is_manual:
             self.steps_done.append("stays drained as before")
             return
@@ -260,7 +260,7 @@ class _HostUpdate:
                 ]
                 is_harmlessly_absent = not verdicts and not is_back
                 if not (pulled["failure"] or "known" in verdicts or is_harmlessly_absent):
-                    return f"{row['name'] or row['address']} doesn't know it yet"
+                    return f"the change has not reached {row['name'] or row['address']} yet"
                 confirmed.add(row["address"])
         return ""
 
@@ -275,15 +275,17 @@ class _HostUpdate:
                 self._output.append(line)
                 self._show_progress(line)
 
-        self._show_progress("runs the command")
+        self._show_progress("running the command")
         boot_id = self._boot_id
         self._status = self._fleet.run_command(self.member.name, self.destination, self._args.line, on_output)
         if self._status:
             with suppress(DeployError):
-                self._wait_until_clear(lambda: self._request(do="look").get("problem", ""), self._args.well_s)
+                self._wait_until_clear(
+                    lambda: self._request(do="look").get("problem", ""), self._args.health_timeout_s
+                )
             if self._boot_id == boot_id:
                 broken = (
-                    ", or the connection broke"
+                    ", or the connection was lost"
                     if self.destination and self._status == SSH_ERROR_STATUS
                     else ""
                 )
@@ -302,7 +304,7 @@ class _HostUpdate:
             failing = [f"{name} fails: {why}" for name, why in results.items() if why is not None]
             if failing or time.monotonic() >= deadline:
                 return "; ".join(failing)
-            self._show_progress("is well so far")
+            self._show_progress("healthy so far")
             if self._fleet.stopped.wait(_RECHECK_S):
                 raise DeployError("interrupted")
 
@@ -323,7 +325,7 @@ class _HostUpdate:
             limit_s = _REBOOT_TIMEOUT_S if self._is_down else within_s
             if time.monotonic() > max(began, self._connected_at) + limit_s or self._fleet.stopped.is_set():
                 raise DeployError(why)
-            self._show_progress(f"waits: {why}")
+            self._show_progress(f"waiting: {why}")
             self._fleet.stopped.wait(_POLL_INTERVAL_S)
 
     def _show_progress(self, activity: str) -> None:
@@ -340,7 +342,9 @@ class _HostUpdate:
         if reply["ok"] or first_line.startswith("{"):
             return first_line
         upgrade_hint = (
-            "its gossipd is too old, and `gossipd install` upgrades it: " if reply["is_misuse"] else ""
+            "gossipd on this host is too old; upgrade it with `gossipd install`: "
+            if reply["is_misuse"]
+            else ""
         )
         raise DeployError(f"{upgrade_hint}{first_line}")
 
@@ -369,7 +373,7 @@ class _HostUpdate:
             raise
         self._is_down = reply.get("leaves", False)
         if "problem" in reply or self._is_down:
-            raise _UnavailableError(reply.get("problem", "it is going down"))
+            raise _UnavailableError(reply.get("problem", "the host is shutting down"))
         return reply
 
 
@@ -378,28 +382,43 @@ def _parse_arguments(argv: Sequence[str]) -> tuple[CommandLineParser, argparse.N
     parser = CommandLineParser(
         prog="gossipd.py roll",
         usage="gossipd.py roll KEY=VALUE|NAME... [options] -- COMMAND...",
-        description="Run a command on one machine after the other. Each is out of use meanwhile.",
-        epilog="docs/OPERATIONS.md has more.",
+        description="Rolling deploy: drain each host in turn, run a command on it, wait for its health "
+        "checks to pass and return it to service. Stops at the first host that fails.",
+        epilog="See docs/ROLLING.md for details.",
     )
     add = parser.add_argument
-    add("group", nargs="+", metavar="KEY=VALUE|NAME", help="the machines with this tag, or of this name")
-    add("--at-once", metavar="N", type=int, default=1, help="so many at the same time (default 1)")
-    add("--from", dest="first", metavar="NAME", help="begin with this one, after a stop")
-    add("--settle-s", metavar="S", type=float, default=5.0, help="for open requests, and for checks (5)")
-    add("--well-s", metavar="S", type=float, default=60.0, help="let it get well for S seconds (default 60)")
-    add("--force", action="store_true", help="begin although others of the group are out of use")
-    add("--dry-run", action="store_true", help="only say whose turn it would be, and whether ssh gets there")
-    add("--json", action="store_true", help="a line of JSON for each machine, for scripts")
+    add("group", nargs="+", metavar="KEY=VALUE|NAME", help="select hosts by tag or by name")
+    add("--at-once", metavar="N", type=int, default=1, help="hosts to update in parallel (default 1)")
+    add("--from", dest="first", metavar="NAME", help="resume a stopped deploy at this host")
+    add(
+        "--settle-s",
+        metavar="S",
+        type=float,
+        default=5.0,
+        help="how long to let open requests finish, and how long health checks must keep passing (default 5)",
+    )
+    add(
+        "--health-timeout-s",
+        metavar="S",
+        type=float,
+        default=60.0,
+        help="how long to wait for a host's health checks to pass (default 60)",
+    )
+    add("--well-s", dest="health_timeout_s", metavar="S", type=float, help="older name of --health-timeout-s")
+    add("--force", action="store_true", help="proceed even if other hosts in the group are out of service")
+    add("--dry-run", action="store_true", help="only print the order of the hosts and check SSH access")
+    add("--json", action="store_true", help="print one line of JSON per host")
     add_node_arguments(parser)
     separator = argv.index("--") if "--" in argv else len(argv)
-    args = parser.parse_args(argv[:separator])
+    # `--h` and `--he` abbreviated `--help` before `--health-timeout-s` made them ambiguous.
+    args = parser.parse_args(["--help" if word in ("--h", "--he") else word for word in argv[:separator]])
     command = argv[separator + 1 :]
     if not "".join(command).strip():
         parser.error("expected -- and a command, as in: roll role=web -- sudo systemctl restart shop")
     if args.at_once < 1:
-        parser.error(f"--at-once is 1 or more, found {args.at_once}")
-    if not (0 <= args.settle_s <= _DAY_S and 0 <= args.well_s <= _DAY_S):
-        parser.error(f"--settle-s and --well-s are from 0 to {_DAY_S} seconds")
+        parser.error(f"--at-once must be at least 1, found {args.at_once}")
+    if not (0 <= args.settle_s <= _DAY_S and 0 <= args.health_timeout_s <= _DAY_S):
+        parser.error(f"--settle-s and --health-timeout-s must be between 0 and {_DAY_S} seconds")
     args.line = command[0] if len(command) == 1 else shlex.join(command)
     return parser, args
 
@@ -425,18 +444,18 @@ def roll(argv: Sequence[str]) -> int:
     skipped = list(takewhile(lambda member: args.first not in (None, member.name, member.id), group))
     if group and skipped == group:
         parser.error(
-            f"--from is one of {join_with_and([member.name for member in group])}, found {args.first}"
+            f"--from must be one of {join_with_and([member.name for member in group])}, found {args.first}"
         )
     todo = [member for member in group[len(skipped) :] if member.health in LIVE_STATUSES]
     if not todo:
-        hint = next(filter(None, map(find_tag_typo, args.group)), "`gossipd members` lists all")
-        parser.error(f"no live member is {' '.join(args.group)}: {hint}")
+        hint = next(filter(None, map(find_tag_typo, args.group)), "run `gossipd members` to list them")
+        parser.error(f"no live member matches {' '.join(args.group)}: {hint}")
     if unknown := [selector for selector in args.group if not select_members(known, [selector])]:
-        print_note(f"no member is {' or '.join(unknown)}")
+        print_note(f"no member matches {' or '.join(unknown)}")
     if args.first and (others := [member.name for member in group if member not in todo]):
-        print_note(f"left out: {join_with_and(others)}")
+        print_note(f"skipping {join_with_and(others)}")
     if not args.force and (why := find_blocker(group, todo[: args.at_once])):
-        print_error(f"not begun, as {why}; --force begins all the same")
+        print_error(f"not started because {why}; use --force to override")
         return _STOPPED
     destinations = ("" if member.host == local_ip else ssh_destination(member, args.at) for member in todo)
     updates = [
@@ -446,7 +465,7 @@ def roll(argv: Sequence[str]) -> int:
     fleet.board.add_hosts([member.name for member in todo])
     fleet.run_parallel(lambda update: update.run(update.preflight), updates)
     if any(each.problem for each in updates):
-        print_error("nothing has been done: mend that first")
+        print_error("no host was changed; fix the errors above first")
         return _STOPPED
     if args.dry_run:
         _print_plan(updates, args)
@@ -464,10 +483,10 @@ def roll(argv: Sequence[str]) -> int:
 def _print_plan(updates: Sequence[_HostUpdate], args: argparse.Namespace) -> None:
     """Print each host's batch number, name and ssh destination, for `--dry-run`."""
     rows = [
-        (str(index // args.at_once + 1), update.member.name, update.destination or "(this machine)")
+        (str(index // args.at_once + 1), update.member.name, update.destination or "(this host)")
         for index, update in enumerate(updates)
     ]
-    print_lines([json.dumps(rows)] if args.json else align_columns([("turn", "machine", "by ssh to"), *rows]))
+    print_lines([json.dumps(rows)] if args.json else align_columns([("batch", "host", "ssh to"), *rows]))
 
 
 def _run_batches(fleet: Fleet, group: Sequence[Member], batches: Sequence[Sequence[_HostUpdate]]) -> int:
@@ -485,7 +504,7 @@ def _run_batches(fleet: Fleet, group: Sequence[Member], batches: Sequence[Sequen
             fleet.abort()
             return
         with fleet.board.paused():
-            print_note("\rNo other machine is begun after this; Ctrl-C again stops at once")  # over the ^C
+            print_note("\rStopping after the current batch; press Ctrl-C again to abort")  # over the ^C
 
     for batch in batches:
         members = [update.member for update in batch]
@@ -507,14 +526,12 @@ def _describe_stop(updates: Sequence[_HostUpdate]) -> str:
     remaining = [each.member.name for each in updates if each.problem or not each.has_begun]
     states = []
     if drained:
-        states.append(f"{join_with_and(drained)} {'stays' if len(drained) == 1 else 'stay'} drained")
+        states.append(f"{join_with_and(drained)} {'remains' if len(drained) == 1 else 'remain'} drained")
     if untouched:
-        states.append(
-            f"{join_with_and(untouched)} still {'runs' if len(untouched) == 1 else 'run'} as before"
-        )
+        states.append(f"{join_with_and(untouched)} {'was' if len(untouched) == 1 else 'were'} not updated")
     sentences = ["Stopped."]
     if states:
         sentences.append(f"{'; '.join(states)}.")
     if remaining:
-        sentences.append(f"Go on with --from {shlex.quote(remaining[0])}.")
+        sentences.append(f"Resume with --from {shlex.quote(remaining[0])}.")
     return " ".join(sentences)

@@ -1,12 +1,13 @@
 """The `gossipd secret` and `gossipd pass` subcommands.
 
-`secret` creates a cluster secret or rotates it, either by hand (`--next`) or over ssh (`--replace`, see
+`secret` creates a cluster secret or rotates it, either by hand (`--next`) or over ssh (`--rotate`, see
 `secret_rotation`). `pass` issues a node certificate from the secret.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 from collections.abc import Sequence
@@ -28,9 +29,9 @@ from gossip.util.formatting import abbreviate
 from gossip.util.terminal import print_lines
 
 _STEPS: Final = {
-    1: "the nodes will accept a new secret besides",
-    2: "they will show themselves by the new one",
-    3: "they will accept only that",
+    1: "nodes will accept the new secret as well as the old one",
+    2: "nodes will authenticate with the new secret",
+    3: "nodes will accept only the new secret",
 }
 
 
@@ -38,36 +39,39 @@ def secret(argv: Sequence[str]) -> int:
     """Run `gossipd secret` and return the exit status. Raises ConfigError for an unusable file."""
     parser = CommandLineParser(
         prog="gossipd.py secret",
-        description="Print a new secret, which closes a cluster: `gossipd.py secret > cluster.secret`.",
-        epilog="Start every node with `--secret cluster.secret`. docs/SECRET.md has more.",
+        description="Generate or rotate the cluster secret, which encrypts and authenticates gossip. "
+        "To create one: `gossipd.py secret > cluster.secret`.",
+        epilog="Start every node with `--secret cluster.secret`. See docs/SECURITY.md for details.",
     )
     add = parser.add_argument
-    add("--replace", metavar="FILE", help="replace the secret in this file and on these machines, by ssh")
-    add("host", nargs="*", metavar="HOST", help="a machine with a node, as ssh takes it")
-    add("--machines", metavar="FILE", help="a file with a line for each, as for `install`")
-    add("--without", metavar="HOST", action="append", default=[], help="lock this one out; repeatable")
+    add("--rotate", metavar="FILE", help="rotate the secret in FILE and on the given hosts, over SSH")
+    add("--replace", dest="rotate", metavar="FILE", help="older name of --rotate")
+    add("host", nargs="*", metavar="HOST", help="SSH destination of a host that runs a node")
+    add("--machines", metavar="FILE", help="file with one host per line, as for `install`")
+    add("--without", metavar="HOST", action="append", default=[], help="lock this host out; repeatable")
     add(
         "--next",
         metavar="FILE",
-        help="take one of the three steps by hand: after each, copy the file to all nodes and `reload` them",
+        help="take the next of three rotation steps by hand; then copy FILE to all nodes and `reload` them",
     )
-    args = parser.parse_args(argv)
-    if args.replace:
+    # `--r` abbreviated `--replace` before `--rotate` made it ambiguous.
+    args = parser.parse_args([re.sub(r"^--r(?==|$)", "--rotate", word) for word in argv])
+    if args.rotate:
         if args.next:
-            parser.error("give either --replace or --next")
+            parser.error("--rotate and --next cannot be used together")
         hosts = [each for each in hosts_from_args(args) if not matches_host(args.without, each.destination)]
         if not hosts:
-            parser.error("expected the machines: `gossipd.py secret --replace cluster.secret web-1 web-2`")
-        return SecretRotation(args.replace).run(hosts, args.without)
+            parser.error("expected hosts, as in `gossipd.py secret --rotate cluster.secret web-1 web-2`")
+        return SecretRotation(args.rotate).run(hosts, args.without)
     if args.host or args.machines or args.without:
-        parser.error("machines are for --replace FILE")
+        parser.error("hosts, --machines and --without require --rotate FILE")
     if args.next is None:
         _print_privately(format_secrets([secret_file.generate_secret()]))
         return 0
     secrets = next_rotation_step(load_secrets(args.next))
     save_secrets(args.next, format_secrets(secrets))
     step = rotation_step_number(secrets)
-    again = "; then do this again" if step < 3 else ", and it is replaced"
+    again = ", then run this command again" if step < 3 else " to complete the rotation"
     advice = f"Copy {abbreviate(args.next)} to all nodes and `reload` them{again}."
     print_lines([f"step {step} of 3: {_STEPS[step]}. {advice}"])
     return 0
@@ -77,16 +81,17 @@ def issue_pass(argv: Sequence[str]) -> int:
     """Run `gossipd pass`: print a node certificate with its key, and return the exit status."""
     parser = CommandLineParser(
         prog="gossipd.py pass",
-        description="Print a pass, with which a node at these addresses can join, but admit nobody.",
-        epilog="On that machine, it takes the place of the secret: `--secret web-7.pass`.",
+        description="Print a pass: a node certificate that lets a node at the given addresses join the "
+        "cluster, but not admit other nodes.",
+        epilog="On that host, use the pass instead of the secret: `--secret web-7.pass`.",
     )
-    parser.add_argument("hosts", nargs="+", metavar="ADDRESS", help="an IP of the machine, or its name")
-    parser.add_argument("--secret", metavar="FILE", help="the cluster's secret")
+    parser.add_argument("hosts", nargs="+", metavar="ADDRESS", help="IP address or DNS name of the host")
+    parser.add_argument("--secret", metavar="FILE", help="file that contains the cluster secret")
     args = parser.parse_args(argv)
     hosts = [_parse_host(text) for text in args.hosts]
     path = args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     if not path:
-        parser.error("expected --secret with the file of the cluster's secret")
+        parser.error("expected --secret FILE with the cluster secret")
     _print_privately(issue_node_certificate(hosts, load_secrets(path)))
     return 0
 

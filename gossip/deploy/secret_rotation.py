@@ -1,4 +1,4 @@
-"""Rotate the cluster secret over ssh without downtime (`gossipd secret --replace`).
+"""Rotate the cluster secret over ssh without downtime (`gossipd secret --rotate`).
 
 Key rotation has three steps, the same as with `--next`:
 
@@ -52,8 +52,8 @@ from gossip.util.terminal import print_lines
 from gossip.util.text_file import SECRET_MAX, UnreadableError, read_text
 
 LOCALHOST: Final = "localhost"  # this host, reached without ssh
-_OR_WITHOUT: Final = "or lock a machine out by --without HOST"
-_HALF_DONE: Final = "Half done, and the old secret still counts"
+_OR_WITHOUT: Final = "or lock a host out with --without HOST"
+_HALF_DONE: Final = "The rotation is incomplete and the old secret is still valid"
 
 
 def load_secrets(file: str) -> Sequence[Secret]:
@@ -61,7 +61,7 @@ def load_secrets(file: str) -> Sequence[Secret]:
     try:
         text = read_text(file, SECRET_MAX)
         if secret_file.PASS_PREFIX in text:
-            raise ValueError("is a pass, which can't admit others")
+            raise ValueError("is a pass, which cannot admit other nodes")
         return parse_secrets(text)
     except (UnreadableError, ValueError) as error:
         raise ConfigError(f"{abbreviate(file)}: {error}; expected the cluster's secret") from None
@@ -110,7 +110,7 @@ class _RotationHost:
             raise DeployError(why)
         if status := self._status():
             if "secrets" not in status:
-                raise DeployError("its gossipd is too old for this; `gossipd install` upgrades it")
+                raise DeployError("gossipd on this host is too old; upgrade it with `gossipd install`")
             self.address = status["address"]
 
     def is_at_step(self, secrets: Sequence[Secret]) -> bool:
@@ -127,10 +127,12 @@ class _RotationHost:
         if self._needs_reload(secrets):
             reply = self.request(do="run", line="reload")
             if reply is not None and not reply["ok"]:
-                raise DeployError(f"its node can't `reload`: {reply['lines'][0]}")
+                raise DeployError(f"`reload` failed: {reply['lines'][0]}")
             if self._needs_reload(secrets):
-                start = "its node reads the secret only at its start: `systemctl restart gossipd`"
-                raise DeployError(f"{start}; or tls.secret has another file, too, which has to go for now")
+                raise DeployError(
+                    "the node did not load the new secret; run `systemctl restart gossipd` if it reads the "
+                    "secret only at startup, or temporarily remove any other file from tls.secret"
+                )
 
     def request(self, **request: Any) -> dict[str, Any] | None:
         """Send a control request to the host's node and return the reply, or None if no node is running.
@@ -141,7 +143,7 @@ class _RotationHost:
         if "problem" not in reply:
             return reply
         if reply["state"] in ("active", "activating", "reloading"):
-            raise DeployError(f"its service is {reply['state']}, but {reply['problem']}")
+            raise DeployError(f"the service is {reply['state']}, but {reply['problem']}")
         return None
 
     def _sync_file(self, text: str, secrets: Sequence[Secret]) -> None:
@@ -172,11 +174,11 @@ class _RotationHost:
         # is just another cluster's, and only a higher number counts as newer.
         first_newer = newest if shares_secret else newest + 1
         if any(other.number >= first_newer for other in others):
-            return "it has a newer secret; go on with the file that has that one"
+            return "this host has a newer secret; continue with the file that contains it"
         if not shares_secret:
             # A host with a pass must not get the secret.
-            new = "a new pass" if self._certificate else "this one"
-            return f"it has another secret; `gossipd install --secret` brings it {new}"
+            new = "a new pass" if self._certificate else "the current one"
+            return f"this host has a different secret; give it {new} with `gossipd install --secret`"
         return ""
 
     def _text_for_step(self, secrets: Sequence[Secret]) -> str:
@@ -205,7 +207,7 @@ class _RotationHost:
 
 
 class SecretRotation:
-    """One run of `gossipd secret --replace`, which starts or resumes the rotation recorded in `file`.
+    """One run of `gossipd secret --rotate`, which starts or resumes the rotation recorded in `file`.
 
     The constructor raises ConfigError unless the file contains a cluster secret.
     """
@@ -232,7 +234,7 @@ class SecretRotation:
             blocker = self._advance(without)
         except (KeyboardInterrupt, ConfigError):
             if self._is_in_progress:
-                print_lines([f"{_HALF_DONE}. The same command goes on with it."])
+                print_lines([f"{_HALF_DONE}. Run the same command to resume."])
             raise
         finally:
             self._fleet.abort()
@@ -241,14 +243,12 @@ class SecretRotation:
             self._fleet.board.finish(
                 host.destination, host.problem or ("" if blocker else f"accepts only {new}")
             )
-        print_lines([blocker or "The old secret is worth nothing any more."])
+        print_lines([blocker or "Rotation complete. The old secret is no longer accepted."])
         if self._was_complete and not blocker:
-            print_lines([f"All machines had the new one before. To replace {new} itself, run this again."])
+            print_lines([f"All hosts already had the new secret. To rotate {new} as well, run this again."])
         if (locked_out := ", ".join([*without, *self._offline_members])) and not blocker:
             install = f"gossipd install --secret {shlex.quote(self._file)} HOST"
-            print_lines(
-                [f"Locked out until they have the new one or a new pass, as by `{install}`: {locked_out}"]
-            )
+            print_lines([f"Locked out until given the new secret or a new pass (`{install}`): {locked_out}"])
         return int(bool(blocker))
 
     def _advance(self, without: Sequence[str]) -> str:
@@ -271,7 +271,7 @@ class SecretRotation:
         )
         if not self._is_in_progress:
             if self._failed_hosts or unlisted:
-                return unlisted or f"Nothing has been changed. Mend that, {_OR_WITHOUT}."
+                return unlisted or f"Nothing has been changed. Fix the errors above, {_OR_WITHOUT}."
             before = self._secrets
             self._save_step(next_rotation_step(before))
             # Concurrent rotations start at the same host, where the compare-and-swap stops all but one.
@@ -279,14 +279,14 @@ class SecretRotation:
             self._run_on_hosts([first], lambda host: host.apply_step(self._secrets))
             if first.has_conflict:
                 self._save_step(before, comment="")
-                return "Nothing has been changed. Go on with the file that has the new secret."
+                return "Nothing has been changed. Continue with the file that contains the new secret."
         while True:
             self._run_on_hosts(self._hosts, lambda host: host.apply_step(self._secrets))
             if self._failed_hosts:
                 self._save_step(self._secrets)  # the step for this host may have overwritten the same file
                 number = rotation_step_number(self._secrets)
                 detail = f"step {number} of 3 is missing on {', '.join(self._failed_hosts)}"
-                return f"{_HALF_DONE}: {detail}. Mend that and run this again, {_OR_WITHOUT}."
+                return f"{_HALF_DONE}: {detail}. Fix the errors above and run this again, {_OR_WITHOUT}."
             if unlisted:
                 return unlisted
             if len(self._secrets) == 1 and not is_exposed:
@@ -302,7 +302,7 @@ class SecretRotation:
         Raises ConfigError if another process has changed the file.
         """
         if load_secrets(self._file) != self._secrets:
-            raise ConfigError(f"{abbreviate(self._file)}: somebody else has changed it meanwhile")
+            raise ConfigError(f"{abbreviate(self._file)}: modified by another process during the rotation")
         save_secrets(self._file, format_secrets(secrets) + comment)
         self._secrets = secrets
         self._is_in_progress = bool(comment)
@@ -313,7 +313,7 @@ class SecretRotation:
         def attempt(host: _RotationHost) -> None:
             host.problem = self._fleet.capture_error(lambda: work(host))
             self._fleet.board.update(
-                host.destination, host.problem or f"has step {rotation_step_number(self._secrets)} of 3"
+                host.destination, host.problem or f"completed step {rotation_step_number(self._secrets)} of 3"
             )
 
         self._fleet.run_parallel(attempt, [each for each in group if not each.problem])
@@ -359,7 +359,7 @@ class SecretRotation:
         consequence = "may still accept the old secret" if is_last else "would be locked out"
         return (
             f"{format_count(len(lost), 'member', 'members')} {consequence}: {names}. "
-            f"Name all machines, and this one as {LOCALHOST}, {_OR_WITHOUT}."
+            f"List every host (this one as {LOCALHOST}), {_OR_WITHOUT}."
         )
 
 

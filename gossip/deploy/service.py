@@ -24,7 +24,7 @@ _UNIT_NAME: Final = "gossipd"
 _SYSTEMD_RUNTIME_DIR: Final = Path("/run/systemd/system")  # as sd_booted(3) says
 # Journal lines that never explain a failure: events, hints and systemd's progress messages.
 _JOURNAL_NOISE: Final = re.compile(
-    r"\{|\s|$|-- |gossipd: careful: |(Start|Stopp|Fail)ed |(Start|Stopp)ing |"
+    r"\{|\s|$|-- |gossipd: (careful|warning): |(Start|Stopp|Fail)ed |(Start|Stopp)ing |"
     r"gossipd\.service: (Main process|Failed with|Scheduled|Consumed|Deactivated)"
 )
 _READY_TIMEOUT_S = 30.0
@@ -56,7 +56,7 @@ def control_service(verb: str) -> None:
         run_tool("systemctl", verb, _UNIT_NAME)
     except DeployError as error:
         drop_ins = _unit_property("DropInPaths")
-        detail = f" (the unit has changes in {drop_ins})" if drop_ins else ""
+        detail = f" (the unit has overrides in {drop_ins})" if drop_ins else ""
         raise DeployError(f"{_last_journal_error() or error}{detail}") from None
 
 
@@ -97,7 +97,7 @@ def wait_ready(
     if the service fails or is not ready within `_READY_TIMEOUT_S`.
     """
     if not settings.http.listen:
-        on_progress("runs; without http.listen, `gossipd doctor` says whether it is a member")
+        on_progress("running; http.listen is not set, so run `gossipd doctor` to check that it joined")
         return None
     deadline = time.monotonic() + _READY_TIMEOUT_S
     why = ""
@@ -106,18 +106,16 @@ def wait_ready(
         if status == 200:
             listed = json.loads(_http_get(settings.http.listen, "/members")[1])
             own, *others = [member for member in listed if member["status"] in LIVE_STATUSES]
-            summary = "is a member" if others else "runs, and knows no other member yet"
+            summary = "joined the cluster" if others else "is running, but has no peers yet"
             on_progress(f"{own['name'] or own['address']} {summary}")
             return len(others)
         if body != why:
             why = body
-            on_progress(f"waits: {why}" if why else "starts")
+            on_progress(f"waiting: {why}" if why else "starting")
         if not status and get_state() == "failed":
-            raise DeployError(
-                _last_journal_error() or "the service has failed; `journalctl -u gossipd` says why"
-            )
+            raise DeployError(_last_journal_error() or "the service failed; see `journalctl -u gossipd`")
         time.sleep(_POLL_INTERVAL_S)
-    raise DeployError(f"not ready: {why or _last_journal_error() or 'it does not answer at http.listen'}")
+    raise DeployError(f"not ready: {why or _last_journal_error() or 'no response at http.listen'}")
 
 
 def _http_get(listen: str, path: str) -> tuple[int, str]:
@@ -151,16 +149,17 @@ def require_no_live_peers(*, was_unsecured: bool) -> None:
     lost = [row["name"] or row["address"] for row in others if row["status"] in LIVE_STATUSES]
     if lost and was_unsecured:
         raise DeployError(
-            f"this cluster is open, and this node would lose {_abbreviate_names(lost)} "
-            "if it alone had a secret. "
-            "`gossipd install --secret FILE HOST...` closes all machines together. By hand, add "
-            "--set tls.mode=prefer on each of them, and then --set tls.mode=require"
+            "this cluster has no secret, so setting one on this node alone would disconnect it from "
+            f"{_abbreviate_names(lost)}. "
+            "Secure all hosts together with `gossipd install --secret FILE HOST...`. To do it by hand, "
+            "install with --set tls.mode=prefer on every host, and then with --set tls.mode=require"
         )
     if lost:
         raise DeployError(
-            f"this cluster has another secret, and this node would lose {_abbreviate_names(lost)}. "
-            "`gossipd secret --replace FILE HOST...` gives all machines a new one; "
-            "--join ADDR moves this one to another cluster"
+            "this cluster uses a different secret, so this node would be disconnected from "
+            f"{_abbreviate_names(lost)}. "
+            "Rotate the secret on all hosts with `gossipd secret --rotate FILE HOST...`, "
+            "or move this node to another cluster with --join ADDR"
         )
 
 
@@ -175,10 +174,10 @@ def wait_for_tls_peers(on_progress: Callable[[str], None]) -> None:
             while plain := _run_json_command(node, "status --json").get("in_plain_text"):
                 if time.monotonic() > deadline:
                     raise DeployError(
-                        f"has the secret, but is still open to all: {_abbreviate_names(plain)} "
-                        "can't speak TLS with it; install it there, too"
+                        f"has the secret but still accepts plain text, because {_abbreviate_names(plain)} "
+                        "cannot connect over TLS; install the secret there too"
                     )
-                on_progress(f"waits for {_abbreviate_names(plain)}")
+                on_progress(f"waiting for {_abbreviate_names(plain)} to use TLS")
                 for address in plain:
                     node.request(do="run", line=f"pull {address}")
                 time.sleep(_TLS_POLL_INTERVAL_S)

@@ -71,7 +71,7 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
     )
     if not (after.get("node.listen") or settings.tls.secret):
         example = f"--listen {detect_own_ip()}:5001"
-        raise ConfigError(f"expected {example}, or another address at which others reach this machine")
+        raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
     was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
     is_other_cluster = not args.join and is_foreign_secret(
         read_secret_text(args.secret), target.read_file(layout.SECRET_FILE)
@@ -82,7 +82,7 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
     changes = [format_setting(key, value) for key, value in after.items() if value != before.get(key)]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]
-        changes.append(f"the node chooses its address at each start; now it would be {address}")
+        changes.append(f"the node detects its address at every start (currently {address})")
     return text, settings, changes
 
 
@@ -182,7 +182,7 @@ def set_toml_values(text: str, values: Mapping[str, object]) -> str:
             _set_value(lines, section, name, json.dumps(value, ensure_ascii=False))
     changed = "".join(f"{line}\n" for line in lines)
     if _try_parse(changed) != wanted:
-        raise UnreadableError(f"can't be changed by a program; set {' and '.join(values)} there by hand")
+        raise UnreadableError(f"cannot be edited automatically; set {' and '.join(values)} there by hand")
     return changed
 
 

@@ -55,7 +55,7 @@ _START_BOOTSTRAP: Final = """
     for p in python3 python3.14 python3.13 python3.12 python3.11 ""; do
         "$p" -I -c "import ssl, sys, tarfile, tomllib" </dev/null >/dev/null 2>&1 && break;
     done;
-    [ "$p" ] || { echo "there is no Python 3.11 or later, such as Debian 12 has"; exit 1; };
+    [ "$p" ] || { echo "Python 3.11 or later is required, as in Debian 12"; exit 1; };
     exec "$p" -I -c "import sys; print(sys.argv[2], flush=True);
         exec(sys.stdin.buffer.read(int(sys.argv[3])))" "$@"
 """
@@ -66,24 +66,24 @@ _RUN_COMMAND: Final = f"""
 _PROMPT: Final = re.compile(r"(?i)(pass(word|phrase|code)|\b(code|otp|pin)\b).*:\s*$|[(\[]y(es)?/n.*$")
 _PROTOCOL_PREFIXES: Final = (_SUDO_MARKER, _READY_MARKER, REPLY_PREFIX)
 SSH_ERROR_STATUS: Final = 255  # ssh itself failed, not the remote command
-_UNKNOWN_KEY: Final = "its host key is unknown here; log in by ssh once, and compare it"
-_NO_PASSWORD: Final = "sudo asks for a password there; log in as root, allow sudo without one (NOPASSWD)"
-_SHARED_PASSWORD_NOTE: Final = "This password is tried on each machine whose sudo asks for it."
+_UNKNOWN_KEY: Final = "unknown host key; log in once with ssh and verify the key"
+_NO_PASSWORD: Final = "sudo requires a password; log in as root, allow passwordless sudo (NOPASSWD)"
+_SHARED_PASSWORD_NOTE: Final = "This password will be tried on every host where sudo asks for one."
 # Prompts that name their host or key, so that the same prompt always has the same answer.
 _CACHEABLE_PROMPT: Final = re.compile(
     r"(?is)The authenticity of .*|Enter passphrase for .*|\S+@\S+(?:'s|\)) password:.*"
 )
 # Error patterns of ssh, sudo and login shells, and the advice shown for each.
 _REMEDIES: Final = {
-    r"ost key for (\S+) has changed": "its host key has changed, as after a new installation; "
-    "if you know why, `ssh-keygen -R '{}'` forgets the old one",
+    r"ost key for (\S+) has changed": "the host key has changed, for example after a reinstall; "
+    "if you expected this, remove the old key with `ssh-keygen -R '{}'`",
     r"Host key verification failed": _UNKNOWN_KEY,
     r"sudo: (?:a password is required|no password was provided)": _NO_PASSWORD,
     r"(\S+) (?:is not in the sudoers file|may not run sudo|is not allowed to execute )": "{} may not use "
-    "sudo there; log in as root, or as a user who may",
-    r"you must have a tty|a terminal is required": "sudo wants a terminal there; "
-    "log in as root, or set `Defaults !requiretty` in its sudoers",
-    r"account is (?:currently )?not available": "this user may not log in there; name another: USER@HOST",
+    "sudo on this host; log in as root or as a user with sudo rights",
+    r"you must have a tty|a terminal is required": "sudo requires a terminal; "
+    "log in as root, or set `Defaults !requiretty` in the host's sudoers",
+    r"account is (?:currently )?not available": "this user may not log in; specify another as USER@HOST",
 }
 
 
@@ -138,7 +138,7 @@ class SshSession:
     ) -> None:
         program = shutil.which("ssh")
         if program is None and destination:
-            raise DeployError("there is no ssh here; install OpenSSH's client")
+            raise DeployError("ssh is not installed; install the OpenSSH client")
         self._on_prompt = on_prompt
         self._on_output = on_output
         self._answers: list[tuple[str, str]] = []
@@ -148,7 +148,7 @@ class SshSession:
         try:
             self._terminal, child_fd = pty.openpty()
         except OSError as error:
-            raise DeployError(f"there is no terminal for ssh here: {error.strerror}") from None
+            raise DeployError(f"cannot allocate a terminal for ssh: {error.strerror}") from None
         termios.tcsetwinsize(child_fd, _TERMINAL_SIZE)
         self._child_terminal = os.fdopen(child_fd, "wb", buffering=0)  # held open to prevent a hangup
         ssh_command = [
@@ -279,7 +279,7 @@ class SshSession:
             if found := re.search(pattern, "\n".join(self._transcript)):
                 return DeployError(remedy.format(*found.groups()))
         return DeployError(
-            self._transcript[-1].removeprefix("gossipd: ") or f"ssh ended with status {status}"
+            self._transcript[-1].removeprefix("gossipd: ") or f"ssh exited with status {status}"
         )
 
 

@@ -235,7 +235,7 @@ def run_tool(*command: str) -> str:
     path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
     program = shutil.which(command[0], path=path)
     if program is None:
-        raise DeployError(f"this machine has no {command[0]}")
+        raise DeployError(f"{command[0]} is not installed on this host")
     result = subprocess.run([program, *command[1:]], stdin=subprocess.DEVNULL, capture_output=True, text=True)
     if result.returncode:
         lines = (result.stderr or result.stdout).strip().splitlines()

@@ -130,8 +130,8 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHos
     setting = "hooks.run=member-join=/usr/local/bin/hook"
     machine.run("cat >/usr/local/bin/hook; chmod +x /usr/local/bin/hook", text=LEAVES_A_PROGRAM)
     made = machine.run(f"gossipd install --secret secret --name web-1 --set {setting}")
-    assert made.endswith("started the service\nweb-1 runs, and knows no other member yet\n")
-    assert machine.run("gossipd install") == "web-1 runs, and knows no other member yet\n"
+    assert made.endswith("started the service\nweb-1 is running, but has no peers yet\n")
+    assert machine.run("gossipd install") == "web-1 is running, but has no peers yet\n"
 
     as_user = "runuser -u www-data --"
     refused = "only gossipd, root and members of the group gossipd can ask"

@@ -126,19 +126,19 @@ def test_no_request_fails_and_a_broken_release_reaches_only_one_host(site: Conta
         assert {answer.split()[0] for answer in answers} == {"200"}, answers
         assert releases(webs) == ["new", "new", "new"] and sum(answers.values()) > 500
 
-        answers = served(site, f"{roll} --well-s 5 -- {RELEASE.format('broken')}", 1)
+        answers = served(site, f"{roll} --health-timeout-s 5 -- {RELEASE.format('broken')}", 1)
         assert {answer.split()[0] for answer in answers} == {"200"}, answers
         assert releases(webs) == ["broken", "new", "new"]
         said = (site.home / "said").read_text()
         assert "web-1  drained, restarted: shop fails: HTTP 500\n" in said
-        assert "web-1 stays drained; web-2 and web-3 still run as before. Go on with --from web-1." in said
+        assert "web-1 remains drained; web-2 and web-3 were not updated. Resume with --from web-1." in said
 
         webs[0].run("echo new >/srv/release")
         webs[0].press_power_button()  # once it is off
         answers = served(site, f"{roll.replace('role=web', 'web-1')} -- sudo systemctl reboot")
         webs[0].wait_booted()
         assert {answer.split()[0] for answer in answers} == {"200"}, answers
-        assert "web-1  drained, rebooted, well after " in (site.home / "said").read_text()
+        assert "web-1  drained, rebooted, healthy after " in (site.home / "said").read_text()
         assert "drained" not in webs[0].run("gossipd members")
 
 

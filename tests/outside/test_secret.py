@@ -10,13 +10,13 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
     with container_hosts(3) as site:
         one, two, guest = site
         hosts = " ".join(f"root@{machine.ip}" for machine in site)
-        replace = f"gossipd secret --replace secret {hosts}"
+        replace = f"gossipd secret --rotate secret {hosts}"
         site.run_as_operator(f"gossipd install {hosts}")
         site.run_as_operator("gossipd secret >secret; cp secret stolen")
         said = one.run(f"gossipd install --secret {one.upload(site.home / 'secret')}", status=1)
-        assert "this cluster is open, and this node would lose m2, m3" in said
+        assert "has no secret, so setting one on this node alone would disconnect it from m2, m3" in said
         said = site.run_as_operator(f"gossipd install --secret secret root@{one.ip} root@{two.ip}", status=1)
-        assert "still open to all: 10.9.0.3:5001 can't speak TLS with it" in said
+        assert "still accepts plain text, because 10.9.0.3:5001 cannot connect over TLS" in said
         site.run_as_operator(f"gossipd install --secret secret {hosts}")
         assert one.run("gossipd members").count(" ok") == 3
         log = one.run("journalctl --output=cat -u gossipd")

@@ -79,7 +79,7 @@ def test_different_hosts_form_a_cluster_and_each_password_is_typed_once(
         assert terminal.wait_exit() == 0, "\n".join(terminal.lines())
         said = terminal.lines()
     assert sum("password for" in line for line in said) == 2
-    assert [line.split()[1:] for line in said[-3:]] == [["a", "member"]] * 3
+    assert [line.split()[1:] for line in said[-3:]] == [["joined", "the", "cluster"]] * 3
     assert bash.run("gossipd call members").count(" ok") == 3
 
 
@@ -88,17 +88,17 @@ def test_different_hosts_form_a_cluster_and_each_password_is_typed_once(
     [
         (
             "changed",
-            "its host key has changed, as after a new installation; if you know why, `ssh-key",
+            "the host key has changed, for example after a reinstall; if you expected this, remove the old",
         ),
-        ("unknown", "its host key is unknown here; log in by ssh once, and compare it, or type the same "),
-        ("nobody@10.9.0.3", "this user may not log in there; name another: USER@HOST"),
+        ("unknown", "unknown host key; log in once with ssh and verify the key, or run the same "),
+        ("nobody@10.9.0.3", "this user may not log in; specify another as USER@HOST"),
         (
             "rita@10.9.0.3",
-            "sudo wants a terminal there; log in as root, or set `Defaults !requiretty` in its ",
+            "sudo requires a terminal; log in as root, or set `Defaults !requiretty` in the host's ",
         ),
         (
             "carl@10.9.0.3",
-            "sudo asks for a password there; log in as root, allow sudo without one (NOPASSWD), or ",
+            "sudo requires a password; log in as root, allow passwordless sudo (NOPASSWD), or ",
         ),
     ],
 )
@@ -125,7 +125,7 @@ def test_user_without_sudo_gets_an_explanation(site: ContainerSite, tmp_path: Pa
         terminal.type("four\r")
         assert terminal.wait_exit() == 1
         assert terminal.lines()[-2].endswith(
-            "eve may not use sudo there; log in as root, or as a user who may"
+            "eve may not use sudo on this host; log in as root or as a user with sudo rights"
         )
 
 
@@ -161,7 +161,7 @@ def test_package_is_uploaded_and_waits_for_a_new_hosts_updates(site: ContainerSi
     with typed(
         site, tmp_path, f"gossipd install --secret secret --package {package} root@{first.ip}"
     ) as terminal:
-        terminal.wait_line(r"root@\S+  waits for another apt")
+        terminal.wait_line(r"root@\S+  waiting for the apt lock")
         first.run("touch /done")
         assert terminal.wait_exit() == 0, "\n".join(terminal.lines())
     assert "install ok installed" in first.run("dpkg-query --show --showformat='${Status}' gossipd")

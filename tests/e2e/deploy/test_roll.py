@@ -14,7 +14,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.deploy.inventory import _ssh_config_for, build_inventory, ssh_destination
-from gossip.deploy.roll import find_blocker, order_by_rack, select_members
+from gossip.deploy.roll import _parse_arguments, find_blocker, order_by_rack, select_members
 from gossip.discovery.members import Member
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, free_ports
 from tests.support.terminal.emulator import Terminal
@@ -73,11 +73,11 @@ def test_a_group_has_all_tags_and_one_of_the_names(words: str, found: str) -> No
     [
         ([member("web-2")], ""),
         ([member("web-2"), member("web-3", "drained: new disk")], ""),
-        ([member("web-3", "drained: new disk")], "nobody else of the group would be in use"),
-        ([member("web-2"), member("web-3", "shop fails: x")], "web-3 is out of use: shop fails: x"),
+        ([member("web-3", "drained: new disk")], "no other host in the group would remain in service"),
+        ([member("web-2"), member("web-3", "shop fails: x")], "web-3 is out of service: shop fails: x"),
         (
             [member("web-2"), member("web-3", "drained: gossipd roll")],
-            "web-3 is out of use: drained",
+            "web-3 is out of service: drained",
         ),
         ([member("web-2"), member("web-3", health="dead")], "web-3 is dead"),
         ([], ""),
@@ -91,7 +91,7 @@ def test_no_host_is_drained_while_others_are_unavailable(others: list[Member], w
 
 def test_draining_a_whole_group_at_once_is_blocked() -> None:
     both = [member("web-1"), member("web-2")]
-    assert find_blocker(both, both) == "nobody else of the group would be in use"
+    assert find_blocker(both, both) == "no other host in the group would remain in service"
 
 
 def test_tags_cannot_inject_code_into_ansible() -> None:
@@ -163,12 +163,12 @@ def ill(node: HeadlessNode, capfd: pytest.CaptureFixture[str]) -> dict[str, str]
 def test_broken_release_reaches_only_one_host(
     webs: list[HeadlessNode], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--well-s=0.1"]
+    roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--health-timeout-s=0.1"]
     assert main([*roll, "--settle-s=2", "--", f"echo restart; touch {tmp_path}/late"]) == 1
     assert capfd.readouterr().out.splitlines() == [
         "web-1  drained, restarted: shop fails: is down",
         "    restart",
-        "Stopped. web-1 stays drained; web-2 and web-3 still run as before. Go on with --from web-1.",
+        "Stopped. web-1 remains drained; web-2 and web-3 were not updated. Resume with --from web-1.",
     ]
     assert main(["call", "drain", "new disk", "--socket", webs[1].address]) == 0
     (tmp_path / "up").touch()
@@ -179,9 +179,9 @@ def test_broken_release_reaches_only_one_host(
     assert "web-3  drained: the command failed with status 7\n" in capfd.readouterr().out
     with pytest.raises(SystemExit):
         main([*roll, "--from", "web-9", "--", "true"])
-    assert "--from is one of web-1, web-2 and web-3, found web-9" in capfd.readouterr().err
+    assert "--from must be one of web-1, web-2 and web-3, found web-9" in capfd.readouterr().err
     assert main(["roll", "web-1", "web-9", *roll[2:], "--dry-run", "--", "true"]) == 0
-    assert capfd.readouterr().err == "no member is web-9\n"
+    assert capfd.readouterr().err == "no member matches web-9\n"
 
 
 # Hosts behind a stand-in for ssh, which runs the command in a shell, on a terminal only with -t.
@@ -231,7 +231,7 @@ def test_one_password_is_enough_and_ctrl_c_finishes_the_current_host(
         terminal.type("right\r")
         terminal.wait_line(rf"{first}  drained, new at ada@{first}")
         terminal.type("\x03")
-        terminal.wait_line("No other machine is begun after this; .*")
+        terminal.wait_line("Stopping after the current batch; .*")
         return terminal
 
     terminal = typed("web-2")
@@ -241,7 +241,7 @@ def test_one_password_is_enough_and_ctrl_c_finishes_the_current_host(
         assert terminal.lines()[-3:] == [
             "web-2  drained: interrupted",
             "    new at ada@web-2",
-            "Stopped. web-2 stays drained; web-3 still runs as before. Go on with --from web-2.",
+            "Stopped. web-2 remains drained; web-3 was not updated. Resume with --from web-2.",
         ]
     finally:
         terminal.close()
@@ -250,9 +250,33 @@ def test_one_password_is_enough_and_ctrl_c_finishes_the_current_host(
         (tmp_path / "go").touch()
         assert terminal.wait_exit() == 130
         said = terminal.lines()
-        assert re.fullmatch(r"web-2  drained, command done, well after \d+ s", said[-3])
-        assert said[-1] == "Stopped. web-3 still runs as before. Go on with --from web-3."
+        assert re.fullmatch(r"web-2  drained, command done, healthy after \d+ s", said[-3])
+        assert said[-1] == "Stopped. web-3 was not updated. Resume with --from web-3."
         assert sum("password for" in line for line in said) == 1
     finally:
         terminal.close()
     assert ill(webs[0], capfd) == {"web-1": None, "web-2": None, "web-3": None}
+
+
+# Options.
+
+
+@pytest.mark.parametrize("option", ["--health-timeout-s", "--hea", "--well-s", "--well", "--w"])
+def test_health_timeout_accepts_both_names_and_their_abbreviations(option: str) -> None:
+    assert _parse_arguments(["web-1", option, "7", "--", "true"])[1].health_timeout_s == 7
+
+
+def test_health_timeout_has_a_default_and_a_range(capsys: pytest.CaptureFixture[str]) -> None:
+    assert _parse_arguments(["web-1", "--", "true"])[1].health_timeout_s == 60
+    with pytest.raises(SystemExit, match="2"):
+        _parse_arguments(["web-1", "--well-s=-1", "--", "true"])
+    assert "--health-timeout-s must be between 0 and 86400 seconds" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("option", ["-h", "--h", "--he", "--hel", "--help"])
+def test_help_and_its_abbreviations_list_both_names(option: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        _parse_arguments([option])
+    text = capsys.readouterr().out
+    assert "\n  --health-timeout-s S" in text and "\n  --well-s S" in text
+    assert _parse_arguments(["web-1", "--", "ls", option])[1].line == f"ls {option}"

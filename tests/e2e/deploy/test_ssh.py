@@ -105,7 +105,7 @@ def test_a_wrong_password_of_sudo_is_asked_for_again(
 
     assert connect_to_host("sh", answer, id="echo 1000", sudo=SUDO).handshake()
     assert asked == [
-        ("This password is tried on each machine whose sudo asks for it.", []),
+        ("This password will be tried on every host where sudo asks for one.", []),
         ("Sorry, try again.", ["wrong"]),
     ]
     with pytest.raises(DeployError, match=r"^sudo: 2 incorrect password attempts$"):
@@ -113,7 +113,7 @@ def test_a_wrong_password_of_sudo_is_asked_for_again(
 
 
 def test_host_without_python_is_reported(connect_to_host: Callable[..., BootstrapSession]) -> None:
-    with pytest.raises(DeployError, match=r"^there is no Python 3\.11 or later, such as Debian 12 has$"):
+    with pytest.raises(DeployError, match=r"^Python 3\.11 or later is required, as in Debian 12$"):
         connect_to_host("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
 
 
@@ -203,7 +203,7 @@ def test_jump_host_prompt_is_shown_once_for_two_hosts(ssh_dir: Path, tmp_path: P
         terminal.wait_line(r"web-\d: Enter passphrase for key .*")
         terminal.type("opensesame\r")
         for name in ("web-1", "web-2"):
-            terminal.wait_line(rf"{name}  gets the program")
+            terminal.wait_line(rf"{name}  uploading gossipd")
         terminal.type("\x03")
         assert terminal.wait_exit() == 130
         asked = [line for line in terminal.lines() if "Are you sure" in line or "Enter passphrase" in line]
@@ -220,8 +220,8 @@ def test_ssh_prompt_is_reported_without_a_terminal(ssh_dir: Path) -> None:
         return done.stdout.splitlines()[0]
 
     assert said() == (
-        "web-1  its host key is unknown here; log in by ssh once, and compare it, "
-        "or type the same command at a terminal"
+        "web-1  unknown host key; log in once with ssh and verify the key, "
+        "or run the same command in a terminal"
     )
     config = ssh_dir / "ssh_config"
     config.write_text(f"StrictHostKeyChecking accept-new\n{config.read_text()}")
@@ -274,9 +274,12 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     assert advice.startswith("3 of 3 failed")
     ended = sorted(line.split("  ")[-1] for line in said)
     if has_begun:
-        assert re.fullmatch(r"runs as before, because web-[12] isn't ready", ended.pop())
+        assert re.fullmatch(r"left unchanged because web-[12] is not ready", ended.pop())
     assert {*ended} == {"not ready: x"}
-    assert sorted(told) == [("web-1", "waits for its turn"), ("web-2", "waits for its turn")]
+    assert sorted(told) == [
+        ("web-1", "waiting for other hosts to finish"),
+        ("web-2", "waiting for other hosts to finish"),
+    ]
 
 
 # The remote command line.
@@ -312,7 +315,7 @@ def test_empty_host_list_does_not_mean_localhost(
     monkeypatch.chdir(tmp_path)
     Path("machines").write_text("# none yet\n")
     assert main(["uninstall", "--purge", "--dry-run", "--machines", "machines"]) == 2
-    assert capsys.readouterr().err == "gossipd: machines: no machine is in it\n"
+    assert capsys.readouterr().err == "gossipd: machines: the file lists no hosts\n"
 
 
 @pytest.mark.parametrize(
@@ -325,10 +328,10 @@ def test_empty_host_list_does_not_mean_localhost(
         ("a log.level=debug tags.role=web", ["--set", "log.level=debug", "--set", "tags.role=web"]),
         ("a log.levl=debug", "unknown setting; did you mean log.level"),
         ("a role=‘web’", "quotes are written"),
-        ("a note=it's", "the other quote is missing"),
-        ("a role=rack b", "expected HOST, then NAME"),
-        ("a,web-1,role=web", "expected HOST, then NAME"),
-        ("<mailto:a@b|a@b>", "expected HOST, then NAME"),
+        ("a note=it's", "missing closing quote"),
+        ("a role=rack b", "expected HOST .NAME. .KEY=VALUE"),
+        ("a,web-1,role=web", "expected HOST .NAME. .KEY=VALUE"),
+        ("<mailto:a@b|a@b>", "expected HOST .NAME. .KEY=VALUE"),
     ],
 )
 def test_host_list_is_parsed_as_intended_or_rejected(line: str, args: list[str] | str) -> None:
@@ -352,7 +355,7 @@ def test_a_program_is_unpacked_where_programs_may_run(monkeypatch: pytest.Monkey
     monkeypatch.setattr(os, "access", lambda *_: True)
     assert bootstrap.choose_staging_dir() == "/var/lib"
     monkeypatch.setattr(bootstrap, "STAGING_DIRS", ("/var/tmp", "/opt"))
-    with pytest.raises(SystemExit, match="read-only, or noexec"):
+    with pytest.raises(SystemExit, match="read-only or noexec"):
         bootstrap.choose_staging_dir()
 
 
@@ -394,7 +397,7 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
     )
     assert apt.stdout is not None
     if not is_fetched:
-        assert apt.stdout.readline() == "waits for another apt\n"
+        assert apt.stdout.readline() == "waiting for the apt lock\n"
         other.communicate(b"\n")
     said, problem = apt.communicate(timeout=60)
     if is_fetched:

@@ -134,7 +134,7 @@ def test_empty_host_gets_everything_a_service_needs(
     planned = run(machine, f"{command} --dry-run", capfd)
     assert len(planned) > 7 and not (machine / "opt").exists()
     made = run(machine, command, capfd)
-    assert [line.replace("would make", "made") for line in planned if line[0] != " "] == made
+    assert [line.replace("would create", "created") for line in planned if line[0] != " "] == made
     assert {line.strip() for line in planned if line[0] == " "} == {
         'node.name = "web-7"',
         "node.join = ['10.0.0.5:5001']",
@@ -179,7 +179,9 @@ def test_half_secured_cluster_is_marked_in_the_settings(
         said = run(machine, f"install --secret {secret} {others}", capfd)
         is_chosen = "tls.mode" in others
         assert (bootstrap.TRANSITION_COMMENT in file.read_text()) is not is_chosen
-        assert any("--set tls.mode=require closes" in line for line in said) is ("--close" not in others)
+        assert any("secure the cluster with --set tls.mode=require" in line for line in said) is (
+            "--close" not in others
+        )
     run(machine, "install --set tls.mode=require", capfd)
     assert bootstrap.TRANSITION_COMMENT not in file.read_text() and load_settings(file).tls.mode == "require"
 
@@ -276,7 +278,7 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
             service.wait_ready(found, said.append, lambda: "failed" if node.poll() is not None else "active")
             == 0
         )
-        assert said[-1] == "web-8 runs, and knows no other member yet"
+        assert said[-1] == "web-8 is running, but has no peers yet"
         node.terminate()
         assert node.wait(DEADLINE_S) == 0
     finally:
@@ -294,7 +296,7 @@ def test_uninstall_keeps_the_data_unless_purging(machine: Path, capfd: pytest.Ca
     assert (machine / layout.SECRET_FILE[1:]).exists()
     assert [path.name for path in by_hand.iterdir()] == ["of-somebody.sh"]
     assert "removed /etc/gossipd" in run(machine, "uninstall --purge", capfd)
-    assert run(machine, "uninstall", capfd) == ["gossipd isn't installed here"]
+    assert run(machine, "uninstall", capfd) == ["gossipd is not installed"]
 
 
 # Several hosts.
@@ -329,7 +331,7 @@ def test_host_list_has_names_tags_and_settings() -> None:
     for line, problem in {
         "-oProxyCommand=x": "expected HOST",
         "a b c": "expected HOST",
-        "a": "there twice",
+        "a": "listed twice",
     }.items():
         with pytest.raises(ValueError, match=f"^line 2: .*{problem}"):
             parse_host_list(["a", line])
@@ -369,13 +371,13 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     }
     said = capfd.readouterr().out
     assert "off       ssh: connect to host off port 22: No route to host\n" in said
-    assert len(re.findall(r"10\.0\.0\.\d  careful: anybody who can reach this node can join", said)) == 2
+    assert len(re.findall(r"10\.0\.0\.\d  warning: anyone who can reach this node can join", said)) == 2
     assert (
         main(["install", "--dry-run", "--listen", "10.0.0.5:5001", "--root", str(machine), "10.0.0.5"]) == 0
     )
-    assert re.match(r"10\.0\.0\.5  would make .*\n    would make .*\n", capfd.readouterr().out), (
+    assert re.match(r"10\.0\.0\.5  would create .*\n    would create .*\n", capfd.readouterr().out), (
         "the whole plan"
     )
     assert main(["install", "--dry-run", "off"]) == 1
-    advice = "1 of 1 failed: mend that, then run the same command again"
+    advice = "1 of 1 failed: fix the errors above, then run the same command again"
     assert capfd.readouterr().out.splitlines()[-1] == advice

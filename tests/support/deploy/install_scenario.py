@@ -57,7 +57,7 @@ def by_ssh(site: ContainerSite) -> Sequence[int]:
     operator.type(f"gossipd install --secret cluster.secret {' '.join(f'root@{each.ip}' for each in twelve)}")
     expect(twelve[0], TWELVE - 2)
     needed = len(operator.typed)
-    print("\nThe one that was off is on, and the other one has room again. The same command again:")
+    print("\nOne host is powered on again and the other has free disk space. Repeating the command:")
     site.lan.heal()
     full.run("rm /full")
     operator.type(operator.typed[-1])
@@ -99,7 +99,7 @@ def main() -> None:
                 table.append(("by hand", *by_hand(site, args.package)))
     except pytest.skip.Exception as missing:
         sys.exit(str(missing))
-    print("\n| commands for | a closed cluster of twelve | the thirteenth machine |\n|---|---|---|")
+    print("\n| commands for | a secured cluster of twelve | the thirteenth host |\n|---|---|---|")
     for way, *counts in table:
         print(f"| {way} | {' | '.join(map(str, counts))} |")
 

@@ -1,4 +1,4 @@
-"""`gossipd secret --replace` with failing fake hosts. `tests/outside/test_secret.py` uses real hosts."""
+"""`gossipd secret --rotate` with failing fake hosts. `tests/outside/test_secret.py` uses real hosts."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class FakeHost:
     def request(self, **order: Any) -> dict[str, Any]:
         self.fails()
         if "node" in order and not self.runs:
-            return {"problem": "no node answers there", "state": "failed"}
+            return {"problem": "no node is responding on this host", "state": "failed"}
         if "node" in order:
             return self._answer(**order["request"])
         with BOOT, pytest.MonkeyPatch.context() as patch:
@@ -118,7 +118,7 @@ def test_rotation_resumes_after_any_failure_and_never_partitions(
 
     for name, there in cluster.items():
         there.fails = lambda name=name: fail(name)  # type: ignore[misc]
-    while main(["secret", "--replace", "secret", *NAMES]):
+    while main(["secret", "--rotate", "secret", *NAMES]):
         off.clear()
     (new,) = parse_secrets(Path("secret").read_text())
     assert new.number == 2 and Path("secret").read_text() == format_secrets([new])
@@ -130,14 +130,14 @@ def test_only_excluded_hosts_are_locked_out(
     cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str]
 ) -> None:
     before = Path("secret").read_text()
-    assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 1
+    assert main(["secret", "--rotate", "secret", "web-1", "web-2"]) == 1
     assert "1 member would be locked out: guest, 10.0.0.2:5001." in capsys.readouterr().out
     cluster["guest"].file.write_text(format_secrets([generate_secret()]))
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
-    assert "guest  it has another secret; " in capsys.readouterr().out
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
+    assert "guest  this host has a different secret; " in capsys.readouterr().out
     assert Path("secret").read_text() == before
-    assert main(["secret", "--replace", "secret", *NAMES, "--without", "ada@guest"]) == 0
-    assert capsys.readouterr().out.endswith("as by `gossipd install --secret secret HOST`: ada@guest\n")
+    assert main(["secret", "--rotate", "secret", *NAMES, "--without", "ada@guest"]) == 0
+    assert capsys.readouterr().out.endswith("(`gossipd install --secret secret HOST`): ada@guest\n")
     assert cluster["web-1"].accepts != cluster["guest"].accepts
 
 
@@ -148,8 +148,8 @@ def test_host_excluded_halfway_does_not_keep_the_new_secret(cluster: dict[str, F
             raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
-    assert main(["secret", "--replace", "secret", *NAMES, "--without", "web-2"]) == 0
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
+    assert main(["secret", "--rotate", "secret", *NAMES, "--without", "web-2"]) == 0
     (new,) = parse_secrets(Path("secret").read_text())
     assert new.number == 3 and cluster["web-1"].accepts == cluster["guest"].accepts == [
         identify_secret(new).text
@@ -164,8 +164,8 @@ def test_an_old_copy_of_the_file_never_brings_back_the_old_secret(
     for there, copy in (([new], [old]), ([old, new], [old]), ([old, new], [old, other])):
         cluster["web-1"].file.write_text(format_secrets(there))
         Path("copy").write_text(format_secrets(copy))
-        assert main(["secret", "--replace", "copy", *NAMES]) == 1
-        assert "web-1  it has a newer secret; " in capsys.readouterr().out
+        assert main(["secret", "--rotate", "copy", *NAMES]) == 1
+        assert "web-1  this host has a newer secret; " in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
@@ -192,15 +192,15 @@ def test_rotation_resumes_from_any_copy_of_the_file_and_never_reverts(
 
     for there in cluster.values():
         there.fails = look
-    assert main(["secret", "--replace", "copy", *NAMES]) == 0
+    assert main(["secret", "--rotate", "copy", *NAMES]) == 0
     assert Path("copy").read_text() == format_secrets(steps[3])
     assert {*map(tuple, (there.accepts for there in cluster.values()))} == {
         (identify_secret(steps[3][0]).text,)
     }
-    assert ("To replace secret 2 (" in capsys.readouterr().out) is (reached == 3)
+    assert ("To rotate secret 2 (" in capsys.readouterr().out) is (reached == 3)
     for there in cluster.values():
         there.fails = lambda: None
-    assert main(["secret", "--replace", "copy", *NAMES]) == 0
+    assert main(["secret", "--rotate", "copy", *NAMES]) == 0
     assert [each.number for each in parse_secrets(Path("copy").read_text())] == [3]
 
 
@@ -213,14 +213,14 @@ def test_host_omitted_in_the_last_step_is_reported_as_accepting_the_old_secret(
             raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
     assert len(cluster["web-2"].accepts) == 2
     capsys.readouterr()
-    assert main(["secret", "--replace", "secret", "web-1", "guest"]) == 1
+    assert main(["secret", "--rotate", "secret", "web-1", "guest"]) == 1
     said = capsys.readouterr().out
     assert "1 member may still accept the old secret: web-2, 10.0.0.1:5001." in said
     cluster["web-2"].fails = lambda: None
-    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert len(cluster["web-2"].accepts) == 1
 
 
@@ -231,9 +231,11 @@ def test_host_with_an_outdated_pass_never_gets_the_secret(
         file.write_text(
             format_secrets([generate_secret(3)]) if file.name == "secret" else Path("secret").read_text()
         )
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
     said = capsys.readouterr().out
-    assert "guest  it has another secret; `gossipd install --secret` brings it a new pass" in said
+    assert (
+        "guest  this host has a different secret; give it a new pass with `gossipd install --secret`" in said
+    )
 
 
 def test_rotation_resumes_from_the_local_nodes_own_file(cluster: dict[str, FakeHost]) -> None:
@@ -244,13 +246,13 @@ def test_rotation_resumes_from_the_local_nodes_own_file(cluster: dict[str, FakeH
             raise DeployError("it is off")
 
     cluster["web-2"].fails = fail
-    assert main(["secret", "--replace", own, *NAMES]) == 1
+    assert main(["secret", "--rotate", own, *NAMES]) == 1
     assert (
         cluster["web-1"].accepts != cluster["web-2"].accepts
         and len(parse_secrets(Path(own).read_text())) == 1
     )
     cluster["web-2"].fails = lambda: None
-    assert main(["secret", "--replace", own, *NAMES]) == 0
+    assert main(["secret", "--rotate", own, *NAMES]) == 0
     assert {each.number for each in parse_secrets(Path(own).read_text())} == {2}
 
 
@@ -268,9 +270,9 @@ def test_one_of_two_concurrent_rotations_changes_nothing(
             first.file.write_text(theirs)
 
     first.fails = fail
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
     said = capsys.readouterr().out
-    assert "web-1  somebody else is replacing its secret, too\nNothing has been changed." in said
+    assert "web-1  another key rotation is in progress on this host\nNothing has been changed." in said
     assert Path("secret").read_text() == before and first.file.read_text() == theirs
     assert len(cluster["web-2"].accepts) == 1
 
@@ -283,8 +285,8 @@ def test_interruption_warns_that_both_secrets_are_valid(
             raise KeyboardInterrupt
 
     cluster["web-2"].fails = interrupt
-    assert main(["secret", "--replace", "secret", *NAMES]) == 130
-    assert capsys.readouterr().out.startswith("Half done, and the old secret still counts.")
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 130
+    assert capsys.readouterr().out.startswith("The rotation is incomplete and the old secret is still valid.")
 
 
 def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
@@ -295,7 +297,7 @@ def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
     there.named = str(there.file)
     there.file.write_text(stale.read_text())
     before = stale.read_text()
-    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert stale.read_text() == before != there.file.read_text() == Path("secret").read_text()
 
 
@@ -303,7 +305,7 @@ def test_windows_encodings_are_accepted_as_by_a_node(cluster: dict[str, FakeHost
     for name, encoding in (("web-1", "utf-16"), ("web-2", "utf-8-sig"), ("guest", "utf-16")):
         file = cluster[name].file
         file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
-    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert {tuple(there.accepts) for there in cluster.values()} == {tuple(cluster["web-1"].accepts)}
 
 
@@ -314,11 +316,11 @@ def test_full_disk_or_missing_secret_is_reported(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(bootstrap, "replace_file", rewrite)
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
     assert f"web-1  {cluster['web-1'].file}: No space left on device\n" in capsys.readouterr().out
     cluster["web-2"].file.unlink()
-    assert main(["secret", "--replace", "secret", *NAMES]) == 1
-    assert "own is missing; `gossipd install --secret` closes a node\n" in capsys.readouterr().out
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
+    assert "own is missing; secure the node with `gossipd install --secret`\n" in capsys.readouterr().out
 
 
 def test_unlisted_dead_member_is_reported_at_the_end(
@@ -326,10 +328,10 @@ def test_unlisted_dead_member_is_reported_at_the_end(
 ) -> None:
     FakeHost.statuses = {"guest": "dead"}
     try:
-        assert main(["secret", "--replace", "secret", "web-1", "web-2"]) == 0
+        assert main(["secret", "--rotate", "secret", "web-1", "web-2"]) == 0
     finally:
         FakeHost.statuses = {}
-    assert capsys.readouterr().out.endswith("as by `gossipd install --secret secret HOST`: guest\n")
+    assert capsys.readouterr().out.endswith("(`gossipd install --secret secret HOST`): guest\n")
 
 
 def test_host_with_a_new_ip_is_not_reported_as_locked_out(
@@ -337,8 +339,8 @@ def test_host_with_a_new_ip_is_not_reported_as_locked_out(
 ) -> None:
     monkeypatch.setattr(FakeHost, "former", ["guest"])
     monkeypatch.setattr(FakeHost, "statuses", {"10.0.0.3:5001": "dead"})
-    assert main(["secret", "--replace", "secret", *NAMES]) == 0
-    assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
+    assert capsys.readouterr().out.endswith("The old secret is no longer accepted.\n")
 
 
 def test_host_with_a_stopped_node_gets_the_secret_and_is_not_locked_out(
@@ -346,15 +348,15 @@ def test_host_with_a_stopped_node_gets_the_secret_and_is_not_locked_out(
 ) -> None:
     cluster["web-2"].runs = False
     monkeypatch.setattr(FakeHost, "statuses", {"web-2": "dead"})
-    assert main(["secret", "--replace", "secret", "web-1", "root@web-2", "guest"]) == 0
-    assert capsys.readouterr().out.endswith("The old secret is worth nothing any more.\n")
+    assert main(["secret", "--rotate", "secret", "web-1", "root@web-2", "guest"]) == 0
+    assert capsys.readouterr().out.endswith("The old secret is no longer accepted.\n")
     assert cluster["web-2"].file.read_text() == Path("secret").read_text()
 
 
 def test_duplicate_secret_in_a_file_counts_once(cluster: dict[str, FakeHost]) -> None:
     (old,) = parse_secrets(Path("secret").read_text())
     Path("secret").write_text(format_secrets([old, old]))
-    assert main(["secret", "--replace", "secret", *NAMES]) == 0
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert [each.number for each in parse_secrets(Path("secret").read_text())] == [2]
 
 
@@ -369,3 +371,21 @@ def test_duplicate_secret_in_a_file_counts_once(cluster: dict[str, FakeHost]) ->
 def test_host_is_excluded_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
     assert matches_host([word], *names)
     assert not matches_host([word], "web-8", "fd00::8", "10.0.1.9")
+
+
+@pytest.mark.parametrize(
+    "option",
+    ["--rotate secret", "--ro secret", "--replace secret", "--re secret", "--r secret", "--r=secret"],
+)
+def test_rotate_accepts_both_names_and_their_abbreviations(
+    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str], option: str
+) -> None:
+    assert main(["secret", *option.split(), *NAMES]) == 0
+    assert capsys.readouterr().out.count("accepts only secret 2 (") == len(NAMES)
+
+
+def test_help_lists_both_names_of_rotate(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main(["secret", "--help"])
+    text = capsys.readouterr().out
+    assert "\n  --rotate FILE" in text and "\n  --replace FILE" in text
