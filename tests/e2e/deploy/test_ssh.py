@@ -274,7 +274,7 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     assert advice.startswith("3 of 3 failed")
     ended = sorted(line.split("  ")[-1] for line in said)
     if has_begun:
-        assert re.fullmatch(r"left unchanged because web-[12] is not ready", ended.pop())
+        assert re.fullmatch(r"left unchanged because web-[12] is not ready", ended.pop(0))
     assert {*ended} == {"not ready: x"}
     assert sorted(told) == [
         ("web-1", "waiting for other hosts to finish"),

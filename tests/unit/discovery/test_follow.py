@@ -283,7 +283,7 @@ def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
     )
     second.kill()
     spawn(HeadlessNode, ports[0], *settings(tags__http=8001))
-    wait_until(lambda: "doesn't know 1 member yet" in following.stderr, lambda: following.stderr)
+    wait_until(lambda: "has not rediscovered 1 member yet" in following.stderr, lambda: following.stderr)
     assert output.stat().st_ino == held
     again = spawn(HeadlessNode, ports[1], *join, *settings(tags__http=8003))
     wait_for(8001, 8003)

@@ -65,7 +65,7 @@ def test_unknown_path_lists_the_endpoints(path: str) -> None:
     page = Site().get(path)
     assert page.status == "404 Not Found"
     assert page.body.isascii() and page.body.count(b"\n") == 1 and len(page.body) < 200
-    assert page.body.endswith(b"; there are /, /metrics, /healthz, /readyz, /members, /sd\n")
+    assert page.body.endswith(b"; available: /, /metrics, /healthz, /readyz, /members, /sd\n")
     assert b"\x1b" not in page.body
 
 
