@@ -65,7 +65,7 @@ _REPLY_TIMEOUT_S = 3.0
 _MEMBERS_CONTACTED = 3
 _MEMBERS_NAMED = 5
 _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
-_SET_CLOCK = "by NTP: `chronyc tracking`, or `timedatectl`"
+_SET_CLOCK = "with NTP; check `chronyc tracking` or `timedatectl`"
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
@@ -127,9 +127,9 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
     """
     parser = CommandLineParser(
         prog="gossipd.py doctor",
-        usage="gossipd.py doctor [NODE | options of a start] [--json]",
-        description="Say what is wrong with a running node, or with the one that these options would start.",
-        epilog="The exit status is 1 if there is something to mend.",
+        usage="gossipd.py doctor [NODE | node options] [--json]",
+        description="Diagnose a running node, or the node that the given options would start.",
+        epilog="The exit status is 1 if a check fails.",
         allow_abbrev=False,
     )
     where = "the running node's name, port, ip:port or control socket; the same as NODE"
@@ -137,11 +137,11 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
     args, options = parser.parse_known_args(argv)
     if args.socket and options:
-        parser.error("give either --socket or the options of a start")
+        parser.error("give either --socket or node options, not both")
     if len(options) == 1 and not options[0].startswith("-"):
         args.socket = options[0]
         options = []
-    with progress_note(lambda: "calling members and the nodes in node.join"):
+    with progress_note(lambda: "contacting members and the seeds in node.join"):
         settings, running = _find_node(parser, args.socket, load_planned(options), is_planned=bool(options))
         findings = list(examine(settings, running))
         own = str(advertised_address(settings))
@@ -236,9 +236,9 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
         check_settings(settings)
     except ConfigError as error:
         if running is not None and running.is_other_user:
-            yield Finding("note", "settings", str(error), "ask as root, who can read all files")
+            yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
         else:
-            yield Finding("mend", "settings", str(error), "correct that, then ask again")
+            yield Finding("mend", "settings", str(error), "correct the setting and run doctor again")
         if running is None:
             return
     else:
@@ -265,13 +265,13 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
     if running is not None:
         yield from _check_names_alerts_and_sinks(settings, running)
     if running is not None and running.save_error:
-        do = "make room there, or let the node write: it then saves all by itself"
-        yield Finding("mend", "disk", f"a restart undoes changes: {running.save_error}", do)
+        do = "free disk space or fix the permissions; the node retries automatically"
+        yield Finding("mend", "disk", f"changes will be lost on restart: {running.save_error}", do)
     yield from _check_disk(settings)
     yield from _check_descriptor_limit(settings, running)
     if settings.adversary.on:
-        lie = f"this node lies; its attack is {settings.adversary.strategy}"
-        yield Finding("mend", "adversary", lie, "unless you test others: adversary.on = false")
+        lie = f"adversarial gossip is on, with the attack {settings.adversary.strategy}"
+        yield Finding("mend", "adversary", lie, "set adversary.on = false unless this is a test")
 
 
 def _contact_peers(
@@ -330,18 +330,18 @@ def _check_listen_address(settings: Settings, own: Address) -> Iterator[Finding]
         sock = open_listening_socket(*parse_listen_address(listen), 1)
     except OSError as error:
         why = listen_error("node.listen", listen, error)
-        here = "if that is the node, ask as its user, or with --socket"
+        here = "if the node is already running, run doctor as its user or with --socket"
         yield Finding("mend", "address", why.problem, f"{why.remedy}; {here}" if why.remedy else here)
         return
     with closing(sock):
         if own.is_loopback:
-            only = f"{own} can be called from this machine only"
-            yield Finding("note", "address", only, "for other machines: --listen with an IP of this one")
+            only = f"{own} is reachable only from this host"
+            yield Finding("note", "address", only, "to accept other hosts, set --listen to this host's IP")
         elif str(own) == listen or _leads_to(own, sock):
-            yield Finding("ok", "address", f"{own} leads here")
+            yield Finding("ok", "address", f"{own} reaches this host")
         else:
-            do = "correct node.advertise, unless only others are led here, by address translation"
-            yield Finding("note", "address", f"from this machine, {own} doesn't lead to {listen}", do)
+            do = "correct node.advertise, unless NAT forwards that address for other hosts only"
+            yield Finding("note", "address", f"{own} does not reach {listen} from this host", do)
 
 
 def _leads_to(own: Address, sock: socket.socket) -> bool:
@@ -355,9 +355,9 @@ def _leads_to(own: Address, sock: socket.socket) -> bool:
 def _tls_remedy(silent: Sequence[PeerReport]) -> str:
     """Return advice if any of these peers failed because of a secret or certificate, otherwise ""."""
     reasons = {each.reason for each in silent}
-    page = manual_page_reference("SECRET.md")
+    page = manual_page_reference("SECURITY.md")
     if reasons & {TlsReason.OTHER_SECRET, TlsReason.REQUIRED}:
-        return f"copy the cluster's secret here, and `reload` or start with it: {page}"
+        return f"copy the cluster's secret to this host, then `reload` or start with --secret: {page}"
     return "" if reasons.isdisjoint(TlsReason) else f"see {page}"
 
 
@@ -368,30 +368,31 @@ def _check_reachability(
     answered = [each for each in reports if not each.problem]
     missing = [each.name for each in answered if not each.lists_us]
     if missing:
-        message = f"{own} is no member at {len(missing)} of {len(answered)} nodes asked: {', '.join(missing)}"
-        remedy = "check node.advertise, firewalls and the clock, and gossip.allow at those nodes"
+        message = f"{own} is unknown to {len(missing)} of {len(answered)} peers checked: {', '.join(missing)}"
+        remedy = "check node.advertise, firewalls, the clock, and gossip.allow on those peers"
         if any(each.has_no_source_ip and not each.lists_us for each in answered):
             remedy = (
-                f"it can't call them from {own.host}, so they need gossip.trust_advertised, or it another IP"
+                f"this node cannot connect to those peers from {own.host}: "
+                "set gossip.trust_advertised on the peers, or advertise another IP"
             )
         yield Finding("mend" if 2 * len(missing) > len(answered) else "note", "address", message, remedy)
     elif answered and not running.is_contacted:
-        message = f"others know {own}, but nobody calls this node there: another one may have that address"
-        yield Finding("mend", "address", message, "give it one of its own: --listen, or node.advertise")
+        message = f"peers list {own}, but none connects to this node: another node may have that address"
+        yield Finding("mend", "address", message, "set a unique address with --listen or node.advertise")
     elif answered:
-        yield Finding("ok", "address", f"{own} is a member at {len(answered)} of {len(answered)} nodes asked")
+        yield Finding("ok", "address", f"{own} is known to {len(answered)} of {len(answered)} peers checked")
     elif (running.members or running.certificate_rejection) and not reports:
         remedy = (
-            "ask as root, who can read the secret" if running.is_other_user else "correct the settings first"
+            "run doctor as root to read the secret" if running.is_other_user else "correct the settings first"
         )
-        yield Finding("note", "address", f"nobody could be asked whether {own} can be reached", remedy)
+        yield Finding("note", "address", f"could not contact peers to check that {own} is reachable", remedy)
     elif running.members or running.lost:
-        message = f"no other member answers{(running.lost and f'; {running.lost} did before') or ''}"
-        remedy = _tls_remedy(reports) or f"look at this machine's network: does it have {own.host}?"
+        message = f"no other member responds{(running.lost and f'; {running.lost} did before') or ''}"
+        remedy = _tls_remedy(reports) or f"check this host's network, and that it has the IP {own.host}"
         yield Finding("mend", "address", message, remedy)
     else:
-        remedy = f"start another node with --join {own}, then ask again"
-        yield Finding("note", "address", f"no other node says whether {own} can be reached", remedy)
+        remedy = f"start another node with --join {own}, then run doctor again"
+        yield Finding("note", "address", f"no peer is available to confirm that {own} is reachable", remedy)
 
 
 def _check_seeds(
@@ -403,18 +404,20 @@ def _check_seeds(
     silent = {each.name: each for each in seeds if each.name not in answered}
     far = [each.name for each in seeds if not (each.problem or each.is_loopback)]
     if far and own.is_loopback:
-        message = f"{', '.join(far)} can't call this node back at {own}"
-        yield Finding("mend", "seeds", message, "--listen with an IP of this machine that they can reach")
+        message = f"{', '.join(far)} cannot connect back to this node at {own}"
+        yield Finding("mend", "seeds", message, "set --listen to an IP that the seeds can reach")
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
-        remedy = _tls_remedy([*silent.values()]) or "start it, open its port, or take it out of node.join"
+        remedy = (
+            _tls_remedy([*silent.values()]) or "start the seed, open its port, or remove it from node.join"
+        )
         is_alone = all(each.problem for each in reports)
         yield Finding("mend" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
     elif answered:
         yield Finding("ok", "seeds", f"{', '.join(sorted(answered))} answered")
     elif running is None or not running.members:
-        remedy = "--join with the address of a member, unless this is the first node"
-        yield Finding("note", "seeds", "node.join names no other node: this one waits for others", remedy)
+        remedy = "pass --join with a member's address, unless this is the first node"
+        yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join", remedy)
 
 
 def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[PeerReport]) -> Iterator[Finding]:
@@ -423,15 +426,18 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
     for each in reports:
         if not each.problem and each.cluster != cluster:
             found = (
-                f"{each.name} is of cluster {each.cluster or '(none)'}, this node of {cluster or '(none)'}"
+                f"{each.name} is in cluster {each.cluster or '(none)'}, "
+                f"but this node is in {cluster or '(none)'}"
             )
-            yield Finding("mend", "cluster", found, "give both the same node.cluster")
+            yield Finding("mend", "cluster", found, "set the same node.cluster on both nodes")
             return
     if cluster:
         yield Finding("ok", "cluster", cluster)
     elif not own.is_loopback and not settings.tls.secret:
-        do = "set the same node.cluster at all nodes"
-        yield Finding("note", "cluster", "without a name, this cluster merges with any other without one", do)
+        do = "set the same node.cluster on all nodes"
+        yield Finding(
+            "note", "cluster", "this cluster has no name and can merge with any other unnamed cluster", do
+        )
 
 
 def _check_clock(reports: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
@@ -440,27 +446,27 @@ def _check_clock(reports: Sequence[PeerReport], running: RunningNode | None) -> 
     wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
     early_s = Path(__file__).stat().st_mtime - time()
     if running is not None and running.clock_ahead_s is not None:
-        yield Finding("mend", "clock", format_clock_skew(running.clock_ahead_s), f"set it {_SET_CLOCK}")
+        yield Finding(
+            "mend", "clock", format_clock_skew(running.clock_ahead_s), f"set the clock {_SET_CLOCK}"
+        )
     elif wrong:
         worst = max(wrong, key=lambda each: abs(each.ahead_s))
         where = "ahead of" if worst.ahead_s > 0 else "behind"
-        found = f"that of {worst.name} is {format_duration(abs(worst.ahead_s))} {where} this machine's"
+        found = f"the clock of {worst.name} is {format_duration(abs(worst.ahead_s))} {where} this host's"
         is_majority = 2 * len(wrong) > len(answered)
         is_sure = len(answered) > 1 or early_s > _MTIME_TOLERANCE_S
-        whose = "that clock" if not is_majority else "this clock" if is_sure else "both clocks"
+        whose = "the peer's clock" if not is_majority else "this clock" if is_sure else "both clocks"
         yield Finding("mend" if is_majority else "note", "clock", found, f"set {whose} {_SET_CLOCK}")
     elif early_s > _MTIME_TOLERANCE_S:
-        found = (
-            f"this machine's clock is at least {format_duration(early_s)} behind: gossipd was installed later"
-        )
-        yield Finding("mend", "clock", found, f"set it {_SET_CLOCK}")
+        found = f"this host's clock is {format_duration(early_s)} behind the time when gossipd was installed"
+        yield Finding("mend", "clock", found, f"set the clock {_SET_CLOCK}")
     elif answered:
-        found = f"it shows the same time as {format_count(len(answered), 'node', 'nodes')} asked"
+        found = f"in sync with {format_count(len(answered), 'peer', 'peers')}"
         yield Finding("ok", "clock", found)
     else:
         now = strftime("%Y-%m-%d %H:%M", gmtime())
-        found = f"it shows {now} UTC; no other node says whether that is right"
-        yield Finding("note", "clock", found, f"set it {_SET_CLOCK}")
+        found = f"{now} UTC; no peer is available for comparison"
+        yield Finding("note", "clock", found, f"set the clock {_SET_CLOCK}")
 
 
 def _secret_number(secret: str) -> int:
@@ -476,12 +482,12 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -
             in_files = [known.text for known in map(parse_secret_name, event.ca) if known is not None]
     used = in_files if running is None or running.secrets is None else running.secrets
     if len({*map(_secret_number, used)}) > 1:  # secrets of the same generation may coexist
-        found = f"half replaced: this node accepts {' and '.join(used)}"
-        do = "go on with `gossipd.py secret --replace`, as it began: docs/SECRET.md"
+        found = f"key rotation is unfinished: this node accepts {' and '.join(used)}"
+        do = "rerun `gossipd.py secret --rotate` with the same options: docs/SECURITY.md"
         yield Finding("mend", "secret", found, adapt_references(do))
     elif in_files and (max(in_files, key=_secret_number) not in used or not set(used) <= set(in_files)):
-        found = f"this node has {' and '.join(used) or 'none'}, and its file {' and '.join(in_files)}"
-        yield Finding("mend", "secret", found, "`reload`, or restart the node if nothing changes then")
+        found = f"this node uses {' and '.join(used) or 'none'}, but its file has {' and '.join(in_files)}"
+        yield Finding("mend", "secret", found, "run `reload`; if that has no effect, restart the node")
 
 
 def _check_security(
@@ -489,42 +495,42 @@ def _check_security(
 ) -> Iterator[Finding]:
     """Report on certificates, exposed key files, and who can join the cluster or read its table."""
     if running is not None and running.certificate_rejection:
-        do = f"`reload` it if its files are new: {manual_page_reference('TLS.md')}"
+        do = f"run `reload` if the certificate files have changed: {manual_page_reference('SECURITY.md')}"
         yield Finding("mend", "tls", running.certificate_rejection, do)
     for event in certificates:
         match event:
             case TlsCertificateExpiring(days_left=days):
-                do = f"replace it, and `reload`: {manual_page_reference('TLS.md')}"
-                yield Finding("mend", "tls", f"the certificate is good for {days:g} more days", do)
+                do = f"replace the certificate and run `reload`: {manual_page_reference('SECURITY.md')}"
+                yield Finding("mend", "tls", f"the certificate expires in {days:g} days", do)
             case TlsCertificate(issuer=issuer) if settings.tls.secret and not settings.tls.cert:
-                by = "closed by" if settings.tls.mode == "require" else "has"
+                by = "secured with" if settings.tls.mode == "require" else "has"
                 yield Finding("ok", "tls", f"{by} the {issuer.removeprefix('CN=gossipd ')}")
             case TlsCertificate(subject=subject, issuer=issuer, not_after=until):
-                found = f"the certificate of {subject}, issued by {issuer}, is good until {until}"
+                found = f"the certificate of {subject}, issued by {issuer}, is valid until {until}"
                 yield Finding("ok", "tls", found)
     for key in find_exposed_keys(settings):
-        found = f"{key.setting}: every user of this machine can read {key.path}"
+        found = f"{key.setting}: every user on this host can read {key.path}"
         yield Finding("mend", "keys", found, key.remedy)
     if own.is_loopback:
         return
     if settings.gossip.allow:
-        yield Finding("ok", "allow", f"members come from {', '.join(settings.gossip.allow)}")
+        yield Finding("ok", "allow", f"members are restricted to {', '.join(settings.gossip.allow)}")
     if is_open_to_all(settings):
         severity: Severity = "mend" if enabled_discovery_settings(settings) else "note"
         do = adapt_references(SECURE_CLUSTER_HINT)
         if settings.tls.secret:
             without_secret = ", ".join(running.in_plain_text[:_MEMBERS_NAMED]) if running else ""
             do = (
-                f"bring the secret to {without_secret}, too"
+                f"install the secret on {without_secret}"
                 if without_secret
-                else 'end tls.mode = "prefer" at each node'
+                else 'change tls.mode from "prefer" to "require" on every node'
             )
         yield Finding(severity, "allow", describe_open_cluster(settings), do)
     elif settings.tls.mode != "require":
         yield Finding(
             "note",
             "tls",
-            "anybody who can reach this node can read its table",
+            "anyone who can reach this node can read its member list",
             adapt_references(SECURE_CLUSTER_HINT),
         )
 
@@ -533,19 +539,19 @@ def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> I
     """Report name conflicts, a lack of other members that send alerts, and failing log sinks."""
     for name, addresses in running.name_conflicts.items():
         members = format_count(len(addresses), "member is", "members are")
-        found = f"{members} called {name}: {', '.join(addresses)}"
-        yield Finding("mend", "names", printable(found), "give each a node.name of its own")
+        found = f"{members} named {name}: {', '.join(addresses)}"
+        yield Finding("mend", "names", printable(found), "give each node a unique node.name")
     if settings.notify.urls and running.members and not running.others_notify:
-        found = "no other member has notify.urls: nobody tells people if this machine dies"
-        yield Finding("note", "notify", found, "set it at some others, too")
+        found = "no other member has notify.urls: no alert will be sent if this host fails"
+        yield Finding("note", "notify", found, "set notify.urls on a few other members too")
     for sink, why in running.failing_sinks.items():
         page = manual_page_reference("LOGGING.md")
-        do = f"mend the collector or log.sinks; until then events wait in the spool: {page}"
+        do = f"fix the collector or log.sinks; until then events wait in the spool: {page}"
         if is_local_sink(sink):
-            do = "make room there, or log elsewhere; until then events are lost"
-        yield Finding("mend", "log", f"{sink} takes no events: {why}", do)
+            do = "free disk space or log elsewhere; until then events are lost"
+        yield Finding("mend", "log", f"{sink} is not accepting events: {why}", do)
     if needs_spool(settings.log.sinks) and not running.failing_sinks:
-        yield Finding("ok", "log", "all collectors take events")
+        yield Finding("ok", "log", "all collectors are accepting events")
 
 
 def _check_disk(settings: Settings) -> Iterator[Finding]:
@@ -554,21 +560,21 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
     if settings.node.data_dir:
         needed["node.data_dir"] = Path(settings.node.data_dir), _DATA_BYTES
     else:
-        do = "set node.data_dir to a folder"
-        yield Finding("note", "disk", "a restart forgets members, blocked nodes and this node's key", do)
+        do = "set node.data_dir to a directory"
+        yield Finding("note", "disk", "members, blocked nodes and this node's key are lost on restart", do)
     if needs_spool(settings.log.sinks):
         needed["the spool"] = spool_directory(settings), settings.log.spool_max_bytes
     for what, (directory, needed_bytes) in needed.items():
         directory = directory.expanduser().absolute()
         for path in directory.glob("*.damaged-*"):
-            found = f"{path} couldn't be read, and was set aside"
-            yield Finding("mend", "disk", found, "see what is in it, then remove it")
+            found = f"{path} was unreadable and has been quarantined"
+            yield Finding("mend", "disk", found, "inspect the contents, then remove it")
         existing = next(path for path in (directory, *directory.parents) if path.exists())
         used_bytes = sum(path.stat().st_size for path in directory.glob("*") if path.is_file())
         free = shutil.disk_usage(existing).free
         found = f"{what} has {free / 2**20:,.0f} MiB free in {directory}"
         if used_bytes + free < needed_bytes:
-            do = f"make room for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
+            do = f"free up space for {needed_bytes / 2**20:,.0f} MiB, or choose another disk"
             yield Finding("mend", "disk", found, do)
         else:
             yield Finding("ok", "disk", found)
@@ -582,23 +588,24 @@ def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> 
             limit = resource.prlimit(running.pid, resource.RLIMIT_NOFILE)[1]
     max_clients = settings.listener.max_callers
     if limit == resource.RLIM_INFINITY or limit >= max_clients + _DESCRIPTORS_RESERVED:
-        yield Finding("ok", "limits", "enough descriptors for listener.max_callers")
+        yield Finding("ok", "limits", "enough file descriptors for listener.max_callers")
     else:
-        found = f"{limit} descriptors are too few for listener.max_callers = {max_clients}"
-        do = "raise LimitNOFILE of the service, or `ulimit -Hn`"
+        found = f"{limit} file descriptors are too few for listener.max_callers = {max_clients}"
+        do = "raise the service's LimitNOFILE, or `ulimit -Hn`"
         yield Finding("mend" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
 
 
 def _format_report(own: str, running: RunningNode | None, findings: Sequence[Finding]) -> Iterator[str]:
     """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
-    yield f"{own} runs" if running else f"{own} doesn't run yet, or not as this user"
+    yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
     for severity, topic, message, remedy in findings:
-        yield f"  {severity:4}  {topic:9}  {message}"
+        label = "fail" if severity == "mend" else severity
+        yield f"  {label:4}  {topic:9}  {message}"
         if remedy:
-            yield f"{'':19}do: {remedy}"
+            yield f"{'':19}fix: {remedy}"
     bad = sum(finding.severity == "mend" for finding in findings)
     notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
     if bad or not notes:
-        yield f"{format_count(bad, 'thing', 'things')} to mend" if bad else "all is well"
+        yield f"{format_count(bad, 'problem', 'problems')} to fix" if bad else "all checks passed"
     else:
-        yield f"nothing is broken, but see the notes on {', '.join(notes)}"
+        yield f"no problems found, but see the notes on {', '.join(notes)}"

@@ -56,7 +56,7 @@ def fake_peer(text: str) -> FakePeer:
 def test_a_default_node_is_healthy(capsys: Capture) -> None:
     assert main(["doctor", "--listen", str(free_addresses(1)[0])]) == 0
     notes = "address, seeds, clock, disk"
-    assert capsys.readouterr().out.endswith(f"\nnothing is broken, but see the notes on {notes}\n")
+    assert capsys.readouterr().out.endswith(f"\nno problems found, but see the notes on {notes}\n")
 
 
 def test_the_summary_is_all_clear_only_without_notes_or_problems() -> None:
@@ -69,7 +69,11 @@ def test_the_summary_is_all_clear_only_without_notes_or_problems() -> None:
         number: [*doctor._format_report("n", None, found)][-1]
         for number, found in enumerate(([healthy], [healthy, note, note], [healthy, note, bad]))
     }
-    assert last == {0: "all is well", 1: "nothing is broken, but see the notes on b", 2: "1 thing to mend"}
+    assert last == {
+        0: "all checks passed",
+        1: "no problems found, but see the notes on b",
+        2: "1 problem to fix",
+    }
 
 
 def test_a_settings_error_is_the_only_finding() -> None:
@@ -99,10 +103,10 @@ def test_seeds_have_to_answer() -> None:
 def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
     with fake_peer("90") as ahead, fake_peer("0 #cluster shop\n") as shop:
         finding = found(f"node.join={ahead.address}")["clock"]
-        assert finding.severity == "mend" and finding.message.startswith(f"that of {ahead.address} is ")
+        assert finding.severity == "mend" and finding.message.startswith(f"the clock of {ahead.address} is ")
         both = found(f"node.join={ahead.address},{shop.address}", "node.cluster=shop")
         assert both["clock"].severity == "note"
-        assert both["cluster"].message == f"{ahead.address} is of cluster (none), this node of shop"
+        assert both["cluster"].message == f"{ahead.address} is in cluster (none), but this node is in shop"
         assert found(f"node.join={shop.address}", "node.cluster=shop")["cluster"].severity == "ok"
 
 
@@ -114,34 +118,34 @@ def test_native_peers_report_their_time(ahead_s: int, how: str) -> None:
 
     with FakePeer(behave) as peer:
         finding = found(f"node.join={peer.address}")["clock"]
-    assert finding[:3] == ("mend", "clock", f"that of {peer.address} is 400d00h {how} this machine's")
-    assert finding.remedy.startswith("set both clocks by NTP")
+    assert finding[:3] == ("mend", "clock", f"the clock of {peer.address} is 400d00h {how} this host's")
+    assert finding.remedy.startswith("set both clocks with NTP")
 
 
 def test_without_peers_the_clock_is_compared_with_the_installation_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     (finding,) = _check_clock([], None)
-    assert finding.severity == "note" and "no other node says whether that is right" in finding.message
+    assert finding.severity == "note" and "no peer is available for comparison" in finding.message
     monkeypatch.setattr(doctor, "time", lambda: 0.0)
     (finding,) = _check_clock([], None)
-    assert finding.severity == "mend" and "behind: gossipd was installed later" in finding.message
+    assert finding.severity == "mend" and "behind the time when gossipd was installed" in finding.message
     (finding,) = _check_clock([PeerReport("n1", ahead_s=1.8e9)], None)
-    assert finding.remedy.startswith("set this clock by NTP")
+    assert finding.remedy.startswith("set this clock with NTP")
 
 
 def test_an_open_cluster_with_service_discovery_must_be_restricted() -> None:
     assert "allow" not in found("http.listen=:5101")
     assert found(FAR)["allow"].severity == "note"
     followed = found(FAR, "http.listen=:5101", "dns.listen=:5353")["allow"]
-    assert followed.severity == "mend" and followed.message.endswith("by http.listen and dns.listen")
+    assert followed.severity == "mend" and followed.message.endswith("through http.listen and dns.listen")
     assert found(FAR, "http.listen=:5101", "gossip.allow=192.0.2.0/24")["allow"].severity == "ok"
 
 
 def test_an_expiring_certificate_is_reported(tmp_path: Path) -> None:
     good = write_tls_files(tmp_path / "good")
     files = [f"tls.{name}={getattr(good, name)}" for name in ("mode", "cert", "key", "ca")]
-    assert found(*files)["tls"].message.endswith("is good until 3000-01-01T00:00:00Z")
+    assert found(*files)["tls"].message.endswith("is valid until 3000-01-01T00:00:00Z")
 
 
 def test_the_spool_needs_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,15 +163,18 @@ def test_quarantined_files_are_reported(tmp_path: Path) -> None:
     node = load_settings(sets=[listen, "log.sinks=tcp://127.0.0.1:9", f"log.spool_dir={tmp_path}"])
     named = [finding.message for finding in examine(node, None) if finding.severity == "mend"]
     for path in tmp_path.iterdir():
-        assert f"{path} couldn't be read, and was set aside" in named
+        assert f"{path} was unreadable and has been quarantined" in named
 
 
 def test_an_adversary_is_reported() -> None:
-    assert found("adversary.on=true")["adversary"].message == "this node lies; its attack is garbage"
+    assert (
+        found("adversary.on=true")["adversary"].message == "adversarial gossip is on, with the attack garbage"
+    )
 
 
 @pytest.mark.parametrize(
-    ("reason", "do"), [("tls_other_secret", "copy the cluster's secret"), ("timeout", "look at")]
+    ("reason", "do"),
+    [("tls_other_secret", "copy the cluster's secret"), ("timeout", "check this host's network")],
 )
 def test_a_running_node_without_replies_is_reported(reason: str, do: str) -> None:
     """Even in the first seconds, while it still considers its peers alive: they may have another secret."""
@@ -189,19 +196,22 @@ def test_a_user_who_cannot_read_the_secret_learns_that_no_peer_was_contacted(tmp
     node = load_settings(sets=[FAR, f"tls.secret={tmp_path}/missing"])
     for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "mend")):
         findings = examine(node, RunningNode(1, members, lost, is_other_user=True))
-        told = {each.topic: each for each in findings}
-        assert told["settings"].remedy.startswith("ask as root") and told["address"].severity == verdict
-        assert "seeds" not in told
+        reported = {each.topic: each for each in findings}
+        assert (
+            reported["settings"].remedy.startswith("run doctor as root")
+            and reported["address"].severity == verdict
+        )
+        assert "seeds" not in reported
 
 
 @pytest.mark.parametrize(
     ("listing", "lost", "verdict", "found"),
     [
-        ([], 0, "note", "no other node says whether 127.0.0.1:5001 can be reached"),
-        ([], 3, "mend", "no other member answers; 3 did before"),
-        ([True, True], 1, "ok", "127.0.0.1:5001 is a member at 2 of 2 nodes asked"),
-        ([True, False, True], 0, "note", "127.0.0.1:5001 is no member at 1 of 3 nodes asked: n1"),
-        ([True, False, False], 0, "mend", "127.0.0.1:5001 is no member at 2 of 3 nodes asked: n1, n2"),
+        ([], 0, "note", "no peer is available to confirm that 127.0.0.1:5001 is reachable"),
+        ([], 3, "mend", "no other member responds; 3 did before"),
+        ([True, True], 1, "ok", "127.0.0.1:5001 is known to 2 of 2 peers checked"),
+        ([True, False, True], 0, "note", "127.0.0.1:5001 is unknown to 1 of 3 peers checked: n1"),
+        ([True, False, False], 0, "mend", "127.0.0.1:5001 is unknown to 2 of 3 peers checked: n1, n2"),
     ],
 )
 def test_members_show_whether_a_node_is_reachable(
@@ -219,7 +229,7 @@ def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
         Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNode(1, [], is_contacted=False)
     )
     assert (finding.severity, finding.topic) == ("mend", "address")
-    assert "another one may have that address" in finding.message
+    assert "another node may have that address" in finding.message
 
 
 def test_a_node_rejected_for_clock_skew_is_reported() -> None:
@@ -232,15 +242,15 @@ def test_a_running_node_is_judged_by_its_members(
 ) -> None:
     monkeypatch.chdir(".")  # restored afterwards: doctor changes to the node's directory
     first, second, lost, nowhere = free_ports(4)
-    in_its_folder = settings(hooks__run='["member-failed=./here"]')
+    relative_hook = settings(hooks__run='["member-failed=./here"]')
     prepare = ["sh", "-c", 'echo >here; chmod +x here; exec "$@"', "sh"]
-    phones = settings(notify__urls=f'["http://{HOST}:9/hooks/one", "http://{HOST}:9/hooks/other"]')
-    seed = spawn(HeadlessNode, first, "--name", "web", *in_its_folder, *phones, prefix=prepare)
+    receivers = settings(notify__urls=f'["http://{HOST}:9/hooks/one", "http://{HOST}:9/hooks/other"]')
+    seed = spawn(HeadlessNode, first, "--name", "web", *relative_hook, *receivers, prefix=prepare)
     seed.wait_event("control_opened")
     hook = settings(hooks__run='["member-join=/no/such/program"]')
     member = spawn(HeadlessNode, second, "--join", seed.address, "--name", "web", *hook)
-    stranger = spawn(HeadlessNode, lost, "--join", seed.address, "--advertise", f"{HOST}:{nowhere}")
-    for node in seed, member, stranger:
+    unreachable = spawn(HeadlessNode, lost, "--join", seed.address, "--advertise", f"{HOST}:{nowhere}")
+    for node in seed, member, unreachable:
         node.wait_event("member_added")
 
     def examined(port: int) -> tuple[int, dict[str, str]]:
@@ -254,8 +264,8 @@ def test_a_running_node_is_judged_by_its_members(
             if each["verdict"] == "mend" or each["about"] == "notify"
         }
 
-    shared = f"2 members are called web: {seed.address}, {member.address}"
-    alone = "no other member has notify.urls: nobody tells people if this machine dies"
+    shared = f"2 members are named web: {seed.address}, {member.address}"
+    alone = "no other member has notify.urls: no alert will be sent if this host fails"
     assert examined(first) == (1, {"names": shared, "notify": alone})
     status, wrong = examined(second)
     assert status == 1 and wrong["settings"].endswith(
@@ -263,9 +273,9 @@ def test_a_running_node_is_judged_by_its_members(
     )
     assert main(["call", "--socket", member.address, "adversary", "on"]) == 0
     capsys.readouterr()
-    assert examined(second)[1]["adversary"] == "this node lies; its attack is garbage"
+    assert examined(second)[1]["adversary"] == "adversarial gossip is on, with the attack garbage"
     status, wrong = examined(nowhere)
-    assert status == 1 and wrong["address"].startswith(f"{HOST}:{nowhere} is no member at ")
+    assert status == 1 and wrong["address"].startswith(f"{HOST}:{nowhere} is unknown to ")
 
 
 def test_a_different_source_ip_needs_trust_advertised() -> None:
@@ -278,16 +288,18 @@ def test_an_unfinished_rotation_and_an_unloaded_secret_are_reported(tmp_path: Pa
     old, new = (secret_file.generate_secret(number) for number in (1, 2))
     file = tmp_path / "secret"
     file.write_text(secret_file.format_secrets([old, new]))
-    assert found(f"tls.secret={file}")["secret"].message.startswith("half replaced: this node accepts 1 (")
+    assert found(f"tls.secret={file}")["secret"].message.startswith(
+        "key rotation is unfinished: this node accepts 1 ("
+    )
     certificate = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 2 (00000000)",))
     (finding,) = _check_secrets([certificate], RunningNode(1, [], secrets=["1 (11111111)"]))
-    assert finding.message == "this node has 1 (11111111), and its file 2 (00000000)"
+    assert finding.message == "this node uses 1 (11111111), but its file has 2 (00000000)"
     assert not [*_check_secrets([certificate], RunningNode(1, [], secrets=["2 (00000000)"]))]
     half = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 1 (11111111)", *certificate.ca))
     (finding,) = _check_secrets(
         [half], RunningNode(1, [], secrets=["1 (11111111)"])
     )  # copied, and not reloaded
-    assert finding.message.endswith("has 1 (11111111), and its file 1 (11111111) and 2 (00000000)")
+    assert finding.message.endswith("uses 1 (11111111), but its file has 1 (11111111) and 2 (00000000)")
     assert not [
         *_check_secrets([half], RunningNode(1, [], secrets=["2 (00000000)"]))
     ]  # a pass drops the old secret
@@ -298,13 +310,13 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
     node = load_settings(
         sets=[f"tls.{name}={getattr(files, name)}" for name in ("mode", "cert", "key", "ca")]
     )
-    told = [
+    reported = [
         each
         for each in examine(node, RunningNode(1, [], certificate_rejection="it expired"))
         if each.topic == "tls"
     ]
-    assert (told[0].severity, told[0].message) == ("mend", "it expired")
-    assert told[0].remedy.startswith("`reload` it")
+    assert (reported[0].severity, reported[0].message) == ("mend", "it expired")
+    assert reported[0].remedy.startswith("run `reload` if")
 
 
 def test_a_secret_mismatch_is_reported_with_its_remedy(tmp_path: Path) -> None:
@@ -315,6 +327,6 @@ def test_a_secret_mismatch_is_reported_with_its_remedy(tmp_path: Path) -> None:
         TlsParty(TlsSettings(secret=(str(other),), mode="require")), lambda *_: b""
     ) as address:
         findings = found(f"tls.secret={ours}", f"node.join={address}")
-    assert findings["tls"].message.startswith("closed by the secret 1 (")
+    assert findings["tls"].message.startswith("secured with the secret 1 (")
     assert "(tls_other_secret: another secret: that node has 1 (" in findings["seeds"].message
-    assert findings["seeds"].remedy.startswith("copy the cluster's secret here")
+    assert findings["seeds"].remedy.startswith("copy the cluster's secret to this host")
