@@ -76,13 +76,13 @@ class Spool(Destination):
             :1
         ]  # by default, keep everything
         self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
-        in_use = "another process ships from it; stop that one or choose another folder"
+        in_use = "another process ships from it; stop that process or choose another directory"
         with translate_directory_errors("log.spool_dir", str(directory), in_use, LogOpenError):
             self.directory = Path(directory).expanduser()
             try:
                 self._lock = FileLock(self.directory / "lock")
             except FileExistsError:
-                raise ValueError("it is not a folder") from None
+                raise ValueError("it is not a directory") from None
             try:
                 self._recover()
             except OSError:

@@ -41,14 +41,14 @@ def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(
         collector.faults.clear()
         wait_until(lambda: failing() == {}, "that it works")
     assert node.stderr.splitlines()[:2] == [
-        f"gossipd: {shown} takes no events: {reason}; they wait in the spool",
-        f"gossipd: {shown} takes events again",
+        f"gossipd: {shown} is not accepting events: {reason}; events wait in the spool",
+        f"gossipd: {shown} is accepting events again",
     ]
 
 
 def test_a_node_reports_a_full_disk_for_its_log_file(spawn: Spawn) -> None:
     node = spawn(Process, "--listen", f"127.0.0.1:{free_ports(1)[0]}", *settings(log__file="/dev/full"))
-    lost = "file:/dev/full takes no events: No space left on device; they are lost"
+    lost = "file:/dev/full is not accepting events: No space left on device; events are lost"
     wait_until(lambda: f"gossipd: {lost}\n" in node.stderr, "the warning")
     assert json.loads(node.ask("status --json")[0])["failing_sinks"] == {
         "file:/dev/full": "No space left on device"
@@ -71,4 +71,4 @@ def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
     assert found().severity == "ok"
     assert "wait in the spool" in found(collector="refused").remedy
     assert "are lost" in found(**{"file:log": "the disk is full"}).remedy
-    assert found(collector="refused")[:3] == ("mend", "log", "collector takes no events: refused")
+    assert found(collector="refused")[:3] == ("mend", "log", "collector is not accepting events: refused")

@@ -201,13 +201,13 @@ def test_a_damaged_offset_is_none(tmp_path: Path) -> None:
 
 
 def test_a_directory_is_locked_by_one_process(spool: Spool) -> None:
-    with pytest.raises(LogOpenError, match="another process ships from it; stop that one"):
+    with pytest.raises(LogOpenError, match="another process ships from it; stop that process"):
         Spool(spool.directory, MIB)
 
 
 def test_an_unusable_directory_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(LogOpenError, match=r"cannot be used .* is not a folder"):
+    with pytest.raises(LogOpenError, match=r"cannot be used .* is not a directory"):
         Spool(tmp_path / "file", MIB)
     with pytest.raises(LogOpenError, match="cannot be used"):
         Spool("~nobody-of-this-name/x", MIB)
