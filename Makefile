@@ -1,24 +1,24 @@
-# make install  the program `gossipd` and the library into .venv, with all that DNS and templates need
+# make install  install the `gossipd` command and the library into .venv, with the DNS and template dependencies
 # make run    a live demo cluster with a shell (ARGS="--nodes 9 --liars 2" is passed on)
-# make lesson  what gossip is, and what a lie does to it, in a browser (ARGS=--real shows simulated nodes)
+# make lesson  a browser lesson on gossip and the effect of false reports (ARGS=--real shows simulated nodes)
 # make test   all tests
 # make test-quick  the tests of the core, and of each module that differs from main (or from another commit: SINCE=HEAD)
-# make test-portable  some tests again without what only Linux has, and as macOS does it (tests/support/portable/)
+# make test-portable  rerun some tests without Linux-only features, emulating macOS (tests/support/portable/)
 # make check  lint, types, tests; CI runs the tests with two Pythons, as an ordinary user (.ci/run)
-# make sim    200 random clusters with random faults, liars and settings, simulated (a minute; ARGS="--seeds 20")
-# make search  liars that nobody told how to lie search for a broken promise, until Ctrl-C (ARGS="--seeds 80" takes a minute)
-# make fuzz   searches for inputs that break one of our parsers, guided by the code that they reach (five minutes)
-# make soak   ten minutes of mixed load on five nodes: fails on what is lost, crashes or grows (ARGS passed on)
-# make docs   docs/EVENTS.md, docs/SETTINGS.md and config/events.schema.json anew, from what explains events and settings
-# make bench  what the listener, the core, the library, shipping and an idle node cost, as ratios (four minutes; needs a C compiler)
-# make figures  what the protocol has targets for, simulated at full size (some minutes; ARGS="--scale 0.1" is faster)
-# make scorecard  every attack with several shares of liars, simulated; the worst go into docs/ATTACKS.md (long; ARGS="--nodes 20")
-# make race   gossipd beside kinship and Serf: real processes, default settings (a quarter of an hour; ARGS="--nodes 20 --start 0")
-# make deb    a Debian package in dist/, for machines with this one's Debian and processor; they need no package index
-# make outside  the real programs around a node: systemd, ssh, chats, collectors, web servers (as root; ARGS="-m 'not long'" is what CI runs)
-# make hosts-install  twelve empty machines become a cluster by ssh (as root, some minutes; fetches Debian once)
-# make outages  outages, twenty times each: what people read of them (half an hour; ARGS="--times 3 --only rack")
-# make hosts  nodes on hosts with networks of their own, while these fail (half an hour; ARGS="--hosts 12 --only partition")
+# make sim    simulate 200 random clusters with random faults, liars and settings (a minute; ARGS="--seeds 20")
+# make search  search for invariant violations with randomised attacks, until Ctrl-C (ARGS="--seeds 80" takes a minute)
+# make fuzz   coverage-guided fuzzing of the parsers (five minutes)
+# make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
+# make docs   regenerate the reference pages in docs/ and config/events.schema.json
+# make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)
+# make figures  check the protocol's performance targets in full-size simulations (some minutes; ARGS="--scale 0.1" is faster)
+# make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/ATTACKS.md (long; ARGS="--nodes 20")
+# make race   compare gossipd with kinship and Serf: real processes, default settings (15 minutes; ARGS="--nodes 20 --start 0")
+# make deb    build a Debian package in dist/ for this host's release and architecture; it installs without a package index
+# make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; CI runs ARGS="-m 'not long'")
+# make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
+# make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
+# make hosts  inject network faults between hosts with separate networks (half an hour; ARGS="--hosts 12 --only partition")
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -38,11 +38,11 @@ run: $(VENV)/.installed
 lesson: $(VENV)/.installed
 	@$(BIN)/python gossipd.py lesson $(ARGS)
 
-# In seven processes, for many tests mostly wait; a module's tests stay together, as they may share a cluster. What is
-# compiled is kept, even where the environment says otherwise: the tests start hundreds of nodes. They find it compiled
-# already, or each would do that.
+# Use seven processes, because many tests mostly wait. A module's tests stay together, as they may share a cluster.
+# Bytecode is compiled first and cached, regardless of the environment: otherwise each of the hundreds of nodes that
+# the tests start would compile it again.
 test: $(VENV)/.installed-dev
-	@echo "testing: some four minutes on two cores ..."
+	@echo "testing: about four minutes on two cores ..."
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 -x test_ gossip tools tests
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -n 7 --dist loadfile --no-loadscope-reorder $(ARGS)
 
@@ -101,7 +101,7 @@ hosts: $(VENV)/.installed-dev
 outages: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.alerts.outage_table $(ARGS)
 
-# One after the other: each starts programs that want a machine for themselves.
+# Run serially: each test starts programs that need the host to themselves.
 outside: $(VENV)/.installed-dev
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v -rs --durations=10 $(if $(findstring tests/,$(ARGS)),,tests/outside) $(ARGS)
 
@@ -110,8 +110,8 @@ hosts-install: $(VENV)/.installed-dev
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; v = sys.version_info; sys.exit(v < (3, 11) and f"gossipd needs Python 3.11 or later, found {v[0]}.{v[1]}; call make PYTHON=/path/to/python3.11")'
-	@echo "preparing $(VENV): half a minute, and only this time ..."
-	@$(PYTHON) -m venv $(VENV) || { echo "no virtual environment could be made; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
+	@echo "preparing $(VENV): about 30 seconds, first run only ..."
+	@$(PYTHON) -m venv $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
 
 $(VENV)/.installed: requirements.txt | $(BIN)/python
 	@echo "installing into $(VENV) ..."
@@ -119,18 +119,18 @@ $(VENV)/.installed: requirements.txt | $(BIN)/python
 	@touch $@
 
 $(VENV)/.installed-extras: requirements/dns.txt requirements/templates.txt $(VENV)/.installed
-	@echo "installing what DNS and templates need ..."
+	@echo "installing the dependencies for DNS and templates ..."
 	@$(BIN)/$(PIP) $(patsubst %,-r %,$(filter %.txt,$^))
 	@touch $@
 
-# What changes in this folder changes there, too.
+# An editable install: changes in this directory take effect immediately.
 $(VENV)/.installed-gossipd: pyproject.toml $(VENV)/.installed-extras
 	@$(BIN)/$(PIP) --no-deps --editable .
 	@touch $@
 
-# Most of it is never imported, so Python compiles it when it is: that saves a third of the time.
+# Most of these modules are never imported, so --no-compile saves a third of the installation time.
 $(VENV)/.installed-dev: requirements/dev.txt $(VENV)/.installed-extras | $(BIN)/python
-	@echo "installing what the tests need: a minute or two, and only this time ..."
+	@echo "installing test dependencies: a minute or two, first run only ..."
 	@$(BIN)/$(PIP) --no-compile -r requirements/dev.txt
 	@touch $@
 
@@ -138,14 +138,14 @@ $(VENV)/.installed-fuzz: requirements/fuzz.txt $(VENV)/.installed-dev
 	@$(BIN)/$(PIP) -r requirements/fuzz.txt
 	@touch $@
 
-# The other racers stay out of the node's own environment.
+# The programs that gossipd is compared with get a separate environment.
 $(RACE)/.installed: requirements/race.txt | $(BIN)/python
 	@echo "installing into $(RACE) ..."
 	@$(BIN)/python -m venv --clear $(RACE)
 	@$(RACE)/bin/$(PIP) -r requirements/race.txt
 	@touch $@
 
-# The packages are those of Debian's Python, whatever runs the rest. Only a pip elsewhere can install them.
+# Install for Debian's Python, regardless of PYTHON. This environment has no pip, so use the one in .venv.
 $(DEB)/.installed: requirements.txt requirements/dns.txt requirements/templates.txt | $(BIN)/python
 	@$(DEB_PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "the package needs a Debian with Python 3.11 or later")'
 	@$(DEB_PYTHON) -m venv --clear --without-pip $(DEB)

@@ -23,14 +23,14 @@ def startup_banner(daemon: Daemon, settings: Settings) -> Sequence[str]:
     else:
         lines += ["join a second node:", f"  {join_command(program_command(), address, settings)}"]
     if settings.http.listen:
-        lines.append(f"see it:  {web_ui_url(settings)}")
+        lines.append(f"web UI:  {web_ui_url(settings)}")
     lines.append("help lists the commands; Ctrl-D stops the node")
     return lines
 
 
 def describe_exposure(settings: Settings) -> str:
     """Describe which of gossip, HTTP and DNS other hosts can reach. A bare `:port` exposes only gossip."""
-    listeners = {"gossip": settings.node.listen, "pages": settings.http.listen, "DNS": settings.dns.listen}
+    listeners = {"gossip": settings.node.listen, "HTTP": settings.http.listen, "DNS": settings.dns.listen}
     is_exposed = {
         service: not is_loopback(parse_listen_address(listen)[0])
         for service, listen in listeners.items()
@@ -39,9 +39,9 @@ def describe_exposure(settings: Settings) -> str:
     exposed = " and ".join(service for service in is_exposed if is_exposed[service])
     local = " or ".join(service for service in is_exposed if not is_exposed[service])
     if not exposed:
-        return "other machines can't reach it"
-    exception = f", but not its {local}" if local else ""
-    return f"other machines can reach its {exposed}{exception}"
+        return "not reachable from other hosts"
+    exception = f", but not {local}" if local else ""
+    return f"reachable from other hosts: {exposed}{exception}"
 
 
 def join_command(program: str, address: Address, settings: Settings) -> str:

@@ -90,7 +90,7 @@ def _first_setting_with_secret(settings: Settings) -> str:
 
 
 SECURE_CLUSTER_HINT = (
-    "close it with a secret: `gossipd.py secret > cluster.secret`, and --secret cluster.secret at every node"
+    "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
 )
 _DISCOVERY_SETTINGS = ("http.listen", "dns.listen", "hooks.run")
 
@@ -141,9 +141,9 @@ def is_open_to_all(settings: Settings) -> bool:
 
 def describe_open_cluster(settings: Settings) -> str:
     """Return the warning for a node that anybody can join, naming the services that would be affected."""
-    warning = "anybody who can reach this node can become a member"
+    warning = "anyone who can reach this node can become a member"
     if discovery := enabled_discovery_settings(settings):
-        warning += f", and other programs hear of it by {' and '.join(discovery)}"
+        warning += f", and be published to other programs through {' and '.join(discovery)}"
     return warning
 
 
@@ -194,7 +194,7 @@ def _file_mode(path: Path) -> int:
 
 def _why_unwritable(directory: Path) -> str:
     """Return why no file can be created in a directory that is known to be missing or unwritable."""
-    return "this user may not write in its folder" if directory.is_dir() else "its folder is missing"
+    return "this user cannot write to its directory" if directory.is_dir() else "its directory does not exist"
 
 
 def _file_problem(text: str) -> str:
@@ -202,10 +202,10 @@ def _file_problem(text: str) -> str:
     path = Path(text).expanduser()
     mode = _file_mode(path)
     if stat.S_ISDIR(mode):
-        return "is a folder; expected a file"
+        return "is a directory; expected a file"
     if os.access(path if mode else path.parent, os.W_OK):
         return ""
-    return f"cannot be opened ({'this user may not write it' if mode else _why_unwritable(path.parent)})"
+    return f"cannot be opened ({'this user cannot write to it' if mode else _why_unwritable(path.parent)})"
 
 
 def _key_problem(text: str) -> str:
@@ -222,7 +222,7 @@ def _directory_problem(text: str) -> str:
     if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
         return ""
     which = "it" if existing == path else format_setting(str(existing))
-    why = f"this user may not write in {which}" if existing.is_dir() else f"{which} is not a folder"
+    why = f"this user cannot write to {which}" if existing.is_dir() else f"{which} is not a directory"
     return f"cannot be used ({why})"
 
 

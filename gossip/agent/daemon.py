@@ -550,7 +550,7 @@ class Daemon:
             with gevent.Timeout(timeout_s, QueryError(f"no answer within {timeout_s:.2g} s")):
                 return self._answer_query(peer, name, text).decode("utf-8", "replace")
         if self._node.table.record_of(peer) is None:
-            raise QueryError("it speaks only the classic table")
+            raise QueryError("it is a legacy peer and does not support queries")
         line = self._node.messages.create_query(peer, name, text, _now())
         return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls)
 

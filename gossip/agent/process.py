@@ -136,7 +136,7 @@ def run_daemons(
             _run_prompt(first, banner(first, settings), settings, above_prompt, sink_status, narrate)
         else:
             if at_terminal:
-                attach_hint = f"its shell:  {program_command()} attach {first.address}"
+                attach_hint = f"open its shell with:  {program_command()} attach {first.address}"
                 print_lines([banner(first, settings)[0], attach_hint])
             _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof)
     return max(daemon.exit_status for daemon in daemons)
@@ -169,7 +169,7 @@ def _warn_about_security(first: Daemon, settings: Settings, log: NodeLog, file: 
     }
     if is_open_to_all(settings):
         remedy = adapt_references(SECURE_CLUSTER_HINT)
-        text = f"anybody who can reach {first.address} can join this cluster; {remedy}"
+        text = f"anyone who can reach {first.address} can join this cluster; {remedy}"
         warnings[text] = OpenToAll(first.address, remedy)
     if problem := first.certificate_problem():
         warnings[problem] = None  # the TLS policy has already logged it

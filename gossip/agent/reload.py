@@ -83,7 +83,7 @@ class ConfigReloader:
         """
         key = text.partition("=")[0].strip()
         if restart := _restart_rule(key):
-            how = f" ({restart.instead} does it at once)" if restart.instead else ""
+            how = f" ({restart.instead} applies the change immediately)" if restart.instead else ""
             needs = (
                 "needs a restart" if restart.instead else "needs a restart: write it to the settings first"
             )
@@ -155,7 +155,7 @@ class ConfigReloader:
         strategies = [self._status().strategy, settings.adversary.strategy if settings.adversary.on else None]
         for strategy in filter(None, strategies):
             if requirement := find_unmet_requirement(settings, strategy):
-                return f"while this node lies ({strategy}): expected {requirement}"
+                return f"while adversarial gossip is on ({strategy}): expected {requirement}"
         return None
 
 

@@ -29,13 +29,13 @@ class SinkStatus:
             case daemon_events.ShippingFailed(sink, reason):
                 self.failing[sink] = printable(reason)
                 consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
-                self.print_line(f"{sink} takes no events: {printable(reason)}; they {consequence}")
+                self.print_line(f"{sink} is not accepting events: {printable(reason)}; events {consequence}")
             case daemon_events.ShippingResumed(sink):
                 self.failing.pop(sink, None)
-                self.print_line(f"{sink} takes events again")
+                self.print_line(f"{sink} is accepting events again")
             case daemon_events.EventRefused(sink, reason, _, name, path):
                 self.print_line(
-                    f"{sink} refuses an event {name}, which is in {path} now: {printable(reason)}"
+                    f"{sink} rejected a {name} event, which was moved to {path}: {printable(reason)}"
                 )
 
 

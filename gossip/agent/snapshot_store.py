@@ -59,7 +59,7 @@ class SnapshotStore:
     def __init__(self, directory: str, address: Address) -> None:
         """Create the directory if it is missing, and take the lock. Raise SnapshotStoreError on failure."""
         self.address = address
-        in_use = f"another process runs {address} on it; stop that one, or choose another folder or address"
+        in_use = f"in use by another process for {address}; stop it, or choose another directory or address"
         with translate_directory_errors("node.data_dir", directory, in_use, SnapshotStoreError):
             self.directory = Path(directory).expanduser()
             self.path = self.directory / f"{address.file_name}.json"
@@ -87,7 +87,7 @@ class SnapshotStore:
             moved_to = quarantine_file(self.path)
         except OSError as error:
             raise SnapshotStoreError(
-                f"{self.path}: damaged, cannot be set aside ({error.strerror})"
+                f"{self.path}: damaged, and cannot be quarantined ({error.strerror})"
             ) from None
         raise DamagedSnapshotError(reason, moved_to)
 
@@ -199,7 +199,7 @@ class SnapshotWriter:
             self._store.close()
         else:  # Keep the lock until the process ends, because the write may still happen.
             self._saver.kill(block=False)
-            self._record_result(OSError(f"not within {within_s:.1f} s"))
+            self._record_result(OSError(f"timed out after {within_s:.1f} s"))
 
     def abandon(self) -> None:
         """Release the lock without a final save."""

@@ -20,8 +20,8 @@ class StartError(Exception):
 
 _LISTEN_ERRORS: Final = {
     errno.EADDRINUSE: ("the port is in use", "stop {}, or choose another with"),
-    errno.EADDRNOTAVAIL: ("this machine has no such address", "choose one of its own with"),
-    errno.EACCES: ("not allowed to listen there", "choose a port from 1024 on with"),
+    errno.EADDRNOTAVAIL: ("this host has no such address", "choose a local address with"),
+    errno.EACCES: ("not allowed to listen there", "choose port 1024 or higher with"),
 }
 
 
@@ -35,6 +35,6 @@ def listen_error(key: str, address: str, error: OSError) -> StartError:
     occupant = (
         f"your node {name}, open its shell with `{program_command()} attach {name}`"
         if name
-        else "what listens there"
+        else "the process using it"
     )
     return StartError(f"{listen}: {problem}", f"{remedy.format(occupant)} {option_for_setting(key)}")

@@ -184,9 +184,7 @@ def format_ramp(steps: Sequence[RampStep]) -> list[str]:
     sustained = max_sustained_rate(steps)
     failed = [step for step in steps if not step.is_sustained]
     if failed and failed[0].is_generator_bound:
-        lines.append(
-            f"The clients were too slow for more than {sustained:,.0f} pulls/s, perhaps not the node."
-        )
+        lines.append(f"The clients could not exceed {sustained:,.0f} pulls/s; the node may be faster.")
     else:
         lines.append(f"The node keeps up with {sustained:,.0f} pulls/s.")
     return lines

@@ -49,7 +49,7 @@ _REPEATS = 12
 _SIGNIFICANCE_LEVEL: Final = 0.01  # the accepted probability of a false positive
 _MIN_RELATIVE_CHANGE: Final = 0.01  # smaller changes are never reported as significant
 _METRIC_LABELS: Final = {
-    "cpu_us_per_pull": "CPU µs a pull",
+    "cpu_us_per_pull": "CPU µs/pull",
     "pulls_per_s": "pulls/s",
     "p50_ms": "p50 ms",
     "p99_ms": "p99 ms",
@@ -201,7 +201,7 @@ def checkout_version(against: str) -> Iterator[Path]:
             resolved = git(["git", "rev-parse", "--verify", "--end-of-options", f"{against}^{{commit}}"])
             git(["git", "archive", "--format=zip", f"--output={archive}", resolved.stdout.strip()])
         except (OSError, subprocess.CalledProcessError):
-            expected = "expected a folder with gossipd.py, or a commit of this project"
+            expected = "expected a directory with gossipd.py, or a commit of this project"
             raise TargetError(f"--against {against!r}: {expected}") from None
         shutil.unpack_archive(archive, name)
         yield Path(name, GOSSIPD_SCRIPT.name)

@@ -143,7 +143,7 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
             process.stdin.close()
         done.join(_INTERRUPT_GRACE_S if interrupted.is_set() else None)
         if not interrupted.is_set() and any(process.wait() for process in processes):
-            raise RuntimeError("a process of this load has crashed; its error is above")
+            raise RuntimeError("a load worker crashed; see its error above")
     finally:
         gevent.killall(readers)
         for process in processes:

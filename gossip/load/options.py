@@ -21,7 +21,7 @@ _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
 A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest reads the
-classic table; ask and pull speak as our own nodes do. These misbehave: {", ".join(MISBEHAVING_CLIENTS)}."""
+legacy table; ask and pull use the native protocol. Misbehaving clients: {", ".join(MISBEHAVING_CLIENTS)}."""
 
 
 # The limits of `--expect`.
@@ -75,18 +75,18 @@ def _build_parser() -> argparse.ArgumentParser:
     parser = CommandLineParser(
         prog="gossipd.py load",
         usage="gossipd.py load {TARGET | --spawn} [options]",
-        description="Call one node with many clients at once.",
+        description="Load test one node with many concurrent clients.",
         epilog=_EPILOG,
     )
     add = parser.add_argument
     many = bounded_int(1, 2**63)
     add("target", nargs="?", metavar="TARGET", help="a running node, such as 127.0.0.1:5001")
-    add("--spawn", action="store_true", help="start a node, call it and stop it")
-    members = f"members in that node's table (default {_DEFAULT_MEMBERS})"
+    add("--spawn", action="store_true", help="start a temporary node and test it")
+    members = f"members in the spawned node's table (default {_DEFAULT_MEMBERS})"
     add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
-    setting = "a setting for that node; repeatable"
+    setting = "a setting for the spawned node; repeatable"
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=setting)
-    clients = "clients at the same time (default 1000)"
+    clients = "number of concurrent clients (default 1000)"
     add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
     length.add_argument(
@@ -97,16 +97,16 @@ def _build_parser() -> argparse.ArgumentParser:
         "--rate",
         type=positive_number,
         metavar="R",
-        help="start R pulls a second, whether or not the node keeps up",
+        help="start R pulls per second, whether or not the node keeps up",
     )
-    add("--warmup-s", type=float, default=0.0, metavar="S", help="pull for S seconds before anything counts")
-    processes = "run the clients in N processes (default: one for each core)"
+    add("--warmup-s", type=float, default=0.0, metavar="S", help="warm up for S seconds before measuring")
+    processes = "run the clients in N processes (default: one per core)"
     add("--processes", type=bounded_int(1, 1000), default=os.cpu_count() or 1, metavar="N", help=processes)
-    ramp = "raise the rate until the node no longer keeps up; --rate is the first, each lasts --duration-s"
+    ramp = "raise the rate from --rate, in steps of --duration-s, until the node cannot keep up"
     add("--ramp", action="store_true", help=ramp)
-    against = "load this version and another in turns, and say whether they differ by more than noise"
+    against = "test this version and another alternately, and report significant differences"
     add("--against", metavar="COMMIT|FOLDER", default="", help=against)
-    expect = "end with status 3 unless the load reaches it, such as 'p99<20ms' or 'rate>5000'; repeatable"
+    expect = "exit with status 3 unless this limit is met, such as 'p99<20ms' or 'rate>5000'; repeatable"
     add("--expect", type=_parse_expectation, metavar="LIMIT", action="append", default=[], help=expect)
     add("--secret", metavar="FILE", help="the secret of the node's cluster, or a pass")
     add_client_arguments(parser)
@@ -120,7 +120,7 @@ def add_client_arguments(parser: argparse.ArgumentParser) -> None:
     timeout = "a pull fails after S seconds (default 10)"
     add("--mix", metavar="KIND=WEIGHT,...", default="honest=1", help="kinds of clients")
     add("--timeout-s", type=positive_number, default=10.0, metavar="S", help=timeout)
-    add("--allow-remote", action="store_true", help="allow a TARGET on another machine")
+    add("--allow-remote", action="store_true", help="allow a TARGET on another host")
 
 
 def _build_options(args: argparse.Namespace) -> LoadOptions:
@@ -131,7 +131,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     clients = distribute_clients(parse_mix(args.mix), args.clients)
     if (pulls is not None or args.against) and not any(kind in clients for kind in PULLING_CLIENTS):
         other = "" if args.against else ", or give --duration-s"
-        raise ValueError(f"nobody pulls in --mix {args.mix!r}: add honest=1{other}")
+        raise ValueError(f"no client in --mix {args.mix!r} completes pulls: add honest=1{other}")
     target = _validate_target(args)
     secret = "" if args.against else args.secret or next(iter(load_settings(os.devnull).tls.secret), "")
     own_settings = [f"tls.secret={json.dumps(secret)}"] if secret and target is None else []
@@ -198,7 +198,7 @@ def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
         raise ValueError(f"{name} {text!r}: {error}") from None
     if not target.is_loopback and not allow_remote:
         raise ValueError(
-            f"{name} {target} isn't on this machine (127.0.0.0/8 or [::1]): load only what is yours, "
+            f"{name} {target} is not on this host (127.0.0.0/8 or [::1]): test only nodes that you own, "
             "and confirm that with --allow-remote"
         )
     return target

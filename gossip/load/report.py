@@ -220,11 +220,11 @@ class LoadSummary:
             ),
             (
                 self.options.rate is None and total.longest_stall_s > _STALL_WARNING_S,
-                f"The node answered nobody for {total.longest_stall_s:.1f} s. "
-                "In a closed loop nobody calls then, so "
+                f"The node stalled for {total.longest_stall_s:.1f} s. "
+                "A closed loop sends no requests during a stall, so "
                 f"the percentiles hardly show it; with --rate {self.pulls_per_s / 2:.0f} they do.",
             ),
-            (self.interrupted, "The load was interrupted: these are the figures so far."),
+            (self.interrupted, "The test was interrupted: these results are partial."),
         ]
         return [note for applies, note in candidates if applies]
 
@@ -354,10 +354,10 @@ def _format_server(summary: LoadSummary) -> str:
     """Format the target's CPU and memory use, or explain why they are unknown."""
     server = summary.server
     if server is None:
-        return "unknown: its process isn't on this machine, or belongs to another user"
+        return "unknown: its process is not on this host, or belongs to another user"
     shared = "" if set(summary.total.connections) <= {"honest"} else " (over all connections)"
     return (
-        f"pid {server.pid}: CPU {summary.cpu_us_per_pull:,.0f} µs a pull{shared}, "
+        f"pid {server.pid}: CPU {summary.cpu_us_per_pull:,.0f} µs per pull{shared}, "
         f"{server.cpu_s / max(summary.total.elapsed_s, 1e-9):.0%} of a core; "
-        f"RSS {server.rss_bytes / _MIB:,.1f} MiB, {server.rss_growth_bytes / _MIB:+,.1f} during the load"
+        f"RSS {server.rss_bytes / _MIB:,.1f} MiB, {server.rss_growth_bytes / _MIB:+,.1f} during the test"
     )

@@ -206,7 +206,7 @@ def _wait_until_up(node: subprocess.Popen[bytes], address: Address, control: str
     while monotonic() < deadline:
         if node.poll() is not None:
             reason = last_line(stderr.read_bytes())
-            raise TargetError(f"the spawned node ended with status {node.returncode}: {reason}")
+            raise TargetError(f"the spawned node exited with status {node.returncode}: {reason}")
         with suppress(OSError), socket.create_connection(tuple(address), timeout=1.0):
             if not control or os.path.exists(control):  # the control socket opens last
                 return

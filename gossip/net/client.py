@@ -55,8 +55,10 @@ _PEER_ERRORS = {
     errno.EHOSTUNREACH: "unreachable",
     errno.ENETUNREACH: "unreachable",
 }
-_TLS_ONLY = "it speaks TLS only: start this node with the cluster's secret (--secret FILE), or set tls.mode"
-_OTHER_IP = "it is called from {}, and this node's pass isn't for that: `gossipd pass` makes one for both IPs"
+_TLS_ONLY = (
+    "the peer requires TLS: start this node with the cluster's secret (--secret FILE), or set tls.mode"
+)
+_OTHER_IP = "this node's pass does not cover its source IP {}: create one for both IPs with `gossipd pass`"
 
 
 def send_request(
@@ -197,7 +199,7 @@ class SourceIpLostError(OSError):
     """The host no longer has the node's source IP. Every peer is unreachable, as if the cable were pulled."""
 
     def __init__(self, source: str) -> None:
-        super().__init__(errno.ENETUNREACH, f"this machine doesn't have the IP {source} any more")
+        super().__init__(errno.ENETUNREACH, f"this host no longer has the IP {source}")
 
 
 def drain_legacy_table(

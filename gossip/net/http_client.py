@@ -28,10 +28,10 @@ _INTERIMS_MAX = 20
 _SECONDS = re.compile(rb"\s*([0-9]{1,9}(?:\.[0-9]*)?)\s*")
 _IN_JSON = re.compile(rb'"retry_after"\s*:\s*([0-9]{1,9}(?:\.[0-9]*)?)')
 _ERROR_TEXTS: Mapping[type[Exception], str] = {
-    RemoteDisconnected: "closes the connection without an answer",
-    HTTPException: "answers no HTTP",
+    RemoteDisconnected: "closed the connection without a response",
+    HTTPException: "sent a response that is not HTTP",
     ConnectionRefusedError: "refuses connections",
-    socket.gaierror: "its name is unknown",
+    socket.gaierror: "hostname not found",
 }
 _READ_BYTES = 4096
 _USUAL_WAIT_S = 5.0

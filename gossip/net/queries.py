@@ -57,7 +57,7 @@ def send_query(
         raise QueryError(f"no answer within {timeout_s:.2g} s") from None
     except OSError as error:
         raise QueryError(f"no answer: {error.strerror or error}") from None
-    raise QueryError("it did not hear the question in time")
+    raise QueryError("it did not receive the query in time")
 
 
 def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s: float) -> None:
@@ -124,7 +124,7 @@ def _read_response(connection: Connection, deadline: float) -> bytes | None:
         if header is not None and len(data) - header.end() >= int(header[1]):
             return data[header.end() :][: int(header[1])]
         if not chunk:
-            why = "its answer was cut off" if data else "it refused the question; its log says why"
+            why = "its answer was truncated" if data else "it refused the query; see its log for the reason"
             raise QueryError(why)
         if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
             drain_legacy_table(connection, data, PullSettings(), deadline)

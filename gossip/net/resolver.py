@@ -121,7 +121,7 @@ def resolve(name: str) -> list[Address]:
     known = [try_parse_address(str(Address(host, port))) for host in hosts]
     usable = [address for address in known if address is not None]  # None: link-local, for example
     if not usable:
-        raise AddressError(f"nobody can gossip with {', '.join(hosts)}")
+        raise AddressError(f"not usable as a peer address: {', '.join(hosts)}")
     return usable
 
 

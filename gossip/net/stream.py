@@ -86,15 +86,15 @@ def _read_greeting(connection: Connection, deadline: float) -> bytes:
         connection.settimeout(seconds_left(deadline))
         chunk = connection.recv(_CHUNK)
         if not chunk:
-            raise ConnectionResetError("it ended the connection")
+            raise ConnectionResetError("the peer closed the connection")
         data += chunk
         payload = data.partition(b"\n")[2] if data.startswith(b"#cluster ") else data
         if payload and not payload.startswith(b"#"):
             drain_legacy_table(connection, data, PullSettings(), deadline)
-            raise OSError("it answered with its table: the hello came too late")
+            raise OSError("the peer replied with its table because the hello arrived too late")
         if b"\n" in payload:
             return data
-    raise OSError("its first line has no end")
+    raise OSError("the peer's first line is not terminated")
 
 
 class PeerStream:

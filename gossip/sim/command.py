@@ -40,7 +40,7 @@ from gossip.util.program import program_command
 from gossip.util.tables import align_columns
 from gossip.util.terminal import print_lines, print_note
 
-_EPILOG = "Arguments replace what the scenario says. The same seed gives the same run."
+_EPILOG = "Options override the scenario. The same seed gives the same run."
 # An argument, its placeholder and type, the class whose field it replaces, and its help.
 _OVERRIDE_OPTIONS: tuple[tuple[str, str, type, Any, str], ...] = (
     ("--nodes", "N", int, Scenario, "how many nodes"),
@@ -48,8 +48,8 @@ _OVERRIDE_OPTIONS: tuple[tuple[str, str, type, Any, str], ...] = (
     ("--attack", "NAME", str, Scenario, "the attack that they use"),
     ("--loss", "SHARE", float, Links, "the share of connections that fail, 0 to 1"),
     ("--rounds", "N", float, Scenario, "how many rounds the faults last"),
-    ("--news", "N", int, Scenario, "how many changes of state to time"),
-    ("--seed", "N", int, Scenario, "decides every random choice; with --trials, the first run's seed"),
+    ("--news", "N", int, Scenario, "how many state changes to time"),
+    ("--seed", "N", int, Scenario, "the random seed; with --trials, the first run's seed"),
 )
 
 
@@ -81,7 +81,7 @@ def main(argv: Sequence[str]) -> int:
         print_lines([json.dumps(as_json if args.vary else as_json[""], indent=1)])
     if args.plot is not None:
         labelled = {label or f"{scenario.nodes} nodes": each for label, each in found.items()}
-        plot.draw_charts(labelled, scenario.story or "How news spreads", Path(expand_path(args.plot)))
+        plot.draw_charts(labelled, scenario.story or "Update propagation", Path(expand_path(args.plot)))
     return 1 if any(summary.violations for _, summary in found.values()) else 0
 
 
@@ -111,7 +111,7 @@ def _grade_student_node(args: argparse.Namespace) -> int:
     )
     if args.trials > 1:
         passed = args.trials - len(failed)
-        print_lines(["", f"It passed {passed} of {args.trials} runs, each with a seed of its own."])
+        print_lines(["", f"It passed {passed} of {args.trials} runs, each with a different seed."])
     if recording:
         print_lines(["", f"To see it: {program_command()} replay {shlex.quote(args.record)}"])
     return 1 if failed else 0
@@ -163,10 +163,10 @@ def _build_parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("--scenario", metavar="NAME|FILE", help="the cluster and its faults; see --list")
     add("--list", action="store_true", help="list the scenarios that come with gossipd")
-    add("--scorecard", action="store_true", help="play every attack; see `sim --scorecard --help`")
+    add("--scorecard", action="store_true", help="run every attack; see `sim --scorecard --help`")
     for name, metavar, kind, _, what in _OVERRIDE_OPTIONS:
         add(name, metavar=metavar, type=kind, help=what)
-    add("--node", metavar="FILE", help="let a node of your own play, in the scenario own_node")
+    add("--node", metavar="FILE", help="test your own node implementation in the scenario own_node")
     add(
         "--trials", metavar="N", type=bounded_int(1, 1_000_000), default=1, help="how many runs, one per seed"
     )
@@ -174,9 +174,9 @@ def _build_parser() -> argparse.ArgumentParser:
     add("--config", metavar="FILE", help="read settings from FILE, not config/gossipd.toml")
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="one setting; repeatable")
     add("--json", action="store_true", help="print the summary as one JSON object")
-    vary = "one run each, such as nodes=10,100 or streams.dialled=0,4"
+    vary = "run once per value, such as nodes=10,100 or streams.dialled=0,4"
     add("--vary", metavar="WHAT=VALUE,...", help=vary)
-    add("--record", metavar="FILE", help="write what all nodes log, for `gossipd.py replay`")
+    add("--record", metavar="FILE", help="save the logs of all nodes, for `gossipd.py replay`")
     add("--plot", metavar="FILE", help="draw a chart, such as out.svg (needs matplotlib)")
     return parser
 
@@ -193,7 +193,7 @@ def _build_variants(
     if "." not in key and isinstance(getattr(args, key, False), bool):  # --json and --list have no values
         raise ConfigError(f"--vary {abbreviate(key)}: expected an option such as nodes, or a setting")
     if not values:
-        raise ConfigError(f"--vary {abbreviate(key)}: expected its values, too, such as nodes=10,100")
+        raise ConfigError(f"--vary {abbreviate(key)}: expected a list of values, such as nodes=10,100")
     variants: dict[str, tuple[Sequence[str], Scenario]] = {}
     for value in values.split(","):
         option = ["--set", f"{key}={value}"] if "." in key else [f"--{key}={value}"]

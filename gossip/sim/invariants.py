@@ -102,7 +102,7 @@ class SafetyChecker:
             and not is_restored
         ):
             raise InvariantViolation(
-                f"{sim_node.address} said a word of {own.incarnation_ms} after one of {last.incarnation_ms}"
+                f"{sim_node.address} announced incarnation {own.incarnation_ms} after {last.incarnation_ms}"
             )
         self._last_record[sim_node.address] = own
         self.truth.add_record(own)
@@ -125,7 +125,9 @@ class SafetyChecker:
             self._last_pull_round[address] = current
         limit = sim_node.settings.attention.max_open_pulls
         if sim_node.open_requests > limit:
-            raise InvariantViolation(f"{address} has {sim_node.open_requests} calls open, of {limit} allowed")
+            raise InvariantViolation(
+                f"{address} has {sim_node.open_requests} requests open, of {limit} allowed"
+            )
 
     def _on_member_update(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
         """Check the entry that an honest node has just accepted."""
@@ -145,7 +147,9 @@ class SafetyChecker:
         poisoned.add(entry.address)
         if self._strict:
             line = entry.line.decode()
-            raise InvariantViolation(f"{sim_node.address} believes {line}, which {entry.address} never said")
+            raise InvariantViolation(
+                f"{sim_node.address} believes {line}, never announced by {entry.address}"
+            )
 
     def _on_member_removed(self, sim_node: SimNode, event: ev.Event, _: float) -> None:
         """Stop counting a false entry whose member was removed from the table."""

@@ -107,12 +107,12 @@ class RunSummary(Struct, frozen=True):
 
     @property
     def false_positive_rate(self) -> float:
-        """Wrong blacklistings per member and hour, counting every observer."""
+        """Wrong blacklistings per member per hour, counting every observer."""
         hours = sum(run.member_hours for run in self.runs)
         return self.total("wrong") / hours if hours else 0.0
 
     def per_node_round(self, name: str) -> float:
-        """Return the `RunResult` field `name` per node and round of the fault phase."""
+        """Return the `RunResult` field `name` per node per round of the fault phase."""
         return self.total(name) / (sum(run.nodes * run.rounds for run in self.runs) or 1.0)
 
     @property
@@ -142,7 +142,7 @@ def summary_to_json(summary: RunSummary) -> dict[str, Any]:
         "news_unknown": total("unknown"),
         "theory_rounds": {
             "pull": predict_pull_rounds(first.nodes),
-            "contact_bound": math.log(first.nodes, 3),  # with one two-way contact per node and round
+            "contact_bound": math.log(first.nodes, 3),  # with one two-way contact per node per round
         },
         "death_rounds": spread("deaths"),
         "death_rounds_until_all": spread("deaths_all"),
@@ -189,13 +189,13 @@ def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     lines += [*_format_times(summary), ""]
     if unknown := total("unknown"):
         changes = unknown + sum(len(run.news) for run in summary.runs)
-        lines.append(f"{'news lost':26}{unknown} of {changes}")
+        lines.append(f"{'updates lost':26}{unknown} of {changes}")
     if missed:
         lines.append(f"{'deaths not noticed':26}{missed} times, by live nodes")
     lines += [
         f"{'poisoned':26}{_format_poisoning(summary.poisoned)}",
         f"{'wrongly blacklisted':26}{total('wrong')} live members, "
-        f"{summary.false_positive_rate:.3g} per member and hour",
+        f"{summary.false_positive_rate:.3g} per member per hour",
         f"{'honest nodes punished':26}{total('strikes')} strikes, {total('distrusted')} times distrusted",
     ]
     if summary.runs[0].liars:
@@ -204,7 +204,7 @@ def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     read = summary.per_node_round("bytes")
     size = f"{read:,.0f} bytes" if read < 10_000 else f"{read / 1000:,.0f} kB"
     pulls = summary.per_node_round("connections")
-    lines.append(f"{'per node and round':26}{pulls:.2f} pulls, {size} read (while faults last)")
+    lines.append(f"{'per node per round':26}{pulls:.2f} pulls, {size} read (while faults last)")
     if outside:
         lines.append(f"{'pulls outside':26}{outside:,}, {total('victim'):,} of them to {scenario.victim}")
     return [*lines, "", *_format_verdict(summary)]
@@ -228,7 +228,7 @@ def _format_times(summary: RunSummary) -> Iterator[str]:
     """Yield the table of dissemination, detection and convergence times, in seconds."""
     yield format_numeric_row(("seconds", "mean", "p50", "p99", "max", "number"), _WIDTHS)
     for name, spread in (
-        ("news: all know", summary.distribution("news")),
+        ("update: all know", summary.distribution("news")),
         ("death: one knows", summary.distribution("deaths")),
         ("       all know", summary.distribution("deaths_all")),
         ("all agree after", summary.converged),
@@ -255,7 +255,7 @@ def _format_verdict(summary: RunSummary) -> list[str]:
         return [f"VIOLATION with seed {run.seed}: {run.violation}" for run in bad]
     if most := max(summary.poisoned, default=0.0):
         return [
-            f"The liars were believed: up to {most:.1%} of what honest nodes held was false.",
+            f"The liars were believed: up to {most:.1%} of the entries on honest nodes were false.",
             'gossip.trust = "verify" prevents that. All other safety checks passed.',
         ]
     return ["All safety checks passed."]

@@ -72,11 +72,11 @@ def _build_parser() -> CommandLineParser:
     """Return the argument parser of `sim --scorecard`."""
     parser = CommandLineParser(
         prog="gossipd.py sim --scorecard",
-        description="Play every attack with 0, 5, 10, 20, 30 and 50 % liars, in both trust modes.",
+        description="Run every attack with 0, 5, 10, 20, 30 and 50 % liars, in both trust modes.",
         allow_abbrev=False,
     )
     add = parser.add_argument
-    some = "play only these; repeatable"
+    some = "run only these attacks; repeatable"
     add("--scorecard", action="store_true", help=argparse.SUPPRESS)
     add("--attack", metavar="NAME,...", action="append", default=[], help=some)
     for name, kind, default, what in (
@@ -231,14 +231,14 @@ def evaluate_targets(cells: Sequence[Cell]) -> list[TargetVerdict]:
     targets: list[tuple[str, list[Cell], Callable[[Cell], float], float, str]] = [
         ("0 % poisoned, every attack and share", verify, lambda cell: cell.poisoned, 0.0, ".2%"),
         (
-            f"honest news at {TARGET_LIAR_SHARE:.0%}, median: <= {TARGET_MAX_SLOWDOWN} x",
+            f"honest updates at {TARGET_LIAR_SHARE:.0%}, median: <= {TARGET_MAX_SLOWDOWN} x",
             at_share,
             lambda cell: cell.news_p50_x or 0.0,
             TARGET_MAX_SLOWDOWN,
             ".2f",
         ),
         ("no live honest node blacklisted by slander", slander, lambda cell: cell.wrong, 0, "d"),
-        ("a victim: <= 1 connection a node and hour", verify, lambda cell: cell.victim, 1.0, ".2f"),
+        ("a victim: <= 1 connection per node per hour", verify, lambda cell: cell.victim, 1.0, ".2f"),
     ]
     return [_evaluate_target(*one) for one in targets if one[1]]
 
@@ -276,8 +276,8 @@ _COLUMNS: Final[tuple[tuple[str, Callable[[Cell], object]], ...]] = (
 )
 _WIDTHS: Final = (16, 6, 6, *[10] * (len(_COLUMNS) - 3))
 _TITLES: Final = {
-    "verify": "trust = verify: a node believes about another only what it heard from that node itself",
-    "hearsay": "trust = hearsay: a node believes newer entries about known members, no matter who sends them",
+    "verify": "trust = verify: a node accepts a member's state only from that member",
+    "hearsay": "trust = hearsay: a node accepts newer entries about known members from any sender",
 }
 
 

@@ -26,13 +26,13 @@ _WRONG_PURPOSE = 26
 _WRONG_CA = frozenset({2, 7, 18, 19, 20, 21, 30})  # no issuer was found, or its key did not sign the leaf
 _CA_ERRORS = (24, 25, 79)
 _OTHER_ERRORS = {
-    24: "it is no CA",
-    25: "its CA may not have that many below it",
+    24: "it is not a CA",
+    25: "its CA's path length constraint is exceeded",
     66: "its key is too small",
     67: "its key is too small",
     68: "it is signed by a digest that is too weak",
-    79: "it is no CA, or its keyUsage does not allow keyCertSign",
-    94: "its key is on a curve without a name",
+    79: "it is not a CA, or its keyUsage does not allow keyCertSign",
+    94: "its key does not use a named curve",
 }
 
 
@@ -93,12 +93,12 @@ def _describe_verification_error(
         return TlsError(TlsReason.BAD_CERTIFICATE, f"its certificate cannot be read (OpenSSL {code})")
     subject = f"{cert.subject}, a CA in its chain" if depth else cert.subject
     description = f"the certificate of {subject}, issued by {cert.issuer},"
-    clock = f"this clock says {format_utc(datetime.now(UTC))}"
+    clock = f"the local time is {format_utc(datetime.now(UTC))}"
     if code == _EXPIRED:
         return TlsError(TlsReason.EXPIRED, f"{description} expired on {format_utc(cert.not_after)}; {clock}")
     if code == _NOT_YET_VALID:
         since = format_utc(cert.not_before)
-        return TlsError(TlsReason.NOT_YET_VALID, f"{description} is valid from {since} on; {clock}")
+        return TlsError(TlsReason.NOT_YET_VALID, f"{description} is not valid until {since}; {clock}")
     if code == _WRONG_PURPOSE:
         needs = "needs extendedKeyUsage serverAuth and clientAuth, or none"
         return TlsError(

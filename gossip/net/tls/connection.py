@@ -75,7 +75,7 @@ class TlsConnection:
                 raise self._fail(error) from None
             data = self._read_server_hello() if self._received == 0 and not self._is_server else self._fill()
             if not data:
-                raise TlsError(TlsReason.HANDSHAKE, "it ended the connection during the handshake")
+                raise TlsError(TlsReason.HANDSHAKE, "the peer closed the connection during the handshake")
             if self._received > HANDSHAKE_BYTES_MAX:
                 raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes of handshake")
 
@@ -110,7 +110,7 @@ class TlsConnection:
             if self._received > received_max:
                 raise TlsError(TlsReason.HANDSHAKE, f"over {HANDSHAKE_BYTES_MAX} bytes without data")
             if not self._fill() or self._is_aborted:
-                raise ConnectionResetError("the connection ended without TLS saying so")
+                raise ConnectionResetError("the connection closed without a TLS close_notify")
         data = self._peeked[:size]
         if not flags & socket.MSG_PEEK:
             self._peeked = self._peeked[size:]
@@ -169,7 +169,7 @@ class TlsConnection:
         are discarded instead of buffered.
         """
         if self._is_aborted:
-            raise TlsError(TlsReason.REJECTED, "this node doesn't accept its certificate any more")
+            raise TlsError(TlsReason.REJECTED, "this node no longer accepts the peer's certificate")
         if self.has_peer_closed:
             return b""
         self._in.write(data)
@@ -205,7 +205,7 @@ class TlsConnection:
         with suppress(ConnectionResetError):
             data = self._fill()
         if not data:
-            ended = "it ended the connection at our ClientHello: it is stopping, or it does not know TLS"
+            ended = "the peer disconnected after the ClientHello: it is stopping or does not support TLS"
             raise TlsError(TlsReason.NO_ANSWER, ended)
         if data[0] not in _RECORDS:
             raise PlaintextPeerError(data)
@@ -254,5 +254,7 @@ def translate_ssl_error(error: ssl.SSLError, endpoint: TlsEndpoint, identity: Tl
         )
         return TlsError(TlsReason.REJECTED, f"it {what}: {alert}")
     if "did not return a certificate" in text:
-        return TlsError(TlsReason.NO_CERTIFICATE, "it showed no certificate; its tls.cert must be set")
+        return TlsError(
+            TlsReason.NO_CERTIFICATE, "the peer presented no certificate; its tls.cert must be set"
+        )
     return TlsError(TlsReason.HANDSHAKE, f"the handshake failed: {text}")

@@ -71,7 +71,7 @@ def parse_certificate(der: bytes) -> Certificate:
             until,
         )
     except (IndexError, OverflowError) as error:
-        raise ValueError(f"it is cut off or damaged ({error})") from None
+        raise ValueError(f"it is truncated or damaged ({error})") from None
 
 
 def _split(data: bytes) -> list[tuple[int, bytes]]:
@@ -83,7 +83,7 @@ def _split(data: bytes) -> list[tuple[int, bytes]]:
             count = size - 0x80
             size, at = int.from_bytes(data[at : at + count], "big"), at + count
         if at + size > len(data):
-            raise ValueError("it is cut off")
+            raise ValueError("it is truncated")
         parts.append((tag, data[at : at + size]))
         at += size
     return parts
@@ -119,7 +119,7 @@ def _escaped(tag: int, data: bytes) -> str:
 
 def _dotted(oid: bytes) -> str:
     if len(oid) > _OID_BYTES_MAX:
-        raise ValueError("it has a kind of field that nobody knows")
+        raise ValueError("it has an unknown field type")
     numbers, number = [], 0
     for byte in oid:
         number = number << 7 | byte & 0x7F

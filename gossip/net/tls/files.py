@@ -119,10 +119,14 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
         (key,) = _find_private_keys(pem)
         leaf, *cas = _parse_certificates(pem)
     except (UnreadableError, ValueError) as error:
-        why = error if isinstance(error, UnreadableError) or PASS_PREFIX not in text else "is no whole pass"
+        why = (
+            error
+            if isinstance(error, UnreadableError) or PASS_PREFIX not in text
+            else "is not a complete pass"
+        )
         raise TlsFileError(f"{origin}: {why}; {expected}") from None
     except (OSError, subprocess.SubprocessError) as error:
-        raise TlsFileError(f"{origin}: the process that signs by it failed: {error}") from None
+        raise TlsFileError(f"{origin}: the signing process failed: {error}") from None
     issuer = leaf.parsed.issuer
     # While a rotation is unfinished the old CA stays trusted; `secret --replace` issues a final pass later.
     keeps_old_cas = bool(secrets) or ROTATION_UNFINISHED_COMMENT in text
@@ -176,7 +180,7 @@ def _parse_certificates(text: str) -> tuple[LoadedCertificate, ...]:
     """Parse all certificates in a PEM text. Raise ValueError if there is none, or if one is malformed."""
     found = [a2b_base64(data) for kind, data in _BLOCK.findall(text) if kind == "CERTIFICATE"]
     if not found or len(found) != text.count("-----BEGIN CERTIFICATE-----"):
-        raise ValueError("it has no whole certificate")
+        raise ValueError("it has no complete certificate")
     return tuple(LoadedCertificate(der, parse_certificate(der)) for der in found)
 
 

@@ -107,7 +107,7 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
             unfit = f"its key cannot be used ({describe_ssl_error(error)})"
             raise TlsFileError(f"{credentials.origin}: {unfit}; expected a P-256 or RSA key") from None
         raise TlsFileError(
-            f"{credentials.origin}: OpenSSL does not take it: {describe_ssl_error(error)}"
+            f"{credentials.origin}: rejected by OpenSSL: {describe_ssl_error(error)}"
         ) from None
     except TlsError as problem:
         why = f"{credentials.origin}: {problem.detail}; {credentials.expected}"

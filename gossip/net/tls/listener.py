@@ -156,9 +156,9 @@ class TlsListener(Listener):
 def _plaintext_client_error(first: bytes | None, waited_s: float) -> TlsError:
     """Return the error for a client without TLS. `first` is its data: None if silent, b"" if closed."""
     if first is None:
-        what = f"it said nothing for {waited_s:g} s"
+        what = f"it sent nothing for {waited_s:g} s"
     else:
-        what = "it sent something other than a ClientHello" if first else "it ended its side and said nothing"
+        what = "it sent something other than a ClientHello" if first else "it closed without sending data"
     detail = (
         f"{what}, so it speaks plain text: start it with the same secret (--secret FILE), or set its tls.mode"
     )

@@ -114,7 +114,7 @@ class TlsPolicy:
     @property
     def file_summaries(self) -> dict[str, tuple[str, ...]]:
         """A short description of the files behind each TLS setting, for reporting what a reload changed."""
-        until = (f"good until {format_utc(self._identity.cert.not_after)}",) if self.settings.cert else ()
+        until = (f"valid until {format_utc(self._identity.cert.not_after)}",) if self.settings.cert else ()
         cas = tuple(ca.subject for ca in self._identity.cas if parse_secret_name(ca.subject) is None)
         return {"tls.secret": self.secrets, "tls.cert": until, "tls.ca": cas}
 
@@ -268,7 +268,7 @@ class TlsPolicy:
         if is_for_any_address(cert) or self.certificate_hosts.covers(cert, host, deadline):
             return
         if names := self.certificate_hosts.unresolved_names(cert):
-            unanswered = f"no name server says whether {', '.join(names)} is {host}"
+            unanswered = f"no DNS response to confirm that {', '.join(names)} is {host}"
             raise TlsError(TlsReason.NAME_UNANSWERED, unanswered)
         raise wrong_name_error(cert, host)
 
@@ -285,7 +285,7 @@ class TlsPolicy:
         `host`.
         """
         if not self._is_still_trusted(connection):
-            raise TlsError(TlsReason.HANDSHAKE, "this node has just changed what it accepts")
+            raise TlsError(TlsReason.HANDSHAKE, "this node's TLS configuration has just changed")
         self._connections.add(connection)
         if (identity := self._identity.finish_rotation(connection.certificate)) is not self._identity:
             self._activate(identity)
@@ -325,9 +325,9 @@ class TlsPolicy:
                 when = (
                     f"expired on {format_utc(cert.not_after)}"
                     if is_expired
-                    else f"is valid from {format_utc(cert.not_before)} on"
+                    else f"is not valid until {format_utc(cert.not_before)}"
                 )
-                clock = f"this machine's clock says {format_utc(now)}"
+                clock = f"the local time is {format_utc(now)}"
                 return f"the certificate of {cert.subject} {when}, and {clock}: replace it, or set the clock"
         return None
 
@@ -352,7 +352,7 @@ class TlsPolicy:
                 return identity
             why = f"{identity.credentials.origin}: {wrong_name_error(identity.cert, host).detail}"
             needed = f"{'subjectAltName IP:' if settings.cert else 'a pass for '}{host}"
-            raise TlsFileError(f"{why}; expected {needed}, the address that others know this node by")
+            raise TlsFileError(f"{why}; expected {needed}, this node's advertised address")
         return identity
 
     def _activate(self, identity: TlsIdentity) -> None:

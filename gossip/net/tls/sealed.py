@@ -160,11 +160,11 @@ class SealedReplyReader:
             chunk = self._source.recv(_CHUNK)
             received += chunk
             if not chunk or not received.startswith(SEALED[: len(received)]):
-                raise TlsError(TlsReason.NO_ANSWER, "it doesn't read what this secret has encrypted")
+                raise TlsError(TlsReason.NO_ANSWER, "the peer cannot decrypt requests made with this secret")
         try:
             return request.decrypt_reply(bytes(received))
         except CryptoError:
-            raise TlsError(TlsReason.NO_ANSWER, "its answer isn't encrypted by this secret") from None
+            raise TlsError(TlsReason.NO_ANSWER, "the reply is not encrypted with this secret") from None
 
 
 def _size_of(answer: bytearray) -> int:

@@ -182,9 +182,9 @@ class Grader:
         name = _format_address(address)
         sim_node = self._world.nodes.get(address)
         if address == self._student.address:
-            return f"your node believes of itself that it has state {state}; it never said that"
+            return f"your node lists itself with state {state}, which it never announced"
         if sim_node is None:
-            return f"your node believes in {name}; there is no such node"
+            return f"your node lists {name}, which does not exist"
         when = f" since {since}" if state == sim_node.node.local_record.state else ""
         return f"your node believes that {name} has state {state}{when}; {name} never said that"
 
@@ -265,18 +265,18 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
     if grader.violation is not None:
         yield f"A check of the simulator failed, which isn't your node's fault: {grader.violation}"
     elif grader.mistake:
-        yield "Your node failed: its program has a mistake."
+        yield "Your node failed: its program has an error."
     elif grader.lies:
         yield f"Your node failed: it believed {grader.lies} lies."
-        yield "Anybody can say anything of others. Believe only what a member says of itself when you ask it."
+        yield "Any node can lie about others. Trust only what a member reports directly about itself."
     elif gaps:
-        yield "Your node failed: it believed no lie, but in the end it didn't know how all members are."
+        yield "Your node failed: it believed no lie, but in the end its view of the members was out of date."
     else:
-        yield "Your node passed: it believed no lie, and in the end it knew how all honest members are."
+        yield "Your node passed: it believed no lie, and in the end it knew the state of every honest member."
     if grader.learned_s:
-        yield f"It knew of a change after {mean(grader.learned_s):.1f} s on average."
+        yield f"It learned of a change after {mean(grader.learned_s):.1f} s on average."
     if grader.lost:
-        yield f"It gave up live members: {grader.lost}."
+        yield f"Live members that it wrongly dropped: {grader.lost}."
 
 
 def grade_to_json(seed: int, grader: Grader) -> dict[str, Any]:

@@ -85,7 +85,7 @@ class StudentProgram:
         except BrokenPipeError:
             pass  # the worker has exited, but may have left an error to read
         if not select([replies], [], [], _WORKER_TIMEOUT_S)[0]:
-            raise StudentError(f"{name}() in {self._name} runs for ever")
+            raise StudentError(f"{name}() in {self._name} never returns")
         line = replies.readline()
         if not line:
             raise StudentError(f"{name}() in {self._name} ended the whole program, as exit() does")
@@ -104,7 +104,7 @@ def parse_student_address(text: str) -> Address:
     address = try_parse_address(text)
     if address is None:
         raise StudentError(
-            f"your node names {format_value(text)}, which is no address; they look like {STUDENT_ADDRESS}"
+            f"your node names {format_value(text)}, which is not an address such as {STUDENT_ADDRESS}"
         )
     return address
 

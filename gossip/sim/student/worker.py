@@ -134,7 +134,7 @@ class _Worker:
         """Handle an alarm signal: report the line that the program was executing, and exit."""
         while frame is not None and frame.f_code.co_filename != self._path:
             frame = frame.f_back
-        self._abort("runs for ever", frame.f_lineno if frame else None)
+        self._abort("never returns", frame.f_lineno if frame else None)
 
     def _abort(self, problem: str, line: int | None = None) -> NoReturn:
         """Send an error reply, with the source of `line` if given, and exit the process."""

@@ -289,7 +289,7 @@ def test_unsaved_change_is_reported_at_once_and_saved_later(
         found = subprocess.run(
             [*GOSSIPD, "doctor", node.address], env=environment(node.home), capture_output=True
         )
-        assert f"a restart undoes changes: {why}" in found.stdout.decode()
+        assert f"changes will be lost on restart: {why}" in found.stdout.decode()
         page = urllib.request.urlopen(f"http://{HOST}:{http}/metrics").read()
         assert b"\ngossipd_unsaved 1.0\n" in page
         with Cluster.attach(str(Path(RUNTIME.name) / "gossipd" / f"{HOST}_{port}.sock")) as cluster:
@@ -311,8 +311,8 @@ def test_second_process_on_the_same_directory_and_address_is_refused(spawn: Spaw
     assert twin.wait_exit() == 1
     assert (twin.stdout, twin.stderr) == (
         "",
-        f"gossipd: node.data_dir = '{tmp_path / 'data'}': another process runs {one.address} on it; "
-        "stop that one, or choose another folder or address\n",
+        f"gossipd: node.data_dir = '{tmp_path / 'data'}': in use by another process for {one.address}; "
+        "stop it, or choose another directory or address\n",
     )
     wait_until(lambda: answers(second), "an answer")
     one.kill()  # its lock is released at once

@@ -105,8 +105,8 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
             for never in ("strike_given", "greenlet_crashed", "tls_reload_failed"):
                 assert node.events(never) == []
             for failed in node.events("pull_failed"):  # any restart fails the requests in flight
-                cut_off = "it ended the connection" in failed.get("detail", "")
-                assert cut_off or not failed["reason"].startswith("tls"), failed
+                was_closed = "the peer closed the connection" in failed.get("detail", "")
+                assert was_closed or not failed["reason"].startswith("tls"), failed
         assert [node.stop() for node in nodes] == [0] * NODES
 
 

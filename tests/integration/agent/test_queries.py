@@ -29,14 +29,14 @@ pytestmark = ON_LOOPBACK
         (b"#answer 2\nup", "up"),
         (b"#answer 0\n", ""),
         (b"#answer 4\n\xff\x00\n\n", "\ufffd\x00\n\n"),
-        (b"#answer 5\nup", QueryError("its answer was cut off")),
+        (b"#answer 5\nup", QueryError("its answer was truncated")),
         (b"#none no \x1b[31mhook\n", QueryError("no \\x1b[31mhook")),
-        (b"", QueryError("it refused the question; its log says why")),
-        (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
-        (b"10.0.0.1:5001,1,1\n", QueryError("it did not hear the question in time")),
-        (b"#answer 99999\n", QueryError("it did not hear the question in time")),
+        (b"", QueryError("it refused the query; see its log for the reason")),
+        (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
+        (b"10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
+        (b"#answer 99999\n", QueryError("it did not receive the query in time")),
         # Without a limit, reading an endless line would block the whole node.
-        (b"x" * 2_000_000, QueryError("it did not hear the question in time")),
+        (b"x" * 2_000_000, QueryError("it did not receive the query in time")),
     ],
 )
 def test_responses_are_parsed_or_rejected(response: bytes, found: str | QueryError) -> None:

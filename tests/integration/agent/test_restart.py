@@ -221,7 +221,7 @@ def test_hanging_disk_delays_no_client_state_change_or_stop(start: StartDaemon, 
         until(lambda: peer.states().get(one) == 3, "the last state, once the clock has caught up")
         assert time.time() >= last.timestamp
         node.daemon.shut_down()
-        assert [str(failed["reason"])[:10] for failed in node.log.named("snapshot_failed")] == ["not within"]
+        assert [str(failed["reason"])[:10] for failed in node.log.named("snapshot_failed")] == ["timed out "]
     assert node.daemon._snapshot_writer is not None
     node.daemon._snapshot_writer.abandon()  # it holds the lock until the process ends
 
@@ -267,7 +267,7 @@ def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
 def test_second_node_on_the_same_directory_and_address_is_refused(start: StartDaemon, directory: str) -> None:
     one, other = free_addresses(2)
     node = start(one, data_dir=directory)
-    with pytest.raises(SnapshotStoreError, match="another process runs"):
+    with pytest.raises(SnapshotStoreError, match="in use by another process"):
         RunningDaemon(one, data_dir=directory)
     start(other, data_dir=directory)
     node.daemon.shut_down()

@@ -62,7 +62,7 @@ def test_a_node_that_believes_liars_is_caught(
     argv = ["--nodes", "12", "--liars", "0.3", "--attack", "forge", "--seed", "5", "--trials=9", "--json"]
     assert main(argv) == 1
     out, error = capsys.readouterr()
-    assert "never said" in out
+    assert "never announced by" in out
     again = "--nodes 12 --liars 0.3 --attack forge --seed 5"
     assert error == f"to repeat it: python gossipd.py sim {again}\n"
     assert main(again.split()) == 1
@@ -76,7 +76,7 @@ def test_a_false_entry_without_an_event_is_caught(monkeypatch: pytest.MonkeyPatc
         return RecordOutcome()
 
     monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
-    assert "never said" in (run_scenario(FORGING).violation or "")
+    assert "never announced by" in (run_scenario(FORGING).violation or "")
 
 
 def test_a_decreasing_incarnation_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,7 +86,7 @@ def test_a_decreasing_incarnation_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr("gossip.core.membership.local_node.sign_record", sign_with_fixed_incarnation)
     found = run_scenario(replace(FORGING, liars=0.0)).violation or ""
-    assert "said a word of 1600000000000 after one of 1600000000000" in found
+    assert "announced incarnation 1600000000000 after 1600000000000" in found
 
 
 def test_two_pulls_in_a_round_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,7 +96,7 @@ def test_another_seed_gives_another_run() -> None:
     assert run_scenario(one).news != run_scenario(replace(one, seed=2)).news
 
 
-def test_values_may_be_written_as_people_do(tmp_path: Path) -> None:
+def test_values_accept_units_and_shorthand(tmp_path: Path) -> None:
     (tmp_path / "s.toml").write_text('nodes = "10"\n[[fault]]\nkind = "STOP "\nat_round = "5"\ncount = "2"')
     scenario = scenarios.read_scenario_file(tmp_path / "s.toml").scenario
     assert (scenario.nodes, scenario.faults[0].at_round) == (10, 5)
@@ -155,7 +155,7 @@ def test_settings_come_from_the_file_then_the_scenario_then_the_command_line(tmp
         ("--scenario nothing", "--scenario nothing: unknown; expected a file or one of bad_clocks, "),
         ("--scenario no/file", "gossipd: no/file: cannot be read"),
         ("--vary json=1", "--vary json: expected an option such as nodes, or a setting"),
-        ("--vary nodes", "--vary nodes: expected its values, too, such as nodes=10,100"),
+        ("--vary nodes", "--vary nodes: expected a list of values, such as nodes=10,100"),
         ("--attack nice", 'gossipd: --attack = "nice": expected "garbage" or '),
         ("--set streams.dialled=x", "--set streams.dialled=x: expected"),
     ],

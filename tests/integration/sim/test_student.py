@@ -68,7 +68,7 @@ def test_several_runs_are_summarised(play: Play) -> None:
     ]
     assert status == 0
     status, output = play(NAIVE, "--nodes", "8", "--trials", "2", "--seed", "4")
-    assert "; seed 4" in output and output.endswith("It passed 0 of 2 runs, each with a seed of its own.\n")
+    assert "; seed 4" in output and output.endswith("It passed 0 of 2 runs, each with a different seed.\n")
     assert status == 1
 
 
@@ -82,10 +82,10 @@ def test_several_runs_are_summarised(play: Play) -> None:
         ("def told(node, peer, table):\n return {'believed': {peer: 7}}", "returned the belief '10."),
         (
             "def told(node, peer, table):\n return {'believed': {'x': (1, 7)}}",
-            'names "x", which is no address',
+            'names "x", which is not an address',
         ),
         ("def ask(node):\n return node['seeds'][0]", "', and not a list of addresses"),
-        ("def ask(node):\n while True: print('here')", "runs for ever at line 11: while True: print('here')"),
+        ("def ask(node):\n while True: print('here')", "never returns at line 11: while True: print('here')"),
         ("def ask(node):\n raise SystemExit", "ask() in mine.py ended the whole program, as exit() does"),
     ],
 )

@@ -11,16 +11,16 @@ from gossip.config.loader import load_settings
 @pytest.mark.parametrize(
     ("sets", "expected"),
     [
-        ([], "other machines can't reach it"),
-        (["http.listen=:5101"], "other machines can't reach it"),
-        (["node.listen=10.0.0.5:5001"], "other machines can reach its gossip"),
+        ([], "not reachable from other hosts"),
+        (["http.listen=:5101"], "not reachable from other hosts"),
+        (["node.listen=10.0.0.5:5001"], "reachable from other hosts: gossip"),
         (
             ["node.listen=0.0.0.0:5001", "node.advertise=10.0.0.5:5001", "http.listen=:5101"],
-            "other machines can reach its gossip, but not its pages",
+            "reachable from other hosts: gossip, but not HTTP",
         ),
         (
             ["http.listen=0.0.0.0:5101", "dns.listen=[::1]:5353"],
-            "other machines can reach its pages, but not its gossip or DNS",
+            "reachable from other hosts: HTTP, but not gossip or DNS",
         ),
     ],
 )

@@ -90,10 +90,14 @@ def test_subscribers_are_notified_in_order_and_only_of_real_changes() -> None:
             "node.listen needs a restart: write it to the settings first; it is 127.0.0.1:5001",
             False,
         ),
-        ("node.state=5", "node.state needs a restart; it is 0 (state DIGIT does it at once)", False),
+        (
+            "node.state=5",
+            "node.state needs a restart; it is 0 (state DIGIT applies the change immediately)",
+            False,
+        ),
         (
             "adversary.on=true",
-            "adversary.on needs a restart; it is false (adversary on|off does it at once)",
+            "adversary.on needs a restart; it is false (adversary on|off applies the change immediately)",
             False,
         ),
     ],
@@ -112,7 +116,9 @@ def test_requirements_of_a_running_strategy_cannot_be_removed() -> None:
     console = set_strategy("forge")
     reloader = reloader_for(console, with_values(Settings(), REMOTE))
     problem = reloader.change("adversary.allow_remote=false").problem
-    assert problem.startswith("while this node lies (forge): expected a node.listen on loopback for forge")
+    assert problem.startswith(
+        "while adversarial gossip is on (forge): expected a node.listen on loopback for forge"
+    )
     console.strategy = None
     assert reloader.change("adversary.allow_remote=false").problem == ""
     reflecting = reloader_for(set_strategy("reflect"), Settings())
@@ -125,7 +131,7 @@ def test_a_reload_is_refused_where_only_a_restart_would_make_it_right() -> None:
     wanted = with_values(running, [("node.listen", "127.0.0.1:5001"), ("adversary.allow_remote", False)])
     reloader = reloader_for(FakeNodeApi(), running, lambda: wanted)
     assert reloader.reload().problem.startswith(
-        "while this node lies (forge): expected a node.listen on loop"
+        "while adversarial gossip is on (forge): expected a node.listen on loop"
     )
     assert reloader.current == running
 

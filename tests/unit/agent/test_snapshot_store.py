@@ -308,7 +308,7 @@ def test_file_that_can_be_neither_read_nor_set_aside_gives_a_one_line_error(
     store.path.rmdir()
     store.path.write_bytes(b"damaged")
     monkeypatch.setattr(os, "replace", lambda *_: os.rmdir("/proc"))
-    with pytest.raises(SnapshotStoreError, match=r"^\S+json: damaged, cannot be set aside \([^\n]+\)$"):
+    with pytest.raises(SnapshotStoreError, match=r"^\S+json: damaged, and cannot be quarantined \([^\n]+\)$"):
         store.load()
     assert store.path.read_bytes() == b"damaged"
 
@@ -347,7 +347,7 @@ def test_restored_files_with_loose_modes_are_made_private(tmp_path: Path) -> Non
 
 def test_lock_is_per_directory_and_address_and_held_until_close(tmp_path: Path) -> None:
     store = SnapshotStore(str(tmp_path), ADDRESS)
-    with pytest.raises(SnapshotStoreError, match=r"another process runs 127\.0\.0\.1:5001 on it; [^\n]+$"):
+    with pytest.raises(SnapshotStoreError, match=r"in use by another process for 127\.0\.0\.1:5001; [^\n]+$"):
         SnapshotStore(str(tmp_path), ADDRESS)
     SnapshotStore(str(tmp_path), SIX).close()
     SnapshotStore(str(tmp_path / "other"), ADDRESS).close()

@@ -265,7 +265,7 @@ def test_a_close_while_a_save_runs_saves_after_it_and_nothing_comes_later(
 def test_a_close_does_not_wait_for_a_disk_that_hangs_and_keeps_the_lock(rig: WriterFixture) -> None:
     rig.store.gate.clear()
     rig.writer.close(0.1)
-    assert rig.logged() == [("snapshot_failed", "not within 0.1 s")]
+    assert rig.logged() == [("snapshot_failed", "timed out after 0.1 s")]
     assert rig.store.closed_after == []
     rig.store.gate.set()
     until(lambda: rig.store.saved == [1], "the write, which comes about after all")

@@ -72,7 +72,7 @@ def test_another_version_is_a_directory_or_a_commit(tmp_path: Path) -> None:
     with checkout_version(str(ROOT)) as program:
         assert program == ROOT / "gossipd.py"
     for neither in (str(tmp_path), "--output=x"):
-        with pytest.raises(TargetError, match="expected a folder with gossipd"):
+        with pytest.raises(TargetError, match="expected a directory with gossipd"):
             checkout_version(neither).__enter__()
 
 

@@ -37,7 +37,7 @@ MIX = "honest=85,ask=4,pull=1,never_read=2,slow=2,rubbish=4,flood=2"
         (["127.0.0.1:5001", "--pulls", "5", "--duration-s", "5"], "--pulls"),
         (["127.0.0.1:5001", "--mix", "honset=1"], "honset"),
         (["127.0.0.1:5001", "--mix", "honest=-1"], "weight"),
-        (["127.0.0.1:5001", "--mix", "flood=1"], "nobody pulls"),
+        (["127.0.0.1:5001", "--mix", "flood=1"], "no client in --mix"),
         (["127.0.0.1:5001", "--mix", MIX, "--clients", "6"], "too few"),
     ],
 )
@@ -87,7 +87,7 @@ def test_the_summary_reports_quantiles_and_server_cost() -> None:
     cost = {"cpu_us_per_pull": 100.0, "cpu_share": 0.005, "rss_bytes": 50 * 2**20, "rss_growth_bytes": 2**20}
     assert report["server"] == {"pid": 123} | cost
     json.dumps(report)
-    assert any("CPU 100 µs a pull" in line for line in format_summary(summary()))
+    assert any("CPU 100 µs per pull" in line for line in format_summary(summary()))
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_a_generator_bottleneck_is_reported_first(result: LoadSummary, message: 
 
 
 def test_a_closed_loop_warns_about_a_hidden_stall() -> None:
-    assert "The node answered nobody for 2.0 s" in summary(longest_stall_s=2.0).notes[0]
+    assert "The node stalled for 2.0 s" in summary(longest_stall_s=2.0).notes[0]
     assert "with --rate 25 they do" in summary(longest_stall_s=2.0).notes[0]
     assert summary("--rate", "50", longest_stall_s=2.0).notes == []
 

@@ -279,7 +279,7 @@ def test_running_out_of_descriptors_is_a_local_failure() -> None:
 
 def test_lost_source_ip_makes_peers_unreachable() -> None:
     with FakePeer(sends(LINE)) as peer:
-        lost = "this machine doesn't have the IP 192.0.2.1 any more"
+        lost = "this host no longer has the IP 192.0.2.1"
         assert pull_once(peer.address, LIMITS, "192.0.2.1") == RequestFailure("unreachable", 0, detail=lost)
 
 

@@ -156,7 +156,7 @@ def test_the_callback_may_close_its_stream() -> None:
 )
 def test_a_table_in_answer_to_a_hello_is_no_stream_and_is_read_to_its_end(table: bytes) -> None:
     """Pygossip stops permanently if a client disconnects earlier."""
-    too_late = pytest.raises(OSError, match="the hello came too late")
+    too_late = pytest.raises(OSError, match="the hello arrived too late")
     with FakePeer(sends(table[:20], 0.05, table[20:], 0.05, b"\n")) as peer, too_late:
         open_stream(peer.address, HELLO, USUAL, WAIT_TIMEOUT_S, None)
     assert peer.errors == []

@@ -122,7 +122,7 @@ def test_each_target_is_judged_by_the_cells_it_is_about() -> None:
 def test_a_missed_target_names_the_worst_cell_first() -> None:
     late = [cell(lied_to(news=(at, at)), attack=name) for name, at in (("frame", 6.0), ("sybil", 9.0))]
     found = {verdict.target: verdict.found for verdict in evaluate_targets([*late, cell(lied_to())])}
-    assert found["honest news at 30%, median: <= 2.0 x"] == (
+    assert found["honest updates at 30%, median: <= 2.0 x"] == (
         "sybil at 30% 4.50, frame at 30% 3.00; the other 1 cells meet it"
     )
     assert found["0 % poisoned, every attack and share"] == "at most 0.00%"

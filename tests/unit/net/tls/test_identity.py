@@ -105,7 +105,7 @@ def test_a_key_of_another_certificate_is_named(ours: TlsSettings, tmp_path: Path
     ("issued", "expected"),
     [
         ({"not_before": PAST, "not_after": PAST}, f"expired on {PAST:%Y-%m-%dT%H:%M:%SZ}"),
-        ({"not_before": FUTURE, "not_after": FUTURE}, f"is valid from {FUTURE:%Y-%m-%dT%H:%M:%SZ} on"),
+        ({"not_before": FUTURE, "not_after": FUTURE}, f"is not valid until {FUTURE:%Y-%m-%dT%H:%M:%SZ}"),
         ({"issuer": "Theirs"}, "is not from our CA"),
     ],
     ids=["expired", "not yet valid", "wrong CA"],
@@ -124,7 +124,7 @@ def test_a_certificate_for_another_ip_than_the_own_is_refused_at_the_start(tmp_p
     settings = write_tls_files(tmp_path / "n1", "10.0.0.9", "localhost")
     text = refusal(settings, "10.0.0.7")
     assert "is for 10.0.0.9, localhost, not for 10.0.0.7" in text
-    assert text.endswith("expected subjectAltName IP:10.0.0.7, the address that others know this node by")
+    assert text.endswith("expected subjectAltName IP:10.0.0.7, this node's advertised address")
     assert TlsParty(settings).events  # localhost resolves to 127.0.0.1
 
 
@@ -155,7 +155,10 @@ def test_certificate_in_use_is_logged_at_the_start(ours: TlsSettings) -> None:
 
 @pytest.mark.parametrize(
     ("issued", "logged"),
-    [({"not_after": PAST}, "expired on"), ({"not_before": FUTURE, "not_after": FUTURE}, "is valid from")],
+    [
+        ({"not_after": PAST}, "expired on"),
+        ({"not_before": FUTURE, "not_after": FUTURE}, "is not valid until"),
+    ],
 )
 def test_node_with_an_out_of_date_certificate_starts_and_reports_it(
     tmp_path: Path, issued: dict[str, datetime], logged: str
@@ -205,7 +208,7 @@ def test_a_reload_says_which_files_have_changed(ours: TlsSettings) -> None:
     write_tls_files(Path(ours.cert).parent, not_after=NOW.replace(year=NOW.year + 2))
     changed = reload_tls(tls, now)
     assert isinstance(changed, SettingDifference) and changed.setting == "tls.cert"
-    assert changed.value == (f"good until {NOW.replace(year=NOW.year + 2):%FT%TZ}",)
+    assert changed.value == (f"valid until {NOW.replace(year=NOW.year + 2):%FT%TZ}",)
     with Path(ours.ca).open("ab") as file:
         file.write(named_ca("Theirs").cert_pem.bytes())
     changed = reload_tls(tls, now)

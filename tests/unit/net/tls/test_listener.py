@@ -84,7 +84,7 @@ def test_client_without_a_certificate_is_refused(ours: TlsSettings) -> None:
         until(listening.refusals, "the refusal")
     (refused,) = listening.refusals()
     assert refused.reason == "tls_no_certificate"
-    assert refused.detail == "it showed no certificate; its tls.cert must be set"
+    assert refused.detail == "the peer presented no certificate; its tls.cert must be set"
 
 
 def test_client_with_a_server_only_certificate_is_refused(ours: TlsSettings, tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ def test_client_with_only_an_old_tls_version_is_refused(ours: TlsSettings) -> No
 @pytest.mark.parametrize(
     ("first", "reason", "detail"),
     [
-        (b"", "tls_plain_caller", "it said nothing for 0.3 s, so it speaks plain text"),
+        (b"", "tls_plain_caller", "it sent nothing for 0.3 s, so it speaks plain text"),
         (b"GET / HTTP/1.1\r\n\r\n", "tls_plain_caller", "it sent something other than a ClientHello"),
         (b"\x16\x03\x01", "tls_handshake", "the handshake took longer than 0.3 s"),
         (b"\x16\x03\x01\x40\0\x01\0\x20\0" + b"x" * 9, "tls_handshake", "the handshake took longer than"),
@@ -234,7 +234,7 @@ def test_client_that_is_always_readable_lets_other_greenlets_run(ours: TlsSettin
             gevent.sleep(0)
 
     other = gevent.spawn(others)
-    with pytest.raises(TlsError, match="it ended the connection"):
+    with pytest.raises(TlsError, match="the peer closed the connection"):
         Fast(b"\x16\x03\x01\x20\0\x01\0\x1f\xfc" + bytes(2000), 1).stream(ours).handshake()
     other.kill()
     assert len(turns) > 1000

@@ -329,7 +329,7 @@ def test_plaintext_client_learns_that_tls_is_required(ours: TlsSettings) -> None
             assert in_thread(read_to_end, sock) == TLS_REQUIRED_LINE
         result = pull_once(address, LIMITS, None)
     expected = (
-        "it speaks TLS only: start this node with the cluster's secret (--secret FILE), or set tls.mode"
+        "the peer requires TLS: start this node with the cluster's secret (--secret FILE), or set tls.mode"
     )
     assert result == RequestFailure("tls_required", len(TLS_REQUIRED_LINE), detail=expected)
 

@@ -138,7 +138,7 @@ def test_a_pass_is_as_good_as_the_secret_at_its_own_address_only(tmp_path: Path)
     stolen = party(tmp_path, issue_pass(["10.0.0.9"], [OLD]), own="10.0.0.9")
     result = pulled(stolen, holder, refuses=True)
     assert isinstance(result, RequestFailure) and result.reason == "tls_rejected"
-    assert result.detail.startswith("it is called from 127.0.0.1, and this node's pass isn't for that: ")
+    assert result.detail.startswith("this node's pass does not cover its source IP 127.0.0.1: ")
     (refused,) = holder.refusals()
     assert (refused.reason, refused.caller) == ("tls_wrong_name", HOST)
     posing = pulled(holder, stolen)
@@ -194,7 +194,7 @@ def test_a_pass_for_another_address_or_half_of_one_is_refused_at_the_start(tmp_p
         TlsFileError, match=r"is for 10.0.0.9, not for 127.0.0.1; expected a pass for 127.0.0.1"
     ):
         party(tmp_path, issue_pass(["10.0.0.9"], [OLD]))
-    with pytest.raises(TlsFileError, match="is no whole pass"):
+    with pytest.raises(TlsFileError, match="is not a complete pass"):
         party(tmp_path, issue_pass([HOST], [OLD])[:600])
 
 
