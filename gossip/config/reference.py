@@ -19,6 +19,7 @@ PAGE_FILE: Final = Path(__file__).resolve().parents[2] / "docs" / "SETTINGS.md"
 _SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")
 _SECTION = re.compile(r"((?:#.*\n)*)\[(\w+)\]\n[\s\S]*")
 _OPEN_TABLES: Final = ("tags", "checks")  # sections whose keys the user chooses
+_TEST_SECTION: Final = "adversary"  # listed apart from the settings for operators
 _LIST = re.compile(r"(?:^- .*\n)+", re.MULTILINE)  # in docs/SETTINGS.md
 _SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
 
@@ -65,10 +66,12 @@ def find_excerpt(wanted: str) -> str:
 
 
 def render_page() -> str:
-    """Return docs/SETTINGS.md with its two lists regenerated: common settings, and tuning parameters."""
-    common = []
+    """Return docs/SETTINGS.md with its three lists regenerated: common, tuning and test settings."""
+    common: list[str] = []
     parameters = []
+    testing: list[str] = []
     for section in parse_sections():
+        described = testing if section.name == _TEST_SECTION else common
         numbers = []
         for _, comment, text in section.settings():
             default = text.removeprefix(comment).strip().replace(" = ", "=", 1)
@@ -76,12 +79,12 @@ def render_page() -> str:
                 numbers.append(f"`{default}`")
             else:
                 label = default.removesuffix('=""').removesuffix("=[]")
-                common.append(f"- `{section.name}.{label}`: {_summary(comment)}")
+                described.append(f"- `{section.name}.{label}`: {_summary(comment)}")
         if numbers:
             parameters.append(f"- **{section.name}:** {', '.join(numbers)}")
         if section.name in _OPEN_TABLES:
             common.append(f"- `[{section.name}]`: {_summary(section.comment)}")
-    lists = iter((common, parameters))
+    lists = iter((common, parameters, testing))
     return _LIST.sub(lambda _: "\n".join([*next(lists), ""]), PAGE_FILE.read_text("utf-8"))
 
 

@@ -242,7 +242,6 @@ class Settings(Struct, frozen=True):
     suspicion: SuspicionSettings = field(default_factory=SuspicionSettings)
     listener: ListenerSettings = field(default_factory=ListenerSettings)
     tls: TlsSettings = field(default_factory=TlsSettings)
-    adversary: AdversarySettings = field(default_factory=AdversarySettings)
     explain: ExplainSettings = field(default_factory=ExplainSettings)
     shell: ShellSettings = field(default_factory=ShellSettings)
     control: ControlSettings = field(default_factory=ControlSettings)
@@ -253,6 +252,7 @@ class Settings(Struct, frozen=True):
     hooks: HookSettings = field(default_factory=HookSettings)
     notify: NotifySettings = field(default_factory=NotifySettings)
     log: LogSettings = field(default_factory=LogSettings)
+    adversary: AdversarySettings = field(default_factory=AdversarySettings)  # last: for testing only
 
 
 class LiveSettings(Struct):
