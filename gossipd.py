@@ -123,7 +123,7 @@ def run() -> int:
     _open_standard_streams()
     if not _IS_PACKAGE_INTACT:
         taken = f"another package called gossip is in {_HERE}, so `from gossip import Cluster` fails"
-        print_error(f"{taken}; give each an environment of its own")
+        print_error(f"{taken}; install the two packages in separate environments")
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         signal.signal(signal.SIGINT, _interrupt)
         signal.signal(signal.SIGALRM, _interrupt)

@@ -26,7 +26,7 @@ def list_events() -> Iterator[str]:
                     f"  {spec.name:{width}}  ", _description(spec).partition(". ")[0].rstrip(".")
                 )
         yield ""
-    yield f"`{program_command()} events NAME` has the fields of an event, or of all in a module."
+    yield f"Run `{program_command()} events NAME` for the fields of an event, or of all events in a module."
 
 
 def explain_events(name: str) -> list[str]:
@@ -46,10 +46,10 @@ def explain_events(name: str) -> list[str]:
             f", or {one} if `reason` is `{why}`" for why, one in spec.event.lower.items()
         )
         same = " and ".join(f"`{name}`" for name in spec.repeats)
-        repeats = f"repeats have the same {same}" if same else "every one is written"
+        repeats = f"events with the same {same} count as repeats" if same else "repeats are never suppressed"
         lines += _wrap("  ", f"Module {spec.module}, level {level}; {repeats}.")
         for field, hint, is_optional in fields_of(spec.event):
-            meaning = describe_field(spec.name, field) + ("; can be missing" if is_optional else "")
+            meaning = describe_field(spec.name, field) + ("; optional" if is_optional else "")
             lines += _wrap(f"  {field:12}  ", f"{meaning} ({describe_type(field, hint)})")
     return lines[1:]
 

@@ -25,10 +25,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.config.arguments import CommandLineParser
+from gossip.config.arguments import CommandLineParser, VerbatimHelpFormatter
 from gossip.core.text import normalize_text, printable, split_key_value
 from gossip.util import program
-from gossip.util.command_names import READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
+from gossip.util.command_names import DRAIN_COMMANDS, READ_ONLY_COMMANDS, READ_ONLY_MAX_ARGS
 from gossip.util.terminal import print_error, print_lines
 
 if TYPE_CHECKING:
@@ -55,32 +55,64 @@ _OPTION_BY_SETTING = {
 }
 _DEFAULT_PORT = "5001"
 _NETWORK_S = 60.0  # how long a service waits for its host's network
+_LOG_FILE_HELP = "write the log to this file as JSON lines; - is standard output"
 
 _USAGE = """\
-python gossipd.py [options]                run a node with a shell
-       python gossipd.py IP PORT STATE [options]  the same, as Pygossip is called
-       python gossipd.py demo [options]           run a whole cluster in one process
-       python gossipd.py attach [NODE]            open a shell on a running node
-       python gossipd.py call COMMAND...          run one command at a running node
-       python gossipd.py members                  the same; so do explain, history, watch and others
-       python gossipd.py follow [options]         write the members into a file after each change
-       python gossipd.py doctor [NODE]            say what is wrong with a node, and what to do
-       python gossipd.py secret                   make a secret that closes a cluster
-       python gossipd.py pass ADDRESS...          let a machine join without the secret itself
-       python gossipd.py install [HOST...]        run a node as a service, here or on these machines by ssh
-       python gossipd.py uninstall [HOST...]      remove that service
-       python gossipd.py roll GROUP -- COMMAND    run a command on one machine after the other, each drained
-       python gossipd.py inventory                list the machines for Ansible
-       python gossipd.py notify --test            send a test message to everything in notify.urls
-       python gossipd.py settings [NAME]          explain all settings, a section or one
-       python gossipd.py events [NAME]            explain what a node logs
-       python gossipd.py files [NAME]             print a template, the unit for systemd, a page of the manual
-       python gossipd.py load TARGET [options]    call a running node with many clients
-       python gossipd.py sim [options]            simulate a cluster with faults and liars
-       python gossipd.py replay FILE...           show logs or a simulation in a browser
-       python gossipd.py lesson                   show in a browser what a lie does to gossip"""
+gossipd.py [options]
+       gossipd.py COMMAND [arguments]
+       gossipd.py IP PORT STATE [options]"""
 
-_EPILOG = "`settings` explains what --set takes."
+# The commands in `--help` and in docs/COMMANDS.md: for each group, the summary of each command.
+COMMAND_GROUPS: Mapping[str, Mapping[str, str]] = {
+    "run a node": {
+        "attach": "open a shell on a running node",
+        "call": "run one shell command on a running node",
+        "drain": "take this host out of service for maintenance",
+        "undrain": "return this host to service",
+        "follow": "render the members into a file on every change",
+    },
+    "inspect": {
+        "members": "list the members (likewise status, explain, history and more)",
+        "watch": "show the cluster live, in full screen",
+        "doctor": "diagnose a node and suggest fixes",
+        "settings": "describe the settings and their defaults",
+        "events": "describe the events in the log",
+        "files": "print a template, the systemd unit or a manual page",
+    },
+    "deploy": {
+        "install": "install a node as a service, locally or over ssh",
+        "uninstall": "remove the service",
+        "secret": "generate or rotate the cluster secret",
+        "pass": "issue a node certificate for joining without the secret",
+        "roll": "run a command on one drained host at a time (rolling deploy)",
+        "inventory": "print the members as an Ansible inventory",
+        "notify": "send a test alert to every receiver (with --test)",
+    },
+    "test and learn": {
+        "demo": "run a whole cluster in one process",
+        "load": "load-test a running node",
+        "sim": "simulate a cluster with faults and malicious members",
+        "replay": "replay logs or a simulation in a browser",
+        "lesson": "show in a browser how gossip works and how a lie spreads",
+    },
+}
+
+_DESCRIPTION = """\
+Cluster membership, health checks and service discovery, without a central
+server. Without a command, gossipd starts a node and opens its shell.
+IP PORT STATE does the same with Pygossip's arguments."""
+
+_EPILOG = """\
+examples:
+  gossipd.py demo
+  gossipd.py --listen :5001 --name web-1 --tag role=web --join 10.0.0.7
+  gossipd.py -c /etc/gossipd/gossipd.toml --no-shell
+  gossipd.py members --tag role=web
+  gossipd.py drain kernel upgrade
+  gossipd.py roll role=web -- sudo systemctl restart app
+
+For the options of a command, run `gossipd.py COMMAND --help`.
+For the keys that --set accepts, run `gossipd.py settings`."""
 
 
 def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
@@ -114,9 +146,9 @@ def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
 def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
     """Rewrite shorthand command lines into their canonical form.
 
-    Drops a pasted `# comment`, translates `version` and `help COMMAND`, and puts `call` before read-only
-    shell commands such as `members`. `watch` is a subcommand of its own at a terminal, and `call watch`
-    elsewhere.
+    Drops a pasted `# comment`, translates `version` and `help COMMAND`, and puts `call` before `drain`,
+    `undrain` and read-only shell commands such as `members`. `watch` is a subcommand of its own at a
+    terminal, and `call watch` elsewhere.
     """
     if "#" in argv and not _FREE_TEXT_COMMANDS.intersection(argv):  # zsh passes a pasted comment as arguments
         argv = argv[: argv.index("#")]
@@ -129,7 +161,8 @@ def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:
         watch_argv = argv[argv.index("watch") :]
         at_terminal = all(file and file.isatty() for file in (sys.stdin, sys.stdout))
         return watch_argv if at_terminal else ["call", *watch_argv]
-    return ["call", *argv] if _is_read_only_command(argv) else argv
+    is_drain = bool(argv) and argv[0] in DRAIN_COMMANDS and not _is_legacy_invocation(argv)
+    return ["call", *argv] if is_drain or _is_read_only_command(argv) else argv
 
 
 def _is_read_only_command(argv: Sequence[str]) -> bool:
@@ -195,31 +228,42 @@ def _run_attach(argv: Sequence[str], *, is_watch: bool = False) -> int:
     )
 
 
+def _format_command_groups() -> str:
+    """Return the list of commands for `--help`, with a heading for each group."""
+    lines = []
+    for group, commands in COMMAND_GROUPS.items():
+        lines += ["", f"{group}:"]
+        lines += [f"  {name:9}  {summary}" for name, summary in commands.items()]
+    return "\n".join(lines)
+
+
 def _parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     """Parse the arguments that start a node. Raises SystemExit after `--help` or an invalid argument."""
     parser = CommandLineParser(
         prog="gossipd.py",
         usage=_USAGE,
-        description="Know which of your machines are alive, and what each of them does.",
+        description=f"{_DESCRIPTION}\n{_format_command_groups()}",
         epilog=_EPILOG,
+        formatter_class=VerbatimHelpFormatter,
     )
     add = parser.add_argument
     add("seed", nargs="*", metavar="IP PORT STATE", help=argparse.SUPPRESS)
     add(
         "--listen",
         metavar="ADDR",
-        help="where to listen, such as 127.0.0.1:5001, or :5001 for all interfaces",
+        help="the address to listen on, such as 127.0.0.1:5001, or :5001 for all interfaces",
     )
-    add("--advertise", metavar="ADDR", help="the address at which others reach this node")
-    add("--state", metavar="D", help="the state at the start, one digit")
-    add("--name", metavar="NAME", help="what people call this node")
-    add("--tag", metavar="KEY=VALUE", action="append", help="what else it says about itself; repeatable")
-    add("--join", metavar="ADDR", action="append", help="a member to join; repeatable")
-    add("--no-shell", action="store_true", help="read no commands; log to standard output")
-    add("--until-eof", action="store_true", help="as --no-shell, and die when standard input ends")
+    add("--advertise", metavar="ADDR", help="the address that other nodes use to reach this node")
+    add("--state", metavar="D", help="the initial state, a digit from 0 to 9")
+    add("--name", metavar="NAME", help="the name of this node")
+    add("--tag", metavar="KEY=VALUE", action="append", help="a tag to announce, such as role=db; repeatable")
+    add("--join", metavar="ADDR", action="append", help="a member to join through; repeatable")
+    add("--no-shell", action="store_true", help="run without a shell, and log to standard output")
+    until_eof = "like --no-shell, but exit without a graceful leave when standard input is closed"
+    add("--until-eof", action="store_true", help=until_eof)
     add(program.FROM_PYTHON_OPTION, help=argparse.SUPPRESS)
-    add("--log-file", metavar="PATH", help="the log, JSON lines; - is standard output")
-    add("--check-config", action="store_true", help="check settings and files without starting the node")
+    add("--log-file", metavar="PATH", help=_LOG_FILE_HELP)
+    add("--check-config", action="store_true", help="validate settings and files without starting the node")
     version = f"gossipd {program.full_version()}" if any(word.startswith("--v") for word in argv) else ""
     add("--version", action="version", version=version, help="print the version")
     _add_common_options(parser)
@@ -275,7 +319,9 @@ def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> N
         line = printable(f"{program.program_command()} call {shlex.join(argv)}")
         parser.exit(2, f"gossipd: {word} is a command for a running node: {line}\n")
     if word in _START_SYNONYMS:
-        parser.error(f"a node starts without {word}: {program.program_command()} --listen ADDRESS")
+        parser.error(
+            f"{word} is not needed; to start a node, run {program.program_command()} --listen ADDRESS"
+        )
     if argv[1:] and argv[1].isdigit():  # a host and its port, but no state
         return
     suggestion = suggest_command(word, _COMMANDS)
@@ -289,24 +335,26 @@ def _run_demo(argv: Sequence[str]) -> int:
     from gossip.demo.command import MAX_DEMO_NODES, run_demo
 
     parser = CommandLineParser(
-        prog="gossipd.py demo", description="Run a whole cluster, with a shell on node 1."
+        prog="gossipd.py demo", description="Run a whole cluster in one process, with a shell on node 1."
     )
     add = parser.add_argument
-    add("--nodes", type=int, default=5, metavar="N", help="number of nodes (default 5)")
-    add("--liars", type=int, default=0, metavar="N", help="number of nodes that lie")
-    add("--attack", metavar="NAME", help="how they lie (default forge); see `help adversary` in the shell")
-    add("--listen", metavar="ADDR", help="node 1's address; the others take the next ports")
+    add("--nodes", type=int, default=5, metavar="N", help="the number of nodes (default 5)")
+    add("--liars", type=int, default=0, metavar="N", help="the number of malicious nodes (default 0)")
+    add("--attack", metavar="NAME", help="their attack (default forge); see `help adversary` in the shell")
+    add("--listen", metavar="ADDR", help="the address of node 1; the other nodes use the following ports")
     every = "change the state of a random node every S seconds; 0 is never (default 10)"
     add("--change-every-s", type=float, default=10.0, metavar="S", help=every)
-    add("--log-file", metavar="PATH", help="the log, JSON lines; - is standard output")
+    add("--log-file", metavar="PATH", help=_LOG_FILE_HELP)
     _add_common_options(parser)
     args = parser.parse_args(argv)
     if not 1 <= args.nodes <= MAX_DEMO_NODES:
-        parser.error(f"--nodes is from 1 to {MAX_DEMO_NODES}, found {args.nodes}")
+        parser.error(f"--nodes must be from 1 to {MAX_DEMO_NODES}, found {args.nodes}")
     if not 0 <= args.liars < args.nodes:
-        parser.error(f"--liars is from 0 to {args.nodes - 1}, because node 1 is honest; found {args.liars}")
+        parser.error(
+            f"--liars must be from 0 to {args.nodes - 1}, because node 1 is honest; found {args.liars}"
+        )
     if not 0 <= args.change_every_s < float("inf"):
-        parser.error(f"--change-every-s is a number of seconds, 0 or more; found {args.change_every_s}")
+        parser.error(f"--change-every-s must be 0 or more seconds; found {args.change_every_s}")
     options = _settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
         options["adversary.strategy"] = ("--liars", "forge")  # no node accepts the default, garbage
@@ -317,10 +365,11 @@ def _run_demo(argv: Sequence[str]) -> int:
 def _add_common_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that a node and the demo share: `--secret`, `--config` and `--set`."""
     add = parser.add_argument
-    secret = "the cluster's secret, or a pass: only nodes with the same secret can join or read"
+    secret = "the cluster secret or a pass; only nodes with the same secret can join or read the traffic"
     add("--secret", metavar="FILE", action="append", help=secret)
-    add("--config", metavar="FILE", help="the settings, instead of config/gossipd.toml")
-    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="a setting; repeatable")
+    add("-c", "--config", metavar="FILE", help="the settings file (default config/gossipd.toml)")
+    override = "override a setting; repeatable"
+    add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help=override)
 
 
 def _load_node_settings(args: argparse.Namespace) -> tuple[Settings, SettingsLoader]:
@@ -365,7 +414,7 @@ def _choose_addresses(port: str, join: Sequence[str]) -> tuple[str, str]:
 
     # A service may start before its host has an address.
     if "NOTIFY_SOCKET" in os.environ and is_offline():
-        print_error("waiting for this machine's network")
+        print_error("waiting for the network to come up")
         until = time.monotonic() + _NETWORK_S
         while is_offline():
             if time.monotonic() >= until:
@@ -373,7 +422,7 @@ def _choose_addresses(port: str, join: Sequence[str]) -> tuple[str, str]:
             time.sleep(1)
     listen, advertise = wildcard_addresses(port, join)
     if is_offline():
-        print_error(f"this machine has no network, so {listen} is for its own programs; start again later")
+        print_error(f"this host is offline, so {listen} is reachable only locally; restart once it is online")
     return listen, advertise
 
 
@@ -461,20 +510,20 @@ _COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "settings": partial(
         _run_print_command,
         "settings",
-        "Print the settings, explained and with their defaults, as a settings file.",
+        "Print the settings with their descriptions and defaults, in the format of a settings file.",
         "a section or a setting, such as log or log.file",
     ),
     "events": partial(
         _run_print_command,
         "events",
-        "Explain the events that a node logs.",
+        "Describe the events that a node logs.",
         "an event or a module, such as membership",
     ),
     "files": partial(
         _run_print_command,
         "files",
-        "Print a file that comes with gossipd, to be copied or read. Without a name, list them.",
-        "such as nginx.j2, gossipd.service or TLS.md",
+        "Print a file that is bundled with gossipd. Without a name, list the files.",
+        "a file such as nginx.j2, gossipd.service or SECURITY.md",
     ),
     "demo": _run_demo,
     "attach": _run_attach,

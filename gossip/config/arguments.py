@@ -103,6 +103,21 @@ def _format_set_option(key: str, value: str) -> str:
     return f"--set {shlex.quote(f'{key}={value}') if is_displayable else f'{key}=VALUE'}"
 
 
+class HelpFormatter(argparse.HelpFormatter):
+    """Lists an option with two names as `-c, --config FILE` on every Python version, as 3.13 does."""
+
+    def _format_action_invocation(self, action: argparse.Action) -> str:
+        text = super()._format_action_invocation(action)
+        if len(action.option_strings) < 2:
+            return text
+        *others, last = action.option_strings
+        return ", ".join([*others, last + text.rpartition(last)[2]])
+
+
+class VerbatimHelpFormatter(HelpFormatter, argparse.RawDescriptionHelpFormatter):
+    """Also keeps the line breaks of the description and the epilog."""
+
+
 class CommandLineParser(argparse.ArgumentParser):
     """An ArgumentParser whose errors are one line without the usage, and exit with status 2.
 
@@ -111,6 +126,7 @@ class CommandLineParser(argparse.ArgumentParser):
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
+        kwargs.setdefault("formatter_class", HelpFormatter)
         super().__init__(*args, **kwargs)
         self.register("type", float, _parse_float_argument)
         self.register("type", int, _parse_int_argument)

@@ -91,7 +91,7 @@ def translate_directory_errors(
     except BlockingIOError:
         raise error_type(f"{setting} = {directory!r}: {in_use_message}") from None
     except (OSError, RuntimeError, ValueError) as error:  # RuntimeError: there is no such ~user
-        expected = "expected a folder that this user can write to"
+        expected = "expected a directory that this user can write to"
         raise error_type(
             f"{setting} = {directory!r}: cannot be used ({describe_error(error)}); {expected}"
         ) from None

@@ -15,7 +15,8 @@ def find_setting_warnings(settings: Settings) -> Iterator[str]:
     """Yield a warning for each likely typo in the tags, `node.name` and `hooks.run`."""
     for name, value in settings.tags.items():
         if intended := _setting_mistaken_for_tag(name, value, settings):
-            yield f"{abbreviate(name)} = {format_value(value)} stands below [tags]; did you mean {intended}?"
+            tag = f"{abbreviate(name)} = {format_value(value)}"
+            yield f"{tag} is in the [tags] section; did you mean {intended}?"
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
     for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():

@@ -59,12 +59,12 @@ _SECRET_FILE = "GOSSIPD_SECRET_FILE"
 _CREDENTIAL = "cluster.secret"
 # Settings of earlier versions, and the error message for each.
 _REMOVED_SETTINGS: Final[Mapping[str, str]] = {
-    "reply": "gone; take it out",
-    "gossip.pokes": "gone; take it out",
-    "attention.suspicion_rounds": "gone; take it out: [suspicion] says when a silent member is dead",
-    "listener.linger_s": "gone; take it out",
-    "listener.linger_max_bytes": "gone; take it out",
-    "streams.read_max_bytes_s": "called streams.read_bytes_a_second now",
+    "reply": "no longer supported; remove it",
+    "gossip.pokes": "no longer supported; remove it",
+    "attention.suspicion_rounds": "no longer supported; remove it and see [suspicion]",
+    "listener.linger_s": "no longer supported; remove it",
+    "listener.linger_max_bytes": "no longer supported; remove it",
+    "streams.read_max_bytes_s": "renamed to streams.read_bytes_a_second",
 }
 # In each pair, the first setting must not exceed the second.
 _ORDERED_PAIRS: Final = (
@@ -269,7 +269,7 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
             problem = f"expected {item}, in node.join, to be in gossip.allow, too"
             yield {"node.join": problem, "gossip.allow": problem}
     if needs_spool(log.sinks) and not (log.spool_dir or node.data_dir):
-        purpose = "for a folder that keeps events until shipped"
+        purpose = "to spool events until they are shipped"
         yield {"log.sinks": f"expected log.spool_dir or node.data_dir too, {purpose}"}
     if settings.adversary.on and (refused := find_unmet_requirement(settings, settings.adversary.strategy)):
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
@@ -277,7 +277,7 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     # A file sink rotates its file, so lines that `log.file` wrote to the same file afterwards would be lost.
     for sink in log.sinks if log.file not in ("", "-") else ():
         if sink_identity(sink) == file_identity(log.file):
-            both = f"log.file = {format_value(log.file)} is that of the sink {format_value(sink)}"
+            both = f"log.file = {format_value(log.file)} is also used by the sink {format_value(sink)}"
             yield dict.fromkeys(["log.file", "log.sinks"], f"expected two files, but {both}")
 
 

@@ -22,7 +22,7 @@ _SIOCGIFADDR = 0x8915 if sys.platform == "linux" else 0xC020_6921  # ioctl: get 
 _IFREQ_BYTES, _IFREQ_IP = 40, slice(20, 24)  # net/if.h
 _NAME = re.compile(r"(?=.{1,253}\.?\Z)[\w-]{1,63}(?:\.[\w-]{1,63})*\.?", re.ASCII)
 _NAME_EXPECTED = (
-    "expected a host's name of letters, digits, '-' and '_': at most 63 between dots, and at most 253 in all"
+    "expected a hostname of letters, digits, '-' and '_': at most 63 between dots, and at most 253 in all"
 )
 _IDNA_DEVIATIONS = re.compile("[ßẞς\u200c\u200d]")  # Python's IDNA 2003 maps these differently from browsers
 
@@ -83,7 +83,7 @@ def wildcard_addresses(port: str, peers: Iterable[str] = (), ip: str = "") -> tu
 def to_ascii_hostname(host: str) -> str:
     """Return a host name in its ASCII (IDNA) form; raise ValueError if it is invalid or ambiguous."""
     if _IDNA_DEVIATIONS.search(host):
-        raise ValueError("expected the host's name as browsers send it, which begins with xn--")
+        raise ValueError("expected the hostname as browsers send it, which begins with xn--")
     try:
         name = host if host.isascii() else host.encode("idna").decode("ascii")
     except UnicodeError:

@@ -39,7 +39,7 @@ def parse_receiver(text: str) -> ReceiverSpec:
         program = parse_command_line(text.removeprefix("exec:"), expected)
         return ReceiverSpec("exec", f"exec:{program[0]}", "", program)
     if "…" in text:
-        raise ValueError("expected the whole URL: … stands for a key that was left out")
+        raise ValueError("expected the whole URL: … marks a redacted key")
     url = parse_url(text, _SCHEMES, _RECEIVER_EXPECTED)._replace(fragment="")
     kind, _, scheme = url.scheme.rpartition("+")
     url, host = url._replace(scheme=scheme), str(url.hostname)

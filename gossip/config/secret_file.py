@@ -68,9 +68,9 @@ def parse_secrets(text: str) -> Sequence[Secret]:
         if line and not line.startswith("#"):
             found = _LINE.fullmatch(line)
             if found is None:
-                cut = "is cut off or damaged" if line.startswith(SECRET_PREFIX) else "is no secret"
+                cut = "is truncated or damaged" if line.startswith(SECRET_PREFIX) else "is not a secret"
                 raise ValueError(f"line {count} {cut}")
             secrets.append(Secret(int(found[1]), bytes.fromhex(found[2])))
     if not secrets:
-        raise ValueError("has no secret in it")
+        raise ValueError("contains no secret")
     return [*dict.fromkeys(secrets)]

@@ -117,7 +117,9 @@ class SettingType(Struct, frozen=True):
             return f"{number} from {self.bounds.low:.12g} to {self.bounds.high:.12g}"
         if get_origin(self.base) is Literal:
             return format_choices(self.choices)
-        return self.rule.allowed or {bool: "true or false", str: "a text"}.get(self.base, "a list of texts")
+        return self.rule.allowed or {bool: "true or false", str: "a string"}.get(
+            self.base, "a list of strings"
+        )
 
     @property
     def choices(self) -> tuple[str, ...]:
@@ -164,7 +166,7 @@ class SettingType(Struct, frozen=True):
         if type(value) in self.rule.coerced_types:
             value = str(value).lower() if isinstance(value, bool) else str(value)
         if not isinstance(value, str):
-            raise TypeError("expected a text in quotes")
+            raise TypeError("expected a quoted string")
         if self.key.startswith((TAGS_PREFIX, "node.")) and not is_encodable(value):
             raise ValueError("isn't valid UTF-8")  # possible only in a command-line argument
         text = self.rule.normalize(value)
@@ -185,7 +187,7 @@ class SettingType(Struct, frozen=True):
         if isinstance(value, str):
             value = [] if normalize_text(value).lower() in _OFF and self.rule.off_is_empty else [value]
         if not isinstance(value, list | tuple) or not all(isinstance(item, str) for item in value):
-            raise TypeError("expected a list of texts")
+            raise TypeError("expected a list of strings")
         items = [
             *filter(None, (self.rule.normalize(item) for text in value for item in self.rule.split(text)))
         ]
@@ -367,7 +369,7 @@ def _check_path(text: str) -> None:
     A NUL character is reported later, when the path is used.
     """
     if text.strip().lower() in _RESERVED_WORDS:
-        raise ValueError(f"expected a path; a file of that name is written ./{text}")
+        raise ValueError(f"expected a path; for a file with that name, write ./{text}")
 
 
 def _normalize_log_file(text: str) -> str:
@@ -440,7 +442,7 @@ _CHECK: Final = TextRule(check=parse_check)
 _PATH: Final = TextRule(check=_check_path, normalize=_normalize_path, coerced_types=(bool,))
 _TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
 _NETWORKS: Final = TextRule(
-    "networks and IPs, several with commas between",
+    "networks and IPs, comma-separated",
     _check_network,
     split=_SEPARATOR.split,
     items_max=_ADDRESS_LIST_MAX,
@@ -455,10 +457,10 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
     ),
     "node.advertise": TextRule('ip:port, or ""', _check_address, normalize_ip_port),
     "node.name": TextRule(
-        f"a text of at most {MAX_NAME_CHARS} characters", _check_name, coerced_types=_SCALAR_TYPES
+        f"a string of at most {MAX_NAME_CHARS} characters", _check_name, coerced_types=_SCALAR_TYPES
     ),
     "node.join": TextRule(
-        "host:port, several with commas between",
+        "host:port, comma-separated",
         _check_member,
         normalize_host_port,
         split=_SEPARATOR.split,
@@ -471,9 +473,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
     ),
     "node.data_dir": _PATH,
     "gossip.allow": _NETWORKS,
-    "tls.secret": TextRule(
-        "paths of secrets or passes, several with commas between", _check_secret, _normalize_path
-    ),
+    "tls.secret": TextRule("paths of secrets or passes, comma-separated", _check_secret, _normalize_path),
     "tls.cert": _TLS_PATH,
     "tls.key": _TLS_PATH,
     "tls.ca": _TLS_PATH,
@@ -493,7 +493,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
     ),
     "http.listen": TextRule(_SERVER_ALLOWED, _check_server, _normalize_server, (bool, int)),
     "http.names": TextRule(
-        "names of hosts, several with commas between",
+        "hostnames, comma-separated",
         _require(_HOST.fullmatch, "expected a name without scheme and port, such as members.example.org"),
         lambda text: normalize_host_port(text, None),
         split=_SEPARATOR.split,
@@ -509,11 +509,11 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         is_required=True,
     ),
     "hooks.run": TextRule(
-        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; several as a list in TOML", parse_hook, str
+        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; use a TOML list for several", parse_hook, str
     ),
     "hooks.accept_from": _NETWORKS,
     "notify.urls": TextRule(
-        "URLs and exec:PROGRAM, several as a list in TOML",
+        "URLs and exec:PROGRAM; use a TOML list for several",
         parse_receiver,
         split=lambda text: (
             [text] if normalize_text(text).startswith("exec:") else _BEFORE_RECEIVER.split(text)
@@ -522,7 +522,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
     ),
     "log.file": TextRule(check=_check_log_file, normalize=_normalize_log_file, coerced_types=(bool,)),
     "log.levels": TextRule(
-        "MODULE=LEVEL, several with commas between",
+        "MODULE=LEVEL, comma-separated",
         parse_module_level,
         _normalize_level,
         split=lambda text: _SEPARATOR.split(re.sub(r"\s*=\s*", "=", text)),

@@ -22,6 +22,8 @@ READ_ONLY_COMMANDS = (
 )
 # Commands that are read-only if they have at most this many arguments.
 READ_ONLY_MAX_ARGS = {"state": 0, "tags": 0, "adversary": 0, "set": 1}
+# Commands that change a node, but that the command line also accepts without `call`.
+DRAIN_COMMANDS = ("drain", "undrain")
 # All commands that are not in READ_ONLY_COMMANDS.
 OTHER_COMMANDS = (
     "join",

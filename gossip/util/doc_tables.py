@@ -24,7 +24,7 @@ def add_write_option(parser: ArgumentParser, name: str) -> None:
             raise ArgumentTypeError(f"{text} needs a line {begin} and, after it, a line {end}")
         return path
 
-    parser.add_argument("--write", type=page, metavar="FILE", help=f"put the table into this file, at {name}")
+    parser.add_argument("--write", type=page, metavar="FILE", help=f"write the table {name} into this file")
 
 
 def write_table(path: Path | None, name: str, table: str) -> None:

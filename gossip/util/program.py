@@ -35,6 +35,15 @@ _CLONE_REFERENCE = re.compile(r"(?:python )?gossipd\.py\b|\bdocs/([A-Z]+\.md)|\b
 # Settings that have a dedicated option, whose name is also a keyword argument of `Cluster`.
 _SETTINGS_WITH_OPTION = ("node.listen", "node.join", "node.name", "node.state", "tls.secret")
 FROM_PYTHON_OPTION: Final = "--from-python"  # passes settings from a Python program to its node
+# Former names of manual pages, which `gossipd files` still accepts, and their current names.
+_RENAMED_PAGES: Final = {
+    "LABORATORY": "SIMULATION",
+    "OPERATIONS": "DEPLOYMENT",
+    "PAGE": "WEB",
+    "RUNNING": "CONFIGURATION",
+    "SECRET": "SECURITY",
+    "TLS": "SECURITY",
+}
 
 
 @cache
@@ -94,7 +103,7 @@ def list_shipped_directory(directory: str) -> dict[str, Path]:
 
 
 def list_bundled_files() -> dict[str, Path]:
-    """Return all bundled files and manual pages, keyed by names such as `templates/nginx.j2` or `TLS.md`."""
+    """Return all bundled files and manual pages, keyed by names such as `templates/nginx.j2` or `WEB.md`."""
     found = {
         str(path.relative_to(SHIPPED_DIR)): path for path in sorted(SHIPPED_DIR.rglob("*")) if path.is_file()
     }
@@ -104,10 +113,11 @@ def list_bundled_files() -> dict[str, Path]:
 def read_bundled_file(name: str) -> str:
     """Return the text of a bundled file, given its full name, file name or stem.
 
-    Raises ValueError unless exactly one file matches. The systemd unit is returned with this installation's
-    paths.
+    A renamed manual page is also found by its former name. Raises ValueError unless exactly one file matches.
+    The systemd unit is returned with this installation's paths.
     """
-    found = {path for full, path in list_bundled_files().items() if name in (full, path.name, path.stem)}
+    wanted = _RENAMED_PAGES.get(name.removesuffix(".md"), name)
+    found = {path for full, path in list_bundled_files().items() if wanted in (full, path.name, path.stem)}
     if len(found) != 1:
         several = "several files are" if found else "no file is"
         raise ValueError(f"{several} called {name}; `{program_command()} files` lists them")

@@ -31,13 +31,13 @@ _UTF16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _UTF32: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
 _COMPRESSION_MODULES: Final = {b"\x1f\x8b": "gzip", b"\xfd7zXZ\0": "lzma", b"BZh": "bz2"}
 _UNSUPPORTED_FORMATS: Final = {
-    b"PK\x03\x04": "a ZIP archive, or a document of Excel or Word",
-    b"\x28\xb5\x2f\xfd": "packed by zstd: unpack it first",
-    b"\x04\x22\x4d\x18": "packed by lz4: unpack it first",
+    b"PK\x03\x04": "a ZIP archive, or an Excel or Word document",
+    b"\x28\xb5\x2f\xfd": "compressed with zstd: decompress it first",
+    b"\x04\x22\x4d\x18": "compressed with lz4: decompress it first",
     b"7z\xbc\xaf": "a 7-Zip archive",
     b"%PDF": "a PDF",
     b"{\\rtf": "RTF: save it as plain text",
-    b"\xd0\xcf\x11\xe0": "a document of an old Excel or Word",
+    b"\xd0\xcf\x11\xe0": "a legacy Excel or Word document",
 }
 _MAGIC_NUMBERS: Final = (_UTF8_BOM, *_UTF16, *_UTF32, *_UNSUPPORTED_FORMATS)
 
@@ -124,7 +124,7 @@ def _read_bytes(path: str | Path, limit: int) -> bytes:
     except (OSError, ValueError) as error:  # ValueError: a NUL or an unencodable character in the path
         raise UnreadableError(f"cannot be read ({_reason(error)})") from None
     if data and not data.strip(b"\0"):
-        raise UnreadableError("damaged: it has only zero bytes, as after a power cut")
+        raise UnreadableError("damaged: it contains only zero bytes, possibly after a power failure")
     return data
 
 
@@ -153,7 +153,7 @@ def _limit_size(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
     for chunk in chunks:
         size += len(chunk)
         if size > limit:
-            raise UnreadableError(f"longer than {format_size(limit)}, the most that is read")
+            raise UnreadableError(f"longer than {format_size(limit)}, which is the limit")
         yield chunk
 
 
@@ -196,5 +196,5 @@ def _from_utf16(chunks: Iterator[bytes]) -> Iterator[bytes]:
         decoder.decode(b"", final=True)
     except UnicodeDecodeError as error:
         raise UnreadableError(
-            f"damaged: this begins as UTF-16, but goes on otherwise ({error.reason})"
+            f"damaged: starts as UTF-16, but is not valid UTF-16 ({error.reason})"
         ) from None

@@ -21,20 +21,20 @@ _FORMATS: Final = {"{": "JSON", "<": "XML or HTML", "---": "YAML"}
 # Hints for syntax errors. Each pattern is matched against tomllib's message, a tab, and the offending line
 # with ‸ at the error's position.
 _SYNTAX_HINTS: Final = (
-    (r"Illegal character '\\n'.*\t", "a quote is missing at the end"),
-    (r"Unclosed array.*\t", "a comma or ] is missing before"),
+    (r"Illegal character '\\n'.*\t", "the closing quote is missing"),
+    (r"Unclosed array.*\t", "a comma or ] is missing before this position"),
     (r"twice.*\t", "put the settings of a section together"),
-    (r"Cannot overwrite.*\t", "this name is there twice"),
-    (r"(?:Unescaped|hex value).*\t", "a text with \\ needs single quotes"),
-    (r"= *‸[:/~$*]|=.*\d‸[.:/-]", "a text needs quotes"),  # an address, a path or a date
+    (r"Cannot overwrite.*\t", "this key is defined twice"),
+    (r"(?:Unescaped|hex value).*\t", "a string with \\ needs single quotes"),
+    (r"= *‸[:/~$*]|=.*\d‸[.:/-]", "a string needs quotes"),  # an address, a path or a date
     (r"‸True$", "write true"),
     (r"‸False$", "write false"),
-    (r"Invalid value.*\t.*‸[^\W\d_]|\d‸[^\W\d_]", "a text needs quotes"),
-    (r"\d‸,\d", "a fraction is written with a point"),
+    (r"Invalid value.*\t.*‸[^\W\d_]|\d‸[^\W\d_]", "a string needs quotes"),
+    (r"\d‸,\d", "use a decimal point, not a comma"),
     (r"after a key.*\t.*‸[^\0-\x7f]", "a name with {} needs quotes"),
     (r"‸[;/]", "a comment begins with #"),
     (r"‸:", 'TOML has "=" between a name and its value'),
-    (r"‸,", "each setting has a line of its own, without a comma"),
+    (r"‸,", "put each setting on its own line, without a comma"),
 )
 
 
@@ -51,7 +51,7 @@ def read_toml(
         raise UnreadableError(f"{error}; expected a TOML file") from None
     if not (may_be_empty or text.strip()):
         raise UnreadableError(
-            "is empty, as after a failed save; if it is to set nothing, write a comment into it"
+            "is empty, possibly after a failed save; to use only the defaults, add a comment to it"
         )
     return parse_toml(text, parse_float)
 
@@ -97,8 +97,8 @@ def _describe_stray_character(line: str, column: int) -> str:
     code = _STRING.sub("", line).partition("#")[0]
     for character in line[column : column + 1] + code:
         if character in TYPOGRAPHIC_QUOTES:
-            return f"{character}, which is no quote in TOML"
+            return f"{character}, which is not a valid quote in TOML"
         if not (character.isascii() or character.isalnum()):
-            called = unicodedata.name(character, "character that nobody sees").lower()
+            called = unicodedata.name(character, "non-printing character").lower()
             return f"a {called} (U+{ord(character):04X})"
     return ""

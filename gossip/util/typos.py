@@ -18,14 +18,14 @@ def find_tag_typo(tag: str) -> str:
         return "a tag is written KEY=VALUE, such as role=web"
     for text in (tag, name, value):
         if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
-            return f"the quotes {text[0]} are a part of it; leave them out"
+            return f"the quotes {text[0]} are taken literally; remove them"
     if two := split_at_second_tag(value):
         both = f"--tag {name}={two[0]} --tag {two[1]}"
-        return f"this is one tag; two are written {printable(both, 160)}"
+        return f"this is a single tag; for two tags, write {printable(both, 160)}"
     return find_quote_typo(name) or find_quote_typo(value)
 
 
 def find_quote_typo(text: str) -> str:
     """Return a hint if a word starts or ends with a typographic quote, which quotes nothing; otherwise ""."""
     found = [word[at] for word in text.split() for at in (0, -1) if word[at] in TYPOGRAPHIC_QUOTES]
-    return f"{found[0]} is a part of it; quotes are written \" or '" if found else ""
+    return f"{found[0]} is taken literally; quote with \" or '" if found else ""

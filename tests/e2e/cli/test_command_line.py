@@ -17,6 +17,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.core.adversary.attacks import STRATEGIES
+from gossip.util.command_names import CLI_SUBCOMMANDS
 from gossip.util.formatting import format_choices
 from gossip.util.program import full_version
 from tests.support.processes import (
@@ -62,7 +63,7 @@ REFUSED = {
     "atach": f"no such command: atach; did you mean attach?{LISTS}",
     "memebrs --json": f"no such command: memebrs; did you mean members?{LISTS}",
     "ls": f"no such command: ls; did you mean members?{LISTS}",
-    "start": f"a node starts without start: python gossipd.py --listen ADDRESS{LISTS}",
+    "start": f"start is not needed; to start a node, run python gossipd.py --listen ADDRESS{LISTS}",
     "xyzzy": f"no such command: xyzzy{LISTS}",
     "xyzzy --socket web-2": f"no such command: xyzzy{LISTS}",
     "localhost 5001": f"expected IP PORT STATE or none of them, found 'localhost 5001'{LISTS}",
@@ -82,9 +83,9 @@ REFUSED = {
     "--state": f"argument --state: expected one argument{LISTS}",
     "demo --nodes x": f"argument --nodes: expected a whole number, found 'x'{LISTS}",
     "demo --change-every-s x": f"argument --change-every-s: expected a number, found 'x'{LISTS}",
-    "demo --nodes 0": f"--nodes is from 1 to 200, found 0{LISTS}",
-    "demo --liars 5": f"--liars is from 0 to 4, because node 1 is honest; found 5{LISTS}",
-    "demo --change-every-s nan": f"--change-every-s is a number of seconds, 0 or more; found nan{LISTS}",
+    "demo --nodes 0": f"--nodes must be from 1 to 200, found 0{LISTS}",
+    "demo --liars 5": f"--liars must be from 0 to 4, because node 1 is honest; found 5{LISTS}",
+    "demo --change-every-s nan": f"--change-every-s must be 0 or more seconds; found nan{LISTS}",
     "demo --attack nope": f'--attack: adversary.strategy = "nope": expected {format_choices(STRATEGIES)}',
     "demo --liars 1 --attack forge --listen 10.0.0.7:5001": (
         "demo --liars 1: expected a node.listen on loopback for forge, not 10.0.0.7:5001, "
@@ -143,6 +144,54 @@ def test_help_exits_successfully(tmp_path: Path, args: list[str]) -> None:
     ended = _run(tmp_path, *args)
     assert (ended.returncode, ended.stderr) == (0, "")
     assert "--set SECTION.KEY=VALUE" in ended.stdout
+
+
+def test_help_groups_all_subcommands_and_shows_examples(tmp_path: Path) -> None:
+    blocks = dict(re.findall(r"^(\w[\w ]*):\n((?:  .*\n)+)", _run(tmp_path, "--help").stdout, re.MULTILINE))
+    groups = ["run a node", "inspect", "deploy", "test and learn"]
+    assert list(blocks) == [*groups, "options", "examples"]
+    listed = [line.split()[0] for group in groups for line in blocks[group].splitlines()]
+    assert sorted(listed) == sorted([*CLI_SUBCOMMANDS, "drain", "undrain", "members", "watch"])
+    assert "gossipd.py demo\n" in blocks["examples"]
+    assert "  -c, --config FILE  " in blocks["options"]
+
+
+@pytest.mark.parametrize("command", [[], ["demo"], ["doctor"], ["notify", "--test"], ["sim"]], ids=str)
+def test_c_is_short_for_config(tmp_path: Path, command: list[str]) -> None:
+    file = tmp_path / "own.toml"
+    file.write_text("[gossip]\ninterval_s = 0\n")
+    ended = _run(tmp_path, *command, "-c", str(file))
+    assert ended.returncode == 2
+    assert ended.stderr.startswith(f"gossipd: {file}: gossip.interval_s = 0: expected a number")
+
+
+def test_drain_and_undrain_work_without_call(spawn: Spawn, tmp_path: Path) -> None:
+    path = str(tmp_path / "s")
+    node = spawn(HeadlessNode, free_ports(1)[0], *settings(control__socket=path))
+    node.wait_event("control_opened")
+    assert _run(tmp_path, "drain", "new", "disk", "--socket", path).returncode == 0
+    assert "new disk" in _run(tmp_path, "members", "--json", "--socket", path).stdout
+    assert _run(tmp_path, "undrain", "--socket", path).returncode == 0
+    assert "new disk" not in _run(tmp_path, "members", "--json", "--socket", path).stdout
+
+
+@pytest.mark.parametrize("suffix", [".md", ""])
+@pytest.mark.parametrize(
+    ("former", "current"),
+    [
+        ("OPERATIONS", "DEPLOYMENT"),
+        ("SECRET", "SECURITY"),
+        ("TLS", "SECURITY"),
+        ("RUNNING", "CONFIGURATION"),
+        ("PAGE", "WEB"),
+        ("LABORATORY", "SIMULATION"),
+    ],
+)
+def test_files_accepts_the_former_names_of_pages(
+    former: str, current: str, suffix: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["files", former + suffix]) == 0
+    assert capsys.readouterr().out.rstrip() == (ROOT / "docs" / f"{current}.md").read_text("utf-8").rstrip()
 
 
 def test_legacy_invocation_sets_address_and_state(spawn: Spawn) -> None:
@@ -223,7 +272,7 @@ def test_an_unusable_data_dir_is_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     folder = str(tmp_path / "file" / "Übung")
     ended = _run(tmp_path, "--listen", f"{HOST}:{free_ports(1)[0]}", "--set", f"node.data_dir={folder}")
-    expected = "expected a folder that this user can write to"
+    expected = "expected a directory that this user can write to"
     assert ended.stderr == (
         f"gossipd: node.data_dir = '{folder}': cannot be used (Not a directory); {expected}\n"
     )

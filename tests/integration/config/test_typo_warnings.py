@@ -16,16 +16,16 @@ from tests.support.fake_node import FakeNodeApi
 @pytest.mark.parametrize(
     ("tag", "slip"),
     [
-        ("role=web,http=8080", "this is one tag; two are written --tag role=web --tag http=8080"),
-        ("role=web http=8080", "this is one tag; two are written --tag role=web --tag http=8080"),
-        ("role=“web”", "“ is a part of it; quotes are written \" or '"),
+        ("role=web,http=8080", "this is a single tag; for two tags, write --tag role=web --tag http=8080"),
+        ("role=web http=8080", "this is a single tag; for two tags, write --tag role=web --tag http=8080"),
+        ("role=“web”", "“ is taken literally; quote with \" or '"),
         ("role:web", "a tag is written KEY=VALUE, such as role=web"),
         ("role==web", "a tag is written KEY=VALUE, such as role=web"),
-        ('role="web"', 'the quotes " are a part of it; leave them out'),
-        ("'role=web'", "the quotes ' are a part of it; leave them out"),
+        ('role="web"', 'the quotes " are taken literally; remove them'),
+        ("'role=web'", "the quotes ' are taken literally; remove them"),
         ("role=web", ""),
         ("role=a,b,c", ""),
-        ("query=SELECT a=1", "this is one tag; two are written --tag query=SELECT --tag a=1"),
+        ("query=SELECT a=1", "this is a single tag; for two tags, write --tag query=SELECT --tag a=1"),
         ("canary", ""),
         ("motto=it’s ours", ""),
     ],
@@ -37,17 +37,26 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
 @pytest.mark.parametrize(
     ("sets", "found"),
     [
-        (["tags.cluster=prod"], ['cluster = "prod" stands below [tags]; did you mean node.cluster?']),
-        (["tags.allow=10.0.0.0/8"], ['allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?']),
+        (["tags.cluster=prod"], ['cluster = "prod" is in the [tags] section; did you mean node.cluster?']),
+        (
+            ["tags.allow=10.0.0.0/8"],
+            ['allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?'],
+        ),
         (["tags.allow=yes"], []),
-        (["tags.interval_s=3"], ['interval_s = "3" stands below [tags]; did you mean gossip.interval_s?']),
+        (
+            ["tags.interval_s=3"],
+            ['interval_s = "3" is in the [tags] section; did you mean gossip.interval_s?'],
+        ),
         (["tags.cluster=prod", "node.cluster=prod"], []),
         (["tags.state=ready", "tags.level=info", "tags.role=web"], []),
-        (["tags.a=b,c=d"], ['tags.a = "b,c=d": this is one tag; two are written --tag a=b --tag c=d']),
-        (["node.name=‘web’"], ['node.name = "‘web’": ‘ is a part of it; quotes are written " or \'']),
+        (
+            ["tags.a=b,c=d"],
+            ['tags.a = "b,c=d": this is a single tag; for two tags, write --tag a=b --tag c=d'],
+        ),
+        (["node.name=‘web’"], ['node.name = "‘web’": ‘ is taken literally; quote with " or \'']),
         (
             ["hooks.run=sh -c “df”"],
-            ['hooks.run = "sh -c “df”": “ is a part of it; quotes are written " or \''],
+            ['hooks.run = "sh -c “df”": “ is taken literally; quote with " or \''],
         ),
     ],
 )
@@ -58,8 +67,8 @@ def test_warnings_about_settings(sets: list[str], found: list[str]) -> None:
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
-        ("members --tag role=“db”", "no member has role=“db”: “ is a part of it"),
-        ("members --name “web-1” --json", "no member has “web-1”: “ is a part of it"),
+        ("members --tag role=“db”", "no member has role=“db”: “ is taken literally"),
+        ("members --name “web-1” --json", "no member has “web-1”: “ is taken literally"),
         ("event deploy --tag role=db,zone=eu", "no member has role=db,zone=eu: this is one tag; two are"),
     ],
 )
@@ -72,7 +81,7 @@ def test_a_typo_in_a_new_tag_is_reported() -> None:
     result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
     assert result.lines == (
         "role=db,zone=eu",
-        "careful: this is one tag; two are written --tag role=db --tag zone=eu",
+        "careful: this is a single tag; for two tags, write --tag role=db --tag zone=eu",
     )
 
 

@@ -48,7 +48,7 @@ def test_a_url_names_a_sink(text: str, sink: Sink) -> None:
         ("file:", "expected file:PATH"),
         ("file:///var/log/x", "expected file:PATH"),
         ("tcp://h", "expected tcp://host:port"),
-        ("tcp://:9", "expected a host's name"),
+        ("tcp://:9", "expected a hostname"),
         (f"tcp://{'a' * 64}:9", "at most 63 between dots"),
         ("tcp://a..b:9", "at most 63 between dots"),
         ("http://h:0/", "expected a port from 1 to 65535"),
@@ -118,7 +118,7 @@ def test_two_spellings_of_one_file_are_rejected(spellings: list[str], is_there: 
             f'{format_value("file:" + other)}: expected each sink once; "file:b.log" is the same'
         )
         error = error_of(sets=["log.sinks=file:b.log", f"log.file={other}"])
-        same = f'log.file = {format_value(other)} is that of the sink "file:b.log"'
+        same = f'log.file = {format_value(other)} is also used by the sink "file:b.log"'
         assert error.endswith(f": expected two files, but {same}")
     assert load_settings(sets=["log.sinks=file:b.log,file:a/b.log", "log.file=c.log"]).log.file == "c.log"
 

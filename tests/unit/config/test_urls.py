@@ -83,7 +83,7 @@ def test_every_accepted_url_can_be_requested(rest: str) -> None:
 
 @pytest.mark.parametrize("name", ["a..b", f"{LONG}.example", "ä ö", "a/b"])
 def test_an_invalid_host_name_is_rejected(name: str) -> None:
-    with pytest.raises(ValueError, match="expected a host's name"):
+    with pytest.raises(ValueError, match="expected a hostname"):
         to_ascii_hostname(name)
 
 
