@@ -85,6 +85,7 @@ bench: $(VENV)/.installed $(RACE)/.installed
 docs: $(VENV)/.installed
 	@$(BIN)/python -m gossip.log.event_docs
 	@$(BIN)/python -m gossip.config.reference
+	@$(BIN)/python -m tools.command_docs
 
 scorecard: $(VENV)/.installed
 	@$(BIN)/python gossipd.py sim --scorecard --worst docs/ATTACKS.md $(ARGS)

@@ -1,0 +1,32 @@
+"""The generator of docs/COMMANDS.md."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from gossip.commands.registry import sorted_commands
+from gossip.util.command_names import CLI_SUBCOMMANDS
+from tools.command_docs import PAGE_FILE
+
+# Runs in a subprocess, because the generator imports every subcommand and `load` applies monkey patches.
+RENDER = "import sys, tools.command_docs as docs; sys.stdout.buffer.write(docs.render_page().encode())"
+
+
+@pytest.mark.parametrize(
+    "terminal", [{"COLUMNS": "30", "LC_ALL": "C"}, {"COLUMNS": "200", "FORCE_COLOR": "1"}]
+)
+def test_the_page_is_up_to_date_in_any_terminal(terminal: dict[str, str]) -> None:
+    rendered = subprocess.check_output(
+        [sys.executable, "-c", RENDER], cwd=PAGE_FILE.parents[1], env=os.environ | terminal, timeout=60
+    )
+    assert rendered.decode() == PAGE_FILE.read_text("utf-8"), "run `make docs`"
+
+
+def test_the_page_has_every_subcommand_and_shell_command() -> None:
+    page = PAGE_FILE.read_text("utf-8")
+    assert [name for name in CLI_SUBCOMMANDS if f"### gossipd {name}\n" not in page] == []
+    assert [spec.name for spec in sorted_commands() if f"- `{spec.usage}`: " not in page] == []
