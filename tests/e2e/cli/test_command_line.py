@@ -159,7 +159,8 @@ def test_help_groups_all_subcommands_and_shows_examples(tmp_path: Path) -> None:
 @pytest.mark.parametrize("command", [[], ["demo"], ["doctor"], ["notify", "--test"], ["sim"]], ids=str)
 def test_c_is_short_for_config(tmp_path: Path, command: list[str]) -> None:
     file = tmp_path / "own.toml"
-    file.write_text("[gossip]\ninterval_s = 0\n")
+    own = f'node.listen = "{HOST}:{free_ports(1)[0]}"\ncontrol.socket = "{tmp_path}/s"\n'
+    file.write_text(f"{own}[gossip]\ninterval_s = 0\n")
     ended = _run(tmp_path, *command, "-c", str(file))
     assert ended.returncode == 2
     assert ended.stderr.startswith(f"gossipd: {file}: gossip.interval_s = 0: expected a number")
