@@ -69,7 +69,10 @@ def test_warnings_about_settings(sets: list[str], found: list[str]) -> None:
     [
         ("members --tag role=“db”", "no member has role=“db”: “ is taken literally"),
         ("members --name “web-1” --json", "no member has “web-1”: “ is taken literally"),
-        ("event deploy --tag role=db,zone=eu", "no member has role=db,zone=eu: this is one tag; two are"),
+        (
+            "event deploy --tag role=db,zone=eu",
+            "no member has role=db,zone=eu: this is a single tag; for two tags",
+        ),
     ],
 )
 def test_a_mistyped_filter_that_matches_nothing_is_rejected(line: str, problem: str) -> None:

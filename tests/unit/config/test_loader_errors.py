@@ -113,7 +113,7 @@ def file(tmp_path: Path) -> Path:
         ('[node]\nlisten = "example.org:1"', "expected ip:port; the IP is four numbers"),
         ('[node]\nadvertise = "0.0.0.0:1"', 'node.advertise = "0.0.0.0:1": expected ip:port; nobody can'),
         ('[node]\njoin = ["a:1", "5001"]', """"5001": expected host:port, such as node7"""),
-        ('[node]\njoin = ["b&c:1"]', '"b&c:1": expected a host\'s name of letters, digits, '),
+        ('[node]\njoin = ["b&c:1"]', '"b&c:1": expected a hostname of letters, digits, '),
         ('[node]\njoin = ["https://a:1/b"]', "expected host:port, such as node7.example.org:5001"),
         ('[node]\njoin = ["a:0"]', "(the port is a whole number from 1 to 65535"),
         ('[node]\njoin = ["999.1.1.1:1"]', "(the IP is four numbers from 0 to 255"),
@@ -177,7 +177,7 @@ def test_file_that_is_not_utf_8(file: Path) -> None:
         ("node.state=true", "--set node.state=true: expected a whole number from 0 to 9"),
         ("node.state=1\nx=2", "--set node.state=1\\nx=2: expected a whole number from 0 to 9"),
         ("adversary.on=maybe", "--set adversary.on=maybe: expected true or false"),
-        ("node.join=a?", '--set node.join=a?: "a?:5001": expected a host\'s name of letters'),
+        ("node.join=a?", '--set node.join=a?: "a?:5001": expected a hostname of letters'),
         ("node.join=[1]", "--set node.join=[1]: expected a list of strings"),
         (
             "gossip.intervall_s=1",

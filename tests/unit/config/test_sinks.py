@@ -58,7 +58,7 @@ def test_a_url_names_a_sink(text: str, sink: Sink) -> None:
         ("tcp://h:9?confirm=maybe", 'option confirm: expected "close" or "sent", found "maybe"'),
         ("tcp://h:9?ca=/x", 'tcp has no option "ca"; expected "confirm"'),
         ("http://u:p@h/x", "expected no user or password"),
-        ("http://h/a b", "expected a URL without spaces, line ends"),
+        ("http://h/a b", "expected a URL without whitespace or control characters"),
         ("http://h/x#ca=/x", 'http has no option "ca"'),
         ("https://h/x#ca=", "option ca: expected the path of a file"),
         ("syslog+udp://h:1?facility=9", 'option facility: expected "kern" or'),
@@ -67,8 +67,8 @@ def test_a_url_names_a_sink(text: str, sink: Sink) -> None:
         ("loki+http://h/x?label=job:\udcff", "option label: expected NAME:VALUE"),
         ("loki+http://h/x?header=Host:a", "such as X-Scope-OrgID:team-a"),
         ("https://h/x#key=/k", "expected option cert too"),
-        ("http://h/a\tb", "expected a URL without spaces, line ends"),
-        ("tcp://h\n:9", "expected a URL without spaces, line ends"),
+        ("http://h/a\tb", "expected a URL without whitespace or control characters"),
+        ("tcp://h\n:9", "expected a URL without whitespace or control characters"),
     ],
 )
 def test_an_invalid_sink_error_states_the_expected_form(text: str, expected: str) -> None:

@@ -42,7 +42,7 @@ UNREADABLE = {
     "this is a ZIP archive, or an Excel or Word document": b"PK\x03\x04...",
     "this is compressed with zstd: decompress it first": b"\x28\xb5\x2f\xfd...",
     "longer than 1000 bytes, which is the limit": b"x" * 1001,
-    "longer than 1000 bytes, the most": gzip.compress(bytes(10**7)),
+    "longer than 1000 bytes, which is": gzip.compress(bytes(10**7)),
 }
 
 
