@@ -45,18 +45,20 @@ _WEB_HOST = "127.0.0.1"
 _PORT_MAX = 65_535
 _MAX_JOIN_ROUNDS = 20
 _REPORT_EVERY_ROUNDS = 5
+_RING_CHANGE_EVERY_S = 10.0
 # Assigned to the nodes in a cycle.
 _ROLES_AND_RACKS = (("lb", "a"), ("web", "b"), ("web", "c"), ("db", "b"), ("db", "c"))
 _ALERT_RECEIVER = "exec:true"  # accepts every alert, which the web UI then shows
 
 
 def run_demo(
-    settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float
+    settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float | None
 ) -> int:
     """Run the cluster and the first node's shell until the user stops it, and return the exit status.
 
-    The last `liars` nodes attack. Every `change_every_s` seconds (0: never) a node changes its state. Raise
-    ConfigError if the addresses are unusable or the attack is not permitted.
+    The last `liars` nodes attack. Every `change_every_s` seconds (0: never) a node changes its state. With
+    None, states change only while the ring view is open. Raise ConfigError if the addresses are unusable or
+    the attack is not permitted.
     """
     demo = _Demo(settings, reread, nodes, liars, change_every_s)
     refused = find_unmet_requirement(settings, settings.adversary.strategy) if liars else None
@@ -71,54 +73,31 @@ def run_demo(
         open_site=demo.open_site,
     )
 
+    cluster: list[DemoNode] = []
+    site: WebSite | None = None
+    controls = cache(partial(DemoControls, cluster))
+    host = parse_listen_address(node_settings[0].http.listen)[0]
+    token = token_urlsafe(9)
+    allow_controls = Address(host, 1).is_loopback  # a web UI that other hosts can reach is read-only
 
 class _Demo:
     """The nodes of a demo, and the callbacks through which `run_daemons` builds and presents them."""
 
-    def __init__(
-        self, settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float
-    ) -> None:
-        self._settings = settings
-        self._reread = reread
-        self._nodes = nodes
-        self._liars = liars
-        self._change_every_s = change_every_s
-        self._free_ports = _choose_free_ports(settings, nodes)
-        self.node_settings = self._derive_node_settings(settings)
-        self._cluster: list[DemoNode] = []
-        self._token = token_urlsafe(9)
-        host = parse_listen_address(self.node_settings[0].http.listen)[0]
-        self._allow_controls = Address(
-            host, 1
-        ).is_loopback  # a web UI that other hosts can reach is read-only
+    def wants_changes() -> bool:
+        return change_every_s is not None or (site is not None and site.is_ring_open)
 
-    @cached_property
-    def _controls(self) -> DemoControls:
-        return DemoControls(self._cluster)
-
-    def _derive_node_settings(self, given: Settings) -> list[Settings]:
-        node_settings = _build_node_settings(with_values(given, self._free_ports), self._nodes)
-        return node_settings if self._liars else _assign_names_and_tags(node_settings)
-
-    def _reread_node_settings(self, index: int) -> Settings:
-        return self._derive_node_settings(self._reread())[index]
-
-    def _spawn(self, task: Callable[..., None], *arguments: object) -> None:
-        gevent.spawn(task, *arguments).link_exception(self._cluster[0].report_crash)
-
-    def build(self, log: EventLog) -> Sequence[Daemon]:
-        """Create the nodes, start the demo's background tasks, and register its shell commands."""
-        cluster = self._cluster
+    def build(log: EventLog) -> Sequence[Daemon]:
         starting = ProgressLine()
         for i, own in enumerate(self.node_settings):
             starting.draw(f"starting node {i + 1} of {self._nodes} …\r")  # the next output overwrites it
             reread_own = partial(self._reread_node_settings, i)
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
-        if self._change_every_s and self._nodes > 1:
-            self._spawn(change_states_forever, cluster[0], cluster[1:], self._change_every_s, Random())
-        if self._liars:
-            self._spawn(_start_liars, cluster, self._liars, self._settings)
-        register_demo_commands(self._controls)
+        if change_every_s != 0 and nodes > 1:
+            every_s = change_every_s or _RING_CHANGE_EVERY_S
+            spawn(change_states_forever, cluster[0], cluster[1:], every_s, Random(), wants_changes)
+        if liars:
+            spawn(_start_liars, cluster, liars, settings)
+        register_demo_commands(controls())
         return cluster
 
     def narrate(self, print_line: process.PrintLine) -> None:
@@ -154,12 +133,19 @@ class _Demo:
         lines.append(f"from another terminal:  {program_command()} members")
         return lines
 
-    def open_site(self) -> WebSite:
-        """Return the demo's web UI, which has fault controls only if it listens on loopback."""
-        invitation = join_command(program_command(), self._cluster[0].address, self.node_settings[0])
-        if self._allow_controls:
-            return DemoSite(self._cluster, self._controls, self._token, invitation)
-        return WebSite(self._cluster, invitation)
+    def open_site() -> WebSite:
+        nonlocal site
+        invitation = join_command(program_command(), cluster[0].address, node_settings[0])
+        site = (
+            DemoSite(cluster, controls(), token, invitation)
+            if allow_controls
+            else WebSite(cluster, invitation)
+        )
+        return site
+
+    return process.run_daemons(
+        node_settings[0], build, banner, shell=True, narrate=narrate, open_site=open_site
+    )
 
 
 def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
@@ -224,8 +210,8 @@ def _start_liars(daemons: Sequence[Daemon], liars: int, settings: Settings) -> N
         daemon.set_adversary(settings.adversary.strategy)
 
 
-def change_states_forever(first: Daemon, others: Sequence[Daemon], every_s: float, rng: Random) -> None:
-    """Change the state of a random node of `others` every `every_s` seconds.
+def change_states_forever(first: Daemon, others: Sequence[Daemon], every_s: float, rng: Random, is_wanted: Callable[[], bool] = lambda: True) -> None:
+    """Change the state of a random node of `others` every `every_s` seconds, if `is_wanted()` then.
 
     A change of `first`, the user's node, restarts the wait, so that the user can watch that change spread.
     """
@@ -234,6 +220,6 @@ def change_states_forever(first: Daemon, others: Sequence[Daemon], every_s: floa
     while True:
         if has_changed.wait(every_s):
             has_changed.clear()
-            continue
-        changing = rng.choice(others)
-        changing.set_state((changing.status().own.state + rng.randint(1, 9)) % 10)
+        elif is_wanted():
+            changing = rng.choice(others)
+            changing.set_state((changing.status().own.state + rng.randint(1, 9)) % 10)

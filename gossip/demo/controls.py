@@ -30,6 +30,7 @@ class DemoControls:
         self._cluster = cluster
         self._first = cluster[0]
         self._partitions: dict[Address, str] = {}  # the partition of each isolated node
+        self._killed: set[Address] = set()
         self._alerts: deque[Mapping[str, object]] = deque(maxlen=_MESSAGES_MAX)
         self.show: Callable[[str | None], None] = lambda address: None
         self._actions: dict[str, Callable[[ActionParams], None]] = {
@@ -78,8 +79,8 @@ class DemoControls:
             self._alerts.appendleft({"at": round(time()), "text": event.text})
 
     def _is_partitioned(self, own: Address, peer: Address) -> bool:
-        """Return whether two nodes are on different sides of a partition."""
-        return self._partitions.get(own) != self._partitions.get(peer)
+        """Return whether `peer` is silent for `own`: its host was killed, or a partition separates them."""
+        return peer in self._killed or self._partitions.get(own) != self._partitions.get(peer)
 
     def _find_node(self, params: ActionParams) -> DemoNode:
         """Return the node whose name or address is the parameter `node`, or raise ValueError."""
@@ -104,10 +105,14 @@ class DemoControls:
         self._find_running_node(params).set_state(int(digit))
 
     def _kill(self, params: ActionParams) -> None:
-        """Crash a running node. Raise ValueError for the first node."""
+        """Kill a running node's host. Raise ValueError for the first node.
+
+        Requests to the node then time out. A refused connection would show that the host is still up.
+        """
         node = self._find_running_node(params)
         if node is self._first:
             raise ValueError(f"{node.display_name} has the shell and the page; kill another one")
+        self._killed.add(node.address)
         node.crash()
 
     def _revive(self, params: ActionParams) -> None:
@@ -119,6 +124,7 @@ class DemoControls:
             node.revive()
         except OSError as error:
             raise ValueError(f"{node.display_name} can't listen: {error.strerror}") from None
+        self._killed.discard(node.address)
 
     def _set_check_failing(self, params: ActionParams) -> None:
         """Fail the health check named after a node's role if `on` is "yes", or clear it."""

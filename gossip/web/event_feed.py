@@ -74,6 +74,11 @@ class EventFeed:
         self.render_dropped: Callable[[int], bytes] | None = None  # unused: `write` accepts every line
         self._log = EventLog(self, "debug")
 
+    @property
+    def has_viewers(self) -> bool:
+        """Whether a browser is connected. A disconnection is noticed within two heartbeats."""
+        return bool(self._viewers)
+
     def _log_event(self, log: NodeLog, event: Event) -> None:
         """Log an event, rate-limiting the debug level: a malicious member can cause any number of those."""
         if event.level == "debug":

@@ -74,6 +74,11 @@ class WebSite:
         self._polled_version = -1
         self._cached_disagreement: dict[str, object] = {}
 
+    @property
+    def is_ring_open(self) -> bool:
+        """Whether a browser is showing the ring view."""
+        return self._feed.has_viewers
+
     def answer(self, environ: Environ) -> HttpResponse:
         """Return the response to a WSGI request. An invalid request gets an error page rather than an
         exception.
