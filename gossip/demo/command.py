@@ -114,24 +114,24 @@ class _Demo:
         key = f"#{self._token}" if self._allow_controls else ""
         ring = f"{web_ui_url(own)}{key}"
         table = f"{web_ui_url(own)}?machines{key}"
-        lines = [f"see it:  {ring if self._liars else table}"]
-        if not self._liars and self._nodes > 1:
-            there = " there, or" if self._allow_controls else ""
-            lines.append(f"kill a machine{there} here:  kill {cluster[1].display_name}")
-        every_s = self._change_every_s
-        changing = f"; every {every_s:g} s one changes its state" if every_s else ""
-        last = f" to {cluster[-1].address.port}" if self._nodes > 1 else ""
-        lines.append(f"{format_count(self._nodes, 'node', 'nodes')} on {first.address}{last}{changing}")
-        if self._liars:
-            names = ", ".join(liar.node.listen for liar in self.node_settings[-self._liars :])
-            strategy = self._settings.adversary.strategy
-            lines.append(f"adversarial, once all know them: {names}")
-            lines.append(f"their attack: {strategy}: {STRATEGIES[strategy].summary}")
-        lines.append("this is the shell of the first: try members, watch and help; Ctrl-D stops all")
-        if not self._liars:
-            lines.append(f"the ring, where nodes can lie:  {ring}")
-        lines.append(f"from another terminal:  {program_command()} members")
-        return lines
+        where = "in the web UI or here" if allow_controls else "here"
+        changing = f"; every {change_every_s:g} s a random node changes state" if change_every_s else ""
+        last = f" to {cluster[-1].address.port}" if nodes > 1 else ""
+        names = ", ".join(own.node.listen for own in node_settings[-liars:])
+        strategy = settings.adversary.strategy
+        lying = [
+            f"liars (attacking once the cluster has formed): {names}",
+            f"attack: {strategy}: {STRATEGIES[strategy].summary}",
+        ]
+        return [
+            f"web UI:  {ring if liars else table}",
+            *([] if liars or nodes == 1 else [f"kill a host {where}:  kill {cluster[1].display_name}"]),
+            f"{format_count(nodes, 'node', 'nodes')} on {first.address}{last}{changing}",
+            *(lying if liars else []),
+            "this is the first node's shell: try members, watch or help; Ctrl-D stops the demo",
+            *([] if liars else [f"ring view (gossip and attacks):  {ring}"]),
+            f"from another terminal:  {program_command()} members",
+        ]
 
     def open_site() -> WebSite:
         nonlocal site
@@ -176,7 +176,7 @@ def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
         addresses = [str(Address.parse(str(first._replace(port=first.port + i)))) for i in range(nodes)]
     except AddressError as error:
         where = f"node.listen = {settings.node.listen!r}"
-        needs = f"the demo needs an ip:port with {nodes - 1} ports after it"
+        needs = f"the demo needs an ip:port with {nodes - 1} more ports above it"
         raise ConfigError(f"{where}: {needs}: {error}") from None
     node_settings = []
     for i, address in enumerate(addresses):
@@ -210,7 +210,13 @@ def _start_liars(daemons: Sequence[Daemon], liars: int, settings: Settings) -> N
         daemon.set_adversary(settings.adversary.strategy)
 
 
-def change_states_forever(first: Daemon, others: Sequence[Daemon], every_s: float, rng: Random, is_wanted: Callable[[], bool] = lambda: True) -> None:
+def change_states_forever(
+    first: Daemon,
+    others: Sequence[Daemon],
+    every_s: float,
+    rng: Random,
+    is_wanted: Callable[[], bool] = lambda: True,
+) -> None:
     """Change the state of a random node of `others` every `every_s` seconds, if `is_wanted()` then.
 
     A change of `first`, the user's node, restarts the wait, so that the user can watch that change spread.

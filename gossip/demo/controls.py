@@ -94,7 +94,7 @@ class DemoControls:
         """Like `_find_node`, but also raise ValueError if the node is dead."""
         node = self._find_node(params)
         if not node.is_up:
-            raise ValueError(f"{node.display_name} is dead")
+            raise ValueError(f"{node.display_name} is down; revive it first")
         return node
 
     def _set_state(self, params: ActionParams) -> None:
@@ -111,7 +111,7 @@ class DemoControls:
         """
         node = self._find_running_node(params)
         if node is self._first:
-            raise ValueError(f"{node.display_name} has the shell and the page; kill another one")
+            raise ValueError(f"{node.display_name} runs the shell and the web UI; kill another host")
         self._killed.add(node.address)
         node.crash()
 
@@ -119,7 +119,7 @@ class DemoControls:
         """Restart a dead node. Raise ValueError if it is running or cannot listen."""
         node = self._find_node(params)
         if node.is_up:
-            raise ValueError(f"{node.display_name} lives")
+            raise ValueError(f"{node.display_name} is already running")
         try:
             node.revive()
         except OSError as error:
@@ -137,7 +137,7 @@ class DemoControls:
         strategy = params.get("strategy") or None
         node = self._find_running_node(params)
         if strategy is not None and strategy not in node.strategies():
-            raise ValueError("no such attack")
+            raise ValueError("unknown attack strategy")
         refused = node.set_adversary(strategy)
         if refused is not None:
             raise ValueError(f"expected {refused}")
@@ -157,8 +157,8 @@ class DemoControls:
                 racks = " or ".join(each["name"] for each in self.props()["racks"])
                 raise ValueError(f"expected a rack: {racks}" if racks else "this demo has no racks")
             if self._first in targets:
-                reason = f"{self._first.display_name} there has the shell and the page"
-                raise ValueError(f"{reason}; cut another rack off")
+                reason = f"{self._first.display_name} in rack {rack} runs the shell and the web UI"
+                raise ValueError(f"{reason}; choose another rack")
         if params.get("on") == "yes":
             self._partitions |= {node.address: rack or "half" for node in targets}
             for node in nodes:

@@ -46,17 +46,18 @@ _REAL = b"<code>gossipd lesson --real</code>"  # in the page
 def main(argv: Sequence[str]) -> int:
     """Serve the lesson or write it to a file, and return the exit status."""
     parser = CommandLineParser(
-        prog="gossipd.py lesson", description="Show what gossip is, and what a lie does to it."
+        prog="gossipd.py lesson",
+        description="Open an interactive lesson on how gossip spreads news and lies.",
     )
     parser.add_argument(
-        "--real", action="store_true", help="show two clusters of real nodes, simulated, with the same liar"
+        "--real", action="store_true", help="replay the same attack on two simulated clusters of real nodes"
     )
     standalone.add_arguments(parser)
     parser.add_argument(
         "--url",
         metavar="URL",
-        help="where the file of --html will be on the web: chats then show a picture with the link, which is "
-        "written beside the file",
+        help="the URL at which the --html file will be published; adds a link preview, whose image is "
+        "written next to the file",
     )
     args = parser.parse_args(argv)
     if args.url is not None:
@@ -78,10 +79,10 @@ def main(argv: Sequence[str]) -> int:
 def _check_url(parser: CommandLineParser, args: argparse.Namespace) -> None:
     """Exit with a usage error unless `--url` is an absolute URL and `--html` names the lesson's file."""
     if args.real or args.html in (None, Path("-")):
-        parser.error("--url is for the lesson in a file: add --html FILE, and leave out --real")
+        parser.error("--url requires --html FILE and cannot be combined with --real")
     parts = urlsplit(args.url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        parser.error(f"--url is a whole address, such as https://example.org/lesson.html; found {args.url!r}")
+        parser.error(f"--url must be absolute, such as https://example.org/lesson.html; found {args.url!r}")
 
 
 def _build_preview_tags(url: str, picture: str) -> bytes:
@@ -98,7 +99,7 @@ def _copy_picture(file: Path) -> None:
         file.write_bytes(_PICTURE.read_bytes())
     except OSError as error:
         raise ConfigError(f"--url: {file} can't be written ({error.strerror})") from None
-    print_lines([f"{file}: the picture for chats; put it beside the page"])
+    print_lines([f"{file}: link preview image; publish it in the same directory as the page"])
 
 
 # `--real` shows two clusters side by side, one of which trusts hearsay. Both have the same seed and

@@ -40,12 +40,12 @@ class LieMonitor:
             if row.entry.address in self._announced and not row.is_own
         ]
         false = [(who, entry) for who, entry in believed if self._is_false(entry)]
-        examples = [f" (not: {who} believes {entry.address} --> {entry.state})" for who, entry in false[:1]]
+        examples = [f" (false: {who} believes {entry.address} --> {entry.state})" for who, entry in false[:1]]
         caught = self._format_accused(self._liars) or "nobody"
         framed = self._format_accused([one.address for one in self._honest])
-        true = f"{len(believed) - len(false)} of {len(believed)} digits believed are true{''.join(examples)}"
-        accused = f"seen lying: {caught}{framed and f'; accused though honest: {framed}'}"
-        return printable(f"the cluster: {true}; {accused}")
+        true = f"{len(believed) - len(false)} of {len(believed)} member states are correct{''.join(examples)}"
+        accused = f"caught lying: {caught}{framed and f'; wrongly accused: {framed}'}"
+        return printable(f"cluster: {true}; {accused}")
 
     def _is_false(self, entry: Entry) -> bool:
         """Return whether the entry's owner had a different state at the entry's timestamp."""

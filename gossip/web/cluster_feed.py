@@ -32,7 +32,8 @@ class HostRow(msgspec.Struct, frozen=True):
     """One row of the table of hosts. The browser reads the fields by their encoded names.
 
     Attributes:
-        health: A phrase that fits after "has been", as in "has been dead for 4 minutes".
+        health: One of `member_text.LABELS_BY_SEVERITY`, which scripts match on.
+        health_text: The word to show for `health`. It fits after "has been".
         rank: The severity; lower is worse.
         is_unhealthy: The host needs attention.
         since: When `health` last changed, in Unix seconds by this node's clock.
@@ -43,6 +44,7 @@ class HostRow(msgspec.Struct, frozen=True):
     tags: Mapping[str, str]
     state: int
     health: str
+    health_text: str
     rank: int
     is_unhealthy: bool = msgspec.field(name="is_ill")
     since: int | None = None
@@ -142,6 +144,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             tags=view.tags,
             state=view.entry.state,
             health=condition.label,
+            health_text=condition.label,
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
             is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
             since=None if since is None else round(since),
@@ -157,52 +160,54 @@ def summarize_cluster(
     views = [*now.members, *(view for view in now.tombstones if view.tombstone_status != "left")]
     special = [each for each in hosts.values() if not (each.is_unhealthy or each.health in _UNREMARKABLE)]
     if not now.outages:
-        kinds = Counter(each.health for each in special)
-        healthy = format_count(len(hosts) - len(special), "machine is", "machines are")
-        counts = [f"{healthy} well", *(f"{number} {health}" for health, number in kinds.items())]
+        kinds = Counter(each.health_text for each in special)
+        healthy = format_count(len(hosts) - len(special), "host is", "hosts are")
+        counts = [f"{healthy} healthy", *(f"{number} {health}" for health, number in kinds.items())]
         headline = f"{', '.join(counts)}."
         if not special:
-            headline = f"All {format_count(len(hosts), 'machine', 'machines')} are well."
+            headline = f"All {format_count(len(hosts), 'host', 'hosts')} are healthy."
         # Mention the last outage, to explain an alert that the reader may just have received.
         last = [each for each in lines if each.kind in ("back", "well")][-1:]
         before = [
-            f"The last trouble ended at {member_text.format_utc_clock(line.at)} UTC: {line.who} {line.what}."
+            f"The last outage ended at {member_text.format_utc_clock(line.at)} UTC: {line.who} {line.what}."
             for line in last
         ]
         return ClusterSummary(
             headline,
             [*before, *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX])],
-            "All well",
+            "All healthy",
         )
     first, *others = now.outages
     headline, which = outage_text.describe_outage(first)
     if first.kind == "silent":
         own_name = outage_text.format_host_name(now.members[0])
-        perhaps = f"Perhaps only {own_name} is cut off. Look at the page of another machine."
-        return ClusterSummary(f"{headline}.", [perhaps], "Cut off?", is_unhealthy=True)
+        perhaps = f"{own_name} itself may be partitioned. Check the web UI of another host."
+        return ClusterSummary(f"{headline}.", [perhaps], "Partitioned?", is_unhealthy=True)
     more = len(others) - _DETAILS_MAX
     works = sum(each.health not in member_text.OUT_OF_SERVICE_LABELS for each in hosts.values())
     roles = {view.tags.get("role") for view in views}  # with one role, its sentence already gives the total
     shows_total = (len(roles) > 1 or None in roles) and any(each.kind != "stopped" for each in now.outages)
     begins_with_name = first.kind != "stopped" and len(first.hosts) > 1 and not first.failure_domains
-    total = f"{works} of {first.total_hosts} machines still {'works' if works == 1 else 'work'}."
+    total = f"{works} of {first.total_hosts} hosts {'is' if works == 1 else 'are'} still in service."
     detail = [
         member_text.end_sentence(which if begins_with_name else outage_text.capitalize_first(which))
         if which
         else "",
         outage_text.format_host_details(first),
         *map(outage_text.format_outage, others[:_DETAILS_MAX]),
-        f"And {format_count(more, 'other outage', 'other outages')}." if more > 0 else "",
+        f"{format_count(more, 'more outage is', 'more outages are')} not shown." if more > 0 else "",
         outage_text.format_more_services(outage_text.count_unnamed_checks(now.outages)),
         *outage_text.format_remaining_capacity(now.outages, views),
         total if shows_total else "",
         *(_describe_host(each, now.wall) for each in special[:_DETAILS_MAX]),
     ]
-    title = f"{sum(each.is_unhealthy for each in hosts.values())} ill: {outage_text.format_affected(first)}"
+    unhealthy = sum(each.is_unhealthy for each in hosts.values())
+    title = f"{unhealthy} unhealthy: {outage_text.format_affected(first)}"
     return ClusterSummary(f"{headline}.", [*filter(None, detail)], title, is_unhealthy=True)
 
 
 def _describe_host(host: HostRow, wall: float) -> str:
     """Return a sentence about a host that is neither healthy nor unhealthy, such as a drained one."""
     since = f" since {member_text.format_time_with_age(host.since, wall)}" if host.since is not None else ""
-    return member_text.end_sentence(f"{host.name} is {host.health}{since}: {host.note}")
+    verb = "has been" if since else "is"
+    return member_text.end_sentence(f"{host.name} {verb} {host.health_text}{since}: {host.note}")

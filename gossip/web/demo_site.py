@@ -74,7 +74,7 @@ class DemoSite(WebSite):
         authorization = environ.get("HTTP_AUTHORIZATION", "")
         if not compare_digest(authorization.encode(), f"Bearer {self._token}".encode()):
             raise RequestRefused(
-                "403 Forbidden", "open the whole address that the demo has printed: it ends in a token"
+                "403 Forbidden", "missing or wrong token: open the full URL that the demo printed"
             )
         if environ["REQUEST_METHOD"] != "POST":
             raise RequestRefused("405 Method Not Allowed", "expected POST")
@@ -87,12 +87,18 @@ class DemoSite(WebSite):
 
 # Each command: usage, summary, the action and its fixed parameters, and the confirmation.
 _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
-    ("kill NAME", "end a machine of this demo at once", "kill", {}, "is killed; revive {} undoes it"),
-    ("revive NAME", "start it again", "revive", {}, "runs again"),
-    ("cut RACK", "cut a rack off the network", "cut", {"on": "yes"}, "is cut off; heal {} undoes it"),
-    ("heal RACK", "connect it again", "cut", {"on": "no"}, "is connected again"),
-    ("fail NAME", "let its service fail", "fail", {"on": "yes"}, "has a failing service; mend {} undoes it"),
-    ("mend NAME", "let it work again", "fail", {"on": "no"}, "has a service that works"),
+    ("kill NAME", "kill a demo host, like a power failure", "kill", {}, "killed; undo with: revive {}"),
+    ("revive NAME", "restart a killed host", "revive", {}, "restarted"),
+    (
+        "cut RACK",
+        "partition a rack from the network",
+        "cut",
+        {"on": "yes"},
+        "partitioned; undo with: heal {}",
+    ),
+    ("heal RACK", "reconnect a partitioned rack", "cut", {"on": "no"}, "reconnected"),
+    ("fail NAME", "fail a host's health check", "fail", {"on": "yes"}, "is unhealthy; undo with: mend {}"),
+    ("mend NAME", "make a host's health check pass again", "fail", {"on": "no"}, "is healthy again"),
 )
 
 

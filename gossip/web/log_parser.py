@@ -20,10 +20,10 @@ from gossip.core.wire.address import try_parse_address
 from gossip.log.catalogue import CATALOGUE
 from gossip.log.event_docs import fields_of
 
-FOREIGN: Final = "of other programs"
+FOREIGN: Final = "from other programs"
 DAMAGED: Final = "damaged"
 TOO_LONG: Final = "too long"
-NO_NODE: Final = "about no node"
+NO_NODE: Final = "without a node address"
 
 _CANONICAL_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z", re.ASCII)
 _NESTING_MAX: Final = 3  # levels of JSON within JSON

@@ -19,8 +19,8 @@ from gossip.web.standalone import bundle_page
 
 _LOG_MAX = 16 << 30  # bytes; parsing takes a minute or more per GiB
 _EPILOG = (
-    "`--log-file` and `sim --record` write such files. They may be compressed, or come from `journalctl`, "
-    "`docker compose logs` or `kubectl logs`; - is standard input."
+    "Reads logs written by `--log-file` or `sim --record`, plain or compressed, and the output of "
+    "`journalctl`, `docker compose logs` or `kubectl logs`. Use - for standard input."
 )
 
 
@@ -32,9 +32,9 @@ def main(argv: Sequence[str]) -> int:
     parser = CommandLineParser(
         prog="gossipd.py replay", description="Replay logs in a browser.", epilog=_EPILOG
     )
-    parser.add_argument("files", nargs="+", metavar="FILE", help="the log of one or several nodes")
+    parser.add_argument("files", nargs="+", metavar="FILE", help="log files of one or more nodes")
     parser.add_argument(
-        "--until", metavar="TIME", default="", help="show what happened before then, such as 2026-12-18T16:50"
+        "--until", metavar="TIME", default="", help="stop at this time (UTC), such as 2026-12-18T16:50"
     )
     standalone.add_arguments(parser)
     args = parser.parse_args(argv)
@@ -53,15 +53,15 @@ def main(argv: Sequence[str]) -> int:
     if not log:
         before = f" before {args.until}" if excerpt.later else ""
         raise ConfigError(
-            f"{abbreviate(', '.join(args.files))}: expected events{before}, one JSON object a line"
+            f"{abbreviate(', '.join(args.files))}: expected events{before}, one JSON object per line"
         )
-    skipped["that came twice"] += duplicates
+    skipped["duplicated"] += duplicates
     if reasons := ", ".join(f"{many:,} {reason}" for reason, many in skipped.most_common() if many):
-        print_note(f"left out lines: {reasons}")
+        print_note(f"skipped lines: {reasons}")
     if excerpt.begin:
         begin = f"{excerpt.begin[:19]}Z"
-        earlier = f"{excerpt.earlier:,} events before"
-        print_note(f"the page begins at {begin}: a browser can't show the {earlier}; --until {begin} does")
+        earlier = f"{excerpt.earlier:,} earlier events"
+        print_note(f"log too large: the replay begins at {begin}; use --until {begin} for the {earlier}")
     data = {"log": log} | ({"begin": excerpt.begin.encode()} if excerpt.begin else {})
     return standalone.write_or_serve(bundle_page("index", data), args)
 

@@ -90,7 +90,7 @@ def _base64(data: bytes) -> str:
 
 
 _HOST = "127.0.0.1"
-_NOT_FOUND = HttpResponse("404 Not Found", b"open the whole address that gossipd has printed\n")
+_NOT_FOUND = HttpResponse("404 Not Found", b"not found: open the full URL that gossipd printed\n")
 _HEADERS = (("Content-Security-Policy", "frame-ancestors 'none'"), ("X-Content-Type-Options", "nosniff"))
 
 
@@ -100,14 +100,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--html",
         metavar="FILE",
         type=lambda text: Path(expand_path(text)),
-        help="write the page to one file, to send it on; - is standard output",
+        help="write the page to a self-contained HTML file; - is standard output",
     )
     parser.add_argument(
         "--port",
         metavar="N",
         type=bounded_int(0, 65_535),
         default=0,
-        help="serve it at this port (default any)",
+        help="serve the page on this port (default: any free port)",
     )
 
 
@@ -132,7 +132,7 @@ def write_or_serve(
         except OSError as error:
             raise ConfigError(f"--html {args.html}: can't be written ({error.strerror})") from None
         size = f"{len(page) / 1e6:.1f} MB" if len(page) > 1e5 else f"{len(page) / 1e3:.0f} kB"
-        print_lines([f"{args.html}: {size}; any browser opens it"])
+        print_lines([f"{args.html}: {size}; open it in any browser"])
         return 0
 
     private = PrivatePage(page, others or {})
@@ -144,7 +144,7 @@ def write_or_serve(
         raise ConfigError(f"--port {args.port}: {error.strerror}") from None
     server.start(lambda _: None)
     url = f"http://{server.address}/"
-    print_lines([f"see it:  {url}{private.token}", "Ctrl-C ends it"])
+    print_lines([f"web UI:  {url}{private.token}", "press Ctrl-C to stop"])
     if sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
         # Use a subprocess, because the webbrowser module would block the server.
         none = subprocess.DEVNULL

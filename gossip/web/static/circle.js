@@ -163,6 +163,6 @@ function kindOf(person, number, { owner, liars, lie, away }, beliefs) {
 
 /** Describe a person for screen readers. */
 function ariaLabel(person, kind, number) {
-  const what = { away: "is cut off", liar: `lies: ${number}`, fooled: `wrongly believes ${number}` }[kind] ?? `${number}`;
+  const what = { away: "is disconnected", liar: `lies: ${number}`, fooled: `wrongly believes ${number}` }[kind] ?? `${number}`;
   return `${NAMES[person] ?? `Person ${person + 1}`} ${what}`.trim();
 }

@@ -10,8 +10,8 @@ const token = sessionStorage.getItem("token");
 
 const ROWS = [
   { title: "Kill", undo: "revive", things: "nodes", isOn: ({ runs }) => !runs, act: ({ name, runs }) => [runs ? "kill" : "revive", { node: name }] },
-  { title: "Cut off", undo: "heal", kind: "rack ", things: "racks", isOn: ({ cut }) => cut, act: ({ name, cut }) => ["cut", { rack: name, on: cut ? "no" : "yes" }] },
-  { title: "Let the service fail on", undo: "mend", things: "nodes", isOn: ({ fails, runs }) => fails && runs, act: ({ name, fails }) => ["fail", { node: name, on: fails ? "no" : "yes" }] },
+  { title: "Partition", undo: "heal", kind: "rack ", things: "racks", isOn: ({ cut }) => cut, act: ({ name, cut }) => ["cut", { rack: name, on: cut ? "no" : "yes" }] },
+  { title: "Fail a check on", undo: "mend", things: "nodes", isOn: ({ fails, runs }) => fails && runs, act: ({ name, fails }) => ["fail", { node: name, on: fails ? "no" : "yes" }] },
 ];
 
 let stage = null;
@@ -19,7 +19,7 @@ const buttons = new Map(); // by row and name
 
 async function request(path, options) {
   const response = await fetch(`page/${path}`, options).catch(() => null);
-  return response ?? { ok: false, text: () => "The demo doesn’t answer. Does it still run?" };
+  return response ?? { ok: false, text: () => "The demo is not responding. Check that it is still running." };
 }
 
 async function act([name, parameters]) {
@@ -71,13 +71,13 @@ async function refresh() {
 }
 
 function build() {
-  const links = [["?ring", "The ring, where nodes can lie"], ["?lesson", "A lesson: what is gossip?"]];
+  const links = [["?ring", "Ring view: gossip and attacks"], ["?lesson", "Lesson: how gossip works"]];
   const acts = makeElement("dl", { class: "acts" }, ...ROWS.flatMap(({ title }) => [makeElement("dt", {}, title), makeElement("dd")]));
-  const chat = makeElement("section", { "aria-label": "Messages" }, makeElement("h2", {}, "What your chat would get"),
-    makeElement("p", { id: "silence", class: "soft" }, "Nothing yet. It gets one message for an outage, some ten seconds after it began."),
+  const chat = makeElement("section", { "aria-label": "Alerts" }, makeElement("h2", {}, "Alerts your team would receive"),
+    makeElement("p", { id: "silence", class: "soft" }, "No alerts yet. Each outage sends one alert, about 10 seconds after a kill or partition and about 5 seconds after a health check fails."),
     makeElement("ol", { id: "messages", "aria-live": "polite" }));
   document.querySelector("header").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
-    makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "the others notice within ten seconds")), acts, makeElement("p", { id: "trouble", role: "alert" })), chat,
+    makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "peers detect a lost host in about 6 seconds")), acts, makeElement("p", { id: "trouble", role: "alert" })), chat,
     makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: `${to}${to === "?ring" ? `#${token}` : ""}` }, text)))));
   ring.remove();
 }

@@ -1,5 +1,5 @@
 // The history of the last 24 hours, newest first.
-import { DAY, byId, formatClock, makeElement, formatNumber, typeset } from "./words.js";
+import { DAY, byId, count, formatClock, makeElement, typeset } from "./words.js";
 
 /**
  * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers
@@ -8,7 +8,7 @@ import { DAY, byId, formatClock, makeElement, formatNumber, typeset } from "./wo
 export function renderHistoryLine({ at, who, what, about }, isKnown, confirmations = 0, hasName = true) {
   const name = isKnown && about.length === 1 ? makeElement("a", { href: `#${about[0]}` }, who) : who;
   const text = hasName ? [name, ` ${typeset(what)}`] : [typeset(what)];
-  if (confirmations) text.push(" ", makeElement("small", {}, confirmations === 1 ? "1 other says so" : `${formatNumber(confirmations)} others say so`));
+  if (confirmations) text.push(" ", makeElement("small", {}, `confirmed by ${count(confirmations, "peer")}`));
   return makeElement("li", {}, makeElement("time", { datetime: new Date(at * 1000).toISOString() }, formatClock(at)), makeElement("span", {}, ...text));
 }
 

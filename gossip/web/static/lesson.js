@@ -47,9 +47,9 @@ function show() {
 function showCircles() {
   const owner = NAMES[stage.world.owner];
   const rules = {
-    newest: "Here they believe what is newest",
-    owner: `Here they ask ${owner} in person`,
-    seal: `Here they look for ${owner}’s seal`,
+    newest: "Here the newest claim wins",
+    owner: `Here they check with ${owner}`,
+    seal: `Here they check ${owner}’s seal`,
   };
   stage.circles.forEach((circle, i) => {
     const rule = rules[stage.trusts[i]];

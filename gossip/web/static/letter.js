@@ -6,7 +6,7 @@ const $ = (id) => document.getElementById(id);
 const ANNS_SEAL = seal(7);
 
 export const LETTER = {
-  title: "May Leo deliver Ann’s letter?",
+  title: "Can Leo be trusted with Ann’s letter?",
   isDone() {
     return this.isDelivered && this.number !== 7;
   },
@@ -20,10 +20,10 @@ export const LETTER = {
   },
   caption() {
     const sealedNumber = unseal(this.seal);
-    if (!this.isDelivered) return `Ann can’t answer everybody, so she writes. Only she can turn 7 into the seal ${ANNS_SEAL}, but all can turn it back into 7. Be Leo: ${click.toLowerCase()} what you want to change.`;
-    if (sealedNumber === this.number) return `Ann’s seal says ${sealedNumber}, too. So Mia believes the letter, though a liar brought it.`;
-    if (sealedNumber >= 0 && sealedNumber < 10) return `The letter says ${this.number}, but Ann’s seal says ${sealedNumber}, so Mia refuses it. With such a seal, a signature, nobody has to ask Ann whether it’s true.`;
-    return "Ann didn’t make this seal: there is no number in it. So Mia refuses the letter.";
+    if (!this.isDelivered) return `Ann can’t answer everyone, so she writes a letter. Only she can turn 7 into the seal ${ANNS_SEAL}, but anyone can turn the seal back into 7. Play Leo: ${click.toLowerCase()} what you want to change.`;
+    if (sealedNumber === this.number) return `Ann’s seal says ${sealedNumber}, too. So Mia believes the letter, even though a liar delivered it.`;
+    if (sealedNumber >= 0 && sealedNumber < 10) return `The letter says ${this.number}, but Ann’s seal says ${sealedNumber}, so Mia refuses it. The seal is a digital signature: nobody has to check with Ann.`;
+    return "Ann didn’t make this seal: it contains no valid number. So Mia refuses the letter.";
   },
   draw() {
     const sealedNumber = unseal(this.seal);

@@ -14,15 +14,15 @@ const RENDER_MS = 80; // minimum interval between text updates
 const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
-  ok: "well",
-  suspect: "doesn’t answer at the moment",
-  liar: "lies",
-  misbehaving: "was caught lying, and is out",
+  ok: "alive",
+  suspect: "suspected (not responding)",
+  liar: "lying",
+  misbehaving: "banned for lying",
   dead: "dead",
   left: "has left",
-  unreachable: "out of reach from here, but others reach it",
+  unreachable: "unreachable from this node, but reachable by peers",
   blocked: "blocked",
-  invented: "made up by a liar",
+  invented: "invented by a liar",
   unknown: "not yet known",
 };
 
@@ -59,7 +59,7 @@ function connect() {
     showProblem("");
   };
   source.onerror = () => {
-    showProblem("The node doesn’t answer. This page will go on when it does.");
+    showProblem("The node is not responding. This page will reconnect automatically.");
     // The browser reconnects by itself, except after an HTTP error such as a proxy’s 502.
     if (source.readyState === EventSource.CLOSED) setTimeout(connect, RECONNECT_MS);
   };
@@ -105,10 +105,10 @@ function renderText() {
   if (statuses.suspect) parts.push(`${statuses.suspect} suspected`);
   if (statuses.dead) parts.push(`${statuses.dead} dead`);
   if (statuses.left) parts.push(`${statuses.left} left`);
-  if (statuses.unreachable) parts.push(`${statuses.unreachable} out of reach`);
+  if (statuses.unreachable) parts.push(`${statuses.unreachable} unreachable`);
   const liars = (statuses.liar ?? 0) + (statuses.misbehaving ?? 0);
   if (liars) parts.push(count(liars, "liar", "liars"));
-  if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} made up`);
+  if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} invented`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
   $("summary").textContent = parts.join(" · ");
   if (state.observer) $("title").textContent = state.logCount > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.observer.name) || state.observer.address;
@@ -141,7 +141,7 @@ function renderTimeline() {
   $("news").replaceChildren(
     ...timeline.items.map((item) => {
       const line = element("li", "", element("time", utc(item.at)), element("span", describeEntry(item, state)));
-      if (!item.isWrong && item.nodes.size > 1) line.append(element("small", `${item.nodes.size} nodes say so`));
+      if (!item.isWrong && item.nodes.size > 1) line.append(element("small", `reported by ${item.nodes.size} nodes`));
       return line;
     }),
   );
@@ -150,7 +150,7 @@ function renderTimeline() {
 function renderBeliefs() {
   const { right, late, wrong } = state.tally();
   const all = right + late + wrong;
-  const parts = [`${formatNumber(right)} of ${formatNumber(all)} beliefs are true`];
+  const parts = [`${formatNumber(right)} of ${formatNumber(all)} entries are correct`];
   if (wrong) parts.push(`${formatNumber(wrong)} wrong`);
   if (late) parts.push(`${formatNumber(late)} out of date`);
   $("tally").textContent = parts.join(", ");
@@ -197,7 +197,7 @@ function renderMember() {
   $("member-tags").replaceChildren(...Object.entries(chosen.tags).map(([tag, value]) => element("span", `${tag}=${value}`)));
   $("read").hidden = Boolean(log);
   if (log) {
-    $("story-title").textContent = "What happened to it";
+    $("story-title").textContent = "Member history";
     const items = timeline.items.filter(({ about }) => about === chosen.address);
     $("story").replaceChildren(...items.map((item) => element("li", describeEntry(item, state))));
   } else {
@@ -213,7 +213,7 @@ async function request(path, options) {
     const answer = await fetch(path, options);
     return { isComplete: answer.ok, text: (await answer.text()).trim() };
   } catch {
-    return { isComplete: false, text: "The node that serves this page doesn’t answer." };
+    return { isComplete: false, text: "The node that serves this page is not responding." };
   }
 }
 
@@ -231,7 +231,7 @@ async function showMemberReport() {
   reportKey = key;
   const { lines, refusal } = await fetchMemberData(observer, "story");
   if (chosenAddress !== requested.address) return;
-  $("story-title").textContent = observer === requested ? "What it knows of itself" : `What ${state.label(observer)} knows of it`;
+  $("story-title").textContent = observer === requested ? "As seen by the node itself" : `As seen from ${state.label(observer)}`;
   $("story").replaceChildren(...(refusal ? [refusal] : lines).map((line) => element("li", line.trim().replace(/\s{2,}/g, " · "))));
 }
 
@@ -240,7 +240,7 @@ async function readTable() {
   const [requested, observer] = [chosenAddress, observerFor(chosen)];
   const { lines, failure, gone, refusal } = await fetchMemberData(observer, "table");
   if (chosenAddress !== requested) return;
-  const problem = refusal ?? (gone ? `It isn’t asked any more: ${STATUS[gone]}` : failure && `It doesn’t answer: ${failure}`);
+  const problem = refusal ?? (gone ? `No longer contacted: ${STATUS[gone]}` : failure && `Request failed: ${failure}`);
   const rows = lines.filter(([line]) => !line.startsWith("#")).map(([line, verdict]) => {
     const [address, , digit] = line.split(",");
     const node = state.nodes.get(address);
@@ -250,7 +250,7 @@ async function readTable() {
     const here = known ?? (digit === undefined ? verdict : "–");
     return element("tr", "", element("td", digit === undefined ? line : address), stateCell, element("td", here));
   });
-  const head = element("tr", "", ...["Member", "It says", `${state.label(observer)} knows`].map((title) => element("th", title)));
+  const head = element("tr", "", ...["Member", "Reported state", `State at ${state.label(observer)}`].map((title) => element("th", title)));
   $("table").replaceChildren(...(problem ? [element("caption", problem)] : [head, ...rows]));
   $("table").hidden = false;
 }
@@ -271,7 +271,7 @@ function renderControls() {
   $("cut").hidden = $("pace").parentElement.hidden = !token;
   const isCut = state.partitioned.size > 0;
   $("cut").setAttribute("aria-pressed", isCut);
-  $("cut").textContent = isCut ? "Heal the network" : "Cut the network in two";
+  $("cut").textContent = isCut ? "Heal the partition" : "Partition the network";
   const pace = state.stage.interval_s;
   if ($("pace").dataset.pace !== String(pace)) {
     $("pace").dataset.pace = pace;
@@ -285,7 +285,7 @@ function renderActions(digit) {
     button.setAttribute("aria-pressed", each === digit);
     button.disabled = !chosen.runs;
   });
-  $("life").textContent = chosen.runs ? "Kill it" : "Revive it";
+  $("life").textContent = chosen.runs ? "Kill host" : "Revive host";
   $("life").hidden = chosen.address === state.stage.first;
   $("attack").parentElement.hidden = !chosen.runs;
   const { strategies } = state.stage;
@@ -334,9 +334,9 @@ $("grid").onpointermove = (event) => {
 
 function describeBelief({ believer, subject }) {
   const belief = believer.beliefs.get(subject.address);
-  const verdict = { right: "true", late: "out of date", wrong: "wrong" }[state.verdict(believer, subject)];
+  const verdict = { right: "correct", late: "out of date", wrong: "wrong" }[state.verdict(believer, subject)];
   if (believer === subject) return `${state.label(believer)} itself is in state ${believer.state}`;
-  if (!belief) return `${state.label(believer)} has never heard of ${state.label(subject)}`;
+  if (!belief) return `${state.label(believer)} has no entry for ${state.label(subject)}`;
   const what = ["ok", "suspect"].includes(belief.status) ? `is in state ${belief.state}` : `is ${belief.status}`;
   return `${state.label(believer)} believes that ${state.label(subject)} ${what}: ${verdict}`;
 }
@@ -345,9 +345,9 @@ function describeBelief({ believer, subject }) {
 
 function drawLegend() {
   const colours = theme();
-  const signs = [["ok", "well; the digit is its state"], ["suspect", "doesn’t answer at the moment"], ["dead", "dead"], ["left", "left"],
-    ["unreachable", "out of reach, but others reach it"], ["liar", "lies"], ["misbehaving", "was caught lying"],
-    ["invented", "doesn’t exist: a liar made it up"]];
+  const signs = [["ok", "alive; the digit is the node’s state"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
+    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying"], ["misbehaving", "banned for lying"],
+    ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(
     ...signs.map(([status, meaning]) => {
       const canvas = element("canvas", "");

@@ -86,18 +86,18 @@ function schedulePeerPoll() {
   const unhealthy = all().filter((each) => each.is_ill).map((each) => each.address).sort().join();
   if (unhealthy === polledKey) return;
   polledKey = unhealthy;
-  setText(byId("differences"), "Do the others see the same?");
+  setText(byId("differences"), "Check whether the other members have the same view.");
   clearTimeout(pollTimer);
   pollTimer = setTimeout(pollPeers, SETTLED_MS * (1 + Math.random() / 2)); // jitter, because other pages poll too
 }
 
 async function pollPeers() {
-  setText(byId("differences"), "Asking …");
+  setText(byId("differences"), "Querying the members …");
   byId("ask").disabled = true;
   const before = new Map(latest);
   const response = await fetch("page/disagree").catch(() => null);
   byId("ask").disabled = false;
-  if (!response?.ok) return setText(byId("differences"), "The node doesn’t answer.");
+  if (!response?.ok) return setText(byId("differences"), "The node is not responding.");
   const answer = await response.json();
   for (const [address, number] of Object.entries(answer.says)) {
     const line = before.get(address);
@@ -129,21 +129,21 @@ function show() {
   setText(byId("clock"), `${formatClock(now())} UTC`);
   if (!lastMessage) return;
   const me = hosts.get(own);
-  setText(byId("from"), `gossipd, as ${me.name} sees it`);
+  setText(byId("from"), `gossipd, as seen from ${me.name}`);
   const isAlone = hosts.size === 1;
   document.querySelector("main").hidden = isAlone;
   byId("invitation").hidden = !isAlone;
   setText(byId("command"), invitation);
   setText(byId("doctor"), `${invitation.split(" --")[0]} doctor`);
   const seen = isAlone
-    ? { headline: "No other machine is here yet.", detail: [isOnLoopback(own) ? "Only this machine can reach this node. Type this in another terminal:" : "On the next machine, type this with its own IP:"], title: "Alone" }
+    ? { headline: "No other host has joined yet.", detail: [isOnLoopback(own) ? "This node listens on loopback only. To add a node, run this command in another terminal:" : "To add a host, run this command there, with that host’s IP address:"], title: "No peers" }
     : { ...summary, isUnhealthy: summary.is_ill };
   const isStale = silence() > (isBroken ? BROKEN_S : SILENT_S); // a stale page must never claim that all hosts are healthy
   document.body.classList.toggle("lost", isStale);
   if (isStale) {
-    const before = `${me.name}, whose page this is, doesn’t answer. At ${formatClock(lastMessage.at)} it said: “${seen.headline}”`;
-    const detail = [before, "Look at the page of another machine."];
-    showSummary({ headline: `No news for ${duration(silence())}.`, detail, title: "No news", isUnhealthy: true }, "lost");
+    const before = `${me.name}, which serves this page, is not responding. Last status, at ${formatClock(lastMessage.at)} UTC: “${seen.headline}”`;
+    const detail = [before, "Check the web UI of another host."];
+    showSummary({ headline: `No updates for ${duration(silence())}.`, detail, title: "No updates", isUnhealthy: true }, "lost");
   } else {
     const unhealthy = all().filter((each) => each.is_ill);
     showSummary(seen, isAlone ? "alone" : unhealthy.map((each) => each.name + each.health).sort().join());
@@ -256,4 +256,4 @@ setInterval(() => {
   keepConnected();
   show();
 }, TICK_MS);
-setTimeout(() => lastMessage || setText(byId("detail"), `${location.host} doesn’t answer yet. Does gossipd run there?`), FIRST_MESSAGE_MS);
+setTimeout(() => lastMessage || setText(byId("detail"), `${location.host} has not responded yet. Check that gossipd is running there.`), FIRST_MESSAGE_MS);

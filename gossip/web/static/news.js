@@ -10,20 +10,20 @@ const SENTENCES = {
   own_state_set: (name, line) => [line.node, `${name(line.node)} is in state ${line.state}`],
   state_changed: (name, line) => [line.member, `${name(line.member)} is in state ${line.state}`],
   member_added: (name, line) => [line.member, `${name(line.member)} joined`],
-  member_suspected: (name, line) => [line.member, `${name(line.member)} doesn’t answer`],
-  member_forgiven: (name, line) => [line.member, `${name(line.member)} is back`],
-  member_unreachable: (name, line) => [line.member, `${name(line.member)} is out of reach, but others reach it`],
+  member_suspected: (name, line) => [line.member, `${name(line.member)} is not responding`],
+  member_forgiven: (name, line) => [line.member, `${name(line.member)} rejoined`],
+  member_unreachable: (name, line) => [line.member, `${name(line.member)} is unreachable, but reachable by peers`],
   member_blacklisted(name, line) {
-    const why = { left: "left", misbehaving: "lied, and is out" }[line.reason] ?? "is dead";
+    const why = { left: "left", misbehaving: "was banned for lying" }[line.reason] ?? "is dead";
     return [line.member, `${name(line.member)} ${why}`];
   },
   adversary_set: (name, line) => [
     line.node,
-    line.strategy ? `${name(line.node)} begins to lie: ${line.strategy}` : `${name(line.node)} is honest again`,
+    line.strategy ? `${name(line.node)} started an attack: ${line.strategy}` : `${name(line.node)} stopped its attack`,
   ],
   hint_disproved: (name, line) => [line.source, `${name(line.source)} was wrong about ${name(line.member)}`],
-  own_entry_refuted: (name, line) => [line.peer, `${name(line.peer)} was wrong about ${name(line.node)}, which said so`],
-  strike_given: (name, line) => [line.peer, `${name(line.peer)} said something false`], // an honest node may only have repeated it
+  own_entry_refuted: (name, line) => [line.peer, `${name(line.peer)} had a false entry for ${name(line.node)}, which refuted it`],
+  strike_given: (name, line) => [line.peer, `${name(line.peer)} sent false data`], // an honest node may only have repeated it
   user_event_heard: (name, line) => [line.sender, `${name(line.sender)} sent the event ${line.name}`],
 };
 

@@ -7,28 +7,28 @@ import { parseLog, Recording, unpack } from "./tape.js";
 const STEPS = [
   {
     title: "This is gossip",
-    sentence: "Each circle is a computer with a number; Ann’s has just changed, so she tells a few others, they tell others, and soon all twenty know.",
+    sentence: "Each circle is a computer with a number. Ann’s number has just changed. She tells a few peers, they tell their peers, and soon all twenty know.",
     from: 1.6, until: 4.8, speed: 0.4, shows: "known", who: "Ann",
   },
   {
-    title: "It starts slowly, and then it races",
-    sentence: "The more computers know it, the more tell it: the line is what happens here, and the dots are what the theory says.",
+    title: "News starts slowly, then speeds up",
+    sentence: "Every computer that has the news passes it on. The line shows this run, and the dots show what theory predicts.",
     from: 9.8, until: 12.6, speed: 0.3, shows: "known", who: "Ida",
   },
   {
     title: "Now Leo lies",
-    sentence: "Leo tells false numbers about all the others; on the left the newest number counts, no matter who says it, and so the left turns red.",
+    sentence: "Leo spreads false numbers for everyone else. On the left, the newest number wins regardless of its source, so the left turns red.",
     from: 23, until: 28, speed: 0.5, shows: "wrong", who: "Leo",
   },
   {
-    title: "On the right, they ask",
-    sentence: "Someone who hears from Leo that Ann has a new number asks Ann herself: she says no, and there the lie ends.",
+    title: "On the right, nodes verify",
+    sentence: "When Leo claims that Ann has a new number, the listener checks with Ann. She denies it, and the lie goes no further.",
     from: 23.2, until: 26.5, speed: 0.3, shows: "wrong", rests: "hearsay", who: "Ann",
     onlyAboutChosen: true,
   },
   {
-    title: "A signature saves the question",
-    sentence: "Ann signs her next number, so everyone can pass it on and no one can change it; on the left, it drowns in lies.",
+    title: "A signature makes checking unnecessary",
+    sentence: "Ann signs her next number, so anyone can pass it on and no one can change it. On the left, lies still overwrite it.",
     from: 29.7, until: 33, speed: 0.3, shows: "known", who: "Ann",
   },
 ];
@@ -62,7 +62,7 @@ class Side {
     const isWrong = step.shows === "wrong" && share > 0;
     this.find(".share").classList.toggle("isWrong", isWrong);
     this.find(".share b").textContent = text;
-    this.find(".share span").textContent = step.shows === "known" ? `know ${step.who}’s number` : "of what they believe is false";
+    this.find(".share span").textContent = step.shows === "known" ? `know ${step.who}’s number` : "of their beliefs are false";
     drawChart(this.find(".chart"), [step.from, step.until], this.curve, isWrong, step.shows === "known" ? theory(state, recording, step.from) : []);
   }
 }
@@ -96,7 +96,7 @@ function begin(number) {
   at = step.from;
   $("title").textContent = step.title;
   $("sentence").textContent = step.sentence;
-  $("next").textContent = number < STEPS.length - 1 ? "Next" : "From the start";
+  $("next").textContent = number < STEPS.length - 1 ? "Next" : "Start over";
   dots.forEach((dot, i) => (i === number ? dot.setAttribute("aria-current", "step") : dot.removeAttribute("aria-current")));
   for (const side of sides) side.begin(step);
 }

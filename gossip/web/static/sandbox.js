@@ -3,11 +3,11 @@ import { drawGrowthChart } from "./growth.js";
 import { click } from "./steps.js";
 
 const ROUNDS = 20;
-const FOOLED_NOBODY = "Where only Ann’s own word counts, nobody ever believes a lie. It has a price: if you cut her off, nobody learns her new number.";
+const FOOLED_NOBODY = "Where people trust only Ann about her number, nobody ever believes a lie. The price: if you disconnect Ann, nobody learns her new number.";
 const $ = (id) => document.getElementById(id);
 
 export const SANDBOX = {
-  title: "Now it’s yours",
+  title: "Try it yourself",
   round_s: 4,
   isDone: () => true,
   hasTwo: () => true,
@@ -40,7 +40,7 @@ export const SANDBOX = {
     if (!away.delete(person)) away.add(person);
     this.set(stage);
   },
-  caption: ({ isOver }) => isOver ? FOOLED_NOBODY : `Computers gossip like this, to know which of them are alive. Add liars, or ${click.toLowerCase()} people to cut them off. Can you fool both circles?`,
+  caption: ({ isOver }) => isOver ? FOOLED_NOBODY : `Computers gossip like this to learn which of them are alive. Add liars, or ${click.toLowerCase()} people to disconnect them. Can you fool both circles?`,
   middle(stage, circle) {
     const fooled = stage.count(circle, stage.world.lie);
     return [fooled, "believe a lie", fooled > 0, `questions to Ann: ${stage.askedOwner(circle)}`];

@@ -8,7 +8,7 @@ export const click = matchMedia("(pointer: coarse)").matches ? "Tap" : "Click";
 const MANY = 1000;
 
 export const FRIENDS = {
-  title: "Who knows it?",
+  title: "How does news spread?",
   round_s: 10,
   isDone: (stage) => stage.hasRun,
   begin(stage) {
@@ -29,7 +29,7 @@ export const FRIENDS = {
     if (!stage.hasRun) return `Ann has a number, and her friends know it. ${click} Ann to change it.`;
     const exchanges = exchangesOf(stage);
     const { asker, other, until, answer } = exchanges.findLast(({ at }) => at <= stage.at) ?? {};
-    if (asker === undefined) return "Only Ann knows the new one. But the others ask around.";
+    if (asker === undefined) return "Only Ann knows the new number, but her friends ask around.";
     const suffix = stage.at < until - stage.world.takes / 2 ? "" : `, who says ${answer.number}`;
     if (!stage.isOver) return `${NAMES[asker]} asks ${NAMES[other]}${suffix}.`;
     return `Now all three know it. ${NAMES[asker]} never asked Ann, but heard it from ${NAMES[other]}. That is gossip.`;
@@ -59,11 +59,11 @@ export const GUESS = {
     this.forMany ??= roundsFor(MANY);
   },
   caption(stage) {
-    if (!stage.hasRun) return "Now they are twenty. In each round, everybody asks one other. After how many rounds do all know Ann’s new number?";
-    if (!stage.isOver) return stage.at < 2 ? "At first few know it, so few can tell it." : "The more know it, the more can tell it.";
+    if (!stage.hasRun) return "Now there are twenty people. In each round, everyone asks one other person. How many rounds until they all know Ann’s new number?";
+    if (!stage.isOver) return stage.at < 2 ? "At first, few people know the number, so few can pass it on." : "The more people know the number, the faster it spreads.";
     const took = Math.ceil(stage.at);
     const guess = took === this.guess ? ", just as you guessed" : `; you guessed ${this.guess}`;
-    return `It took ${took} rounds${guess}. And ${MANY.toLocaleString("en")} people? They need only some ${this.forMany}.`;
+    return `It took ${took} rounds${guess}. And ${MANY.toLocaleString("en")} people? They need only about ${this.forMany}.`;
   },
   middle: (stage) => [`${stage.count(0, stage.number)} of 20`, "know Ann’s number"],
   draw(stage) {
@@ -111,12 +111,12 @@ export const LIAR = {
     const { liars, owner, lie } = stage.world;
     const [liar] = [...liars].map((person) => NAMES[person]);
     const name = NAMES[owner];
-    if (!liar) return `So far, everybody told the truth. Who will lie? ${click} somebody.`;
+    if (!liar) return `So far, everyone has told the truth. ${click} someone to make them a liar.`;
     if (!stage.hasRun) return `${liar} will lie. About whose number?`;
-    if (!stage.isOver && stage.at < 1) return `${name}’s number is ${stage.number}. But ${liar} tells all who ask: “It’s ${lie} now!”`;
-    if (!stage.isOver) return `Who believes what is newest passes it on. Who asks ${name} in person finds out.`;
-    if (this.hasChanged) return `Where the newest counts, the lie drowns the new number. Where they ask ${name}, all know it, and those who caught ${liar} no longer listen to ${liar}.`;
-    return `Only ${liar} lied, yet where the newest counts, all believe it: honest people pass on what looks like news. ${click} ${name}: does a new number help?`;
+    if (!stage.isOver && stage.at < 1) return `${name}’s number is ${stage.number}. But ${liar} tells everyone who asks: “It’s ${lie} now!”`;
+    if (!stage.isOver) return `People who trust the newest claim pass the lie on. People who check with ${name} learn the truth.`;
+    if (this.hasChanged) return `Where the newest claim wins, the lie drowns out the new number. Where people check with ${name}, everyone learns it, and those who caught ${liar} no longer listen to ${liar}.`;
+    return `Only ${liar} lied, yet where the newest claim wins, everyone is fooled: honest people pass on what looks like news. ${click} ${name}: does a new number help?`;
   },
   middle(stage, circle) {
     const fooled = stage.count(circle, stage.world.lie);

@@ -12,7 +12,7 @@ let columns = [];
 let listedHosts = []; // the hosts that have a row in the table
 
 const valueOf = (host, column) => String((FIELDS.includes(column) ? host[column] : host.tags[column]) ?? "");
-const searchText = ({ name, address, health, note, tags }) =>
+const searchText = ({ name, address, health_text: health, note, tags }) =>
   [name, address, health, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
 /** Compare by severity first, whatever the sort column, so that sorting never hides an unhealthy host. */
@@ -81,8 +81,8 @@ export function updateRow(host, latest, now) {
 
 function groupHeader(value, members) {
   const unhealthy = members.filter((each) => each.is_ill).length;
-  const all = count(members.length, "machine");
-  const state = makeElement("small", {}, unhealthy ? `${formatNumber(unhealthy)} of ${all} ill` : all);
+  const all = count(members.length, "host");
+  const state = makeElement("small", {}, unhealthy ? `${formatNumber(unhealthy)} of ${all} unhealthy` : all);
   return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
 }
 
@@ -90,7 +90,7 @@ function groupHeader(value, members) {
 const visibleMembers = (members, most) => members.filter((each, index) => index < most || (each.is_ill && index < ROWS) || each.address === view.open);
 
 function overflowRow(left) {
-  return left ? [makeElement("tr", { class: "more", role: "row" }, makeElement("td", { role: "cell", class: "soft" }, `and ${formatNumber(left)} more: the filter finds them`))] : [];
+  return left ? [makeElement("tr", { class: "more", role: "row" }, makeElement("td", { role: "cell", class: "soft" }, `and ${formatNumber(left)} more; use the filter to find them`))] : [];
 }
 
 /** Call `row` for each listed host, to update the rows in place. */
@@ -122,5 +122,5 @@ export function renderRows(hosts, row, renderDetails) {
     else head.removeAttribute("aria-sort");
   });
   setText(byId("shown"), view.terms.length ? `${formatNumber(chosen.length)} of ${formatNumber(hosts.length)}` : "");
-  setText(byId("all"), document.body.classList.contains("all") ? "Show fewer" : `Show all ${count(hosts.length, "machine")}`);
+  setText(byId("all"), document.body.classList.contains("all") ? "Show fewer" : `Show all ${count(hosts.length, "host")}`);
 }

@@ -31,7 +31,7 @@ export function duration(seconds) {
 }
 
 /** Return a host's health and its duration, such as "dead for 4 minutes". */
-export const healthWithDuration = ({ health, since }, now) => (since ? `${health} for ${duration(now - since)}` : health);
+export const healthWithDuration = ({ health_text: health, since }, now) => (since ? `${health} for ${duration(now - since)}` : health);
 
 /** Return a Map from each `keyOf(item)` to the list of items with that key. */
 export function groupBy(items, keyOf) {

@@ -73,15 +73,15 @@ def test_a_demo_shows_a_cluster_that_gossips(terminal: Open) -> None:
     demo = Demo(terminal, "--change-every-s", "0.5")
     own, *others = demo.addresses
     shell = demo.terminal
-    assert shell.raw.index(b"starting node 5 of 5") < shell.raw.index(b"see it:")
+    assert shell.raw.index(b"starting node 5 of 5") < shell.raw.index(b"web UI:")
     see, kill, *rest = [line for line in shell.seen if not re.search("-->|^starting", line)]
-    assert re.fullmatch(rf"see it:  http://{HOST}:\d+/\?machines#\S+", see)
-    assert kill == "kill a machine there, or here:  kill web-1"
+    assert re.fullmatch(rf"web UI:  http://{HOST}:\d+/\?machines#\S+", see)
+    assert kill == "kill a host in the web UI or here:  kill web-1"
     assert rest[:2] == [
-        f"5 nodes on {own} to {demo.ports[-1]}; every 0.5 s one changes its state",
-        "this is the shell of the first: try members, watch and help; Ctrl-D stops all",
+        f"5 nodes on {own} to {demo.ports[-1]}; every 0.5 s a random node changes state",
+        "this is the first node's shell: try members, watch or help; Ctrl-D stops the demo",
     ]
-    assert rest[2] == f"the ring, where nodes can lie:  {see[9:].replace('?machines', '')}"
+    assert rest[2] == f"ring view (gossip and attacks):  {see[9:].replace('?machines', '')}"
     assert re.fullmatch(r"from another terminal:  python3? \S*gossipd\.py members", rest[3])
     shell.wait_line(_toolbar(own))
     shell.type("members\r")
@@ -135,7 +135,7 @@ def test_a_demo_takes_the_next_free_ports(monkeypatch: pytest.MonkeyPatch) -> No
 def test_a_demo_catches_its_liar(terminal: Open) -> None:
     demo = Demo(terminal, "--liars", "1", "--attack", "garbage", "--change-every-s", "0")
     own, liar, shell = demo.addresses[0], demo.addresses[-1], demo.terminal
-    assert f"adversarial, once all know them: {liar}" in shell.seen
+    assert f"liars (attacking once the cluster has formed): {liar}" in shell.seen
     shell.wait_line(AT + rf"{liar} has joined, its state is \d")
     for strike in (1, 2, 3):
         shell.wait_line(AT + rf"{liar} misbehaved: rejected_lines \(strike {strike}\)")
@@ -148,11 +148,11 @@ def test_a_demo_catches_its_liar(terminal: Open) -> None:
 def test_the_monitor_reports_false_entries_and_caught_liars(terminal: Open) -> None:
     demo = Demo(terminal, "--liars", "2", "--change-every-s", "0")  # forge is how they lie by default
     shell, liars = demo.terminal, demo.addresses[-2:]
-    assert f"adversarial, once all know them: {', '.join(liars)}" in shell.seen
-    assert "their attack: forge: give others wrong digits that just beat their own" in shell.seen
+    assert f"liars (attacking once the cluster has formed): {', '.join(liars)}" in shell.seen
+    assert "attack: forge: give others wrong digits that just beat their own" in shell.seen
     one, two = (rf"{liar} by [123] of 3" for liar in liars)
     shell.wait_line(AT + rf"({'|'.join(liars)}) has a false entry for this node, state \d; refuted")
-    shell.wait_line(AT + rf"the cluster: 6 of 6 digits believed are true; seen lying: {one}, {two}")
+    shell.wait_line(AT + rf"cluster: 6 of 6 member states are correct; caught lying: {one}, {two}")
     shell.type("cut b\r")
     shell.wait_line("this demo has no racks")
 
@@ -165,9 +165,9 @@ def test_an_absent_node_is_not_reported_as_lying() -> None:
     )
     monitor = LieMonitor([here], [away], hearsay=True)
     watchers[0](MemberBlacklisted(away.address, "refused", 1.0))
-    assert monitor.format_summary().endswith("seen lying: nobody")
+    assert monitor.format_summary().endswith("caught lying: nobody")
     watchers[0](StrikeGiven(away.address, "rejected_lines", 1))
-    assert monitor.format_summary().endswith(f"seen lying: {away.address} by 1 of 1")
+    assert monitor.format_summary().endswith(f"caught lying: {away.address} by 1 of 1")
 
 
 def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> None:
@@ -178,7 +178,9 @@ def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> N
     shell.wait_line(AT + rf"\S+ --> \d, says {liar}")
     honest = "|".join(demo.addresses[:-1])
     false = rf"({honest}) believes ({honest}) --> \d"
-    shell.wait_line(AT + rf"the cluster: \d+ of 12 digits believed are true \(not: {false}\); seen lying: .*")
+    shell.wait_line(
+        AT + rf"cluster: \d+ of 12 member states are correct \(false: {false}\); caught lying: .*"
+    )
 
 
 class ManualTimeoutEvent(Flag):

@@ -36,6 +36,7 @@ def _host_row(number: int) -> dict[str, Any]:
         "tags": {"http": "8080", "rack": f"r{number // 40}", "role": "web", "version": "1.4.2"},
         "state": number % 10,
         "health": health,
+        "health_text": "down" if number == _DEAD else "healthy",
         "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,
         "is_lost": number == _DEAD,
@@ -51,7 +52,7 @@ def page(browser: Browser) -> Iterator[Page]:
     """The cluster page, served with a fixed event stream."""
     machines = [_host_row(number) for number in range(_MEMBERS)]
     news = {"now": 1000, "own": machines[0]["address"], "is_all": True, "invitation": "gossipd"}
-    verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 ill", "is_ill": True}
+    verdict = {"headline": f"web-{_DEAD} is dead.", "detail": [], "title": "1 unhealthy", "is_ill": True}
     seen = {"verdict": verdict, "machines": machines, "gone": [], "lines": [], "past": []}
     told = json.dumps(news | seen)
 
@@ -78,9 +79,10 @@ def page(browser: Browser) -> Iterator[Page]:
 def test_the_dead_host_of_a_thousand_is_listed_first_and_nothing_is_clipped(page: Page) -> None:
     rows = page.locator("tbody tr[id]")
     assert "web-700" in rows.first.inner_text()
+    assert rows.first.locator(".health").inner_text() == "down for 1 minute"
     assert "web-700 is dead" in page.inner_text("h1")
     assert rows.count() == 500  # a browser needs seconds for 10,000
-    assert page.text_content("tr.more") == "and 500 more: the filter finds them"
+    assert page.text_content("tr.more") == "and 500 more; use the filter to find them"
     assert page.evaluate(_OVER) == 0
     for width in (1201, 1000, 901, 700, 400, 1280):
         page.set_viewport_size({"width": width, "height": 700})

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
+from gossip.demo.command import _RING_CHANGE_EVERY_S
 from gossip.web.demo_site import DemoSite
 from tests.support.fake_node import OWN, FakeNodeApi
 from tests.support.processes import DEADLINE_S, GOSSIPD, HOST, free_ports
@@ -22,6 +23,7 @@ from tests.unit.web.test_site import ask, status
 
 TOKEN = "s3cret"
 MINUTE_S = 60
+ALERT_TOLERANCE_S = 6  # detection depends on the phase of the heartbeats, and on the load
 
 
 class FakeStage:
@@ -59,7 +61,7 @@ class Visitor:
     def __init__(self, home: Path, browser: Browser) -> None:
         listen = f"{HOST}:{free_ports(5)[0]}"
         self.terminal = Terminal(home, (*GOSSIPD, "demo", "--listen", listen))
-        self.url = self.terminal.wait_line(r"see it:  (\S+)")[1]
+        self.url = self.terminal.wait_line(r"web UI:  (\S+)")[1]
         self.came = time.monotonic()
         self.problems: list[str] = []
         self.page: Page = browser.new_page()
@@ -83,59 +85,79 @@ def visitor(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Itera
     opened.terminal.close()
 
 
-def test_a_visitor_can_kill_a_host_within_a_minute(visitor: Visitor) -> None:
-    visitor.reads("#headline", "All 5 machines are well")
+def test_kill_takes_a_host_down_and_the_alert_comes_when_the_page_says(visitor: Visitor) -> None:
+    visitor.reads("#headline", "All 5 hosts are healthy")
+    stated = re.search(r"about (\d+) seconds after a kill", visitor.page.inner_text("#silence"))
+    assert stated
     visitor.click("Kill web-2")
-    visitor.reads("#headline", "gossipd on web-2 is dead since")
-    visitor.reads("#messages", "gossipd on web-2 is dead since .*: the machine runs")
+    killed_at = time.monotonic()
+    visitor.reads("#headline", "^web-2 ")  # the host, and not only "gossipd on web-2"
+    visitor.reads("#messages", r"^\d\d:\d\d web-2 ")
+    assert time.monotonic() - killed_at == pytest.approx(int(stated[1]), abs=ALERT_TOLERANCE_S)
     assert time.monotonic() - visitor.came < MINUTE_S
     visitor.click("revive web-2")
-    visitor.reads("#headline", "All 5 machines are well")
+    visitor.reads("#headline", "All 5 hosts are healthy")
 
 
 def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> None:
-    visitor.click("Cut off rack b")
+    visitor.click("Partition rack b")
     visitor.reads("#headline", "Rack b is cut off since")
     visitor.reads("#messages", "Rack b is cut off since .*: 2 of 5 machines")
     visitor.click("heal rack b")
-    visitor.reads("#headline", "All 5 machines are well")
-    visitor.click("Let the service fail on db-2")
+    visitor.reads("#headline", "All 5 hosts are healthy")
+    visitor.click("Fail a check on db-2")
     visitor.reads("#headline", "db fails on db-2 since")
     visitor.reads("#detail", "Refuses connections")
     visitor.click("mend db-2")
-    visitor.reads("#headline", "All 5 machines are well")
+    visitor.reads("#headline", "All 5 hosts are healthy")
 
 
 def test_the_shell_and_the_page_do_the_same(visitor: Visitor) -> None:
     shell = visitor.terminal
     shell.type("kill lb-1\r")
-    shell.wait_line("lb-1 has the shell and the page; kill another one")
+    shell.wait_line("lb-1 runs the shell and the web UI; kill another host")
     shell.type("kill web-9\r")
     shell.wait_line(r"no known node is called web-9; did you mean web-\d\?")
     shell.type("fail web-1\r")
-    shell.wait_line("web-1 has a failing service; mend web-1 undoes it")
+    shell.wait_line("web-1 is unhealthy; undo with: mend web-1")
     visitor.click("mend web-1")
     shell.type("cut a\r")
-    shell.wait_line("lb-1 there has the shell and the page; cut another rack off")
+    shell.wait_line("lb-1 in rack a runs the shell and the web UI; choose another rack")
     shell.type("cut c\r")
-    shell.wait_line("rack c is cut off; heal c undoes it")
+    shell.wait_line("rack c partitioned; undo with: heal c")
     visitor.click("heal rack c")
 
 
 def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
     page = visitor.page
-    page.click("text=The ring")
+    page.click("text=Ring view")
     visitor.reads("#summary", "5 members")
     visitor.reads("#news", "machines joined")  # that was before it was opened
-    page.click("text=The machines")
-    page.click("text=A lesson")
-    visitor.reads("#title", "Who knows it")
+    page.click("text='Hosts'")
+    page.click("text=Lesson: how gossip works")
+    visitor.reads("#title", "How does news spread")
     page.go_back()
     page.click("#table a >> nth=1")  # the host's address replaces the token in the URL
     page.reload()
     visitor.click("Kill db-1")
     visitor.click("revive db-1")
     assert not visitor.problems
+
+
+def test_states_change_only_once_the_ring_view_is_open(tmp_path: Path, browser: Browser) -> None:
+    change = r"[0-9:]{8} \S+ \(\S+\) --> \d"
+    visitor = Visitor(tmp_path, browser)
+    try:
+        visitor.reads("#headline", "All 5 hosts are healthy")
+        visitor.page.wait_for_timeout(1000 * (_RING_CHANGE_EVERY_S + 1))
+        visitor.terminal.type("members\r")
+        for name, state in (("web-1", 2), ("web-2", 3), ("db-1", 4), ("db-2", 5)):
+            visitor.terminal.wait_line(rf"{name} +\S+ +{state} +ok .*")
+        visitor.page.click("text=Ring view")
+        visitor.terminal.wait_line(change)
+    finally:
+        visitor.page.close()
+        visitor.terminal.close()
 
 
 def test_a_cross_site_request_cannot_kill_a_node(visitor: Visitor) -> None:

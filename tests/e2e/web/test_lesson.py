@@ -52,14 +52,16 @@ def test_a_remote_leads_from_the_first_step_to_the_last(page: Page) -> None:
         assert words in " ".join(said)
     assert not re.search("the (left|right)", " ".join(said)), "a phone shows one circle"
     page.keyboard.press("PageUp")
-    expect(page.locator("#title")).to_have_text("May Leo deliver Ann’s letter?")
+    expect(page.locator("#title")).to_have_text("Can Leo be trusted with Ann’s letter?")
 
 
 def test_only_the_left_circle_believes_a_lie_of_ones_own_choice(page: Page) -> None:
     turn_to(page, 3)
     page.click(f"{LEFT} >> text=Gus")
     page.click(f"{LEFT} >> text=Pia")
-    expect(page.locator("#words")).to_have_text(re.compile("Pia’s number is 7. But Gus tells all who ask"))
+    expect(page.locator("#words")).to_have_text(
+        re.compile("Pia’s number is 7. But Gus tells everyone who asks")
+    )
     page.keyboard.press("PageDown")
     expect(page.locator(f"{LEFT} >> .middle")).to_have_text("18 of 18believe the lie")
     expect(page.locator(f"{RIGHT} >> .middle")).to_have_text("0 of 18believe the lie")
@@ -110,7 +112,7 @@ def test_the_lesson_has_a_link_preview_image(tmp_path: Path) -> None:
 def test_an_unusable_preview_url_is_refused(args: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         main.main(["lesson", *args])
-    assert "--url is " in capsys.readouterr().err
+    assert re.search("--url (requires --html|must be absolute)", capsys.readouterr().err)
 
 
 def test_the_served_lesson_links_to_the_lesson_with_real_nodes(monkeypatch: pytest.MonkeyPatch) -> None:

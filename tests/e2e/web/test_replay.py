@@ -57,8 +57,7 @@ def test_logs_are_merged_by_time_and_skipped_lines_are_counted(
     assert main.main(["replay", str(one), str(other), "--html", str(html)]) == 0
     assert embedded_lines(html) == [ONE[0], *OTHER, *ONE[1:]]
     assert (
-        "left out lines: 2 of other programs, 1 damaged, 1 too long, 1 that came twice"
-        in capsys.readouterr().err
+        "skipped lines: 2 from other programs, 1 damaged, 1 too long, 1 duplicated" in capsys.readouterr().err
     )
 
 
@@ -94,7 +93,7 @@ def test_a_replay_goes_forward_and_back(
     expect(page.locator("#when")).to_have_text("09:00:40.0 UTC")
     expect(page.locator("#news li").first).to_have_text("09:00:40db-1 is dead")
     expect(page.locator("#summary")).to_have_text("1 member · 1 dead")
-    expect(page.locator("#tally")).to_have_text("1 of 1 beliefs are true")
+    expect(page.locator("#tally")).to_have_text("1 of 1 entries are correct")
     page.fill("#place", "5")
     expect(page.locator("#when")).to_have_text("09:00:05.0 UTC")
     expect(page.locator("#news")).not_to_contain_text("is dead")
@@ -115,7 +114,7 @@ def test_a_replay_goes_forward_and_back(
 def test_a_file_without_events_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "notes.txt").write_text("hello\n")
     assert main.main(["replay", str(tmp_path / "notes.txt")]) == 2
-    assert "expected events, one JSON object a line" in capsys.readouterr().err
+    assert "expected events, one JSON object per line" in capsys.readouterr().err
 
 
 def test_a_log_without_update_timestamps_and_sources_plays(browser: Browser, tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ class Demo:
         self.terminal = Terminal(
             home, (*GOSSIPD, *demo, *QUICK, *settings(suspicion__refused_s=0.3, suspicion__silent_s=0.6))
         )
-        self.url = self.terminal.wait_line(r"the ring, where nodes can lie:  (\S+)")[1]
+        self.url = self.terminal.wait_line(r"ring view .*:  (\S+)")[1]
         self.problems: list[str] = []
         self.hosts: set[str | None] = set()
         self.page = browser.new_page()
@@ -99,19 +99,19 @@ def test_a_change_is_seen_at_once(demo: Demo) -> None:
 
 def test_a_node_is_killed_and_revived_from_the_page(demo: Demo) -> None:
     demo.choose(3)
-    joined = demo.page.inner_text("#news").count("joined")
-    demo.page.click("text=Kill it")
+    joined = demo.page.inner_text("#news").count(" joined")
+    demo.page.click("text=Kill host")
     demo.sees("#member-status", "Dead")
     demo.sees("#summary", "3 members · 1 dead")
-    demo.terminal.wait_line(r".* web-2 \(.*\) is dead: it refuses connections; .*")
+    demo.terminal.wait_line(r".* web-2 \(.*\) is dead: (?!.*refuse).*")  # the whole host is gone
     demo.sees("#story", re.compile("dead for"))  # without another click
     demo.page.click("#read")
-    demo.sees("#table", "It isn’t asked any more: dead")
-    demo.page.click("text=Revive it")
+    demo.sees("#table", "No longer contacted: dead")
+    demo.page.click("text=Revive host")
     demo.sees("#summary", "4 members")
-    demo.sees("#tally", "12 of 12 beliefs are true")
+    demo.sees("#tally", "12 of 12 entries are correct")
     demo.sees("#known", "all 4 know")
-    assert demo.page.inner_text("#news").count("joined") == joined
+    assert demo.page.inner_text("#news").count(" joined") == joined
 
 
 def test_a_long_tag_stays_on_the_page(demo: Demo) -> None:
@@ -122,18 +122,18 @@ def test_a_long_tag_stays_on_the_page(demo: Demo) -> None:
 
 
 def test_a_partition_makes_both_sides_wrong_about_each_other(demo: Demo) -> None:
-    demo.page.click("text=Cut the network in two")
-    demo.sees("#tally", "4 of 12 beliefs are true, 8 wrong")
-    demo.page.click("text=Heal the network")
-    demo.sees("#tally", "12 of 12 beliefs are true")
+    demo.page.click("text=Partition the network")
+    demo.sees("#tally", "4 of 12 entries are correct, 8 wrong")
+    demo.page.click("text=Heal the partition")
+    demo.sees("#tally", "12 of 12 entries are correct")
 
 
 def test_a_lie_begins_on_the_page_and_is_seen_there(demo: Demo) -> None:
     demo.choose(4)
     demo.page.select_option("#attack", "garbage")
-    demo.sees("#member-status", re.compile("In state ., lies"))
-    demo.sees("#news", re.compile("db-1 said something false"))
-    demo.sees("#news", re.compile("db-1 lied, and is out"))
+    demo.sees("#member-status", re.compile("In state ., lying"))
+    demo.sees("#news", re.compile("db-1 sent false data"))
+    demo.sees("#news", re.compile("db-1 was banned for lying"))
 
 
 def test_the_page_logs_no_errors_and_contacts_no_other_origin(demo: Demo) -> None:
@@ -144,9 +144,9 @@ def test_the_page_logs_no_errors_and_contacts_no_other_origin(demo: Demo) -> Non
 def test_the_page_reports_a_node_that_does_not_respond(demo: Demo) -> None:
     demo.page.context.set_offline(True)
     demo.choose(3)
-    demo.sees("#story", re.compile("doesn’t answer"))
+    demo.sees("#story", re.compile("is not responding"))
     demo.page.click("#read")
-    demo.sees("#table", re.compile("doesn’t answer"))
+    demo.sees("#table", re.compile("is not responding"))
     demo.page.context.set_offline(False)
     assert all(problem.startswith("Failed to load resource") for problem in demo.problems)
 
@@ -184,14 +184,14 @@ def test_behind_nginx_the_page_updates_live_and_reconnects(
     page = context.new_page()
     page.goto(f"http://localhost:{port}/")
     headline = page.locator("#headline")
-    expect(headline).to_have_text("No other machine is here yet.", timeout=1000 * DEADLINE_S)
+    expect(headline).to_have_text("No other host has joined yet.", timeout=1000 * DEADLINE_S)
     with page.expect_response(lambda answer: answer.status == 502, timeout=1000 * DEADLINE_S):
         node.kill()
-    expect(headline).to_have_text(re.compile("No news for .* seconds"), timeout=1000 * DEADLINE_S)
+    expect(headline).to_have_text(re.compile("No updates for .* seconds"), timeout=1000 * DEADLINE_S)
     port = free_ports(1)[0]
     spawn(HeadlessNode, port, "--name", "web-1", *http)
     other = spawn(HeadlessNode, free_ports(1)[0], "--name", "web-2", "--join", f"{HOST}:{port}")
-    expect(headline).to_have_text("All 2 machines are well.", timeout=1000 * DEADLINE_S)
+    expect(headline).to_have_text("All 2 hosts are healthy.", timeout=1000 * DEADLINE_S)
     other.kill()
     expect(headline).to_have_text(
         re.compile("gossipd on web-2 is dead since ..:.. UTC"), timeout=1000 * DEADLINE_S

@@ -28,17 +28,17 @@ def _save(page: Page, name: str) -> None:
 
 
 def take_cluster(browser: Browser, home: Path) -> None:
-    """Show what `make run` opens, a minute after somebody has killed a machine there."""
+    """Show what `make run` opens, after a host has been killed and the alert has been sent."""
     demo = Terminal(home, (*GOSSIPD, "demo", "--listen", f"{HOST}:5001", "--change-every-s", "0"))
     try:
         page = browser.new_page(
             viewport={"width": 1280, "height": 560}, device_scale_factor=1.5, color_scheme="light"
         )
-        page.goto(demo.wait_line(r"see it:  (\S+)")[1])
-        page.wait_for_selector("text=All 5 machines are well")
+        page.goto(demo.wait_line(r"web UI:  (\S+)")[1])
+        page.wait_for_selector("text=All 5 hosts are healthy")
         page.click("[aria-label='Kill web-2']")
-        page.wait_for_selector("text=is dead since", timeout=120_000)
-        page.wait_for_selector("text=say so")
+        page.wait_for_selector("#messages li", timeout=120_000)
+        page.wait_for_selector("text=confirmed by")
         _save(page, "cluster")
     finally:
         demo.close()
@@ -50,7 +50,7 @@ def take_ring(browser: Browser, home: Path) -> None:
     demo = Terminal(home, (*GOSSIPD, *args))
     try:
         page = browser.new_page(viewport=_SIZE, device_scale_factor=1.5, color_scheme="light")
-        page.goto(demo.wait_line(r"the ring, .*:  (\S+)")[1])
+        page.goto(demo.wait_line(r"ring view .*:  (\S+)")[1])
         page.wait_for_selector(f"text={_NODES} members")
         page.check("#slow")
         demo.type("7\r")
@@ -61,7 +61,7 @@ def take_ring(browser: Browser, home: Path) -> None:
 
 
 def take_lesson(browser: Browser, home: Path) -> None:
-    """Show the lesson when the left circle has turned red, as large as chats want the picture of a link."""
+    """Show the lesson when the left circle has turned red, at the size of a link preview."""
     file = home / "lesson.html"
     subprocess.run([*GOSSIPD, "lesson", "--html", file], check=True)
     size = {"width": 1040, "height": 546}

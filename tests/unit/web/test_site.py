@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from math import inf
 from typing import Any
 
@@ -187,3 +187,14 @@ def test_a_node_imports_the_page_only_for_a_browser() -> None:
     )
     found = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert "gossip.agent.process" in found.stdout and "gossip.web" not in found.stdout
+
+
+def test_the_ring_counts_as_open_only_while_its_stream_is_read() -> None:
+    site = WebSite([FakeNodeApi()])
+    for path, is_ring in (("/page/machines", False), ("/page/events", True)):
+        batches = ask(site, path).stream
+        assert isinstance(batches, Generator)
+        next(batches)
+        assert site.is_ring_open == is_ring
+        batches.close()
+        assert not site.is_ring_open

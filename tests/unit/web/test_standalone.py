@@ -56,7 +56,7 @@ def test_the_printed_url_serves_the_page_until_ctrl_c(tmp_path: Path) -> None:
     log.write_text('{"ts":"2026-01-01T00:00:00.000000Z","event":"node_stopped","node":"10.0.0.1:5001"}\n')
     with fork_server.start([*GOSSIPD, "replay", str(log)], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
-        url = process.stdout.readline().decode().removeprefix("see it:").strip()
+        url = process.stdout.readline().decode().removeprefix("web UI:").strip()
         with urllib.request.urlopen(url) as page:
             assert b'id="log"' in page.read()
         process.send_signal(signal.SIGINT)
