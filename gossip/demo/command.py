@@ -73,31 +73,61 @@ def run_demo(
         open_site=demo.open_site,
     )
 
-    cluster: list[DemoNode] = []
-    site: WebSite | None = None
-    controls = cache(partial(DemoControls, cluster))
-    host = parse_listen_address(node_settings[0].http.listen)[0]
-    token = token_urlsafe(9)
-    allow_controls = Address(host, 1).is_loopback  # a web UI that other hosts can reach is read-only
 
 class _Demo:
     """The nodes of a demo, and the callbacks through which `run_daemons` builds and presents them."""
 
-    def wants_changes() -> bool:
-        return change_every_s is not None or (site is not None and site.is_ring_open)
+    def __init__(
+        self, settings: Settings, reread: SettingsLoader, nodes: int, liars: int, change_every_s: float | None
+    ) -> None:
+        self._settings = settings
+        self._reread = reread
+        self._nodes = nodes
+        self._liars = liars
+        self._change_every_s = change_every_s
+        self._free_ports = _choose_free_ports(settings, nodes)
+        self.node_settings = self._derive_node_settings(settings)
+        self._cluster: list[DemoNode] = []
+        self._site: WebSite | None = None
+        self._token = token_urlsafe(9)
+        host = parse_listen_address(self.node_settings[0].http.listen)[0]
+        self._allow_controls = Address(
+            host, 1
+        ).is_loopback  # a web UI that other hosts can reach is read-only
 
-    def build(log: EventLog) -> Sequence[Daemon]:
+    @cached_property
+    def _controls(self) -> DemoControls:
+        return DemoControls(self._cluster)
+
+    def _derive_node_settings(self, given: Settings) -> list[Settings]:
+        node_settings = _build_node_settings(with_values(given, self._free_ports), self._nodes)
+        return node_settings if self._liars else _assign_names_and_tags(node_settings)
+
+    def _reread_node_settings(self, index: int) -> Settings:
+        return self._derive_node_settings(self._reread())[index]
+
+    def _spawn(self, task: Callable[..., None], *arguments: object) -> None:
+        gevent.spawn(task, *arguments).link_exception(self._cluster[0].report_crash)
+
+    def _wants_changes(self) -> bool:
+        return self._change_every_s is not None or (self._site is not None and self._site.is_ring_open)
+
+    def build(self, log: EventLog) -> Sequence[Daemon]:
+        """Create the nodes, start the demo's background tasks, and register its shell commands."""
+        cluster = self._cluster
         starting = ProgressLine()
         for i, own in enumerate(self.node_settings):
             starting.draw(f"starting node {i + 1} of {self._nodes} …\r")  # the next output overwrites it
             reread_own = partial(self._reread_node_settings, i)
             cluster.append(DemoNode(own, log.bind(own.node.listen), reread=reread_own))
-        if change_every_s != 0 and nodes > 1:
-            every_s = change_every_s or _RING_CHANGE_EVERY_S
-            spawn(change_states_forever, cluster[0], cluster[1:], every_s, Random(), wants_changes)
-        if liars:
-            spawn(_start_liars, cluster, liars, settings)
-        register_demo_commands(controls())
+        if self._change_every_s != 0 and self._nodes > 1:
+            every_s = self._change_every_s or _RING_CHANGE_EVERY_S
+            self._spawn(
+                change_states_forever, cluster[0], cluster[1:], every_s, Random(), self._wants_changes
+            )
+        if self._liars:
+            self._spawn(_start_liars, cluster, self._liars, self._settings)
+        register_demo_commands(self._controls)
         return cluster
 
     def narrate(self, print_line: process.PrintLine) -> None:
@@ -114,38 +144,33 @@ class _Demo:
         key = f"#{self._token}" if self._allow_controls else ""
         ring = f"{web_ui_url(own)}{key}"
         table = f"{web_ui_url(own)}?machines{key}"
-        where = "in the web UI or here" if allow_controls else "here"
-        changing = f"; every {change_every_s:g} s a random node changes state" if change_every_s else ""
-        last = f" to {cluster[-1].address.port}" if nodes > 1 else ""
-        names = ", ".join(own.node.listen for own in node_settings[-liars:])
-        strategy = settings.adversary.strategy
-        lying = [
-            f"liars (attacking once the cluster has formed): {names}",
-            f"attack: {strategy}: {STRATEGIES[strategy].summary}",
-        ]
-        return [
-            f"web UI:  {ring if liars else table}",
-            *([] if liars or nodes == 1 else [f"kill a host {where}:  kill {cluster[1].display_name}"]),
-            f"{format_count(nodes, 'node', 'nodes')} on {first.address}{last}{changing}",
-            *(lying if liars else []),
-            "this is the first node's shell: try members, watch or help; Ctrl-D stops the demo",
-            *([] if liars else [f"ring view (gossip and attacks):  {ring}"]),
-            f"from another terminal:  {program_command()} members",
-        ]
+        lines = [f"web UI:  {ring if self._liars else table}"]
+        if not self._liars and self._nodes > 1:
+            where = "in the web UI or here" if self._allow_controls else "here"
+            lines.append(f"kill a host {where}:  kill {cluster[1].display_name}")
+        every_s = self._change_every_s
+        changing = f"; every {every_s:g} s a random node changes state" if every_s else ""
+        last = f" to {cluster[-1].address.port}" if self._nodes > 1 else ""
+        lines.append(f"{format_count(self._nodes, 'node', 'nodes')} on {first.address}{last}{changing}")
+        if self._liars:
+            names = ", ".join(liar.node.listen for liar in self.node_settings[-self._liars :])
+            strategy = self._settings.adversary.strategy
+            lines.append(f"liars (attacking once the cluster has formed): {names}")
+            lines.append(f"attack: {strategy}: {STRATEGIES[strategy].summary}")
+        lines.append("this is the first node's shell: try members, watch or help; Ctrl-D stops the demo")
+        if not self._liars:
+            lines.append(f"ring view (gossip and attacks):  {ring}")
+        lines.append(f"from another terminal:  {program_command()} members")
+        return lines
 
-    def open_site() -> WebSite:
-        nonlocal site
-        invitation = join_command(program_command(), cluster[0].address, node_settings[0])
-        site = (
-            DemoSite(cluster, controls(), token, invitation)
-            if allow_controls
-            else WebSite(cluster, invitation)
-        )
-        return site
-
-    return process.run_daemons(
-        node_settings[0], build, banner, shell=True, narrate=narrate, open_site=open_site
-    )
+    def open_site(self) -> WebSite:
+        """Return the demo's web UI, which has fault controls only if it listens on loopback."""
+        invitation = join_command(program_command(), self._cluster[0].address, self.node_settings[0])
+        if self._allow_controls:
+            self._site = DemoSite(self._cluster, self._controls, self._token, invitation)
+        else:
+            self._site = WebSite(self._cluster, invitation)
+        return self._site
 
 
 def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
@@ -167,6 +192,12 @@ def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
         with closing(open_listening_socket(_WEB_HOST, 0, 1)) as sock:
             chosen.append(("http.listen", str(Address(*sock.getsockname()))))
     return chosen
+
+
+def _derive_settings(settings: Settings, nodes: int, liars: int) -> list[Settings]:
+    """Return each node's settings. The nodes have names and tags only in a demo without liars."""
+    node_settings = _build_node_settings(settings, nodes)
+    return node_settings if liars else _assign_names_and_tags(node_settings)
 
 
 def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
