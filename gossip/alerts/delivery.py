@@ -89,7 +89,7 @@ def _run_receiver_program(program: Sequence[str], message: AlertMessage, open_fi
             program, environment, data, DELIVERY_TIMEOUT_S, _OUTPUT_BYTES, open_files, keep_tail=True
         )
     except SpawnResourceError as error:
-        raise NotDelivered(f"too few {error.resource}") from None
+        raise NotDelivered(f"out of {error.resource}") from None
     if problem:
         raise NotDelivered(": ".join(filter(None, (problem, _last_line(output, program)))))
 
@@ -163,7 +163,7 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], _Body]) -> None:
     if status in _BAD_REQUEST:
         raise _FormatRejected(f"HTTP {status}")
     if status == _TOO_MANY_REQUESTS:
-        error = NotDelivered(f"HTTP {status}: it takes no more messages for {after_s:.0f} s")
+        error = NotDelivered(f"HTTP {status}: rate limited for {after_s:.0f} s")
         error.retry_after_s = after_s
         raise error
     if not 200 <= status < 300:
@@ -185,9 +185,9 @@ def _post_once(url: str, encode: Callable[[], _Body]) -> tuple[int, str, float]:
                 )
                 return response.status, response.getheader("Location", ""), after_s
             except OSError:
-                raise MaybeDelivered("it closed the connection without an answer") from None
+                raise MaybeDelivered("the receiver closed the connection without a response") from None
             except (HTTPException, ValueError):  # ValueError: a chunk has a negative size
-                raise MaybeDelivered("it answers no HTTP") from None
+                raise MaybeDelivered("the response is not HTTP") from None
     except OSError as error:
         raise NotDelivered(describe_error(error)) from None
 
@@ -198,12 +198,12 @@ def _redirect_target(url: str, location: str) -> str:
     Raises NotDelivered if the target is too long, invalid, or a downgrade from HTTPS.
     """
     if len(location) > _LOCATION_CHARS_MAX:
-        raise NotDelivered(f"it redirects to a URL of more than {_LOCATION_CHARS_MAX:,} characters")
+        raise NotDelivered(f"redirected to a URL of more than {_LOCATION_CHARS_MAX:,} characters")
     old = urlsplit(url)
     user = urlsplit(url).netloc.rpartition("@")[0]
     try:
         new = parse_url(urljoin(url, location), (old.scheme, "https"), "")
     except ValueError:
-        raise NotDelivered("it has moved to where nothing can be sent") from None
+        raise NotDelivered("redirected to an unusable URL") from None
     is_same = new.hostname == old.hostname and user and "@" not in new.netloc
     return (new._replace(netloc=f"{user}@{new.netloc}") if is_same else new).geturl()

@@ -23,6 +23,7 @@ from gossip.core.wire.address import Address
 _NAME_CHARS_MAX: Final = 40  # of a name or tag
 _LISTED_MAX: Final = 100  # hosts in the JSON payload
 _RESERVED_BYTES: Final = 600  # for a reminder's prefix and sender, and the counts of omitted items
+_SUPPRESSED_NAMES_BYTES: Final = 170  # part of the reserved bytes
 # Characters that form a mention, a link or markup in some chat become their full-width look-alikes.
 _MARKUP: Final = {ord(character): ord(character) + 0xFEE0 for character in "@#<>&*_~`|[]()\\!$"}
 _LINK: Final = re.compile(r"\.(?=[^\W\d])|:(?=//)")
@@ -99,9 +100,9 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
         ]
         text = _describe_failures(outages, () if is_minority else current)
     if alert.kind == "again":
-        text = f"Still so after {member_text.format_rough_duration(context.wall - since)}: {text}"
+        text = f"Unresolved after {member_text.format_rough_duration(context.wall - since)}: {text}"
         if alert.first_sender is not None:
-            text += f" {_display_name(alert.first_sender, rows)} says that it told you."
+            text += f" {_display_name(alert.first_sender, rows)} reported sending the first alert."
     if alert.suppressed:
         text += f" {_describe_suppressed(alert.suppressed, rows)}"
     fields = {
@@ -147,11 +148,9 @@ def _payload_row(incident: Incident, view: MemberView) -> dict[str, str | None]:
 def _describe_suppressed(suppressed: Mapping[Address, int], rows: Mapping[Address, MemberView]) -> str:
     """Return a sentence on the failures that the alert budget held back, given their number per member."""
     total = sum(suppressed.values())
-    member, *others = suppressed
-    more = f" and {format_count(len(others), 'other machine', 'other machines')}" if others else ""
+    names = [_display_name(member, rows) for member in suppressed]
     failures = format_count(total, "other failure", "other failures")
-    verb = "was" if total == 1 else "were"
-    return f"{failures} on {_display_name(member, rows)}{more} {verb} left out."
+    return f"Rate limiting suppressed {failures} on {outage_text.list_names(names, _SUPPRESSED_NAMES_BYTES)}."
 
 
 def _describe_recoveries(outages: Sequence[Outage], incidents: Sequence[Incident]) -> str:
@@ -161,11 +160,10 @@ def _describe_recoveries(outages: Sequence[Outage], incidents: Sequence[Incident
     lasted = member_text.format_rough_duration(ended - began)
     return _fit_sentences(
         outages,
-        lambda each: _describe_recovery(each, lasted),
+        lambda each: outage_text.format_recovery(each, lasted, escape_for_chat),
         capacity=(),
         more=0,
-        singular="works again",
-        plural="work again",
+        is_recovery=True,
     )
 
 
@@ -174,30 +172,36 @@ def _fit_sentences(
     describe: Callable[[Outage], str],
     capacity: Sequence[str],
     more: int,
-    singular: str,
-    plural: str,
+    *,
+    is_recovery: bool = False,
 ) -> str:
     """Describe as many `outages` as fit into any chat's size limit, at least one, and count the rest.
 
     `capacity` are sentences about the remaining healthy hosts, placed after those about dead hosts. `more`
-    counts failing services that no outage covers; `singular` and `plural` are the verb forms for that count.
+    counts failing checks that no outage covers.
     """
     sentences: list[str] = []
-    room = ALERT_TEXT_MAX_BYTES - _RESERVED_BYTES - len(" ".join(capacity).encode())
+    capacity_bytes = len(" ".join(capacity).encode())
+    room = ALERT_TEXT_MAX_BYTES - _RESERVED_BYTES - capacity_bytes
     omitted_hosts = 0
     for each in outages:
         sentence = describe(each) if room > 0 or not sentences else ""
         room -= len(f" {sentence}".encode())
+        if not sentences and room < 0:  # the first outage matters more than the remaining capacity
+            capacity = ()
+            room += capacity_bytes
         if not sentences or room >= 0:
             sentences.append(sentence)
         elif each.service:
             more += 1
         else:
             omitted_hosts += len(each.hosts)
-    others = f"And {format_count(omitted_hosts, 'other machine', 'other machines')}." if omitted_hosts else ""
+    hosts_are = format_count(omitted_hosts, "more host is", "more hosts are")
+    others = f"{hosts_are} {'back up' if is_recovery else 'affected'}." if omitted_hosts else ""
     end = sum(not each.service for each in outages[: len(sentences)]) or 1
     sentences[end:end] = [others, *capacity]
-    return " ".join(filter(None, [*sentences, outage_text.format_more_services(more, singular, plural)]))
+    more_checks = outage_text.format_more_services(more, "passing again" if is_recovery else "failing")
+    return " ".join(filter(None, [*sentences, more_checks]))
 
 
 def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -> str:
@@ -206,35 +210,16 @@ def _describe_failures(outages: Sequence[Outage], hosts: Sequence[MemberView]) -
 
     def describe(each: Outage) -> str:
         lost = {view.address for view in each.hosts}
-        where = (
-            ""
-            if each.kind == "silent" or lost <= known
-            else outage_text.format_host_details(each, escape_for_chat)
-        )
+        is_first_mention = not lost <= known
         known.update(lost)
-        return f"{outage_text.format_outage(each, escape_for_chat)} {where}".rstrip()
+        return outage_text.format_outage(each, escape_for_chat, identify_host=is_first_mention)
 
     return _fit_sentences(
         outages,
         describe,
         capacity=outage_text.format_remaining_capacity(outages, hosts, escape_for_chat),
         more=outage_text.count_unnamed_checks(outages),
-        singular="fails",
-        plural="fail",
     )
-
-
-def _describe_recovery(each: Outage, lasted: str) -> str:
-    """Return a sentence saying that an outage has ended after the duration `lasted`."""
-    if each.kind == "silent" and (reached := outage_text.format_reconnection(each, escape_for_chat)):
-        return f"{reached} after {lasted}."
-    if not each.service:
-        are = "is" if len(each.hosts) == 1 or each.failure_domain else "are"
-        return f"{outage_text.format_subject(each, escape_for_chat)} {are} back after {lasted}."
-    others = "other " * any(view.failing for view in each.hosts)
-    is_unnamed = each.service == member_text.UNNAMED_SERVICE
-    works = f"All {others}services work" if is_unnamed else f"{escape_for_chat(each.service)} works"
-    return f"{works} again on {outage_text.format_affected(each, escape_for_chat)} after {lasted}."
 
 
 def _display_name(address: Address, rows: Mapping[Address, MemberView]) -> str:

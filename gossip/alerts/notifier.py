@@ -397,7 +397,7 @@ class _Outbox:
                     self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=False))
                     request.join(DELIVERY_TIMEOUT_S)
             if not request.ready():
-                raise NotDelivered("it didn't answer in time")
+                raise NotDelivered("the receiver did not respond in time")
             request.get()
             self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
             self._node.emit(ev.AlertSent(self._recipient.name, text))

@@ -27,11 +27,11 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
     """
     parser = CommandLineParser(
         prog="gossipd.py notify",
-        usage="gossipd.py notify --test [options of a start]",
-        description="Send a test message to everything in notify.urls, as a node with these options would.",
+        usage="gossipd.py notify --test [node options]",
+        description="Send a test alert to every receiver in notify.urls. Takes the same options as a node.",
         allow_abbrev=False,
     )
-    parser.add_argument("--test", action="store_true", required=True, help="send it")
+    parser.add_argument("--test", action="store_true", required=True, help="send the test alert")
     _, options = parser.parse_known_args(argv)
     for argument in options[:1]:
         with suppress(ValueError):
@@ -41,7 +41,7 @@ def main(argv: Sequence[str], planned: Callable[[Sequence[str]], Settings]) -> i
     if not settings.notify.urls:
         parser.error(f"notify.urls is empty: use {_EXAMPLE}")
     name = escape_for_chat(settings.node.name or socket.gethostname())
-    text = f"This is a test by {name}: gossipd can reach you here."
+    text = f"Test alert from gossipd on {name}. No action is needed."
     requests = [
         gevent.spawn(_send_test_alert, url, AlertMessage(text, {"event": "test"}))
         for url in settings.notify.urls
@@ -55,8 +55,8 @@ def _send_test_alert(url: str, message: AlertMessage) -> tuple[str, bool]:
     """Send `message` to one receiver. Return a line that describes the outcome, and whether it succeeded."""
     recipient = parse_receiver(url)
     try:
-        with gevent.Timeout(DELIVERY_TIMEOUT_S, NotDelivered(f"no answer within {DELIVERY_TIMEOUT_S:g} s")):
+        with gevent.Timeout(DELIVERY_TIMEOUT_S, NotDelivered(f"no response within {DELIVERY_TIMEOUT_S:g} s")):
             send_alert(recipient, lambda: message)
     except NotDelivered as problem:
         return f"{recipient.name}: {problem}", False
-    return f"{recipient.name}: took it", True
+    return f"{recipient.name}: delivered", True

@@ -426,11 +426,11 @@ class MessageHandlers:
         """Return why a candidate's own record or entry was rejected, for the operator, or None."""
         for record in map(parse_record, decoded.messages):
             if record is not None and record.address == peer and self._merger.is_from_future(record, now):
-                return "its clock is ahead of this one"
+                return "its clock is ahead of this node's"
         prefix = f"{peer},".encode("ascii")
         refused = [line for line in decoded.seen if line.startswith(prefix)]
         if refused and not has_entry:
-            return f"its own entry is refused: {parse_entry(refused[0], self._rules(peer, now))}"
+            return f"its own entry was rejected: {parse_entry(refused[0], self._rules(peer, now))}"
         return None
 
     def _find_own_record(self, peer: Address, decoded: DecodedReply, now: Instant) -> Record | None:

@@ -535,7 +535,7 @@ class Node:
         Raise ValueError for this node's own address or a blocked one.
         """
         if address == self.local_record.address or self.membership.tombstones.is_blocked(address):
-            raise ValueError(f"{address} is this node itself or blocked by hand")
+            raise ValueError(f"{address} is this node itself or was blocked by an operator")
         request = self._requests.get(address)
         if request is not None:
             request.purpose = RequestPurpose.USER
@@ -579,7 +579,7 @@ class Node:
         Raise ValueError, with a message for the user, if the event is invalid or over the rate limit.
         """
         if name.startswith(INTERNAL_NAME_PREFIX):
-            raise ValueError(f"names that begin with {INTERNAL_NAME_PREFIX} are for gossipd itself")
+            raise ValueError(f"names that begin with {INTERNAL_NAME_PREFIX} are reserved for gossipd")
         message = self.messages.create_event(name, text, tags, now)
         received = ev.UserEventReceived(self.local_record.address, name, text)
         out = Output(events=[received] if tags.items() <= self.local_record.tags.items() else [])

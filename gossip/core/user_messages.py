@@ -98,7 +98,7 @@ class UserMessage(NamedTuple):
 
 def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
     """Return an error message about `what` if `payload` exceeds `max_bytes`, or else ""."""
-    return f"{what} has {len(payload)} bytes; at most {max_bytes} fit" if len(payload) > max_bytes else ""
+    return f"{what} is {len(payload)} bytes; the limit is {max_bytes}" if len(payload) > max_bytes else ""
 
 
 def parse_user_message(line: bytes) -> UserMessage | None:
@@ -188,7 +188,7 @@ class UserMessages:
         if self._is_over_quota(message):
             sent = self._by_sender[message.quota_key]
             for_s = _MAX_AGE_S + self._settings.current.gossip.max_clock_skew_s
-            raise ValueError(f"others take no more than {sent} events in {for_s:g} s")
+            raise ValueError(f"rate limit reached: members accept at most {sent} events in {for_s:g} s")
         self._remember(message, now)
         return message
 

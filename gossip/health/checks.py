@@ -119,7 +119,7 @@ class HealthChecker:
         try:
             reason = self._run_once(check, timeout_s)
         except SpawnResourceError as missing:
-            return f"can't be made: too few {missing.resource}"
+            return f"cannot run: out of {missing.resource}"
         if reason is None and name in self._running:
             self._on_result(name, None)
         return reason

@@ -108,22 +108,27 @@ def test_ntfy_delivers_a_death_and_dozens_of_failing_services(
     heard = ntfy.listen("topic")
     nodes[-1].kill()
     wait_until(lambda: len(heard) > 0, lambda: nodes[0].log()[-3000:])
-    assert re.fullmatch(rf"gossipd on web-{MACHINES}-ü+…ü+ is dead since .*\.", heard[0]["message"])
+    assert re.fullmatch(
+        rf"gossipd on web-{MACHINES}-ü+…ü+ \(.*\) has been down since .*\.", heard[0]["message"]
+    )
     assert heard[0]["priority"] == 5
     broken.touch()
     wait_until(lambda: len(heard) > 1, lambda: nodes[0].log()[-3000:])
-    text, places = re.subn(rf" Its address is {HOST}:\d+\.", "", heard[1]["message"])
+    text, places = re.subn(rf" \({HOST}:\d+\)", "", heard[1]["message"])
     *told, rest = re.split(r"(?<=x\.) ", text)
     assert places == len({re.search(r"web-\d", each)[0] for each in told})
-    assert all(re.fullmatch(r"\d\d fails on web-\d-ü+…ü+ since \d\d:\d\d UTC: x\.", each) for each in told)
-    assert rest == f"And {MACHINES * SERVICES - len(told)} other services fail."
+    assert all(
+        re.fullmatch(r"Health check \d\d has been failing on web-\d-ü+…ü+ since \d\d:\d\d UTC: x\.", each)
+        for each in told
+    )
+    assert rest == f"{MACHINES * SERVICES - len(told)} more health checks are failing."
 
 
 def test_rate_limited_alerts_arrive_later(ntfy: Ntfy, tmp_path: Path) -> None:
     urls = json.dumps([f"ntfy+{ntfy.url}/topic{nth}" for nth in range(6)])
     command = [*GOSSIPD, "notify", "--test", "--set", f"notify.urls={urls}"]
     done = subprocess.run(command, env=environment(tmp_path), capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "") and done.stdout.count("took it") == 6
+    assert (done.returncode, done.stderr) == (0, "") and done.stdout.count("delivered") == 6
 
 
 def test_a_message_goes_through_a_proxy(ntfy: Ntfy, tmp_path: Path) -> None:
@@ -154,4 +159,4 @@ def test_apprise_reads_a_message_to_its_end(ntfy: Ntfy, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout
     heard = ntfy.listen("topic")
     wait_until(lambda: len(heard) > 0, "the message")
-    assert heard[0]["message"] == "This is a test by Küche: gossipd can reach you here."
+    assert heard[0]["message"] == "Test alert from gossipd on Küche. No action is needed."

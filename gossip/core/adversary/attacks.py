@@ -153,7 +153,7 @@ def register_forgery(
 # Malformed, oversized and slow replies.
 
 
-@register_attack("garbage", "answer with Pygossip's sentence, which isn't a table")
+@register_attack("garbage", "reply with Pygossip's garbage text instead of a table")
 def garbage(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with Pygossip's fixed sentence instead of a table."""
     yield b"Gossiping something adversarial:)\n"
@@ -169,7 +169,7 @@ def truncate(context: AttackContext) -> Iterator[ReplyStep]:
     yield b"\n".join([*lines[:last], lines[last][: len(lines[last]) // 2]])
 
 
-@register_attack("endless", "send valid lines for ever")
+@register_attack("endless", "send an endless stream of valid lines")
 def endless(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with the table, followed by entries of fake members without end."""
     yield context.build_table(context.others)
@@ -187,7 +187,7 @@ def drip(context: AttackContext) -> Iterator[ReplyStep]:
         yield context.table[at : at + 1]
 
 
-@register_attack("silent", "accept callers and never answer", answers_ask_honestly=False)
+@register_attack("silent", "accept connections and never reply", answers_ask_honestly=False)
 def silent(context: AttackContext) -> Iterator[ReplyStep]:
     """Keep the connection open and never send anything."""
     while True:
@@ -197,7 +197,7 @@ def silent(context: AttackContext) -> Iterator[ReplyStep]:
 FLOOD_LINES = 65_536
 
 
-@register_attack("flood", "send 65,536 lines, each for another member")
+@register_attack("flood", "send 65,536 lines, each for a different member")
 def flood(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with `FLOOD_LINES` lines, nearly all of them entries of fake members."""
     nets = islice(_generate_fake_networks(context), FLOOD_LINES // _HOSTS_PER_NETWORK)
@@ -218,7 +218,7 @@ def _falsify_states(context: AttackContext, stamp: Callable[[int], int]) -> Iter
         yield Entry(address, stamp(timestamp), (state + 1 + int(9 * context.rng.random())) % 10)
 
 
-@register_forgery("future", "give others wrong digits, stamped as far ahead as nodes accept")
+@register_forgery("future", "forge states, dated as far ahead as nodes accept")
 def future(context: AttackContext) -> Iterator[Entry]:
     """Forge states with the latest timestamp that peers accept."""
     # A node can refute only up to half the allowed skew ahead. Beyond that it must wait for its clock.
@@ -226,13 +226,13 @@ def future(context: AttackContext) -> Iterator[Entry]:
 
 
 # With the honest lines most of the table is valid, which avoids a strike. The newer lies still win.
-@register_forgery("max", "give others wrong digits with the largest timestamp", beside_honest=True)
+@register_forgery("max", "forge states with the largest possible timestamp", beside_honest=True)
 def max_(context: AttackContext) -> Iterator[Entry]:
     """Forge states with the largest timestamp that the format allows."""
     return _falsify_states(context, lambda _: _LARGEST_TIMESTAMP)
 
 
-@register_forgery("freeze", "give others the same wrong digits in every answer, stamped now")
+@register_forgery("freeze", "forge the same states in every reply, dated now")
 def freeze(context: AttackContext) -> Iterator[Entry]:
     """Forge the same wrong state for each target every time, with a current timestamp."""
     # Start from the states before the attack: by now this node may have accepted its own lies.
@@ -241,7 +241,7 @@ def freeze(context: AttackContext) -> Iterator[Entry]:
         yield Entry(address, max(context.now, timestamp), (states.get(address, state) + 1) % 10)
 
 
-@register_forgery("forge", "give others wrong digits that just beat their own")
+@register_forgery("forge", "forge states just newer than the real ones")
 def forge(context: AttackContext) -> Iterator[Entry]:
     """Forge states whose timestamps exceed the true ones by one second."""
     return _falsify_states(context, lambda timestamp: min(timestamp + 1, context.max_timestamp))
@@ -286,7 +286,7 @@ def sybil_listening(context: AttackContext) -> Iterator[ReplyStep]:
 
 @register_attack(
     "slander",
-    "say that all live members are suspect",
+    "report all live members as suspect",
     lambda context: context.build_updates((), (entry.address for entry in context.others)),
 )
 def slander(context: AttackContext) -> Iterator[ReplyStep]:
@@ -304,7 +304,7 @@ def _tamper_with_records(context: AttackContext) -> bytes:
     return b"".join(lines)
 
 
-@register_attack("counterfeit", "change digits in the signed words of others", _tamper_with_records)
+@register_attack("counterfeit", "alter the states in others' signed records", _tamper_with_records)
 def counterfeit(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with the table, followed by tampered records of other members."""
     yield context.build_table(context.others) + _tamper_with_records(context)
@@ -319,7 +319,7 @@ def _replay_records(context: AttackContext) -> bytes:
     return b"".join(record.line + b"\n" for record in context.superseded_records[: context.max_update_lines])
 
 
-@register_attack("replay", "send old words of others again", _replay_records, is_mute=True)
+@register_attack("replay", "replay other members' old records", _replay_records, is_mute=True)
 def replay(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with the attacker's own entry and superseded records of other members."""
     yield context.build_table(()) + _replay_records(context)
@@ -333,7 +333,7 @@ def _sign_with_new_key(context: AttackContext) -> bytes:
 # Each new key forces every peer to probe the attacker again.
 @register_attack(
     "new_keys",
-    "say its own word under another key each second",
+    "sign its own record with a new key every second",
     _sign_with_new_key,
     answers_ask_honestly=False,
 )
@@ -352,7 +352,7 @@ def _spam_own_records(context: AttackContext) -> bytes:
 
 
 # This keeps peers busy and competes with honest updates.
-@register_attack("babble", "say ever newer words about itself", _spam_own_records)
+@register_attack("babble", "flood peers with new versions of its own record", _spam_own_records)
 def babble(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with the table, followed by a burst of ever newer records of the attacker."""
     yield context.build_table(context.others) + _spam_own_records(context)
@@ -361,7 +361,7 @@ def babble(context: AttackContext) -> Iterator[ReplyStep]:
 # Withholding updates, and attacks on a chosen victim.
 
 
-@register_attack("mute", "pass nothing on", is_mute=True)
+@register_attack("mute", "relay nothing", is_mute=True)
 def mute(context: AttackContext) -> Iterator[ReplyStep]:
     """Claim that the digests match, or reply to a plain pull with only the attacker's own entry."""
     yield (
@@ -369,9 +369,7 @@ def mute(context: AttackContext) -> Iterator[ReplyStep]:
     )
 
 
-@register_attack(
-    "surround", "keep a stream to one victim, and pass nothing on", is_mute=True, is_eclipse=True
-)
+@register_attack("surround", "keep a stream to one victim and relay nothing", is_mute=True, is_eclipse=True)
 def surround(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply as `mute` does, as one of the attackers that try to eclipse the victim."""
     return mute(context)
@@ -403,7 +401,7 @@ def _bait_entries(context: AttackContext) -> list[Entry]:
 # If the victim is a member, a suspicion triggers one more probe.
 @register_attack(
     "reflect",
-    "list the victim's IP at ever other ports",
+    "list the victim's IP with ever-changing ports",
     lambda context: context.build_updates(_bait_entries(context), [context.victim]),
 )
 def reflect(context: AttackContext) -> Iterator[ReplyStep]:
@@ -464,7 +462,7 @@ def inject(context: AttackContext) -> Iterator[ReplyStep]:
 # Equivocation: a different description of the attacker for each client.
 
 
-@register_attack("equivocate", "give each caller another digit for itself", answers_ask_honestly=False)
+@register_attack("equivocate", "report a different state to each client", answers_ask_honestly=False)
 def equivocate(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with a state of the attacker that depends on the client, always with the same timestamp."""
     digit = (
@@ -485,7 +483,7 @@ def _is_framed(context: AttackContext) -> bool:
 # The attacker and its four aliases make five false hints; three earn a strike.
 @register_attack(
     "frame",
-    "show one caller newer entries, so that it looks like a liar",
+    "show one client newer entries so that it appears to lie",
     aliases=4,
     answers_ask_honestly=False,
 )

@@ -77,22 +77,25 @@ def describe_survey(survey: LivenessSurvey) -> list[str]:
     lines = [_describe_disagreement(survey, each) for each in found[:_MAX_LISTED_DISAGREEMENTS]]
     if len(found) == 2 and [each.dead for each in found] == [[found[1].subject], [found[0].subject]]:
         both = _format_nodes(survey, [each.subject for each in found])
-        lines = [f"{both} call each other dead, all others call both alive: the link between them is broken."]
+        lines = [f"{both} see each other as dead, but all others see both alive: their link is broken."]
     elif len(found) > _MAX_LISTED_DISAGREEMENTS:
-        lines.append(f"They disagree about {len(found) - _MAX_LISTED_DISAGREEMENTS} more.")
+        lines.append(f"Views differ on {len(found) - _MAX_LISTED_DISAGREEMENTS} more.")
     elif not number:
-        lines = ["Nobody else answers."]
+        lines = ["No other member responded."]
     elif not found and number == 1:
         lines = [f"{_format_nodes(survey, list(survey.alive_by_peer))} agrees with {own}."]
     elif not found:
-        others = f"All {number} others" if number == survey.peer_count else f"The {number} others that answer"
+        others = (
+            f"All {number} other members"
+            if number == survey.peer_count
+            else f"The {number} members that responded"
+        )
         lines = [f"{others} agree with {own}."]
     asked = len(survey.alive_by_peer) + len(survey.unresponsive)
     if survey.unresponsive:
-        doesnt = "doesn't" if len(survey.unresponsive) == 1 else "don't"
-        lines.append(f"{_format_nodes(survey, survey.unresponsive)} {doesnt} answer.")
+        lines.append(f"{_format_nodes(survey, survey.unresponsive)} did not respond.")
     if asked < survey.peer_count:
-        lines.append(f"{asked} of {survey.peer_count} were asked, chosen at random.")
+        lines.append(f"Queried a random sample of {asked} of {survey.peer_count} members.")
     return lines
 
 
@@ -100,12 +103,12 @@ def _describe_disagreement(survey: LivenessSurvey, each: Disagreement) -> str:
     """Describe a disagreement, minority first. A large side is counted instead of named."""
     few, many = sorted((each.alive, each.dead), key=len)
     what, other = ("alive", "dead") if few is each.alive else ("dead", "alive")
-    call = "calls" if len(few) == 1 else "call"
-    rest = f"{_format_nodes(survey, many)} {'calls' if len(many) == 1 else 'call'} it {other}"
+    see = "sees" if len(few) == 1 else "see"
+    rest = f"{_format_nodes(survey, many)} {'sees' if len(many) == 1 else 'see'} it as {other}"
     if len(many) > _MAX_NAMED_NODES:
-        with_own = f", {_format_node(survey, survey.own)} among them" if survey.own in many else ""
-        rest = f"The {len(many)} others that answer call it {other}{with_own}"
-    return f"{_format_nodes(survey, few)} {call} {_format_node(survey, each.subject)} {what}. {rest}."
+        with_own = f", including {_format_node(survey, survey.own)}," if survey.own in many else ""
+        rest = f"The {len(many)} other members that responded{with_own} see it as {other}"
+    return f"{_format_nodes(survey, few)} {see} {_format_node(survey, each.subject)} as {what}. {rest}."
 
 
 def _format_nodes(survey: LivenessSurvey, nodes: Sequence[Address]) -> str:

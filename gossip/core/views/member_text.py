@@ -6,6 +6,7 @@ is meant for operators who do not know the protocol.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -27,7 +28,7 @@ class Condition(NamedTuple):
     """A member's condition in words.
 
     Attributes:
-        label: Fits after "has been", as in "has been dead for 4 minutes".
+        label: An enumerated value, which the web UI matches on. `format_label` gives the word to show.
         note: The cause, in a few words.
         meaning: What an on-call engineer should conclude, in a sentence or two.
     """
@@ -52,75 +53,88 @@ LABELS_BY_SEVERITY: Final = (
     "away",
     "well",
 )
-# Why a request failed, in the singular and the plural; then what each cause means.
+_LABEL_WORDS: Final = {  # the other labels are shown as they are
+    "dead": "down",
+    "cut off": "unreachable",
+    "silent": "unresponsive",
+    "shut out": "banned",
+    "failing": "unhealthy",
+    "unsteady": "flapping",
+    "out of reach": "reachable only indirectly",
+    "in doubt": "suspect",
+    "away": "out of the cluster",
+    "well": "healthy",
+}
+# Why a request failed; then what each cause means.
 _CAUSES: Final = {
-    "refused": ("refuses connections", "refuse connections"),
-    "timeout": ("doesn't answer", "don't answer"),
-    "unreachable": ("can't be reached", "can't be reached"),
-    "reset": ("breaks off connections", "break off connections"),
+    "refused": "connection refused",
+    "timeout": "no response",
+    "unreachable": "no route to host",
+    "reset": "connection reset",
 }
 _MEANINGS: Final = {
-    "refused": "It refuses connections: the machine runs, but gossipd on it doesn't.",
-    "timeout": "It doesn't answer: the machine or the network to it is down, or gossipd on it hangs.",
-    "unreachable": "There is no way to it: the machine is down, or the network to it.",
-    "reset": "It takes connections and breaks them off: something else may listen there.",
+    "refused": "Connections are refused: the host is up, but gossipd is not running.",
+    "timeout": "Probes time out: the host or its network is down, or gossipd is hung.",
+    "unreachable": "There is no route to the host: the host or its network is down.",
+    "reset": "Connections are accepted and then reset: another program may be listening on the port.",
 }
-_UNREACHABLE = "Others reach it, but this node doesn't: look for a firewall or a broken link between the two."
-_BANNED = "It spread lies, so nobody listens to it: perhaps another program or an attacker has its address."
+_UNREACHABLE = "Other members can reach it, but this node cannot: check for a firewall or a broken link."
+_BANNED = "It sent false information and is ignored: another program or an attacker may have its address."
 _DISTRUSTED = (
-    "It said something false: it may lie, or its clock may be wrong. Nobody believes it about others."
+    "It sent false information: it is malicious or has a wrong clock. Its reports on others are ignored."
 )
-_SUSPECT = "It doesn't answer just now: within seconds it is well or dead."
-_FLAPPING = "It dies and comes back all the time: look for a crash loop, a bad cable or too much work."
+_SUSPECT = "It is not responding to probes: within seconds it will recover or be declared down."
+_FLAPPING = "It keeps going down and coming back: check for a crash loop, a faulty link or overload."
 _HISTORY_TEMPLATES: Final = {
     "started": "started",
     "joined": "joined",
-    "misbehaving": "spread lies, and {is} shut out",
+    "misbehaving": "{was} banned for sending false information",
     "left": "left",
     "back": "{is} back after {lasted}",
-    "steady": "{is} steady again after {lasted}",
-    "unsteady": "{comes} and {goes}: {detail} times within five minutes",
-    "unreachable": "{is} out of reach from here, but others reach {it}",
-    "false": "said something false",
-    "state": "{has} state {detail}",
-    "described": "{has} {detail}",
-    "well": "{is} well again after {lasted}",
-    "blocked": "{was} blocked by hand",
+    "steady": "stopped flapping after {lasted}",
+    "unsteady": "{is} flapping: {its} status changed {detail} times in 5 minutes",
+    "unreachable": "{is} unreachable from this node, but other members can reach {it}",
+    "false": "sent false information",
+    "well": "{is} healthy again after {lasted}",
+    "blocked": "{was} blocked by an operator",
     "unblocked": "{is} no longer blocked",
     "event": "sent the event {detail}",
-    "cut off": "lost {detail} machines at once: probably it is cut off itself",
-    "in touch": "{is} back in touch after {lasted}",
+    "cut off": "lost contact with {detail} hosts at once and is probably partitioned",
+    "in touch": "reconnected to the cluster after {lasted}",
 }
-_SINGULAR: Final = {word: word for word in ("is", "has", "was", "comes", "goes", "it")}
-_PLURAL: Final = {"is": "are", "has": "have", "was": "were", "comes": "come", "goes": "go", "it": "them"}
+_SINGULAR: Final = {word: word for word in ("is", "was", "it", "its")}
+_PLURAL: Final = {"is": "are", "was": "were", "it": "them", "its": "their"}
 _TIMES: Final = {1: "once", 2: "twice"}
 _DISRUPTIONS: Final[Mapping[HistoryKind, str]] = {
     "restarted": "was restarted",
-    "dead": "died",
+    "dead": "went down",
     "left": "left",
 }
+
+
+def format_label(label: str) -> str:
+    """Return a `Condition.label` in words that fit after "is" or "has been", such as "healthy"."""
+    return _LABEL_WORDS.get(label, label)
 
 
 def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
     """Return the condition of a former member, from its tombstone's status and reason."""
     if status == "misbehaving":
-        return Condition("shut out", "spread lies", _BANNED)
+        return Condition("shut out", "it sent false information", _BANNED)
     if status == "blocked":
-        return Condition("blocked", "by hand", "Somebody blocked it by hand.")
+        return Condition("blocked", "by an operator", "An operator blocked it.")
     why = printable(reason, _REASON_MAX)
     if status == "left" and reason not in ("", LEFT):
-        return Condition("away", f"was {why}", f"It is dead, and was {why}: that machine has its name now.")
+        return Condition("away", f"was {why}", f"It went down and was {why}, which now has its name.")
     if status == "left":
-        return Condition("away", "left", "It said that it leaves, as in an orderly stop.")
-    note = _CAUSES[reason][0] if reason in _CAUSES else f"can't be called: {why}"
-    return Condition("dead", note, _MEANINGS.get(reason, end_sentence(f"It {note}")))
+        return Condition("away", "left", "It left the cluster gracefully.")
+    note = _CAUSES.get(reason, f"probe failed: {why}")
+    return Condition("dead", note, _MEANINGS.get(reason, end_sentence(f"The last probe failed: {why}")))
 
 
-def format_failure_cause(reason: str, *, plural: bool = False) -> str:
-    """Describe why a request failed, as in "it refuses connections"."""
-    if reason not in _CAUSES:
-        return printable(reason, _REASON_MAX)
-    return f"{'they' if plural else 'it'} {_CAUSES[reason][plural]}"
+def format_failure_cause(reason: str) -> str:
+    """Describe why a request failed, as in "connection refused"."""
+    return _CAUSES.get(reason) or printable(reason, _REASON_MAX)
 
 
 def describe_condition(view: MemberView) -> Condition:
@@ -128,21 +142,22 @@ def describe_condition(view: MemberView) -> Condition:
     why = _format_member_failures(view)
     if view.drained is not None and view.tombstone_status in (None, "dead"):
         off = describe_tombstone("dead", view.blacklisted or "").note if view.tombstone_status else ""
-        note = "; ".join(filter(None, [view.drained or "by hand", why, off]))
+        note = "; ".join(filter(None, [view.drained or "no reason given", why, off]))
         return Condition(
-            "drained", note, end_sentence(": ".join(filter(None, ["Somebody drained it", view.drained])))
+            "drained", note, end_sentence(": ".join(filter(None, ["An operator drained it", view.drained])))
         )
     if view.tombstone_status is not None:
         return describe_tombstone(view.tombstone_status, view.blacklisted or "")
     if view.ill is not None:
-        return Condition("failing", why, end_sentence(f"The machine lives, but it says that {why}"))
+        checks = _name_checks({each.name: each.why for each in view.failing}, view.more_failing)
+        return Condition("failing", why, f"The host is up, but is failing {checks}.")
     if view.unsteady_s is not None:
-        return Condition("unsteady", "comes and goes", _FLAPPING)
+        return Condition("unsteady", "keeps going down", _FLAPPING)
     if view.distrusted_s is not None or view.strikes or view.contradicts:
-        return Condition("distrusted", "said something false", _DISTRUSTED)
+        return Condition("distrusted", "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
-        return Condition("out of reach", "can't be called from here", _UNREACHABLE)
-    return Condition("in doubt", "doesn't answer just now", _SUSPECT) if view.failures else HEALTHY
+        return Condition("out of reach", "no direct connection from this node", _UNREACHABLE)
+    return Condition("in doubt", "not responding to probes", _SUSPECT) if view.failures else HEALTHY
 
 
 def list_failing_checks(view: MemberView) -> Sequence[FailingCheck]:
@@ -186,6 +201,16 @@ def format_failing_checks(failing: Mapping[str, str], more: int = 0) -> str:
     return f"{join_with_and(named)} fail"
 
 
+def _name_checks(failing: Mapping[str, str], more: int) -> str:
+    """Return "health check web (HTTP 503)" or "health checks web, db and 3 more"."""
+    if not failing:
+        return f"{more} health checks" if more > 1 else "a health check"
+    named = [f"{name} ({why})" if why else name for name, why in failing.items()]
+    if more:
+        named.append(f"{more} more")
+    return f"health {'check' if len(named) == 1 else 'checks'} {join_with_and(named)}"
+
+
 def join_with_and(names: Sequence[str]) -> str:
     """Join names as "a, b and c"."""
     return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
@@ -194,10 +219,11 @@ def join_with_and(names: Sequence[str]) -> str:
 def format_health_change(
     failing: Mapping[str, str], more: int, drained: str | None, *, plural: bool = False
 ) -> str:
-    """Return a predicate for a host: "is drained: new disk", "says that web fails: HTTP 503"."""
-    parts = [] if drained is None else [f"is drained{drained and f': {drained}'}"]
+    """Return a predicate for a host: "is drained: new disk", "is failing health check web (HTTP 503)"."""
+    verb = "are" if plural else "is"
+    parts = [] if drained is None else [f"{verb} drained{drained and f': {drained}'}"]
     if failing or more:
-        parts.append(f"{'say' if plural else 'says'} that {format_failing_checks(failing, more)}")
+        parts.append(f"{verb} failing {_name_checks(failing, more)}")
     return "; ".join(parts)
 
 
@@ -239,12 +265,9 @@ def format_member_report(
         lasts_s = report.wall - at
     name = printable(view.name or "")
     who = f"{name} ({report.address})" if name else str(report.address)
-    who += ", this node itself," if view.is_own else ""
-    lasts = (
-        f"is {condition.label}"
-        if lasts_s is None
-        else f"has been {condition.label} for {format_rough_duration(lasts_s)}"
-    )
+    who += ", this node," if view.is_own else ""
+    state = format_label(condition.label)
+    lasts = f"is {state}" if lasts_s is None else f"has been {state} for {format_rough_duration(lasts_s)}"
     kinds = Counter(each.kind for each in report.history)
     # The current condition was just described, so do not count it again.
     if condition.label in DOWN_LABELS:
@@ -257,26 +280,44 @@ def format_member_report(
     for kind, did in _DISRUPTIONS.items():
         if (number := kinds[kind]) > 0:
             before.append(f"{did} {_TIMES.get(number, f'{number} times')}")
-    day = [f"Within the last day it {join_with_and(before)}."] if before else []
+    day = [f"In the last 24 hours it {join_with_and(before)}."] if before else []
     return [f"{who} {lasts}.", *filter(None, [condition.meaning]), *day]
 
 
 def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
-    """Return an entry as a predicate, to follow a name or, if `plural`, "3 machines"."""
+    """Return an entry as a predicate, to follow a name or, if `plural`, "3 hosts"."""
     kind = entry.kind
     detail = entry.detail
     grammar = _PLURAL if plural else _SINGULAR
     lasted = "" if entry.after_s is None else format_rough_duration(entry.after_s)
     if kind == "dead":
-        return f"{grammar['is']} dead: {format_failure_cause(detail, plural=plural)}"
+        return f"{grammar['is']} down: {format_failure_cause(detail)}"
     if kind == "ill":
         return format_health_change(entry.failing, entry.more_failing, entry.drained, plural=plural)
     if kind == "restarted":
-        return f"restarted, away for {lasted}" if lasted else "restarted"
+        return f"restarted (down for {lasted})" if lasted else "restarted"
     if kind == "unblocked" and detail:
-        return f"{grammar['was']} forgotten by hand"
-    template = "{is} called {detail}" if entry.is_renamed else _HISTORY_TEMPLATES[kind]
-    return template.format(**grammar, detail=detail, lasted=lasted)
+        return f"{grammar['was']} forgotten by an operator"
+    if kind == "state":
+        return _format_change(f"state {detail}")
+    if kind == "described":
+        changes = (f"name {detail}" if entry.is_renamed else detail).split("; ")
+        return "; ".join(map(_format_change, changes))
+    return _HISTORY_TEMPLATES[kind].format(**grammar, detail=detail, lasted=lasted)
+
+
+def _format_change(stored: str) -> str:
+    """Reword one change from the form in which the history and the snapshot store it.
+
+    The forms are "version 2, before 1", "version 2" and "no version any more". Other text is returned as is.
+    """
+    if found := re.fullmatch(r"no (\S+) any more", stored):
+        return f"unset {found[1]}"
+    if found := re.fullmatch(r"(\S+) (.+), before (.+)", stored):
+        return f"changed {found[1]} from {found[3]} to {found[2]}"
+    if found := re.fullmatch(r"(\S+) (.+)", stored):
+        return f"set {found[1]} to {found[2]}"
+    return stored
 
 
 def format_rough_duration(seconds: float) -> str:

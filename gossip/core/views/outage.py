@@ -31,7 +31,7 @@ _WORKLOAD_TAGS = ("role", "version")  # these describe a host's job, not its loc
 _FLAP_QUIET_S: Final = 60.0  # after this long without a change, flapping is over
 _FLAP_THRESHOLD = 3  # failures of a check within the window, as for hosts
 _FLAP_WINDOW_S = 300.0
-_MAY_RUN: Final = "The machines may still run."
+_MAY_RUN: Final = "The hosts may still be running."
 
 HostViews = Sequence[MemberView]
 HistoryLookup = Callable[[Address], Iterable[HistoryEntry]]  # returns a host's history, oldest first
@@ -119,7 +119,9 @@ def group_outages(
     for group in (*reversed(lost), *sorted(services.values(), key=len, reverse=True)):
         first = group[0]
         hosts = [each.host for each in group]
-        hosts.sort(key=lambda view: view.entry.address.sort_key)  # so that all nodes name the same example
+        hosts.sort(
+            key=lambda view: view.entry.address.sort_key
+        )  # so that all nodes list them in the same order
         affected = {view.address for view in hosts}
         survivors = [
             view for address, view in known.items() if address not in affected and not view.tombstone_status
@@ -307,7 +309,7 @@ def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
     for outage in outages:
         if outage.kind == "silent":
             condition = Condition(
-                "silent", "doesn't answer", "Perhaps the node that says so is cut off itself."
+                "silent", "no response", "The node that reports this may itself be partitioned."
             )
             known |= dict.fromkeys(
                 (view.entry.address for view in filter_unresponsive(outage.hosts)), condition
@@ -316,9 +318,7 @@ def infer_conditions(outages: Iterable[Outage]) -> dict[Address, Condition]:
             continue
         for domain, in_domain in outage.failure_domains.items():
             if len(filter_unresponsive(in_domain)) == len(in_domain):
-                advice = f"Nothing in {domain} answers: look at the power and the network there."
-                condition = Condition(
-                    "cut off", f"doesn't answer, as all of {domain}", f"{advice} {_MAY_RUN}"
-                )
+                advice = f"No host in {domain} responds: check its power and network."
+                condition = Condition("cut off", f"no response from all of {domain}", f"{advice} {_MAY_RUN}")
                 known |= dict.fromkeys((view.entry.address for view in in_domain), condition)
     return known

@@ -16,55 +16,98 @@ from gossip.core.views.models import MemberView
 from gossip.core.views.outage import HostViews, Outage, find_covering_domain, find_failure_domains
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 
-_MAX_NAMED_HOSTS: Final = 4
+_MAX_NAMED_HOSTS: Final = 4  # in a headline or title
+_MAX_LISTED_HOSTS: Final = 10  # in a list of hosts
+_MAX_LIST_BYTES: Final = 450  # so that a sentence with two lists fits every receiver's size limit
 _ROLES_MAX: Final = 3
 Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an optional maximum length
 
 
-def format_outage(outage: Outage, escape: Escaper = printable) -> str:
-    """Return one sentence: "Rack b is cut off since 14:03 UTC: 4 of 12 machines, among them web-5." """
-    return member_text.end_sentence(": ".join(filter(None, describe_outage(outage, escape))))
+def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host: bool = False) -> str:
+    """Describe an outage: "Rack c has been unreachable since 18:40 UTC: db-2, web-2."
+
+    With `identify_host`, the name of a single affected host is followed by its role and address.
+    """
+    headline, details = describe_outage(outage, escape, identify_host=identify_host)
+    if not details:
+        return f"{headline}."
+    if outage.kind == "stopped" or (outage.kind == "unsteady" and len(outage.hosts) == 1):
+        return member_text.end_sentence(f"{headline}. {capitalize_first(details)}")
+    return member_text.end_sentence(f"{headline}: {details}")
 
 
-def describe_outage(outage: Outage, escape: Escaper = printable) -> tuple[str, str]:
-    """Return a headline (who, what, since when) and details (which hosts or why), which may be ""."""
+def describe_outage(
+    outage: Outage, escape: Escaper = printable, *, identify_host: bool = False
+) -> tuple[str, str]:
+    """Return a headline (who, what, since when) and details (which hosts or why), which may be "".
+
+    The details of an outage of several hosts begin with a host's name, unless its kind is "stopped".
+    """
     kind = outage.kind
     hosts = outage.hosts
-    where = format_affected(outage, escape)
     is_one = len(hosts) == 1
-    first = format_host_name(hosts[0], escape, outage.ambiguous_names)
     since = f"since {member_text.format_time_with_age(outage.since, outage.wall)}"
-    is_all = len(hosts) == outage.total_hosts
-    counted = (
-        f"all {outage.total_hosts} machines" if is_all else f"{len(hosts)} of {outage.total_hosts} machines"
-    )
+    names = "" if is_one else format_host_list(outage, escape)
+    if not is_one:
+        is_all = len(hosts) == outage.total_hosts
+        who = f"all {len(hosts)} hosts" if is_all else f"{len(hosts)} of {outage.total_hosts} hosts"
+    elif identify_host:
+        who = _format_host_identity(hosts[0], escape)
+    else:
+        who = format_host_name(hosts[0], escape, outage.ambiguous_names)
+    domain = escape(outage.failure_domain)
     if kind == "failing":
-        repeatedly = " again and again" if outage.is_flapping else ""
         why = escape(outage.reason, MAX_REASON_CHARS)
-        which = why if is_one or is_all else f"{where}{why and f' ({why})'}"
-        number = sum(view.more_failing for view in hosts)
-        fails = f"{escape(outage.service)} fails"
-        if outage.service == member_text.UNNAMED_SERVICE and number:  # the names did not fit in the records
-            fails = "A service fails" if number < 2 else f"{number} services fail"
-            if any(view.failing for view in hosts):
-                fails = format_count(number, "other service fails", "other services fail")
-        return f"{fails} on {first if is_one else counted}{repeatedly} {since}", which
+        state = "flapping" if outage.is_flapping else "failing"
+        details = f"{names} ({why})" if names and why else names or why
+        return f"{_format_check_subject(outage, escape)} been {state} on {who} {since}", details
     if kind == "silent":
-        whom = first if is_one else f"the {len(hosts)} others, such as {first},"
-        return f"{_format_survivors(outage, escape)} can't reach {whom} {since}", ""
+        survivors, is_plural = _format_survivors(outage, escape)
+        target = who if is_one else f"{len(hosts)} other hosts"
+        return f"{survivors} {'have' if is_plural else 'has'} been unable to reach {target} {since}", names
     if kind == "stopped":
-        return f"gossipd on {where} is dead {since}", f"the {'machine runs' if is_one else 'machines run'}"
-    if kind == "unsteady":
-        come = "comes and goes" if is_one or outage.failure_domain else "come and go"
-        return (
-            f"{format_subject(outage, escape)} {come} {since}",
-            outage.reason and f"just now it {outage.reason}",
-        )
+        where = f"in {domain}" if domain else f"on {who}"
+        details = "the host is still reachable" if is_one else f"the hosts are still reachable: {names}"
+        return f"gossipd {where} has been down {since}", details
+    state = member_text.format_label(kind)
     if is_one:
-        return f"{first} is {kind} {since}", outage.reason and f"it {outage.reason}"
-    if outage.failure_domain:
-        return f"{capitalize_first(where)} is {kind} {since}", f"{counted}, among them {first}"
-    return f"{counted} are {kind} {since}", where
+        is_down_now = kind == "unsteady" and outage.reason
+        details = f"it is currently down ({outage.reason})" if is_down_now else outage.reason
+        return f"{who} has been {state} {since}", details
+    if domain:
+        return f"{capitalize_first(domain)} has been {state} {since}", names
+    return f"{capitalize_first(who)} have been {state} {since}", names
+
+
+def _format_check_subject(outage: Outage, escape: Escaper) -> str:
+    """Return "Health check web has", or a count of the checks whose names did not fit in the records."""
+    number = sum(view.more_failing for view in outage.hosts)
+    if outage.service != member_text.UNNAMED_SERVICE or not number:
+        return f"Health check {escape(outage.service)} has"
+    if any(view.failing for view in outage.hosts):
+        return format_count(number, "more health check has", "more health checks have")
+    return "A health check has" if number == 1 else f"{number} health checks have"
+
+
+def format_host_list(outage: Outage, escape: Escaper = printable) -> str:
+    """List the affected hosts, and any failure domains that contain only some of them."""
+    names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in outage.hosts])
+    if outage.failure_domain or not outage.failure_domains or outage.service:
+        return names
+    domains = list_names([*map(escape, outage.failure_domains)], _MAX_LIST_BYTES // 2)
+    return f"{names} (including all of {domains})"
+
+
+def list_names(names: Sequence[str], max_bytes: int = _MAX_LIST_BYTES) -> str:
+    """Join up to ten names with commas, and count the rest: "a, b, c and 5 more".
+
+    Fewer are listed if they would take more than `max_bytes` in UTF-8, but always at least one.
+    """
+    listed = [*names[:_MAX_LISTED_HOSTS]]
+    while len(listed) > 1 and len(", ".join(listed).encode()) > max_bytes:
+        listed.pop()
+    omitted = len(names) - len(listed)
+    return ", ".join(listed) + (f" and {omitted} more" if omitted else "")
 
 
 def count_unnamed_checks(outages: Collection[Outage]) -> int:
@@ -76,43 +119,44 @@ def count_unnamed_checks(outages: Collection[Outage]) -> int:
     return sum(view.more_failing for address, view in hosts.items() if address not in covered)
 
 
-def format_more_services(number: int, singular_verb: str = "fails", plural_verb: str = "fail") -> str:
-    """Return "And 2 other services fail.", with the given verb, or "" if `number` is 0."""
+def format_more_services(number: int, state: str = "failing") -> str:
+    """Return "2 more health checks are failing.", with the given `state`, or "" if `number` is 0."""
     if not number:
         return ""
-    return f"And {format_count(number, f'other service {singular_verb}', f'other services {plural_verb}')}."
+    return f"{format_count(number, 'more health check is', 'more health checks are')} {state}."
 
 
-def format_reconnection(outage: Outage, escape: Escaper = printable) -> str:
-    """Return "Rack a reaches rack b again", or "" if the survivors have no short description."""
-    domain = find_covering_domain(find_failure_domains(outage.survivors, outage.hosts), outage.survivors)
-    if len(outage.survivors) > _MAX_NAMED_HOSTS and not domain:
-        return ""
-    reach = "reaches" if domain or len(outage.survivors) == 1 else "reach"
-    return f"{_format_survivors(outage, escape)} {reach} {format_affected(outage, escape)} again"
+def format_recovery(outage: Outage, lasted: str, escape: Escaper = printable) -> str:
+    """Return a sentence saying that an outage has ended after the duration `lasted`."""
+    hosts = outage.hosts
+    names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in hosts])
+    domain = "" if outage.service else escape(outage.failure_domain)
+    is_one = len(hosts) == 1
+    who = names if is_one else domain or f"{len(hosts)} hosts"
+    end = f"after {lasted}." if is_one else f"after {lasted}: {names}."
+    if outage.service == member_text.UNNAMED_SERVICE:
+        other = "other " if any(view.failing for view in hosts) else ""
+        return f"All {other}health checks are passing again on {who} {end}"
+    if outage.service:
+        return f"Health check {escape(outage.service)} is passing again on {who} {end}"
+    if outage.kind == "silent":
+        survivors, _ = _format_survivors(outage, escape)
+        return f"{survivors} can reach {who} again {end}"
+    subject = capitalize_first(who) if domain else who
+    return f"{subject} {'is' if is_one or domain else 'are'} back up {end}"
 
 
-def _format_survivors(outage: Outage, escape: Escaper) -> str:
-    """Name the unaffected hosts by their failure domain, by their names, or by their number."""
+def _format_survivors(outage: Outage, escape: Escaper) -> tuple[str, bool]:
+    """Name the unaffected hosts, by their failure domain if possible. Also return whether that is plural."""
     survivors = sorted(outage.survivors, key=lambda view: view.entry.address.sort_key)
     if domain := find_covering_domain(find_failure_domains(survivors, outage.hosts), survivors):
-        return capitalize_first(escape(domain))
-    if len(survivors) <= _MAX_NAMED_HOSTS:
-        return abbreviate_names(
-            [format_host_name(view, escape, outage.ambiguous_names) for view in survivors]
-        )
-    example = format_host_name(survivors[0], escape, outage.ambiguous_names)
-    return f"{len(survivors)} of {outage.total_hosts} machines, among them {example},"
-
-
-def format_subject(outage: Outage, escape: Escaper = printable) -> str:
-    """Return `format_affected` for the start of a sentence: a leading domain is capitalised."""
-    affected = format_affected(outage, escape)
-    return capitalize_first(affected) if outage.failure_domains else affected
+        return capitalize_first(escape(domain)), False
+    names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in survivors])
+    return (names, False) if len(survivors) == 1 else (f"{len(survivors)} hosts ({names})", True)
 
 
 def format_affected(outage: Outage, escape: Escaper = printable) -> str:
-    """List an outage's failure domains, and then the affected hosts outside them."""
+    """Summarise an outage for a title: its failure domains, then the affected hosts outside them."""
     placed = {view.address for there in outage.failure_domains.values() for view in there}
     rest = [view for view in outage.hosts if view.address not in placed]
     return abbreviate_names(
@@ -144,6 +188,14 @@ def capitalize_first(text: str) -> str:
     return text[:1].upper() + text[1:]
 
 
+def _format_host_identity(view: MemberView, escape: Escaper) -> str:
+    """Return "web-1 (role web, 10.0.0.5:5001)", without the parts that the host does not have."""
+    role = escape(view.tags.get("role", ""))
+    facts = ", ".join(filter(None, [role and f"role {role}", view.name and view.address]))
+    name = format_host_name(view, escape)
+    return f"{name} ({facts})" if facts else name
+
+
 def format_host_details(outage: Outage, escape: Escaper = printable) -> str:
     """Return a sentence with the role and address of a single affected host; "" for several."""
     if len(outage.hosts) > 1:
@@ -151,8 +203,8 @@ def format_host_details(outage: Outage, escape: Escaper = printable) -> str:
     (view,) = outage.hosts
     role = escape(view.tags.get("role", ""))
     if not view.name or view.name in outage.ambiguous_names:
-        return role and f"Its role is {role}."
-    return f"Its role is {role}, its address {view.address}." if role else f"Its address is {view.address}."
+        return role and f"Role: {role}."
+    return f"Role: {role}. Address: {view.address}." if role else f"Address: {view.address}."
 
 
 def format_remaining_capacity(
@@ -173,14 +225,13 @@ def format_remaining_capacity(
         view.tags.get("role", "") for view in hosts if view.address not in out_of_service
     )
     roles = sorted({view.tags.get("role", "") for view in hosts if view.address in lost} - {""})
-    exhausted = [f"No {escape(role)} is left." for role in roles if not working_by_role[role]]
+    exhausted = [escape(role) for role in roles if not working_by_role[role]][:_ROLES_MAX]
     remaining = [
-        f"{working_by_role[role]} of {total_by_role[role]} with role {escape(role)}"
+        f"{escape(role)} {working_by_role[role]}/{total_by_role[role]}"
         for role in roles
         if working_by_role[role]
     ]
-    verb = "works" if [working_by_role[role] for role in roles if working_by_role[role]] == [1] else "work"
-    sentences = exhausted[:_ROLES_MAX]
+    sentences = [f"No healthy {role} hosts remain." for role in exhausted]
     if remaining:
-        sentences.append(f"{member_text.join_with_and(remaining[:_ROLES_MAX])} still {verb}.")
+        sentences.append(f"Still healthy: {', '.join(remaining[:_ROLES_MAX])}.")
     return sentences

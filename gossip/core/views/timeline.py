@@ -74,7 +74,7 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
         who = (
             member_text.join_with_and([*named.values()])
             if len(named) <= _MAX_NAMED_PER_LINE
-            else f"{len(named)} machines"
+            else f"{len(named)} hosts"
         )
         if is_many and first.kind in ("dead", "back") and named.keys() <= by_address.keys():
             lost = [by_address[address] for address in named]
@@ -82,7 +82,7 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
                 find_failure_domains(lost, [view for view in hosts if view.address not in named]), lost
             )
             is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
-            partitioned = f"is cut off: {len(named)} machines don't answer"
+            partitioned = f"is unreachable: no response from {len(named)} hosts"
             if domain:
                 who = capitalize_first(domain)
                 what = partitioned if is_silent else member_text.format_history_entry(first)

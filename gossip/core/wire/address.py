@@ -214,7 +214,7 @@ def _check_unicast(host: str) -> None:
     """Raise AddressError if the IPv4 address `host` is unspecified, multicast or broadcast."""
     first = int(host.partition(".")[0])
     if first == 0 or 224 <= first <= 239 or host == "255.255.255.255":
-        raise AddressError("nobody can gossip with an unspecified, multicast or broadcast address")
+        raise AddressError("cannot gossip with an unspecified, multicast or broadcast address")
 
 
 def _check_ipv6(host: str) -> None:
@@ -229,7 +229,7 @@ def _check_ipv6(host: str) -> None:
     if str(ip) != host:
         raise AddressError(f"not in canonical form, which is [{ip}]")
     if ip.is_unspecified or ip.is_multicast or ip.is_link_local:
-        raise AddressError("nobody can gossip with an unspecified, multicast or link-local address")
+        raise AddressError("cannot gossip with an unspecified, multicast or link-local address")
 
 
 def _ipv6_prefix(host: str) -> str:

@@ -219,8 +219,8 @@ def parse_cluster_name(reply: bytes) -> str:
 
 def describe_cluster_mismatch(theirs: str, ours: str) -> str:
     """Return the end of a sentence about a peer in another cluster. "" means an unnamed cluster."""
-    whose = f"of cluster {theirs}" if theirs else "of no cluster"
-    return f"is {whose}, this node of {ours or 'none'}; node.cluster must match"
+    whose = f"cluster {theirs}" if theirs else "an unnamed cluster"
+    return f"is in {whose}, but this node is in {ours or 'an unnamed cluster'}; node.cluster must match"
 
 
 def is_cluster_name(text: str) -> bool:

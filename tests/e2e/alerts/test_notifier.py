@@ -69,7 +69,7 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
 
         wait_until(test_again, "a test message")
         (test,) = messages(tmp_path)
-        assert test["text"] == "This is a test by db-1: gossipd can reach you here."
+        assert test["text"] == "Test alert from gossipd on db-1. No action is needed."
 
         more = settings(notify__urls=url, suspicion__refused_s=0, hooks__run="user=touch heard")
         nodes = [
@@ -83,7 +83,11 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         nodes[3].kill()
         wait_until(lambda: len(messages(tmp_path)) > 1, lambda: nodes[0].log()[-3000:])
         sent = messages(tmp_path)[1]
-        assert str(sent["text"]).startswith("gossipd on web-3 is dead since ") and sent["alive"] == 3
+        assert (
+            str(sent["text"]).startswith("gossipd on web-3 (")
+            and ") has been down since " in str(sent["text"])
+            and sent["alive"] == 3
+        )
         wait_until(
             lambda: sum(len(node.events("people_told")) for node in nodes[:3]) == 1, "the sender's log"
         )

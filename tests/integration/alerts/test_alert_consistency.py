@@ -9,7 +9,7 @@ from tests.support.alerts.simulated_cluster import AlertingCluster
 
 def test_alert_status_and_page_agree_on_a_host_that_dies_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     site = AlertingCluster(monkeypatch, 5)
-    for headline in ("m5 is dead since", "m5 comes and goes since"):
+    for headline in ("m5 has been down since", "m5 has been flapping since"):
         site.kill(5)
         site.wait(12)
         assert site.status().startswith(headline)
@@ -34,8 +34,8 @@ def test_replacing_a_dead_host_causes_a_recovery_alert(monkeypatch: pytest.Monke
     site.add(5, name="m2")
     site.wait(60)
     assert [text.partition(" since")[0] for text in site.chat()] == [
-        "m2 is dead",
-        "m2 (10.0.0.5:5001) is back after 20 seconds.",
+        "m2 has been down",
+        "m2 (10.0.0.5:5001) is back up after 20 seconds.",
     ]
 
 
@@ -45,11 +45,14 @@ def test_a_dead_process_is_reported_as_a_dead_host_once_the_host_goes_silent(
     site = AlertingCluster(monkeypatch, 4)
     site.kill(2, silent=False)
     site.wait(30)
-    assert site.chat()[-1].startswith("gossipd on m2 is dead since ") and "the machine runs" in site.status()
+    assert (
+        site.chat()[-1].startswith("gossipd on m2 has been down since ")
+        and "host is still reachable" in site.status()
+    )
     site.kill(2)
     site.wait(300)
-    assert site.status() in site.chat()[-1] and "m2 is dead since" in site.status()
-    assert site.status().endswith("it doesn't answer.")
+    assert site.status() in site.chat()[-1] and "m2 has been down since" in site.status()
+    assert site.status().endswith("no response.")
 
 
 def test_a_recovery_is_one_line_of_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -68,13 +71,14 @@ def test_a_healed_partition_is_reported_once_with_both_sides(monkeypatch: pytest
     site.cut(5, 6, 7, 8)
     site.wait(60)
     assert sorted(text.partition(" since")[0] for text in site.chat()) == [
-        "Rack a can't reach the 4 others, such as m5,",
-        "Rack b can't reach the 4 others, such as m1,",
+        "Rack a has been unable to reach 4 other hosts",
+        "Rack b has been unable to reach 4 other hosts",
     ]
     site.heal()
     site.wait(90)
     assert site.chat()[2:] in (
-        [f"Rack {one} reaches rack {other} again after 50 seconds."] for one, other in ("ab", "ba")
+        ["Rack a can reach rack b again after 50 seconds: m5, m6, m7, m8."],
+        ["Rack b can reach rack a again after 50 seconds: m1, m2, m3, m4."],
     )
 
 
@@ -84,7 +88,7 @@ def test_an_outage_that_grows_is_described_as_a_whole(monkeypatch: pytest.Monkey
         site.fail(number, db="HTTP 503")
         site.wait(40)
         assert site.chat()[-1].startswith(site.status().removesuffix("."))
-    assert "db fails on 2 of 8 machines since" in site.chat()[-1]
+    assert "db has been failing on 2 of 8 hosts since" in site.chat()[-1]
 
 
 def test_no_reminder_for_a_check_that_was_removed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,8 +99,8 @@ def test_no_reminder_for_a_check_that_was_removed(monkeypatch: pytest.MonkeyPatc
     site.revive(3)
     site.wait(400)
     assert [text.partition(" since")[0] for text in site.chat()] == [
-        "db fails on m3",
-        "db works again on m3 after 1 minute.",
+        "Health check db has been failing on m3",
+        "Health check db is passing again on m3 after 1 minute.",
     ]
 
 
@@ -112,7 +116,7 @@ def test_a_host_that_flapped_long_ago_is_reported_as_dead(
     site.wait(700)
     site.kill(2)
     site.wait(20)
-    assert site.chat()[-1].startswith("m2 is dead since") and site.status() in site.chat()[-1]
+    assert site.chat()[-1].startswith("m2 has been down since") and site.status() in site.chat()[-1]
 
 
 def test_no_reminder_for_a_service_that_recovered_while_peers_restarted(
@@ -129,7 +133,7 @@ def test_no_reminder_for_a_service_that_recovered_while_peers_restarted(
         site.wait(5)
     site.revive(3)
     site.wait(400)
-    assert not [text for text in site.chat() if text.startswith("Still so")]
+    assert not [text for text in site.chat() if text.startswith("Unresolved")]
 
 
 def test_an_alert_has_the_address_even_if_its_sender_may_be_partitioned(
@@ -140,7 +144,8 @@ def test_an_alert_has_the_address_even_if_its_sender_may_be_partitioned(
     site.wait(60)
     site.fail(2, db="HTTP 503")
     site.wait(30)
-    assert site.chat()[-1].endswith("HTTP 503. Its role is web, its address 10.0.0.2:5001.")
+    _, text = site.posts[-1]
+    assert " on m2 (role web, 10.0.0.2:5001) since " in text and text.endswith("HTTP 503.")
 
 
 def test_a_short_outage_stays_unreported_when_a_check_fails_later(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +156,7 @@ def test_a_short_outage_stays_unreported_when_a_check_fails_later(monkeypatch: p
     site.wait(60)
     site.fail(2, db="HTTP 503")
     site.wait(60)
-    assert [text.partition(" since")[0] for text in site.chat()] == ["db fails on m2"]
+    assert [text.partition(" since")[0] for text in site.chat()] == ["Health check db has been failing on m2"]
 
 
 def test_no_recovery_alert_after_a_graceful_stop(
@@ -195,7 +200,10 @@ def test_a_node_that_was_down_does_not_repeat_a_recovery_alert(monkeypatch: pyte
         site.wait(3)
         site.revive(away)
         site.wait(60)
-        assert [text.partition(" on m5")[0] for text in site.chat()] == ["db fails", "db works again"], away
+        assert [text.partition(" on m5")[0] for text in site.chat()] == [
+            "Health check db has been failing",
+            "Health check db is passing again",
+        ], away
 
 
 def test_a_partitioned_rack_does_not_repeat_an_alert_after_healing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -206,7 +214,7 @@ def test_a_partitioned_rack_does_not_repeat_an_alert_after_healing(monkeypatch: 
     site.wait(90)
     site.heal()
     site.wait(60)
-    assert sum("db fails" in text for text in site.chat()) == 1
+    assert sum("Health check db has been failing" in text for text in site.chat()) == 1
 
 
 def test_a_new_host_does_not_repeat_the_alert_of_a_departed_sender(
@@ -235,7 +243,7 @@ def test_a_service_with_repeated_short_failures_is_reported(monkeypatch: pytest.
         site.fail(3, db=None)
         site.wait(2)
     (text,) = site.chat()
-    assert text.startswith("db fails on m3 again and again since")
+    assert text.startswith("Health check db has been flapping on m3 since")
 
 
 def test_all_views_agree_on_a_flapping_service(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,6 +254,6 @@ def test_all_views_agree_on_a_flapping_service(monkeypatch: pytest.MonkeyPatch) 
         site.fail(3, db="HTTP 503")
         site.wait(3)
     site.wait(6)
-    headline = "db fails on m3 again and again since"
+    headline = "Health check db has been flapping on m3 since"
     assert site.status().startswith(headline) and site.page().startswith(headline)
     assert site.chat()[-1].startswith(site.status().removesuffix("."))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from itertools import count
 from random import Random
@@ -89,6 +90,11 @@ def format_alert(node: Node) -> str:
     ).text
 
 
+def strip_identity(alert: str) -> str:
+    """Remove the role and address, which only alerts add to a host's name."""
+    return re.sub(r" \(role \w+, [\d.:]+\)", "", alert)
+
+
 T = f"since {member_text.format_utc_clock(WALL - AGO_S)} UTC"
 LATELY = f"since {member_text.format_utc_clock(WALL - 90)} UTC"
 JUST = f"since {member_text.format_utc_clock(WALL - 30)} UTC"
@@ -101,43 +107,71 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
 @pytest.mark.parametrize(
     ("found", "headline", "more"),
     [
-        (dead(5), f"m5 is dead {T}", ["it doesn't answer", "9 of 10 with role web still work."]),
-        (dead(5, why="refused"), f"gossipd on m5 is dead {T}", ["the machine runs", "address 10.0.0.5:5001"]),
-        (dead(5, 6, 7, 8), f"Rack b is cut off {T}", ["4 of 12 machines, among them m5"]),
-        (dead(5, 6, 7, 8, why="reset"), f"Rack b is dead {T}", ["4 of 12 machines, among them m5"]),
-        (dead(3, 4), f"2 of 12 machines are dead {T}", ["m3 and m4", "No db is left."]),
-        (dead(5, 6, 7, 8, 12), f"5 of 12 machines are dead {T}", ["rack b and m12"]),
+        (dead(5), f"m5 has been down {T}", ["no response", "Still healthy: web 9/10."]),
+        (dead(5, why="refused"), f"gossipd on m5 has been down {T}", ["The host is still reachable."]),
+        (dead(5, 6, 7, 8), f"Rack b has been unreachable {T}", ["m5, m6, m7, m8."]),
+        (dead(5, 6, 7, 8, why="reset"), f"Rack b has been down {T}", ["m5, m6, m7, m8."]),
+        (dead(3, 4), f"2 of 12 hosts have been down {T}", ["m3, m4", "No healthy db hosts remain."]),
+        (
+            dead(5, 6, 7, 8, 12),
+            f"5 of 12 hosts have been down {T}",
+            ["m5, m6, m7, m8, m12 (including all of rack b)."],
+        ),
         (
             [*dead(5, 6, 7, 8, why="reset"), *dead(9, ago_s=120)],
-            f"m9 is dead {LATER}",
-            [f"Rack b is dead {T}: 4 of 12 machines", "5 of 10 with role web still work."],
+            f"m9 has been down {LATER}",
+            [f"Rack b has been down {T}: m5, m6, m7, m8.", "Still healthy: web 5/10."],
         ),
-        (dead(*range(5, 13)), f"Rack a can't reach the 8 others, such as m5, {T}", []),
-        (dead(5, ago_s=30, unsteady_s=90.0), f"m5 comes and goes {LATELY}", ["ust now it doesn't answer"]),
-        (dead(5, ago_s=30, unsteady_s=30.0), f"m5 comes and goes {JUST}", ["ust now it doesn't answer"]),
+        (dead(*range(5, 13)), f"Rack a has been unable to reach 8 other hosts {T}", []),
+        (
+            dead(5, ago_s=30, unsteady_s=90.0),
+            f"m5 has been flapping {LATELY}",
+            ["t is currently down (no response)"],
+        ),
+        (
+            dead(5, ago_s=30, unsteady_s=30.0),
+            f"m5 has been flapping {JUST}",
+            ["t is currently down (no response)"],
+        ),
         (
             [failing(2, web="HTTP 503")],
-            f"web fails on m2 {T}",
-            ["HTTP 503", "Its role is web, its address 10"],
+            f"Health check web has been failing on m2 {T}",
+            ["HTTP 503"],
         ),
-        ([failing(2, disk="full; db fails: no")], f"disk fails on m2 {T}", ["full; db fails: no"]),
-        ([failing(each, web="slow") for each in (1, 5, 9)], f"web fails on 3 of 12 machines {T}", ["(slow)"]),
+        (
+            [failing(2, disk="full; db fails: no")],
+            f"Health check disk has been failing on m2 {T}",
+            ["full; db fails: no"],
+        ),
+        (
+            [failing(each, web="slow") for each in (1, 5, 9)],
+            f"Health check web has been failing on 3 of 12 hosts {T}",
+            ["m1, m5, m9 (slow)"],
+        ),
         (
             [replace(failing(2, web="x"), more_failing=7)],
-            f"web fails on m2 {T}",
-            ["And 7 other services fail."],
+            f"Health check web has been failing on m2 {T}",
+            ["7 more health checks are failing."],
         ),
-        ([replace(failing(2), more_failing=1, ill="lost")], f"A service fails on m2 {T}", ["lost"]),
-        ([replace(failing(2), more_failing=3, ill="lost")], f"3 services fail on m2 {T}", ["lost"]),
+        (
+            [replace(failing(2), more_failing=1, ill="lost")],
+            f"A health check has been failing on m2 {T}",
+            ["lost"],
+        ),
+        (
+            [replace(failing(2), more_failing=3, ill="lost")],
+            f"3 health checks have been failing on m2 {T}",
+            ["lost"],
+        ),
         (
             [view for each in range(6, 13) for view in dead(each, ago_s=90_000 * each)],  # one a day
-            f"m6 is dead since {member_text.format_time_with_age(WALL - 540_000, WALL)}",
-            ["m7 is dead since"],
+            f"m6 has been down since {member_text.format_time_with_age(WALL - 540_000, WALL)}",
+            ["m7 has been down since"],
         ),
         (
             [replace(view, status="misbehaving") for view in dead(5, why="misbehaving")],
-            f"m5 is shut out {T}",
-            ["it spread lies"],
+            f"m5 has been banned {T}",
+            ["it sent false information"],
         ),
         (
             [
@@ -145,22 +179,33 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
                 *dead(9, unsteady_s=32.0, ago_s=32),
                 *dead(7, 8, why="reset", ago_s=31),
             ],
-            f"m9 comes and goes since {member_text.format_utc_clock(WALL - 32)} UTC",
-            [f"Rack b is dead since {member_text.format_utc_clock(WALL - 33)} UTC: 4 of 12 machines"],
+            f"m9 has been flapping since {member_text.format_utc_clock(WALL - 32)} UTC",
+            [f"Rack b has been down since {member_text.format_utc_clock(WALL - 33)} UTC: m5, m6, m7, m8."],
         ),
-        (dead(5, why="no gossip"), f"m5 is dead {T}", ["it can't be called: no gossip"]),
-        (dead(5, ago_s=90_000), f"m5 is dead {LONG_AGO}", ["it doesn't answer"]),
-        ([failing(2, web="", db="")], f"web fails on m2 {T}", [f"db fails on m2 {T}."]),
-        ([failing(2, web="It broke.")], f"web fails on m2 {T}", ["It broke. Its role is"]),
-        ([failing(2, web="e" * 60)], f"web fails on m2 {T}", [f"{'e' * 60}. Its role is"]),
-        ([failing(each, db="slow") for each in range(1, 13)], f"db fails on all 12 machines {T}", ["slow"]),
-        (dead(3), f"m3 is dead {T}", ["1 of 2 with role db still works."]),
+        (dead(5, why="no gossip"), f"m5 has been down {T}", ["probe failed: no gossip"]),
+        (dead(5, ago_s=90_000), f"m5 has been down {LONG_AGO}", ["no response"]),
+        (
+            [failing(2, web="", db="")],
+            f"Health check web has been failing on m2 {T}",
+            [f"Health check db has been failing on m2 {T}."],
+        ),
+        ([failing(2, web="It broke.")], f"Health check web has been failing on m2 {T}", ["It broke."]),
+        ([failing(2, web="e" * 60)], f"Health check web has been failing on m2 {T}", [f"{'e' * 60}."]),
+        (
+            [failing(each, db="slow") for each in range(1, 13)],
+            f"Health check db has been failing on all 12 hosts {T}",
+            ["slow"],
+        ),
+        (dead(3), f"m3 has been down {T}", ["Still healthy: db 1/2."]),
         (
             [*dead(5, 6), *dead(9, 10, 11, 12, why="refused", ago_s=AGO_S - 30)],
-            f"gossipd on rack c is dead since {member_text.format_utc_clock(WALL - AGO_S + 30)} UTC",
-            ["the machines run", f"2 of 12 machines are dead {T}: m5 and m6."],
+            f"gossipd in rack c has been down since {member_text.format_utc_clock(WALL - AGO_S + 30)} UTC",
+            [
+                "The hosts are still reachable: m9, m10, m11, m12.",
+                f"2 of 12 hosts have been down {T}: m5, m6.",
+            ],
         ),
-        (dead(5, ago_s=72_000), f"m5 is dead {AGES}", ["it doesn't answer"]),
+        (dead(5, ago_s=72_000), f"m5 has been down {AGES}", ["no response"]),
     ],
     ids=count(),  # the sentences have the time, and all workers must find the same tests
 )
@@ -172,16 +217,23 @@ def test_alerts_web_ui_and_shell_agree(
     now = read_cluster_state(node, WALL)
     hosts = build_host_rows(node, now, WALL)  # type: ignore[arg-type]
     page = summarize_cluster(now, hosts, [])
-    text, status = format_alert(node), " ".join(run_command(node, "status").lines[1:])
+    text, status = strip_identity(format_alert(node)), " ".join(run_command(node, "status").lines[1:])
     assert page.headline == f"{headline}." and page.is_unhealthy
     assert text.startswith(headline) and status.startswith(headline)
     for each in more:
         assert each in text
         assert outage_text.capitalize_first(each) in " ".join(page.detail) or each in " ".join(page.detail)
+    if len(found) == 1:
+        (only,) = found
+        assert f"{only.name} (role {only.tags['role']}, {only.address})" in format_alert(node)
+        assert f"Role: {only.tags['role']}. Address: {only.address}." in page.detail
     assert "M3" not in " ".join(page.detail)  # it is called m3
     for view in found:
         output = run_command(node, f"explain {view.address}").lines[0]
-        assert f" {hosts[view.address].health} " in output, (output, hosts[view.address])
+        assert f" {member_text.format_label(hosts[view.address].health)} " in output, (
+            output,
+            hosts[view.address],
+        )
 
 
 def arbitrary_host(rng: Random, number: int) -> MemberView:
@@ -217,7 +269,7 @@ def test_alerts_web_ui_and_shell_agree_for_arbitrary_conditions(monkeypatch: pyt
         status = " ".join(run_command(node, "status").lines[1:])
         if any(map(causes_alert, node.found)):
             output = page.headline.removesuffix(".")
-            assert status.startswith(output) and format_alert(node).startswith(output), seed
+            assert status.startswith(output) and strip_identity(format_alert(node)).startswith(output), seed
         else:
             assert not status and not page.is_unhealthy, seed
 
@@ -230,7 +282,7 @@ def test_history_reads_the_same_in_the_web_ui_and_the_shell() -> None:
     node.history._add(HistoryEntry(WALL + 100, "dead", make_host(9).entry.address, "m9", "refused"))
     everyone = [*node.members(), *node.gone]
     lines = [f"{each.who} {each.what}" for each in build_timeline(node.history.entries_by_id(), everyone)]
-    assert lines == ["Rack b is cut off: 4 machines don't answer", "m9 is dead: it refuses connections"]
+    assert lines == ["Rack b is unreachable: no response from 4 hosts", "m9 is down: connection refused"]
     shown = [" ".join(line.split()[1:]) for line in run_command(node, "history").lines]
     assert shown == lines
 
@@ -242,9 +294,9 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
     for member in (a, b, c):
         node.history.handle_event(MemberUnblocked(member), WALL + 60)
     assert [" ".join(line.split()[1:]) for line in run_command(node, "history").lines] == [
-        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are dead: they refuse connections",
-        "c was blocked by hand",
-        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) were forgotten by hand",
+        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) are down: connection refused",
+        "c was blocked by an operator",
+        "m5 (10.0.0.5:5001) and m5 (10.0.0.6:5001) were forgotten by an operator",
         "c is no longer blocked",
     ]
 
@@ -268,7 +320,7 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
                 "drained": "new disk",
             },
             "11 machines are well, 1 drained.",
-            [f"m5 is drained {T}: new disk; doesn't answer."],
+            [f"m5 is drained {T}: new disk; no response."],
         ),
     ],
 )
@@ -285,10 +337,8 @@ def test_the_web_ui_reports_a_healthy_cluster(fields: dict[str, Any], headline: 
 def test_an_ambiguous_name_comes_with_the_address() -> None:
     old, new = dead(5)[0], replace(dead(6)[0], name="m5")
     assert format_alert(Node([old, new])).startswith(
-        f"2 of 12 machines are dead {T}: m5 (10.0.0.5:5001) and m5 (10."
+        f"2 of 12 hosts have been down {T}: m5 (10.0.0.5:5001), m5 (10."
     )
     node = Node([new])
     node.gone.append(replace(old, status="left"))
-    assert format_alert(node).startswith(
-        f"m5 (10.0.0.6:5001) is dead {T}: it doesn't answer. Its role is web. "
-    )
+    assert format_alert(node).startswith(f"m5 (role web, 10.0.0.6:5001) has been down {T}: no response. ")

@@ -91,7 +91,10 @@ def test_a_node_of_no_cluster_takes_nothing_of_one_that_has_a_name() -> None:
     finished, *others = out.events
     assert isinstance(finished, ev.PullFinished)
     assert (finished.entries, finished.against) == (2, "cluster_mismatch")
-    assert finished.detail == "it is of cluster prod, this node of none; node.cluster must match"
+    assert (
+        finished.detail
+        == "it is in cluster prod, but this node is in an unnamed cluster; node.cluster must match"
+    )
     assert others == [ev.ClusterMismatch(B, "prod", ""), ev.CandidateRefused(B, "cluster_mismatch")]
     assert (requested_peers(out.effects), world.accepted_records()) == ([], {})
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -20,6 +21,7 @@ from tests.support.processes import settings, wait_until
 
 _SIZE = 12
 _RACK = 4
+_HOST_DOWN = r"web-7 \(\S+\) has been down"
 _FOUND = ("member_blacklisted", "member_ill")
 
 
@@ -83,7 +85,7 @@ class HostCluster:
 
 
 class OutageScenario(NamedTuple):
-    """A fault, and the number of `messages` expected within `for_s` seconds, each containing `expected_text`.
+    """A fault, and the number of `messages` expected within `for_s` seconds, each matching `expected_text`.
 
     `recovery_messages` is the number of recovery alerts required in addition. If it is 0, they are ignored.
     """
@@ -216,61 +218,67 @@ def freeze_process(site: HostCluster) -> None:
 
 
 OUTAGES = (
-    OutageScenario("process", "a process is killed", kill_process, "web-7 is dead"),
-    OutageScenario("machine", "a machine is offline", disconnect_host, "web-7 is dead"),
-    OutageScenario("rack", "a rack is cut off", partition_rack, "Rack b is cut off"),
+    OutageScenario("process", "a process is killed", kill_process, _HOST_DOWN),
+    OutageScenario("machine", "a host is offline", disconnect_host, _HOST_DOWN),
+    OutageScenario("rack", "a rack is partitioned", partition_rack, "Rack b has been unreachable"),
     OutageScenario(
-        "half", "half of the network is cut off from the other", partition_half, "can't reach the 6 others", 2
+        "half",
+        "half of the network is partitioned from the other",
+        partition_half,
+        "unable to reach 6 other hosts",
+        2,
     ),
     OutageScenario(
         "half-minute",
-        "half is cut off from the other for 60 s",
+        "half is partitioned from the other for 60 s",
         partition_half_for_a_minute,
-        "can't reach the 6 others",
+        "unable to reach 6 other hosts",
         2,
         60,
         1,
     ),
     OutageScenario(
         "half-chat",
-        "half is cut off from the other and the chat for 60 s",
+        "half is partitioned from the other and the receiver for 60 s",
         partition_half_from_receiver,
-        "can't reach",
+        "unable to reach",
         1,
         60,
         1,
     ),
     OutageScenario(
         "most-chat",
-        "two racks are cut off from the third and the chat for 60 s",
+        "two racks are partitioned from the third and the receiver for 60 s",
         partition_majority_from_receiver,
-        "can't reach",
+        "unable to reach",
         1,
         60,
         1,
     ),
     OutageScenario(
-        "service", "a service fails on three machines", fail_service, "web fails on 3 of 12", for_s=60
+        "service",
+        "a health check fails on three hosts",
+        fail_service,
+        "web has been failing on 3 of 12",
+        for_s=60,
     ),
-    OutageScenario("restart", "a machine restarts in order", restart_gracefully, "", 0),
+    OutageScenario("restart", "a host restarts gracefully", restart_gracefully, "", 0),
     OutageScenario("link", "one link is broken", break_link, "", 0),
-    OutageScenario("flapping", "a machine comes and goes", flap, "web-7", for_s=20),
-    OutageScenario(
-        "steady", "a machine comes and goes, and then stays", flap_then_recover, "web-7", 1, 300, 1
-    ),
+    OutageScenario("flapping", "a host flaps", flap, "web-7", for_s=20),
+    OutageScenario("steady", "a host flaps and then recovers", flap_then_recover, "web-7", 1, 300, 1),
     OutageScenario(
         "restarts",
-        "all others restart while a machine is offline",
+        "all others restart while a host is offline",
         restart_all_others,
-        "web-7 is dead",
+        _HOST_DOWN,
         1,
         60,
         1,
     ),
     OutageScenario("speaker", "the node that would send dies", kill_first_sender, "web-7"),
-    OutageScenario("chat", "the chat is away for 30 s", stop_receiver, "web-7 is dead"),
-    OutageScenario("liar", "a liar sends first", make_first_sender_lie, "web-7 is dead", for_s=330),
-    OutageScenario("freeze", "a process stands still for 15 s", freeze_process, "web-7 is dead"),
+    OutageScenario("chat", "the receiver is down for 30 s", stop_receiver, _HOST_DOWN),
+    OutageScenario("liar", "a liar sends first", make_first_sender_lie, _HOST_DOWN, for_s=330),
+    OutageScenario("freeze", "a process is frozen for 15 s", freeze_process, _HOST_DOWN),
 )
 
 
@@ -294,7 +302,10 @@ def run_scenario(lan: HostNetwork, outage: OutageScenario, *, stop_early: bool =
             time.sleep(outage.for_s)
         messages = [each for each in site.messages() if each["event"] != "back" or outage.recovery_messages]
         texts = [str(each["text"]) for each in site.messages()]
-        right = sum(each["event"] == "back" or outage.expected_text in str(each["text"]) for each in messages)
+        right = sum(
+            each["event"] == "back" or bool(re.search(outage.expected_text, str(each["text"])))
+            for each in messages
+        )
         after_s = float(str(messages[0]["at"])) - site.found_at() if messages else inf
         return ScenarioOutcome(len(messages), right, after_s, texts)
     finally:

@@ -65,7 +65,7 @@ class CheckedCluster(AlertingCluster):
 
     def leave(self, number: int) -> None:
         if number not in self.off:
-            self.note(f"m{number} stops in order")
+            self.note(f"m{number} stops gracefully")
             self.off.add(number)
             self.stop(number)
 
@@ -81,7 +81,7 @@ class CheckedCluster(AlertingCluster):
 
     def replace(self, number: int) -> None:
         if number in self.off - self.replaced:
-            self.note(f"another machine gets the name m{number}")
+            self.note(f"another host gets the name m{number}")
             self.replaced.add(number)
             self._end((number, ""))
             self.add(number + 100, name=f"m{number}", rack="a")
@@ -98,7 +98,7 @@ class CheckedCluster(AlertingCluster):
 
     def part(self, *numbers: int) -> None:
         if not self.apart:
-            self.note(f"{numbers} are cut off")
+            self.note(f"{numbers} are partitioned")
             self.apart, self.was_cut = {*numbers}, True
             self.cut(*numbers)
 
@@ -129,12 +129,15 @@ class CheckedCluster(AlertingCluster):
             if (own in self.apart) == (number in self.apart) and not self._is_true(
                 alert.kind, (number, service)
             ):
-                self.note(f"that isn't so: {text}", self.problems)
+                self.note(f"false alert: {text}", self.problems)
         for each in read_cluster_state(sender, self.instant().wall).outages if alert.kind == "lost" else ():
             named = {(int(view.entry.address.host.rpartition(".")[2]), each.service) for view in each.hosts}
-            if named & about and outage_text.format_outage(each, escape_for_chat) not in text:
+            forms = [
+                outage_text.format_outage(each, escape_for_chat, identify_host=on) for on in (False, True)
+            ]
+            if named & about and not any(form in text for form in forms):
                 self.note(
-                    f"status says {outage_text.format_outage(each)!r}, and people read {text!r}",
+                    f"status says {outage_text.format_outage(each)!r}, but the alert says {text!r}",
                     self.problems,
                 )
 
@@ -155,10 +158,10 @@ class CheckedCluster(AlertingCluster):
             if key[1] and (key[0], "") in self.began:  # a death supersedes failing checks
                 continue
             if kinds.replace("la", "l").replace("lb", "").strip("b"):
-                self.note(f"{key} was told like this: {[each.kind for each in about]}", self.problems)
+                self.note(f"{key} got these alerts: {[each.kind for each in about]}", self.problems)
             for start, end in zip(began, self.ended.get(key, ()), strict=False):
                 if end > start + _LONG_S and not any(each.at > start for each in about):
-                    self.note(f"nobody heard of {key}", self.problems)
+                    self.note(f"no alert about {key}", self.problems)
 
 
 def generate_steps(seed: int) -> list[Step]:

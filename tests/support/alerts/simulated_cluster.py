@@ -6,6 +6,7 @@ simulated.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
@@ -130,7 +131,8 @@ class AlertingCluster:
     # Observations.
 
     def chat(self) -> list[str]:
-        return [text for _, text in self.posts]
+        """Return the alerts without the role and address after a host's name, which `status` omits."""
+        return [re.sub(r" \(role \w+, [\d.:]+\)", "", text) for _, text in self.posts]
 
     def status(self, at: int = 1) -> str:
         return " ".join(run_command(self.nodes[self.address(at)], "status").lines[1:])

@@ -212,7 +212,7 @@ def test_a_redirect_to_another_host_drops_the_password(answering: StartServer) -
         ("HTTP/1.1 301 x\nLocation: http://a..b/\n\n", "it has moved"),
         ("HTTP/1.1 301 x\nLocation: ftp://h/\n\n", "it has moved"),
         pytest.param(f"HTTP/1.1 301 x\nLocation: /{'a' * 9000}\n\n", "more than 8,192", id="long location"),
-        ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "takes no more messages for 200 s"),
+        ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "rate limited for 200 s"),
     ],
 )
 def test_an_unusable_redirect_is_a_failure(answering: StartServer, answer: str, why: str) -> None:
@@ -222,7 +222,7 @@ def test_an_unusable_redirect_is_a_failure(answering: StartServer, answer: str, 
 
 @pytest.mark.parametrize(
     ("answer", "why"),
-    [("", "without an answer"), ("220 mail\n", "no HTTP"), ("HTTP/1.1 103 x\n\n" * 30, "no HTTP")],
+    [("", "without a response"), ("220 mail\n", "not HTTP"), ("HTTP/1.1 103 x\n\n" * 30, "not HTTP")],
 )
 def test_an_invalid_response_means_maybe_delivered(answering: StartServer, answer: str, why: str) -> None:
     with pytest.raises(MaybeDelivered, match=why):

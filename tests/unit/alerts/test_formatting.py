@@ -58,6 +58,7 @@ def alert_for(lost: Sequence[MemberView], kind: str = "lost", **more: object) ->
     return compose_alert(PendingAlert(kind, incidents, **more), context).text  # type: ignore[arg-type]
 
 
+WEB_3 = "web-3 (role web, 10.0.0.3:5001)"
 RACK_B = [view(number, "timeout") for number in range(5, 9)]
 
 
@@ -67,33 +68,43 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
         (
             [view(number, "timeout") for number in range(5, 13)],
             {"is_minority": True},
-            "Rack a can't reach the 8 others, such as web-5, since 08:00 UTC.",
+            "Rack a has been unable to reach 8 other hosts since 08:00 UTC: "
+            "web-5, web-6, web-7, web-8, web-9, web-10, web-11, web-12.",
         ),
         (
             [view(number, "timeout") for number in (2, 4, 6, 8, 10, 12)],
             {"is_minority": True},
-            "6 of 12 machines, among them web-1, can't reach the 6 others, such as web-2, since 08:00 UTC.",
+            "6 hosts (web-1, web-3, web-5, web-7, web-9, web-11) have been unable to reach 6 other hosts "
+            "since 08:00 UTC: web-2, web-4, web-6, web-8, web-10, web-12.",
         ),
         (
             [replace(view(2, ill={"web": "HTTP 503"}), more_failing=3)],
             {},
-            "web fails on web-2 since 08:00 UTC: HTTP 503. Its role is web, its address 10.0.0.2:5001. "
-            "11 of 12 with role web still work. And 3 other services fail.",
+            "Health check web has been failing on web-2 (role web, 10.0.0.2:5001) since 08:00 UTC: HTTP 503. "
+            "Still healthy: web 11/12. 3 more health checks are failing.",
         ),
-        ([view(2)], {"kind": "back", "service": "web"}, "web works again on web-2 after 12 minutes."),
-        ([view(number) for number in range(5, 9)], {"kind": "back"}, "Rack b is back after 12 minutes."),
-        ([view(3), view(5)], {"kind": "back"}, "web-3 and web-5 are back after 12 minutes."),
+        (
+            [view(2)],
+            {"kind": "back", "service": "web"},
+            "Health check web is passing again on web-2 after 12 minutes.",
+        ),
+        (
+            [view(number) for number in range(5, 9)],
+            {"kind": "back"},
+            "Rack b is back up after 12 minutes: web-5, web-6, web-7, web-8.",
+        ),
+        ([view(3), view(5)], {"kind": "back"}, "2 hosts are back up after 12 minutes: web-3, web-5."),
         (
             [view(3, "timeout")],
             {"suppressed": {view(4).entry.address: 2, view(5).entry.address: 1}},
-            "web-3 is dead since 08:00 UTC: it doesn't answer. Its role is web, its address 10.0.0.3:5001. "
-            "11 of 12 with role web still work. 3 other failures on web-4 and 1 other machine were left out.",
+            "web-3 (role web, 10.0.0.3:5001) has been down since 08:00 UTC: no response. "
+            "Still healthy: web 11/12. Rate limiting suppressed 3 other failures on web-4, web-5.",
         ),
         (
             RACK_B,
             {"kind": "again", "first_sender": view(1).entry.address},
-            "Still so after 12 minutes: Rack b is cut off since 08:00 UTC: 4 of 12 machines, "
-            "among them web-5. 8 of 12 with role web still work. web-1 says that it told you.",
+            "Unresolved after 12 minutes: Rack b has been unreachable since 08:00 UTC: web-5, web-6, "
+            "web-7, web-8. Still healthy: web 8/12. web-1 reported sending the first alert.",
         ),
     ],
 )
@@ -104,8 +115,12 @@ def test_an_alert_names_the_cause(lost: list[MemberView], more: dict[str, object
 @pytest.mark.parametrize(
     ("service", "often", "now"),
     [
-        ("", "web-3 comes and goes since", "web-3 is dead since"),
-        ("web", "web fails on web-3 again and again since", "web fails on web-3 since"),
+        ("", f"{WEB_3} has been flapping since", f"{WEB_3} has been down since"),
+        (
+            "web",
+            f"Health check web has been flapping on {WEB_3} since",
+            f"Health check web has been failing on {WEB_3} since",
+        ),
     ],
 )
 def test_a_host_that_flapped_and_then_stayed_down_is_reported_as_dead(
@@ -126,7 +141,10 @@ def test_a_host_that_flapped_and_then_stayed_down_is_reported_as_dead(
 def test_additional_unnamed_failures_are_described() -> None:
     ill = replace(view(2, ill={"web": "HTTP 503"}), more_failing=7)
     incident = Incident(ill.entry.address, member_text.UNNAMED_SERVICE, False, 280.0, NOW.wall - 720, 280.0)
-    for kind, text in (("lost", "7 other services fail on web-2 since"), ("back", "All other services work")):
+    for kind, text in (
+        ("lost", "7 more health checks have been failing on web-2 ("),
+        ("back", "All other health checks are passing"),
+    ):
         context = AlertContext([ill, view(1)], NOW.wall)
         assert compose_alert(PendingAlert(kind, [incident]), context).text.startswith(text)  # type: ignore[arg-type]
 
@@ -167,7 +185,9 @@ def test_a_name_is_short_and_on_one_line(name: str) -> None:
     assert shown.isprintable() and len(shown) <= 40 and not re.search(r"[@<>*`]|://", shown)
 
 
-@pytest.mark.parametrize(("kind", "rest"), [("lost", "fail"), ("again", "fail"), ("back", "work again")])
+@pytest.mark.parametrize(
+    ("kind", "rest"), [("lost", "failing"), ("again", "failing"), ("back", "passing again")]
+)
 @pytest.mark.parametrize("mark", ["x", "ü", "\U0001f600", "\U000e0100", "@"])
 def test_an_alert_fits_all_size_limits_and_counts_what_it_omits(kind: str, rest: str, mark: str) -> None:
     """Discord takes 2,000 characters, and ntfy 4,096 bytes."""
@@ -178,10 +198,10 @@ def test_an_alert_fits_all_size_limits_and_counts_what_it_omits(kind: str, rest:
     more = {"first_sender": view(1).entry.address} if kind == "again" else {}
     text = alert_for([view(2, "timeout"), *lost], kind, **more)
     assert len(text.encode()) <= 2000
-    first, *others = re.split(r"(?<=\.) ", text.removeprefix("Still so after 12 minutes: "))
-    assert first.startswith("web-2 is ")
-    assert next(each for each in others if " on " in each).startswith("all")
-    found = re.search(rf" And (\d+) other services {rest}\.", text)
+    first, *others = re.split(r"(?<=\.) ", text.removeprefix("Unresolved after 12 minutes: "))
+    assert first.startswith("web-2 is back up" if kind == "back" else "web-2 (role web, 10.0.0.2:5001) has")
+    assert next(each for each in others if " on " in each).startswith("Health check all")
+    found = re.search(rf" (\d+) more health checks are {rest}\.", text)
     assert found is not None
     sent = [service for service in services if f"{escape_for_chat(service)} " in text]
     assert len(sent) + int(found[1]) == len(services)
@@ -199,6 +219,58 @@ def test_the_backlog_of_an_unreachable_receiver_fits_into_one_alert(mark: str) -
     ]
     context = AlertContext([view(1)], NOW.wall, dead)
     text = compose_alert(PendingAlert("lost", incidents), context).text
-    found = re.search(r"And (\d+) other machines\. 1 of 40 with role web still works\.", text)
+    found = re.search(r"(\d+) more hosts are affected\. Still healthy: web 1/40\.", text)
     assert len(text.encode()) <= 2000 and text.startswith("1-") and found is not None
-    assert text.count(" is dead since ") + int(found[1]) == len(dead)
+    assert text.count(" has been down since ") + int(found[1]) == len(dead)
+
+
+def listed_hosts(text: str) -> list[str]:
+    """Return the host names that an alert mentions, in order."""
+    return re.findall(r"web-\d+", text)
+
+
+@pytest.mark.parametrize("numbers", [(2, 7), (5, 6, 7, 8), (5, 6, 7, 8, 12), range(3, 13)])
+def test_an_alert_about_a_few_hosts_names_all_of_them(numbers: Sequence[int]) -> None:
+    alerts = [
+        alert_for([view(number, "timeout") for number in numbers]),
+        alert_for([view(number, "refused") for number in numbers]),
+        alert_for([replace(view(number, "timeout"), unsteady_s=30.0) for number in numbers]),
+        alert_for([view(number, ill={"db": "HTTP 503"}) for number in numbers]),
+        alert_for([view(number, "timeout") for number in numbers], "again"),
+        alert_for([view(number) for number in numbers], "back"),
+        alert_for([view(number, ill={"db": ""}) for number in numbers], "back"),
+    ]
+    for text in alerts:
+        assert listed_hosts(text) == [f"web-{number}" for number in numbers], text
+
+
+def test_an_alert_about_many_hosts_names_ten_and_counts_the_rest() -> None:
+    text = alert_for([view(number, ill={"db": "slow"}) for number in range(1, 13)])
+    assert len(listed_hosts(text)) == 10 and "web-9, web-10 and 2 more (slow)." in text
+
+
+@pytest.mark.parametrize("why", ["timeout", "refused", ""])
+@pytest.mark.parametrize("is_minority", [False, True])
+def test_long_names_shorten_the_list_of_hosts_to_fit_the_size_limit(why: str, is_minority: bool) -> None:
+    long = "\U0001f600" * 60
+    hosts = [
+        replace(
+            view(1, why if number < 30 else "", {} if why else {long: long}, name=f"{long}{number}"),
+            address=f"10.0.0.{number + 1}:5001",
+            tags={"role": f"{long}{number % (3 if number >= 30 else 6)}", "rack": f"{long}{number // 4}"},
+        )
+        for number in range(40)
+    ]
+    incidents = [
+        Incident(each.entry.address, "" if why else long, False, 0.0, NOW.wall, 0.0) for each in hosts[:30]
+    ]
+    alert = PendingAlert(
+        "again",
+        incidents,
+        is_minority=is_minority,
+        first_sender=hosts[-1].entry.address,
+        suppressed={each.entry.address: 1 for each in hosts},
+    )
+    dead = [each for each in hosts if each.tombstone_status]
+    text = compose_alert(alert, AlertContext(hosts[len(dead) :], NOW.wall, dead)).text
+    assert len(text.encode()) <= 2000 and " and 28 more" in text

@@ -268,7 +268,7 @@ def test_a_host_with_many_members_starves_nobody(
     [
         ("", "", "a name has 1 to 64 letters, digits, or . _ : -"),
         ("two words", "", "two words: a name has"),
-        ("a", "é" * 257, "the text has 514 bytes; at most 512 fit"),
+        ("a", "é" * 257, "the text is 514 bytes; the limit is 512"),
     ],
 )
 def test_invalid_messages_raise_a_clear_error(name: str, text: str, problem: str) -> None:
@@ -289,7 +289,7 @@ def test_too_many_events_are_refused_where_they_are_sent() -> None:
     world = NodeHarness()
     for _ in range(100):
         world.node.send_event("a", "", {}, world.now)
-    with pytest.raises(ValueError, match="others take no more than 100 events in 120 s"):
+    with pytest.raises(ValueError, match="members accept at most 100 events in 120 s"):
         world.node.send_event("a", "", {}, world.now)
     world.mono += 200
     world.node.messages.expire(world.now)
@@ -373,7 +373,7 @@ def test_internal_events_reach_only_alert_senders_and_no_user() -> None:
         assert events_of_type(out, ev.AlertNoticeReceived) == [
             ev.AlertNoticeReceived(A, "gossipd:lost", "x")
         ] * len(urls)
-    with pytest.raises(ValueError, match="for gossipd itself"):
+    with pytest.raises(ValueError, match="reserved for gossipd"):
         there.node.send_event("gossipd:lost", "x", {}, there.now)
 
 

@@ -144,9 +144,9 @@ def test_a_seed_that_is_not_admitted_has_failed_unless_it_listed_others() -> Non
     assert join_events(world.reply(A)) == [JoinFailed(str(A), "no_own_entry")]
     assert join_events(world.reply(B, world.entry(D))) == []
     ahead = world.entry(C, age_s=-600)
-    late = "its own entry is refused: future"
+    late = "its own entry was rejected: future"
     assert join_events(world.reply(C, ahead)) == [JoinFailed(str(C), "no_own_entry", late)]
-    behind = "its clock is ahead of this one"
+    behind = "its clock is ahead of this node's"
     assert join_events(world.reply(D, world.record(D, age_s=-600))) == [
         JoinFailed(str(D), "no_own_entry", behind)
     ]

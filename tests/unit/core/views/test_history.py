@@ -32,7 +32,7 @@ def test_death_and_rejoin_are_logged_with_cause_and_duration() -> None:
     history.handle_event(ev.MemberBlacklisted(A, "refused", 1.0), BEGAN + 1)
     history.handle_event(ev.MemberRejoined(A, 0, 190.0), BEGAN + 191)
     assert format_entries(history) == [
-        "web-1 is dead: it refuses connections",
+        "web-1 is down: connection refused",
         "web-1 is back after 3 minutes",
     ]
     assert history.healthy_since(A) == BEGAN + 191
@@ -42,7 +42,7 @@ def test_an_address_that_never_was_a_member_does_not_die() -> None:
     history, _ = make_history(was_member=lambda member: member == A)
     for member in (B, A):
         history.handle_event(ev.MemberBlacklisted(member, "refused", 1.0), BEGAN)
-    assert format_entries(history) == ["web-1 is dead: it refuses connections"]
+    assert format_entries(history) == ["web-1 is down: connection refused"]
     history.handle_event(ev.MemberRejoined(B, 0, 9.0), BEGAN + 9)
     assert format_entries(history)[1:] == [f"{B} joined"]
 
@@ -52,7 +52,7 @@ def test_a_drained_hosts_death_is_logged_as_a_leave() -> None:
     records[A].health_failure = SimpleNamespace(drained="new disk")
     history.handle_event(ev.MemberBlacklisted(A, "timeout", 1.0), BEGAN)
     history.handle_event(ev.MemberRejoined(A, 0, 700.0), BEGAN + 700)
-    assert format_entries(history) == ["web-1 restarted, away for 11 minutes"]
+    assert format_entries(history) == ["web-1 restarted (down for 11 minutes)"]
 
 
 def test_health_changes_are_logged() -> None:
@@ -62,9 +62,9 @@ def test_health_changes_are_logged() -> None:
     history.handle_event(ev.MemberUnhealthy(A, "", 1, drained="new disk"), BEGAN)
     history.handle_event(ev.MemberHealthy(A, 700.0), BEGAN + 700)
     assert format_entries(history) == [
-        "web-1 says that web fails: HTTP 502",
+        "web-1 is failing health check web (HTTP 502)",
         "web-1 is drained: new disk",
-        "web-1 is well again after 11 minutes",
+        "web-1 is healthy again after 11 minutes",
     ]
 
 
@@ -101,7 +101,7 @@ def test_restarts_are_detected_with_and_without_a_leave() -> None:
     history.handle_event(ev.EntryRefreshed(A, 0, 1_000_100, "first-hand"), BEGAN + 100)
     history.handle_event(ev.MemberBlacklisted(A, "left", 1.0), BEGAN + 200)
     history.handle_event(ev.MemberRejoined(A, 0, 24.0), BEGAN + 224)
-    assert format_entries(history) == ["web-1 restarted", "web-1 restarted, away for 20 seconds"]
+    assert format_entries(history) == ["web-1 restarted", "web-1 restarted (down for 20 seconds)"]
 
 
 def test_changes_of_a_record_are_described_in_plain_language() -> None:
@@ -109,7 +109,7 @@ def test_changes_of_a_record_are_described_in_plain_language() -> None:
     for change in (("web-1", {"rack": "a"}, "old", {"rack": "a"}), ("web-1", {}, "web-1", {"rack": "a"})):
         name, tags, *before = change
         history.handle_event(ev.MemberDescribed(A, name, tags, "first-hand", *before), BEGAN)
-    assert format_entries(history) == ["web-1 is called web-1, before old", "web-1 has no rack any more"]
+    assert format_entries(history) == ["web-1 changed name from old to web-1", "web-1 unset rack"]
 
 
 def test_only_the_last_of_many_states_is_kept_and_nothing_for_longer_than_a_day() -> None:
@@ -117,9 +117,9 @@ def test_only_the_last_of_many_states_is_kept_and_nothing_for_longer_than_a_day(
     history.handle_event(ev.MemberBlacklisted(B, "timeout", 1.0), BEGAN)
     for state in range(9):
         history.handle_event(ev.StateChanged(A, state, state + 1, 1, "first-hand"), BEGAN + 5)
-    assert format_entries(history)[1:] == ["web-1 has state 9, before 8"]
+    assert format_entries(history)[1:] == ["web-1 changed state from 8 to 9"]
     history.handle_event(ev.UserEventReceived(A, "deploy", "2\n4"), BEGAN + DAY_S + 1)
-    assert format_entries(history) == ["web-1 has state 9, before 8", "web-1 sent the event deploy 2\\n4"]
+    assert format_entries(history) == ["web-1 changed state from 8 to 9", "web-1 sent the event deploy 2\\n4"]
 
 
 def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
@@ -130,7 +130,7 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
         history.handle_event(ev.MemberUnreachable(member, B), BEGAN)
         for number in range(MAX_HISTORY_ENTRIES):
             history.handle_event(ev.UserEventReceived(member, "deploy", str(number)), BEGAN)
-    assert format_entries(history)[0] == f"{B} is dead: it doesn't answer"
+    assert format_entries(history)[0] == f"{B} is down: no response"
     for member in loud:
         first, *_, last = history.entries_for(member)
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
@@ -179,7 +179,7 @@ NEAR = [MemberView(f"10.9.{number}.1:1", 0, 1, 0) for number in range(3)]
 def test_hosts_lost_together_share_a_failure_domain(gone: list[MemberView], places: set[str]) -> None:
     found = outage.detect_outages([*ALIVE, *NEAR], gone, BEGAN)
     notes = {how.note for how in outage.infer_conditions(found).values()}
-    assert notes == {f"doesn't answer, as all of {place}" for place in places}
+    assert notes == {f"no response from all of {place}" for place in places}
 
 
 def test_a_node_that_lost_half_the_cluster_suspects_a_partition() -> None:

@@ -98,7 +98,7 @@ def test_an_ipv6_address_not_in_its_rfc_5952_form_is_refused(text: str) -> None:
     "host", ["0.0.0.0", "0.1.2.3", "224.0.0.1", "239.255.255.255", "255.255.255.255", "[::]", "[ff02::1]"]
 )
 def test_unspecified_multicast_and_broadcast_addresses_are_refused(host: str) -> None:
-    with pytest.raises(AddressError, match="nobody can gossip"):
+    with pytest.raises(AddressError, match="cannot gossip"):
         Address.parse(f"{host}:5001")
 
 

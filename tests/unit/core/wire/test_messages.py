@@ -88,11 +88,11 @@ def test_a_reply_without_a_header_has_no_cluster() -> None:
 def test_a_cluster_mismatch_is_described() -> None:
     assert (
         describe_cluster_mismatch("", "prod")
-        == "is of no cluster, this node of prod; node.cluster must match"
+        == "is in an unnamed cluster, but this node is in prod; node.cluster must match"
     )
     assert (
         describe_cluster_mismatch("test", "")
-        == "is of cluster test, this node of none; node.cluster must match"
+        == "is in cluster test, but this node is in an unnamed cluster; node.cluster must match"
     )
 
 
