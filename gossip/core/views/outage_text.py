@@ -90,11 +90,11 @@ def _format_check_subject(outage: Outage, escape: Escaper) -> str:
 
 
 def format_host_list(outage: Outage, escape: Escaper = printable) -> str:
-    """List the affected hosts, and any failure domains that contain only some of them."""
+    """List the affected hosts, and up to two failure domains that contain only some of them."""
     names = list_names([format_host_name(view, escape, outage.ambiguous_names) for view in outage.hosts])
     if outage.failure_domain or not outage.failure_domains or outage.service:
         return names
-    domains = list_names([*map(escape, outage.failure_domains)], _MAX_LIST_BYTES // 2)
+    domains = " and ".join([*map(escape, outage.failure_domains)][:2])
     return f"{names} (including all of {domains})"
 
 

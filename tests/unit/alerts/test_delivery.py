@@ -209,8 +209,8 @@ def test_a_redirect_to_another_host_drops_the_password(answering: StartServer) -
     [
         ("HTTP/1.1 302 x\nLocation: /login\n\n", "HTTP 302"),
         ("HTTP/1.1 301 x\n\n" * 8, "HTTP 301"),
-        ("HTTP/1.1 301 x\nLocation: http://a..b/\n\n", "it has moved"),
-        ("HTTP/1.1 301 x\nLocation: ftp://h/\n\n", "it has moved"),
+        ("HTTP/1.1 301 x\nLocation: http://a..b/\n\n", "unusable URL"),
+        ("HTTP/1.1 301 x\nLocation: ftp://h/\n\n", "unusable URL"),
         pytest.param(f"HTTP/1.1 301 x\nLocation: /{'a' * 9000}\n\n", "more than 8,192", id="long location"),
         ("HTTP/1.1 429 x\nRetry-After: 200\n\n", "rate limited for 200 s"),
     ],

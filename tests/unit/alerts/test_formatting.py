@@ -69,7 +69,7 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
             [view(number, "timeout") for number in range(5, 13)],
             {"is_minority": True},
             "Rack a has been unable to reach 8 other hosts since 08:00 UTC: "
-            "web-5, web-6, web-7, web-8, web-9, web-10, web-11, web-12.",
+            "web-5, web-6, web-7, web-8, web-9, web-10, web-11, web-12 (including all of rack b and rack c).",
         ),
         (
             [view(number, "timeout") for number in (2, 4, 6, 8, 10, 12)],

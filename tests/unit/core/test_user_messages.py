@@ -381,7 +381,7 @@ def test_user_events_do_not_use_the_internal_quota() -> None:
     here, there, stream = make_pair(notify={"urls": ("exec:true",)})
     for nth in range(user_messages._MAX_PER_SENDER):
         here.receive(stream, event_of(there, "x", str(nth)))
-    with pytest.raises(ValueError, match="others take no more"):
+    with pytest.raises(ValueError, match="rate limit reached"):
         there.node.send_event("x", "", {}, there.now)
     assert events_of_type(here.receive(stream, alert_notice_line(there)), ev.AlertNoticeReceived)
 
