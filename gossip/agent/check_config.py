@@ -119,8 +119,8 @@ def check_settings(settings: Settings, file: str | None = None) -> list[str]:
     ]
     report = [f"OK: a node known as {own}", *changed]
     if is_open_to_all(settings):
-        report.append(f"careful: {describe_open_cluster(settings)}; {adapt_references(SECURE_CLUSTER_HINT)}")
-    return [*report, *(f"careful: {describe_exposed_key(key)}" for key in find_exposed_keys(settings, file))]
+        report.append(f"warning: {describe_open_cluster(settings)}; {adapt_references(SECURE_CLUSTER_HINT)}")
+    return [*report, *(f"warning: {describe_exposed_key(key)}" for key in find_exposed_keys(settings, file))]
 
 
 def describe_exposed_key(key: KeyExposed) -> str:

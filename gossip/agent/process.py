@@ -177,7 +177,7 @@ def _warn_about_security(first: Daemon, settings: Settings, log: NodeLog, file: 
         if event is not None:
             log.emit(event)
         if not logs_to_stdio(settings.log):
-            print_error(f"careful: {text}")
+            print_error(f"warning: {text}")
     first.register(Feature(on_reload=partial(_log_exposed_keys, log, file)))
 
 

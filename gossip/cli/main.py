@@ -290,7 +290,7 @@ def _run_node(args: argparse.Namespace) -> int:
     from gossip.config.lint import find_setting_warnings
 
     settings, reload_settings = _load_node_settings(args)
-    warnings = [f"careful: {warning}" for warning in find_setting_warnings(settings)]
+    warnings = [f"warning: {warning}" for warning in find_setting_warnings(settings)]
     if args.check_config:
         from gossip.agent.check_config import check_settings
 
@@ -342,8 +342,8 @@ def _run_demo(argv: Sequence[str]) -> int:
     add("--liars", type=int, default=0, metavar="N", help="the number of malicious nodes (default 0)")
     add("--attack", metavar="NAME", help="their attack (default forge); see `help adversary` in the shell")
     add("--listen", metavar="ADDR", help="the address of node 1; the other nodes use the following ports")
-    every = "change the state of a random node every S seconds; 0 is never (default 10)"
-    add("--change-every-s", type=float, default=10.0, metavar="S", help=every)
+    every = "change a random node's state every S seconds; 0 is never (default: 10 while the ring is open)"
+    add("--change-every-s", type=float, metavar="S", help=every)
     add("--log-file", metavar="PATH", help=_LOG_FILE_HELP)
     _add_common_options(parser)
     args = parser.parse_args(argv)
@@ -353,7 +353,7 @@ def _run_demo(argv: Sequence[str]) -> int:
         parser.error(
             f"--liars must be from 0 to {args.nodes - 1}, because node 1 is honest; found {args.liars}"
         )
-    if not 0 <= args.change_every_s < float("inf"):
+    if not 0 <= (args.change_every_s or 0) < float("inf"):
         parser.error(f"--change-every-s must be 0 or more seconds; found {args.change_every_s}")
     options = _settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):

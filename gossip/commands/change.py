@@ -163,7 +163,7 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
         tags = node.set_tags(changes)
     text_line = as_text.format_tags(tags) or "this node has no tags; tags role=db sets one"
     result = _change_result(json, text_line, {"tags": dict(tags)}, unsaved=node.save() if args else "")
-    warnings = [f"careful: {typo}" for typo in map(find_tag_typo, args) if typo and not json]
+    warnings = [f"warning: {typo}" for typo in map(find_tag_typo, args) if typo and not json]
     return replace(result, lines=(*result.lines, *warnings))
 
 

@@ -58,7 +58,7 @@ def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandRes
     )
     if json or not change.changed:
         return result
-    warnings = [f"careful: {warning}" for warning in find_setting_warnings(node.config.current)]
+    warnings = [f"warning: {warning}" for warning in find_setting_warnings(node.config.current)]
     return replace(result, lines=(*result.lines, *warnings))
 
 

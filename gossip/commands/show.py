@@ -196,7 +196,9 @@ def _history(node: NodeApi, args: list[str], *, all: bool = False, json: bool = 
     for text in map(normalize_text, args):
         named = {view.entry.address for view in _select_members(everyone, text)}
         entries = [
-            each for each in entries if each.member in named or text in member_text.format_history_entry(each)
+            each
+            for each in entries
+            if each.member in named or text == each.kind or text in member_text.format_history_entry(each)
         ]
     if json:
         rows = [

@@ -194,12 +194,6 @@ def _choose_free_ports(settings: Settings, nodes: int) -> list[tuple[str, str]]:
     return chosen
 
 
-def _derive_settings(settings: Settings, nodes: int, liars: int) -> list[Settings]:
-    """Return each node's settings. The nodes have names and tags only in a demo without liars."""
-    node_settings = _build_node_settings(settings, nodes)
-    return node_settings if liars else _assign_names_and_tags(node_settings)
-
-
 def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
     """Return each node's settings: consecutive ports and states, all joining the first node."""
     try:

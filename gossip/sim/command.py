@@ -171,7 +171,7 @@ def _build_parser() -> argparse.ArgumentParser:
         "--trials", metavar="N", type=bounded_int(1, 1_000_000), default=1, help="how many runs, one per seed"
     )
     workers.add_arguments(parser)
-    add("--config", metavar="FILE", help="read settings from FILE, not config/gossipd.toml")
+    add("-c", "--config", metavar="FILE", help="read settings from FILE, not config/gossipd.toml")
     add("--set", metavar="SECTION.KEY=VALUE", action="append", default=[], help="one setting; repeatable")
     add("--json", action="store_true", help="print the summary as one JSON object")
     vary = "run once per value, such as nodes=10,100 or streams.dialled=0,4"

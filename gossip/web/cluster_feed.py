@@ -144,7 +144,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             tags=view.tags,
             state=view.entry.state,
             health=condition.label,
-            health_text=condition.label,
+            health_text=member_text.format_label(condition.label),
             rank=member_text.LABELS_BY_SEVERITY.index(condition.label),
             is_unhealthy=condition.label in member_text.PROBLEM_LABELS,
             since=None if since is None else round(since),

@@ -141,7 +141,7 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHos
     assert "only gossipd and root" in machine.run(f"{as_user} gossipd call state 7", status=1)
     attached = machine.run(f"{as_user} /usr/lib/gossipd/bin/python -", text=ATTACH)
     assert attached == "['web-1']\nrefused\nrefused\n"
-    assert "to mend" not in machine.run("gossipd doctor")
+    assert "to fix" not in machine.run("gossipd doctor")
     machine.run("sed -i 's/web-1/web-2/' /etc/gossipd/gossipd.toml; systemctl reload gossipd")
     wait_until(lambda: "web-2" in machine.run("gossipd call members"), "the settings aren't taken")
     machine.run("echo '[nonsense]' >>/etc/gossipd/gossipd.toml")

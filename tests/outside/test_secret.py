@@ -30,7 +30,7 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         two.switch_on()
         two.run("cp /etc/gossipd/gossipd.toml . && echo '[nonsense]' >>/etc/gossipd/gossipd.toml")
         assert f"step 1 of 3 is missing on root@{two.ip}." in site.run_as_operator(replace, status=1)
-        assert "half replaced: this node accepts 1 (" in one.run("gossipd doctor", status=1)
+        assert "key rotation is unfinished: this node accepts 1 (" in one.run("gossipd doctor", status=1)
         two.run("cp gossipd.toml /etc/gossipd/")
         two.cut_power()
         assert f"step 1 of 3 is missing on root@{two.ip}." in site.run_as_operator(replace, status=1)

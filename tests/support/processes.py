@@ -117,7 +117,7 @@ class Process:
     def ask(self, command: str) -> list[str]:
         """Run a command that needs no waiting and return its lines."""
         before = len(self.stdout)
-        end = f"no such command: xyzzy{before}; help lists all\n"
+        end = f"no such command: xyzzy{before}; help lists all"
         self.type(f"{command}\nxyzzy{before}\n".encode())
         wait_until(lambda: end in self.stdout, lambda: f"{command}: {self.stdout[before:]}")
         return self.stdout[before:].partition(end)[0].splitlines()

@@ -33,7 +33,7 @@ PAST, FUTURE = NOW - timedelta(days=30), NOW + timedelta(days=30)
 LIMITS = PullSettings(pull_timeout_s=5.0)
 
 # By TLS reason: the options that issue a certificate rejected for it, and a pattern for the error message.
-CLOCK_PATTERN = r"; this clock says \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
+CLOCK_PATTERN = r"; the local time is \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 SUBJECT_PATTERN = r"the certificate of CN=n2,.*, issued by .*O=Ours,"
 INVALID_CERTIFICATES: dict[str, tuple[dict[str, Any], str]] = {
     "tls_wrong_ca": (
@@ -46,7 +46,7 @@ INVALID_CERTIFICATES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "tls_not_yet_valid": (
         {"not_before": FUTURE, "not_after": FUTURE},
-        rf"{SUBJECT_PATTERN} is valid from {FUTURE:%Y-%m-%dT%H:%M:%SZ} on{CLOCK_PATTERN}",
+        rf"{SUBJECT_PATTERN} is not valid until {FUTURE:%Y-%m-%dT%H:%M:%SZ}{CLOCK_PATTERN}",
     ),
 }
 

@@ -269,7 +269,7 @@ def test_unsaved_change_is_reported_at_once_and_saved_later(
     assert node.ask("state 1") == [f"{node.address} --> 1"]
     with trouble(data) as reason:
         why = f"{data / f'{HOST}_{port}.json'}: {reason}"
-        careful = f"careful: a restart undoes this, until it can be saved: {why}"
+        warning = f"warning: this change is not saved yet, so a restart would undo it: {why}"
         for line in (
             "state 4",
             "5",
@@ -280,11 +280,14 @@ def test_unsaved_change_is_reported_at_once_and_saved_later(
             "unblock 10.0.0.1:1",
         ):
             outcome = _asked(node, line)
-            assert (outcome["lines"][1:], outcome["unsaved"]) == ([careful], why), line
+            assert (outcome["lines"][1:], outcome["unsaved"]) == ([warning], why), line
         assert json.loads(_asked(node, "tags a=c --json")["lines"][0]) == {"tags": {"a": "c"}, "unsaved": why}
         for line in ("state", "tags", "event deploy"):
             assert "unsaved" not in _asked(node, line), "it changes nothing that is kept"
-        assert _asked(node, "status")["lines"][1] == f"a restart undoes changes, as none can be saved: {why}"
+        assert (
+            _asked(node, "status")["lines"][1]
+            == f"changes can't be saved, so a restart would undo them: {why}"
+        )
         assert json.loads(_asked(node, "status --json")["lines"][0])["unsaved"] == why
         found = subprocess.run(
             [*GOSSIPD, "doctor", node.address], env=environment(node.home), capture_output=True

@@ -227,7 +227,7 @@ def test_plus_reports_its_result(node: Node) -> None:
     node.wait_stdout(f"{nobody} failed: refused; it is blacklisted\n")
     node.wait_event("member_blacklisted", member=nobody)  # the log is written a moment later
     assert node.ask("+nonsense") == [
-        "no known node is called nonsense: expected ip:port, such as 127.0.0.1:5001"
+        "no known node is named nonsense: expected ip:port, such as 127.0.0.1:5001"
     ]
 
 

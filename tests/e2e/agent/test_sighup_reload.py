@@ -57,7 +57,7 @@ def test_truncated_file_does_not_open_the_cluster(saved: bytes, file: Path) -> N
     """An empty file means all defaults, such as an empty `gossip.allow`. Only a start may accept that."""
     _, reread = load_reloadable_settings(str(file), [], {})
     file.write_bytes(saved)
-    with pytest.raises(ConfigError, match=r"my\.toml: is empty, as after a failed save"):
+    with pytest.raises(ConfigError, match=r"my\.toml: is empty, possibly after a failed save"):
         reread()
     assert load_reloadable_settings(str(file), [], {})[0] == Settings()
     file.write_text("# nothing\n")

@@ -57,9 +57,11 @@ def test_prints_ok_and_the_non_default_settings(capsys: Capture, tmp_path: Path)
 def test_warns_if_anybody_can_join_and_explains_how_to_secure_the_node(tmp_path: Path) -> None:
     alone = ("node.listen=10.0.0.7:5001",)
     followed = (*alone, "dns.listen=:5301")
-    warning = "careful: anybody who can reach this node can become a member"
-    assert checked(*alone)[-1].startswith(f"{warning}; close it with a secret: ")
-    assert checked(*followed)[-1].startswith(f"{warning}, and other programs hear of it by dns.listen; ")
+    warning = "warning: anyone who can reach this node can become a member"
+    assert checked(*alone)[-1].startswith(f"{warning}; run `")
+    assert checked(*followed)[-1].startswith(
+        f"{warning}, and be published to other programs through dns.listen; "
+    )
     (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
     assert checked(*alone, f"tls.secret={tmp_path}/secret")[-1] == "tls.mode = require"
     assert checked(*followed, 'gossip.allow=["10.0.0.0/24"]')[-1] == "dns.listen = :5301"
@@ -84,7 +86,7 @@ def test_a_name_and_tags_are_given_as_options(capsys: Capture) -> None:
         (["--set", "tls.mode=require"], 'tls.cert = "": expected the path of a PEM file'),
         (
             ["--set", "log.file=/missing/x"],
-            'log.file = "/missing/x": cannot be opened (its folder is missing)',
+            'log.file = "/missing/x": cannot be opened (its directory does not exist)',
         ),
     ],
 )
@@ -110,13 +112,13 @@ def test_files_and_directories_must_be_usable(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("")
     spool = "log.sinks=https://h/x#authorization=/missing"
-    assert "is a folder; expected a file" in problem(f"log.sinks=file:{tmp_path}")
-    assert "its folder is missing" in problem(f"log.sinks=file:{tmp_path}/a/b")
-    assert f"({file} is not a folder)" in problem(f"node.data_dir={file}/a/b")
-    assert "(it is not a folder)" in problem(f"log.spool_dir={file}", "log.sinks=tcp://h:1")
+    assert "is a directory; expected a file" in problem(f"log.sinks=file:{tmp_path}")
+    assert "its directory does not exist" in problem(f"log.sinks=file:{tmp_path}/a/b")
+    assert f"({file} is not a directory)" in problem(f"node.data_dir={file}/a/b")
+    assert "(it is not a directory)" in problem(f"log.spool_dir={file}", "log.sinks=tcp://h:1")
     assert "option authorization" in problem(spool, f"log.spool_dir={tmp_path}")
     assert "is not a socket" in problem(f"control.socket={file}")
-    assert "its folder is missing" in problem(f"control.socket={tmp_path}/a/b")
+    assert "its directory does not exist" in problem(f"control.socket={tmp_path}/a/b")
     assert "Could not determine home" in problem("node.data_dir=~nobody-of-this-name/x")
     assert files_in(tmp_path) == ["file"]
     fine = [f"log.file={file}", f"node.data_dir={tmp_path}", f"control.socket={tmp_path}/s"]
@@ -147,10 +149,10 @@ def test_an_alert_receiver_needs_its_program_and_its_arguments_are_redacted(tmp_
 
 
 def test_unwritable_paths_are_reported() -> None:
-    assert "(this user may not write in /proc/self)" in problem("node.data_dir=/proc/self/a/b")
-    assert "(this user may not write in it)" in problem("log.spool_dir=/proc/self", "log.sinks=tcp://h:1")
-    assert "(this user may not write in its folder)" in problem("log.file=/proc/self/x")
-    assert "(this user may not write in its folder)" in problem("control.socket=/proc/self/x")
+    assert "(this user cannot write to /proc/self)" in problem("node.data_dir=/proc/self/a/b")
+    assert "(this user cannot write to it)" in problem("log.spool_dir=/proc/self", "log.sinks=tcp://h:1")
+    assert "(this user cannot write to its directory)" in problem("log.file=/proc/self/x")
+    assert "(this user cannot write to its directory)" in problem("control.socket=/proc/self/x")
 
 
 @pytest.mark.parametrize(

@@ -228,7 +228,7 @@ def test_a_port_in_use_is_a_one_line_error(tmp_path: Path, demo: bool) -> None:
         ended = _run(tmp_path, *args, "--listen", f"{HOST}:{ports[0]}", "--log-file", "/dev/null")
     assert ended.stderr == (
         f"gossipd: {HOST}:{taken}: the port is in use; "
-        "stop what listens there, or choose another with --listen\n"
+        "stop the process using it, or choose another with --listen\n"
     )
     assert (ended.returncode, ended.stdout) == (1, "")
 
@@ -236,7 +236,7 @@ def test_a_port_in_use_is_a_one_line_error(tmp_path: Path, demo: bool) -> None:
 def test_an_address_of_another_host_is_a_one_line_error(tmp_path: Path) -> None:
     ended = _run(tmp_path, "--listen", "192.0.2.1:5001")
     assert ended.stderr == (
-        "gossipd: 192.0.2.1:5001: this machine has no such address; choose one of its own with --listen\n"
+        "gossipd: 192.0.2.1:5001: this host has no such address; choose a local address with --listen\n"
     )
     assert (ended.returncode, ended.stdout) == (1, "")
 

@@ -213,7 +213,7 @@ def test_a_failed_join_logs_a_warning_and_continues(caplog: pytest.LogCaptureFix
         assert len(alone.members()) == 1
     warnings = [message for message in caplog.messages if "is continuing without peers" in message]
     assert len(warnings) == 1 and warnings[0].startswith(
-        f"{alone.address} is continuing without peers: it knows no other member"
+        f"{alone.address} is continuing without peers: the node knows no other member"
     )
 
 

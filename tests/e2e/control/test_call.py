@@ -373,7 +373,7 @@ def test_attached_shell_behaves_like_the_local_shell(
     peer = f"127.0.0.1:{free_ports(1)[0]}"
     shell.type(f"join {peer}\r")
     shell.wait_line(re.escape(f"{peer} failed: refused; it is blacklisted"))
-    other.wait_line(rf".* {re.escape(peer)} can't be joined: it refuses connections; next retry in \d+s")
+    other.wait_line(rf".* {re.escape(peer)} can't be joined: connection refused; next retry in \d+s")
     assert not any(f" {peer} can't be joined" in line for line in shell.seen)
     shell.type(f"unblock {peer[:3]}\t\r")
     shell.wait_line(re.escape(f"{peer} is off the blacklist"))
@@ -386,7 +386,7 @@ def test_attached_shell_behaves_like_the_local_shell(
     wait_until(lambda: silent.connection_count > 0, "a call")
     shell.type(CTRL_C)
     shell.wait_line(r"(\^C)?interrupted")
-    other.wait_line(".*" + re.escape(f" {silent.address} can't be joined: it doesn't answer") + ".*")
+    other.wait_line(".*" + re.escape(f" {silent.address} can't be joined: no response") + ".*")
     shell.type("quit\r")
     assert shell.wait_exit() == 0
     assert shell.seen.count(f"{node.address} keeps running; use stop to shut it down") == 1

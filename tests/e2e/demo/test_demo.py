@@ -136,7 +136,7 @@ def test_a_demo_catches_its_liar(terminal: Open) -> None:
     demo = Demo(terminal, "--liars", "1", "--attack", "garbage", "--change-every-s", "0")
     own, liar, shell = demo.addresses[0], demo.addresses[-1], demo.terminal
     assert f"liars (attacking once the cluster has formed): {liar}" in shell.seen
-    shell.wait_line(AT + rf"{liar} has joined, its state is \d")
+    shell.wait_line(AT + rf"{liar} has joined with state \d")
     for strike in (1, 2, 3):
         shell.wait_line(AT + rf"{liar} misbehaved: rejected_lines \(strike {strike}\)")
     shell.wait_line(AT + rf"{liar} is blacklisted: misbehaving; next retry in \d+s")
@@ -149,7 +149,7 @@ def test_the_monitor_reports_false_entries_and_caught_liars(terminal: Open) -> N
     demo = Demo(terminal, "--liars", "2", "--change-every-s", "0")  # forge is how they lie by default
     shell, liars = demo.terminal, demo.addresses[-2:]
     assert f"liars (attacking once the cluster has formed): {', '.join(liars)}" in shell.seen
-    assert "attack: forge: give others wrong digits that just beat their own" in shell.seen
+    assert "attack: forge: forge states just newer than the real ones" in shell.seen
     one, two = (rf"{liar} by [123] of 3" for liar in liars)
     shell.wait_line(AT + rf"({'|'.join(liars)}) has a false entry for this node, state \d; refuted")
     shell.wait_line(AT + rf"cluster: 6 of 6 member states are correct; caught lying: {one}, {two}")
@@ -175,7 +175,7 @@ def test_a_demo_of_hearsay_shows_the_lies_that_are_believed(terminal: Open) -> N
     demo = Demo(terminal, "--liars", "1", "--attack", "freeze", *hearsay)
     *_, liar = demo.addresses
     shell = demo.terminal
-    shell.wait_line(AT + rf"\S+ --> \d, says {liar}")
+    shell.wait_line(AT + rf"\S+ --> \d, reported by {liar}")
     honest = "|".join(demo.addresses[:-1])
     false = rf"({honest}) believes ({honest}) --> \d"
     shell.wait_line(
@@ -264,7 +264,7 @@ def test_a_first_node_tells_how_to_join_a_second_and_that_works(terminal: Open) 
     other = terminal(*command)
     other.wait_line(f"joining {first}")
     other.wait_line(_toolbar(second, state=0, members=2))
-    shell.wait_line(AT + f"{second} has joined, its state is 0")
+    shell.wait_line(AT + f"{second} has joined with state 0")
     shell.type("members\r")
     shell.wait_line(rf"{second}  0 +ok")
     other.type("8\r")
@@ -279,7 +279,9 @@ def test_the_command_for_a_second_node_names_the_cluster(terminal: Open) -> None
     assert re.search(rf"--join {first} --set node.cluster=prod", "".join(shell.seen))
 
     other = terminal(*GOSSIPD, "--listen", second, "--join", first, *QUICK)
-    other.wait_line(AT + rf"{first} is of cluster prod, this node of none; node\.cluster must match")
+    other.wait_line(
+        AT + rf"{first} is in cluster prod, but this node is in an unnamed cluster; node\.cluster must match"
+    )
 
 
 def test_a_node_that_cannot_join_reports_the_reason_and_its_recovery(terminal: Open) -> None:
@@ -288,7 +290,7 @@ def test_a_node_that_cannot_join_reports_the_reason_and_its_recovery(terminal: O
     shell.wait_line(AT + rf"can't join {second}: refused; trying again")
     shell.wait_line(AT + r"can't join nobody\.invalid:1: .+")
     terminal(*GOSSIPD, "--listen", second, *QUICK)
-    shell.wait_line(AT + rf"{second} answers now")
+    shell.wait_line(AT + rf"{second} is responding now")
     assert sum(f"can't join {second}" in line for line in shell.seen) == 1
 
 
@@ -386,7 +388,7 @@ def test_a_node_in_the_background_has_no_shell_but_tells_how_to_open_one(termina
     shell = terminal("bash", "--norc", "-i")
     shell.type(f"{shlex.join([*GOSSIPD, '--listen', address])} &\r")
     shell.wait_line(rf".*gossipd listens on {address}, state 0")
-    printed = shell.wait_line(r"its shell:  (\S.*)")[1]
+    printed = shell.wait_line(r"open its shell with:  (\S.*)")[1]
     assert shlex.split(printed)[1:] == [*GOSSIPD[1:], "attach", address]
     shell.type(f"{shlex.join([*GOSSIPD, 'call', 'state', '--socket', address])}\r")
     shell.wait_line(f"{address} --> 0")  # the terminal has not stopped it

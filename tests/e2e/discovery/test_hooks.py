@@ -49,7 +49,7 @@ def test_events_reach_all_nodes_and_all_answer_queries(spawn: Spawn, tmp_path: P
         node.wait_event("hook_finished", 2, on="member-join")
 
     for sender in (nodes[1].address, f"127.0.0.1:{free_ports(1)[0]}"):
-        with pytest.raises(QueryError, match="it refused the question"):
+        with pytest.raises(QueryError, match="it refused the query"):
             send_query(Address.parse(nodes[0].address), forged_query(sender, nodes[0].address), 20.0, None)
 
     assert nodes[0].ask("event deploy v 42") == ["sent deploy to all members"]

@@ -1,4 +1,4 @@
-"""The certificates that docs/TLS.md creates are accepted by other TLS implementations too."""
+"""The certificates that docs/SECURITY.md creates are accepted by other TLS implementations too."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.tls import HOST, stdlib_context
 @needs("openssl")
 def test_certificates_pass_strict_verification(tmp_path: Path) -> None:
     """Python 3.13 is strict by default, and older versions are on request."""
-    making = part("docs/TLS.md", "A CA and certificates").partition("Name the files")[0]
+    making = part("docs/SECURITY.md", "A CA and certificates").partition("Name the files")[0]
     typed = re.findall(r"^    \$ (.*)", making.replace("\\\n", " "), re.MULTILINE)
     subprocess.run(["sh", "-ec", "\n".join(typed)], cwd=tmp_path, capture_output=True, check=True)
     files = {

@@ -52,7 +52,7 @@ def have_pulled(clients: Sequence[HeadlessNode], peers: Sequence[HeadlessNode], 
 
 
 def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(tmp_path: Path) -> None:
-    """By the book (docs/OPERATIONS.md), and with the default thresholds of blacklisting.
+    """By the book (docs/SECURITY.md), and with the default thresholds of blacklisting.
 
     Five failed pulls in a row take one and a half rounds at the least, so a restart has to be shorter. Rounds
     are long here, so that it is on a busy machine, too.

@@ -159,7 +159,7 @@ def _resizes_and_watches(user: TerminalUser, peer: Node) -> None:
     user.wait_for_row(16, r"^1 to 1 of 1 \| by state \| filter =2$")
     screen.type(ENTER)
     user.wait_for_row(0, f"^explain {peer.address}$")
-    user.wait_for_row(1, f"^{peer.address} has been well for ")
+    user.wait_for_row(1, f"^{peer.address} has been healthy for ")
     screen.type("qq")
     screen.wait(lambda: screen.prompt() == "")
     screen.resize(ROWS, COLUMNS)
@@ -181,7 +181,7 @@ def _finds_a_liar_and_blocks_it(user: TerminalUser, peer: Node, liar: Node) -> N
     user.run(
         f"explain {bad}",
         rf"{bad} is distrusted\.",
-        r"  .* said something false",
+        r"  .* sent false information",
     )
     user.wait_for_event("own_entry_refuted", peer=bad)
     # Compare its raw table with the truth.

@@ -101,12 +101,12 @@ def test_kill_takes_a_host_down_and_the_alert_comes_when_the_page_says(visitor: 
 
 def test_the_buttons_partition_a_rack_and_fail_a_service(visitor: Visitor) -> None:
     visitor.click("Partition rack b")
-    visitor.reads("#headline", "Rack b is cut off since")
-    visitor.reads("#messages", "Rack b is cut off since .*: 2 of 5 machines")
+    visitor.reads("#headline", "Rack b has been unreachable since")
+    visitor.reads("#messages", "Rack b has been unreachable since .*: [a-z]+-[0-9], [a-z]+-[0-9]")
     visitor.click("heal rack b")
     visitor.reads("#headline", "All 5 hosts are healthy")
     visitor.click("Fail a check on db-2")
-    visitor.reads("#headline", "db fails on db-2 since")
+    visitor.reads("#headline", "Health check db has been failing on db-2 since")
     visitor.reads("#detail", "Refuses connections")
     visitor.click("mend db-2")
     visitor.reads("#headline", "All 5 hosts are healthy")
@@ -117,7 +117,7 @@ def test_the_shell_and_the_page_do_the_same(visitor: Visitor) -> None:
     shell.type("kill lb-1\r")
     shell.wait_line("lb-1 runs the shell and the web UI; kill another host")
     shell.type("kill web-9\r")
-    shell.wait_line(r"no known node is called web-9; did you mean web-\d\?")
+    shell.wait_line(r"no known node is named web-9; did you mean web-\d\?")
     shell.type("fail web-1\r")
     shell.wait_line("web-1 is unhealthy; undo with: mend web-1")
     visitor.click("mend web-1")
@@ -132,7 +132,7 @@ def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
     page = visitor.page
     page.click("text=Ring view")
     visitor.reads("#summary", "5 members")
-    visitor.reads("#news", "machines joined")  # that was before it was opened
+    visitor.reads("#news", "hosts joined")  # that was before it was opened
     page.click("text='Hosts'")
     page.click("text=Lesson: how gossip works")
     visitor.reads("#title", "How does news spread")

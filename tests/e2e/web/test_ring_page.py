@@ -104,7 +104,7 @@ def test_a_node_is_killed_and_revived_from_the_page(demo: Demo) -> None:
     demo.sees("#member-status", "Dead")
     demo.sees("#summary", "3 members · 1 dead")
     demo.terminal.wait_line(r".* web-2 \(.*\) is dead: (?!.*refuse).*")  # the whole host is gone
-    demo.sees("#story", re.compile("dead for"))  # without another click
+    demo.sees("#story", re.compile("down (for|since)"))  # without another click
     demo.page.click("#read")
     demo.sees("#table", "No longer contacted: dead")
     demo.page.click("text=Revive host")
@@ -153,13 +153,13 @@ def test_the_page_reports_a_node_that_does_not_respond(demo: Demo) -> None:
 
 @pytest.fixture
 def nginx(tmp_path: Path) -> Iterator[tuple[int, int]]:
-    """Run one with a password by what docs/PAGE.md says; give its port, and that of its node."""
+    """Run one with a password by what docs/WEB.md says; give its port, and that of its node."""
     program = shutil.which("nginx", path="/usr/sbin:/usr/bin")
     if program is None:
         pytest.skip("needs nginx")
     port, behind = free_ports(2)
     (tmp_path / "users").write_text("me:{PLAIN}secret\n")
-    location = sample("nginx", "PAGE.md").replace("5101", str(behind)).replace("/etc/nginx", str(tmp_path))
+    location = sample("nginx", "WEB.md").replace("5101", str(behind)).replace("/etc/nginx", str(tmp_path))
     kinds = ("client_body", "proxy", "fastcgi", "scgi", "uwsgi")
     temporary = " ".join(f"{kind}_temp_path {tmp_path}/t;" for kind in kinds)
     (tmp_path / "conf").write_text(
@@ -194,11 +194,11 @@ def test_behind_nginx_the_page_updates_live_and_reconnects(
     expect(headline).to_have_text("All 2 hosts are healthy.", timeout=1000 * DEADLINE_S)
     other.kill()
     expect(headline).to_have_text(
-        re.compile("gossipd on web-2 is dead since ..:.. UTC"), timeout=1000 * DEADLINE_S
+        re.compile("gossipd on web-2 has been down since ..:.. UTC"), timeout=1000 * DEADLINE_S
     )
     page.keyboard.press("j")
     page.keyboard.press("Enter")
-    expect(page.locator(".story")).to_contain_text("is dead: it refuses connections")
+    expect(page.locator(".story")).to_contain_text("is down: connection refused")
     context.close()
 
 

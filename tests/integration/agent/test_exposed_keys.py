@@ -31,10 +31,10 @@ def test_world_readable_key_is_reported_with_a_remedy(directory: Path) -> None:
         secret.chmod(mode)
         found = [key.remedy for key in find_exposed_keys(settings)]
         assert found == [f"chmod o-rwx '{secret}'"] * is_exposed
-        careful = [
-            line for line in check_settings(settings) if line.startswith("careful: log.sinks, option auth")
+        warning = [
+            line for line in check_settings(settings) if line.startswith("warning: log.sinks, option auth")
         ]
-        assert len(careful) == is_exposed
+        assert len(warning) == is_exposed
 
 
 def test_world_readable_tls_key_is_reported_even_in_a_private_directory(tmp_path: Path) -> None:

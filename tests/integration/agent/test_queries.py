@@ -113,7 +113,7 @@ class Programs:
         ((QueryReply(1, "0.5"),), ("0.5", "")),
         ((QueryReply(1, problem="it failed"), QueryReply(1, "0.7")), ("0.7", "")),
         ((QueryReply(1, problem="it failed"),), ("", "it failed")),
-        ((QueryReply(1, "é" * MAX_ANSWER_BYTES),), ("", "its answer has 16384 bytes; at most 8192 fit")),
+        ((QueryReply(1, "é" * MAX_ANSWER_BYTES),), ("", "its answer is 16384 bytes; the limit is 8192")),
     ],
 )
 def test_programs_answer_permitted_senders_and_hooks_answer_other_queries(
@@ -148,13 +148,13 @@ def test_retire_removes_the_tombstone_on_nodes_that_trust_the_sender(start: Star
     dead = start(gone, asker)
     nodes[1].daemon.config.change('hooks.accept_from=["127.0.0.0/8"]')
     until(lambda: all(len(node.states()) == 4 for node in (*nodes, dead)), "four members")
-    assert run_command(nodes[0].daemon, f"retire {gone}").lines == (f"{gone} lives: stop it first",)
+    assert run_command(nodes[0].daemon, f"retire {gone}").lines == (f"{gone} is still alive: stop it first",)
     assert run_command(nodes[0].daemon, "retire 127.0.0.99:9").lines == ("no node knows 127.0.0.99:9",)
     dead.vanish()
     until(lambda: all(gone in node.blacklisted() for node in nodes), "its death")
     found = run_command(nodes[0].daemon, f"retire {gone}")
     why = f"still lists it: without a common secret, hooks.accept_from there must have {asker.host}"
-    assert found.lines == (f"2 nodes of 3 forgot {gone}", f"{refuses}: {why}")
+    assert found.lines == (f"2 of 3 nodes forgot {gone}", f"{refuses}: {why}")
     assert [gone in node.blacklisted() for node in nodes] == [False, False, True]
     assert handle_retire(nodes[2].daemon, asker, str(gone), has_secret=True) == RETIRE_FORGOTTEN.encode()
     assert gone not in nodes[2].blacklisted()

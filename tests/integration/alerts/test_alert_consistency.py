@@ -24,7 +24,7 @@ def test_no_alert_for_a_host_that_is_replaced_at_once(monkeypatch: pytest.Monkey
     site.kill(2)
     site.add(5, name="m2")
     site.wait(60)
-    assert site.chat() == [] and site.status() == "" and site.page().startswith("All 4 machines are well.")
+    assert site.chat() == [] and site.status() == "" and site.page().startswith("All 4 hosts are healthy.")
 
 
 def test_replacing_a_dead_host_causes_a_recovery_alert(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -304,12 +304,12 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
 @pytest.mark.parametrize(
     ("fields", "headline", "more"),
     [
-        ({}, "All 12 machines are well.", []),
-        ({"failures": 1}, "All 12 machines are well.", []),  # for some seconds
+        ({}, "All 12 hosts are healthy.", []),
+        ({"failures": 1}, "All 12 hosts are healthy.", []),  # for some seconds
         (
             {"ill": "", "ill_since": int(WALL - AGO_S), "drained": "new disk"},
-            "11 machines are well, 1 drained.",
-            [f"m5 is drained {T}: new disk."],
+            "11 hosts are healthy, 1 drained.",
+            [f"m5 has been drained {T}: new disk."],
         ),
         (
             {
@@ -319,8 +319,8 @@ def test_history_distinguishes_shared_names_and_forgotten_from_blocked() -> None
                 "ill_since": int(WALL - AGO_S),
                 "drained": "new disk",
             },
-            "11 machines are well, 1 drained.",
-            [f"m5 is drained {T}: new disk; no response."],
+            "11 hosts are healthy, 1 drained.",
+            [f"m5 has been drained {T}: new disk; no response."],
         ),
     ],
 )

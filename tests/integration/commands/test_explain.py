@@ -191,8 +191,8 @@ def zone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
 def test_report_uses_local_time(zone: None) -> None:
     found = MemberReport(A, tombstone_view(A, "refused", 240, 7.5, 2, _member(A)), (), NOW, HAPPENED)
     lines = explain.format_report(found)
-    assert "Within the last day it joined at 00:23 and was restarted twice." in lines
-    assert lines[-1] == "  02:49  is dead: it refuses connections"
+    assert "In the last 24 hours it joined at 00:23 and was restarted twice." in lines
+    assert lines[-1] == "  02:49  is down: connection refused"
     assert "it joined at 21:23 UTC" in " ".join(member_text.format_member_report(found))
 
 
@@ -200,14 +200,14 @@ def test_report_uses_local_time(zone: None) -> None:
 def test_report_of_a_dead_host(zone: None) -> None:
     row = tombstone_view(A, "refused", 240, 7.5, 2, replace(_member(A), name="web-7", tags={"rack": "d"}))
     assert explain.format_report(MemberReport(A, row, (), NOW, HAPPENED)) == [
-        "web-7 (127.0.0.1:5001) has been dead for 4 minutes.",
-        "It refuses connections: the machine runs, but gossipd on it doesn't.",
-        "Within the last day it joined at 21:23 and was restarted twice.",
+        "web-7 (127.0.0.1:5001) has been down for 4 minutes.",
+        "Connections are refused: the host is up, but gossipd is not running.",
+        "In the last 24 hours it joined at 21:23 and was restarted twice.",
         "state 7, rack=d",
         "  21:23  joined",
-        "  22:30  restarted, away for a few seconds",
+        "  22:30  restarted (down for a few seconds)",
         "  22:46  restarted",
-        "  23:49  is dead: it refuses connections",
+        "  23:49  is down: connection refused",
     ]
 
 
@@ -223,23 +223,29 @@ def test_many_user_events_do_not_hide_the_hosts_condition() -> None:
 @pytest.mark.parametrize(
     ("more", "said"),
     [
-        ({}, "is well."),
-        ({"started": int(NOW) - 7200}, "has been well for 2 hours."),
-        ({"failures": 2}, "is in doubt. It doesn't answer just now:"),
-        ({"strikes": 1}, "is distrusted. It said something false:"),
-        ({"contradicts": True}, "is distrusted. It said something false:"),
-        ({"unreachable_s": 60.0}, "has been out of reach for 1 minute. Others reach it,"),
-        ({"unsteady_s": 600.0}, "has been unsteady for 10 minutes. It dies and comes back"),
+        ({}, "is healthy."),
+        ({"started": int(NOW) - 7200}, "has been healthy for 2 hours."),
+        ({"failures": 2}, "is suspect. It is not responding to probes:"),
+        ({"strikes": 1}, "is distrusted. It sent false information:"),
+        ({"contradicts": True}, "is distrusted. It sent false information:"),
+        (
+            {"unreachable_s": 60.0},
+            "has been reachable only indirectly for 1 minute. Other members can reach it,",
+        ),
+        ({"unsteady_s": 600.0}, "has been flapping for 10 minutes. It keeps going down and coming back"),
         (
             {"ill": "", "ill_since": NOW - 660, "failing": (FailingCheck("web", 1, "HTTP 503"),)},
-            "has been failing for 11 minutes. The machine",
+            "has been unhealthy for 11 minutes. The host",
         ),
         (
             {"ill": "", "ill_since": NOW - 660, "drained": "new disk"},
-            "minutes. Somebody drained it: new disk.",
+            "minutes. An operator drained it: new disk.",
         ),
-        ({"ill": "", "ill_since": NOW - 660, "drained": ""}, "drained for 11 minutes. Somebody drained it."),
-        ({"name": "db\x1b-1", "is_own": True}, "is well."),
+        (
+            {"ill": "", "ill_since": NOW - 660, "drained": ""},
+            "drained for 11 minutes. An operator drained it.",
+        ),
+        ({"name": "db\x1b-1", "is_own": True}, "is healthy."),
     ],
 )
 def test_report_states_the_members_condition(more: dict[str, Any], said: str) -> None:
@@ -255,7 +261,7 @@ def test_history_of_all_members() -> None:
     fake_node.history.append("dead", BAD, time.time(), "refused")
     more, *latest = run_command(fake_node, "history").lines
     assert (more, len(latest)) == ("(5 earlier; --all shows them)", 20)
-    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: it refuses connections", latest[-1])
+    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is down: connection refused", latest[-1])
     assert len(run_command(fake_node, "history --all").lines) == 25
     assert len(run_command(fake_node, f"history {PEER.port} --all").lines) == 24
     (death,) = run_command(fake_node, "history dead").lines
@@ -304,8 +310,8 @@ def test_real_node_explains_itself_and_blocked_and_unknown_addresses(spawn: Spaw
     assert node.ask(f"block {HOST}:9") == [f"{HOST}:9 is blocked"]
     assert node.ask(f"explain {HOST}:9") == [
         f"{HOST}:9 has been blocked for a few seconds.",
-        "Somebody blocked it by hand.",
-        f"  {member_text.format_utc_clock(time.time())}  was blocked by hand",
+        "An operator blocked it.",
+        f"  {member_text.format_utc_clock(time.time())}  was blocked by an operator",
     ]
     summary, happened = node.ask(f"explain {HOST}:9 --records")
     assert re.fullmatch(rf"{HOST}:9: blocked manually \d+s ago", summary)

@@ -43,13 +43,13 @@ def fake_node() -> FakeNodeApi:
 @pytest.mark.parametrize(
     ("line", "begins"),
     [
-        ("explain web-1", f"web-1 ({WEB}) is well."),
-        ("explain db-2", f"db-2 ({LOST}) has been dead for a few seconds."),
+        ("explain web-1", f"web-1 ({WEB}) is healthy."),
+        ("explain db-2", f"db-2 ({LOST}) has been down for a few seconds."),
         ("block web-1", f"{WEB} is blocked"),
         ("unblock web-1", f"{OLD} is off the blacklist"),
         ("join db-2", f"{LOST} failed"),
         ("+db-2", f"{LOST} failed"),
-        ("trace db-2", f"db-2 ({LOST}) has been dead"),
+        ("trace db-2", f"db-2 ({LOST}) has been down"),
         ("pull web-1", f"{WEB} failed"),
         ("explain twin", f"2 nodes are named twin: expected one of {DB}, {TWIN}"),
         ("explain web-2", "no known node is named web-2; did you mean web-1?"),

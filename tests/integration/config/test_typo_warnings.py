@@ -84,7 +84,7 @@ def test_a_typo_in_a_new_tag_is_reported() -> None:
     result = run_command(FakeNodeApi(), "tags role=db,zone=eu")
     assert result.lines == (
         "role=db,zone=eu",
-        "careful: this is a single tag; for two tags, write --tag role=db --tag zone=eu",
+        "warning: this is a single tag; for two tags, write --tag role=db --tag zone=eu",
     )
 
 

@@ -85,7 +85,7 @@ def test_a_setting_takes_the_place_of_its_comment_and_all_else_stays() -> None:
     text = set_toml_values(SHIPPED, new)
     parsed = parse_toml(text)
     assert all(parsed[key.partition(".")[0]][key.partition(".")[2]] == value for key, value in new.items())
-    assert re.findall("#.*where to listen.*", text) == re.findall("# where to listen.*", SHIPPED)
+    assert re.findall("#.*the gossip address.*", text) == re.findall("# the gossip address.*", SHIPPED)
     assert set(SHIPPED.splitlines()) - set(text.splitlines()) == {
         line for line in SHIPPED.splitlines() if line.startswith(("# listen", "join"))
     }

@@ -115,7 +115,7 @@ def test_handlers_answer_only_accepted_senders(world: World | RealWorld) -> None
     assert one.ask("size", "four", to=two.me).text == "4"
     assert two.ask("size", to=one.me).problem == f"it accepts nothing from {two.address}"
     assert two.ask("load", to=one.me).problem == "it has no hook for load"
-    assert one.ask("long", to=one.me).problem == "its answer has 9000 bytes; at most 8192 fit"
+    assert one.ask("long", to=one.me).problem == "its answer is 9000 bytes; the limit is 8192"
     with pytest.raises(Refused, match="no member has role=db"):
         one.ask("size", role="db")
 
@@ -124,7 +124,7 @@ def test_errors_match_those_of_real_nodes(world: World | RealWorld) -> None:
     one = world.join("one")
     with pytest.raises(Refused, match="the state is one digit, 0 to 9, not 12"):
         one.set_state(12)
-    with pytest.raises(Refused, match="the text has 600 bytes; at most 512 fit"):
+    with pytest.raises(Refused, match="the text is 600 bytes; the limit is 512"):
         one.send_event("deploy", 600 * "x")
     with pytest.raises(NodeFailed, match=r'start: settings={"gossip": {"intervall": 1}}: unknown setting'):
         world.join(settings={"gossip": {"intervall": 1}})

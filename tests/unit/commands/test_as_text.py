@@ -155,7 +155,7 @@ def test_toolbar() -> None:
         ),
         (
             events.MemberBlacklisted(A, "refused", 10),
-            "127.0.0.1:5001 is dead: it refuses connections; next retry in 10s",
+            "127.0.0.1:5001 is dead: connection refused; next retry in 10s",
         ),
         (
             events.MemberBlacklisted(A, "misbehaving", 10),
@@ -178,7 +178,7 @@ def test_toolbar() -> None:
         (events.MemberUnhealthy(A, "", 1, drained="new disk"), "127.0.0.1:5001 is drained: new disk"),
         (
             events.MemberUnhealthy(A, "", 1, failing={"web": "HTTP 503"}),
-            "127.0.0.1:5001 says that web fails: HTTP 503",
+            "127.0.0.1:5001 is failing health check web (HTTP 503)",
         ),
         (events.MemberStable(A, 61.0), "127.0.0.1:5001 stopped flapping after 1m01s"),
         (
@@ -238,15 +238,15 @@ def test_toolbar() -> None:
         (events.StrikeGiven(B, "a\x1b", 2), r"[::1]:5002 misbehaved: a\x1b (strike 2)"),
         (
             events.ClusterMismatch(A, "test", "prod"),
-            "127.0.0.1:5001 is of cluster test, this node of prod; node.cluster must match",
+            "127.0.0.1:5001 is in cluster test, but this node is in prod; node.cluster must match",
         ),
         (
             events.ClusterMismatch(B, "", "prod"),
-            "[::1]:5002 is of no cluster, this node of prod; node.cluster must match",
+            "[::1]:5002 is in an unnamed cluster, but this node is in prod; node.cluster must match",
         ),
         (
             events.ClusterMismatch(A, "prod", ""),
-            "127.0.0.1:5001 is of cluster prod, this node of none; node.cluster must match",
+            "127.0.0.1:5001 is in cluster prod, but this node is in an unnamed cluster; node.cluster must match",
         ),
         (events.JoinFailed("a:1", "refused"), "can't join a:1: refused; trying again"),
         (events.JoinFailed("a:1", "tls_x", "why"), "can't join a:1: tls_x: why; trying again"),

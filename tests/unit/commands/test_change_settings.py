@@ -203,7 +203,7 @@ def test_reload_warns_of_likely_mistakes(fake_node: FakeNodeApi) -> None:
     stub_reloads(fake_node, with_values(Settings(), [("tags.allow", "10.0.0.0/8")]))
     assert run_command(fake_node, "reload").lines == (
         'tags.allow: "" -> 10.0.0.0/8',
-        'careful: allow = "10.0.0.0/8" stands below [tags]; did you mean gossip.allow?',
+        'warning: allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?',
     )
 
 

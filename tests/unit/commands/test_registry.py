@@ -17,7 +17,7 @@ from tests.support.fake_node import BAD, OWN, FakeNodeApi
 
 STRANGER = (
     "127.0.0.1:5009 has never been a member.",
-    "It refuses connections: the machine runs, but gossipd on it doesn't.",
+    "Connections are refused: the host is up, but gossipd is not running.",
 )
 
 
@@ -55,7 +55,7 @@ def fake_node() -> FakeNodeApi:
         ("unblock 127.0.0.1:5009", ("127.0.0.1:5009 is off the blacklist",)),
         (
             "explain 128.84.213.13:5678",
-            ("128.84.213.13:5678 is well.", "state 1"),
+            ("128.84.213.13:5678 is healthy.", "state 1"),
         ),
         (
             "explain 127.0.0.1:5009",

@@ -50,7 +50,7 @@ def fake_node() -> FakeNodeApi:
 
 
 def test_former_member_is_listed_as_dead(fake_node: FakeNodeApi) -> None:
-    assert run_command(fake_node, f"explain {LOST}").lines[0] == f"{LOST} has been dead for a few seconds."
+    assert run_command(fake_node, f"explain {LOST}").lines[0] == f"{LOST} has been down for a few seconds."
 
 
 def _addresses(fake_node: FakeNodeApi, line: str) -> list[str]:

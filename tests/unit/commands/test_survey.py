@@ -33,28 +33,28 @@ def survey_with(*but: Address, **other: set[Address]) -> dict[Address, set[Addre
 @pytest.mark.parametrize(
     ("found", "lines"),
     [
-        (sentences(survey_with()), ["All 7 others agree with a."]),
+        (sentences(survey_with()), ["All 7 other members agree with a."]),
         (sentences({B: ALL}, others=1), ["b agrees with a."]),
-        (sentences({}, silent=(B, C), others=2), ["Nobody else answers.", "b and c don't answer."]),
+        (sentences({}, silent=(B, C), others=2), ["No other member responded.", "b and c did not respond."]),
         (
             sentences(survey_with(H), silent=(H,)),
-            ["The 6 others that answer agree with a.", "h doesn't answer."],
+            ["The 6 members that responded agree with a.", "h did not respond."],
         ),
         (
             sentences(survey_with(H, **dict.fromkeys("defg", ALL - {H}), c=ALL - {H}), dead="h", others=6),
-            ["b calls h alive. The 6 others that answer call it dead, a among them."],
+            ["b sees h as alive. The 6 other members that responded, including a, see it as dead."],
         ),
         (
             sentences(survey_with(H), dead="h", others=6),
-            ["a calls h dead. The 6 others that answer call it alive."],
+            ["a sees h as dead. The 6 other members that responded see it as alive."],
         ),
         (
             sentences(survey_with(b=ALL - {C}, c=ALL - {B})),
-            ["b and c call each other dead, all others call both alive: the link between them is broken."],
+            ["b and c see each other as dead, but all others see both alive: their link is broken."],
         ),
         (
             sentences({B: ALL, C: ALL}, others=99),
-            ["The 2 others that answer agree with a.", "2 of 99 were asked, chosen at random."],
+            ["The 2 members that responded agree with a.", "Queried a random sample of 2 of 99 members."],
         ),
     ],
 )
@@ -66,10 +66,15 @@ def test_the_command_asks_each_member_for_its_table() -> None:
     fake_node = FakeNodeApi()
     fake_node.blocked = [tombstone_view(BAD, "refused", 9.0, 1.0, last=MemberView(str(BAD), 0, 1, 1))]
     fake_node.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
-    assert run_command(fake_node, "disagree").lines == (f"{PEER} calls {BAD} alive. {OWN} calls it dead.",)
+    assert run_command(fake_node, "disagree").lines == (
+        f"{PEER} sees {BAD} as alive. {OWN} sees it as dead.",
+    )
     (line,) = run_command(fake_node, "disagree --json").lines
     assert json.loads(line)["differences"] == [
         {"address": str(BAD), "alive": [str(PEER)], "dead": [str(OWN)]}
     ]
     fake_node.tables.clear()
-    assert run_command(fake_node, "disagree").lines == ("Nobody else answers.", f"{PEER} doesn't answer.")
+    assert run_command(fake_node, "disagree").lines == (
+        "No other member responded.",
+        f"{PEER} did not respond.",
+    )

@@ -141,7 +141,7 @@ def test_json_trace_line_matches_the_log(event: events.Event) -> None:
 
 def test_the_command_shows_what_is_known_and_opens_the_trace() -> None:
     result = run_command(FakeNodeApi(), f"trace {PEER}")
-    assert result.lines[0].startswith(f"{PEER} is well")
+    assert result.lines[0].startswith(f"{PEER} is healthy")
     assert result.opens == f"trace {PEER}"
     as_json = run_command(FakeNodeApi(), f"trace {PEER} --json")
     assert (as_json.lines, as_json.opens) == ((), f"trace {PEER} --json")

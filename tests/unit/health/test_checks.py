@@ -182,9 +182,9 @@ def answering() -> Iterator[StartServer]:
         ("HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\nno number", None),
         ("HTTP/1.1 200 OK\nContent-Encoding: gzip\nContent-Length: 9999999\n\nx", None),
         ("HTTP/1.1 308 x\nLocation: http://a..b/\n\n", None),
-        ("", "closes the connection without an answer"),
-        ("220 mail\n", "answers no HTTP"),
-        ("HTTP/1.1 200 OK\n" + "A: b\n" * 200, "answers no HTTP"),
+        ("", "closed the connection without a response"),
+        ("220 mail\n", "sent a response that is not HTTP"),
+        ("HTTP/1.1 200 OK\n" + "A: b\n" * 200, "sent a response that is not HTTP"),
     ],
 )
 def test_only_the_http_status_counts(answering: StartServer, answer: str, why: str | None) -> None:

@@ -346,7 +346,7 @@ def test_a_process_says_where_it_cannot_listen_and_serves_until_it_ends(tmp_path
         refused = begin(HeadlessNode, second, "--set", f"http.listen=127.0.0.1:{port}")
         assert refused.wait_exit() == 1
         assert refused.stderr == (
-            f"gossipd: http.listen = 127.0.0.1:{port}: the port is in use; stop what listens there, "
+            f"gossipd: http.listen = 127.0.0.1:{port}: the port is in use; stop the process using it, "
             "or choose another with --set http.listen\n"
         )
         assert get(port, "/healthz") == (200, b"ok\n")

@@ -73,7 +73,7 @@ def test_the_page_reads_no_tables_but_those_of_members() -> None:
     assert status(ask(site, "/page/table", query=f"node={OWN}&of={PEER}")) == 200
     gone = ask(site, "/page/table", query=f"node={OWN}&of={BAD}")
     assert json.loads(gone.body) == {"lines": [], "gone": "dead"}
-    assert b"is well" in ask(site, "/page/story", query=f"node={OWN}&of={PEER}").body
+    assert b"is healthy" in ask(site, "/page/story", query=f"node={OWN}&of={PEER}").body
 
 
 def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
@@ -134,7 +134,7 @@ def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
     gone = news()
     assert gone["gone"] == [str(PEER)] and not gone["machines"]
     (line,) = gone["lines"]  # simultaneous events are one line
-    assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are dead: they refuse connections")
+    assert (line["who"], line["what"]) == (f"{PEER} and {BAD}", "are down: connection refused")
 
 
 def test_a_browser_can_ask_where_members_disagree() -> None:
@@ -151,7 +151,7 @@ def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     batches = event_feed.EventFeed([node]).stream()
     next(batches)
     past, picture = lines_of(batches)
-    assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: it refuses connections"}]
+    assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is down: connection refused"}]
     assert picture["event"] == "picture"
 
 

@@ -61,10 +61,10 @@ def pulled(caller: TlsParty, listening: TlsParty, *, refuses: bool = False) -> R
 def test_secrets_are_read_as_they_were_written() -> None:
     assert parse_secrets(format_secrets([NEW, OLD])) == [NEW, OLD]
     for text, problem in (
-        ("", "has no secret in it"),
-        ("# a comment\n", "has no secret in it"),
-        (format_secrets([NEW])[:-9], "line 2 is cut off or damaged"),
-        ("hello", "line 1 is no secret"),
+        ("", "contains no secret"),
+        ("# a comment\n", "contains no secret"),
+        (format_secrets([NEW])[:-9], "line 2 is truncated or damaged"),
+        ("hello", "line 1 is not a secret"),
     ):
         with pytest.raises(ValueError, match=problem):
             parse_secrets(text)
