@@ -84,7 +84,7 @@ def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float,
     found = _run_checked(nodes=nodes, news=0, rounds=rounds, seed=seed, links=Links(loss=0.05), faults=frozen)
     rate = found.wrong / found.member_hours
     return rate, (
-        f"{nodes} nodes, {hours:g} h, 5 % of connections fail, a tenth stands still for {_FROZEN_S:g} s each "
+        f"{nodes} nodes, {hours:g} h, 5 % of connections fail, a tenth pauses for {_FROZEN_S:g} s each "
         f"minute: {found.wrong} live members called dead in {found.member_hours:.0f} member-hours, all "
         f"observers counted: {rate:.4f} an hour and member"
     )

@@ -7,7 +7,7 @@ rule_files:
 evaluation_interval: 1m
 
 tests:
-  - name: a node that is well
+  - name: a healthy node
     interval: 1m
     input_series:
       - {series: 'up{job="gossipd",instance="a"}', values: "1x60"}

@@ -102,7 +102,8 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
     if alert.kind == "again":
         text = f"Unresolved after {member_text.format_rough_duration(context.wall - since)}: {text}"
         if alert.first_sender is not None:
-            text += f" {_display_name(alert.first_sender, rows)} reported sending the first alert."
+            first_sender = _display_name(alert.first_sender, rows)
+            text += f" You should already have an alert about this from {first_sender}."
     if alert.suppressed:
         text += f" {_describe_suppressed(alert.suppressed, rows)}"
     fields = {

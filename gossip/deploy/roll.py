@@ -301,7 +301,9 @@ class _HostUpdate:
         while True:
             results = json.loads(self._run_node_command("checks", "--json"))
             self._has_checks = bool(results)
-            failing = [f"{name} fails: {why}" for name, why in results.items() if why is not None]
+            failing = [
+                f"health check {name} failed: {why}" for name, why in results.items() if why is not None
+            ]
             if failing or time.monotonic() >= deadline:
                 return "; ".join(failing)
             self._show_progress("healthy so far")

@@ -130,7 +130,7 @@ def test_no_request_fails_and_a_broken_release_reaches_only_one_host(site: Conta
         assert {answer.split()[0] for answer in answers} == {"200"}, answers
         assert releases(webs) == ["broken", "new", "new"]
         said = (site.home / "said").read_text()
-        assert "web-1  drained, restarted: shop fails: HTTP 500\n" in said
+        assert "web-1  drained, restarted: health check shop failed: HTTP 500\n" in said
         assert "web-1 remains drained; web-2 and web-3 were not updated. Resume with --from web-1." in said
 
         webs[0].run("echo new >/srv/release")

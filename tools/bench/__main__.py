@@ -55,7 +55,7 @@ def _measure_all() -> list[BenchRow]:
             "shipping events": lambda: events.measure_shipping(directory),
             "the library": library.measure,
             "a node whose many members are read": fleet.measure_stalls,
-            "a node at rest, and one that is told news": fleet.measure,
+            "an idle node, and a node that receives updates": fleet.measure,
         }
         rows: list[BenchRow] = []
         for label, measure in benchmarks.items():

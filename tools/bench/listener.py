@@ -146,7 +146,7 @@ def _wait(server: BenchServer, condition: Callable[[], bool], description: str) 
     deadline = monotonic() + _TIMEOUT_S
     while not condition():
         if monotonic() > deadline:
-            raise BenchError(f"waited in vain until {description}; {_open_files(server)} files are open")
+            raise BenchError(f"timed out waiting until {description}; {_open_files(server)} files are open")
         sleep(0.05)
 
 

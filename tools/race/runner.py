@@ -88,7 +88,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--nodes", type=int, nargs="+", default=[20, 100], metavar="N", help=sizes)
     add("--changes", type=int, default=10, metavar="N", help="changes of state (default 10)")
     add("--deaths", type=int, default=3, metavar="N", help="deaths of each kind (default 3)")
-    add("--rest-s", type=float, default=20.0, metavar="S", help="time at rest (default 20)")
+    add("--rest-s", type=float, default=20.0, metavar="S", help="idle time (default 20)")
     start = "how many nodes start within 50 s; they need 50 MiB each, and two minutes for each system"
     add("--start", type=int, default=200, metavar="N", help=f"{start}; 0 leaves that out (default 200)")
     doc_tables.add_write_option(parser, "race")

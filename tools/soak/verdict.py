@@ -123,7 +123,7 @@ class SoakNodeReport:
         ):
             if growth is not None and growth.exceeds_limit:
                 first, last, limit = (f"{each / (_MIB if unit else 1):{form}}" for each in growth)
-                yield f"{resource} at rest grew from {first} to {last}{unit}; the limit is {limit}"
+                yield f"idle {resource} grew from {first} to {last}{unit}; the limit is {limit}"
         if self.ended_early is not None:
             yield f"it ended by itself with status {self.ended_early}"
         for (level, name), count in sorted(self.events.items()):

@@ -59,7 +59,7 @@ def describe_outage(
     if kind == "failing":
         why = escape(outage.reason, MAX_REASON_CHARS)
         state = "flapping" if outage.is_flapping else "failing"
-        details = f"{names} ({why})" if names and why else names or why
+        details = f"{names}. Reason: {why}" if names and why else names or why
         return f"{_format_check_subject(outage, escape)} been {state} on {who} {since}", details
     if kind == "silent":
         survivors, is_plural = _format_survivors(outage, escape)
@@ -95,7 +95,7 @@ def format_host_list(outage: Outage, escape: Escaper = printable) -> str:
     if outage.failure_domain or not outage.failure_domains or outage.service:
         return names
     domains = " and ".join([*map(escape, outage.failure_domains)][:2])
-    return f"{names} (including all of {domains})"
+    return f"{names}. This includes every host in {domains}"
 
 
 def list_names(names: Sequence[str], max_bytes: int = _MAX_LIST_BYTES) -> str:

@@ -166,7 +166,7 @@ def test_broken_release_reaches_only_one_host(
     roll = ["roll", "role=web", "--socket", webs[0].address, "--settle-s=0", "--health-timeout-s=0.1"]
     assert main([*roll, "--settle-s=2", "--", f"echo restart; touch {tmp_path}/late"]) == 1
     assert capfd.readouterr().out.splitlines() == [
-        "web-1  drained, restarted: shop fails: is down",
+        "web-1  drained, restarted: health check shop failed: is down",
         "    restart",
         "Stopped. web-1 remains drained; web-2 and web-3 were not updated. Resume with --from web-1.",
     ]

@@ -115,7 +115,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         (
             dead(5, 6, 7, 8, 12),
             f"5 of 12 hosts have been down {T}",
-            ["m5, m6, m7, m8, m12 (including all of rack b)."],
+            ["m5, m6, m7, m8, m12. This includes every host in rack b."],
         ),
         (
             [*dead(5, 6, 7, 8, why="reset"), *dead(9, ago_s=120)],
@@ -146,7 +146,7 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
         (
             [failing(each, web="slow") for each in (1, 5, 9)],
             f"Health check web has been failing on 3 of 12 hosts {T}",
-            ["m1, m5, m9 (slow)"],
+            ["m1, m5, m9. Reason: slow"],
         ),
         (
             [replace(failing(2, web="x"), more_failing=7)],

@@ -69,7 +69,8 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
             [view(number, "timeout") for number in range(5, 13)],
             {"is_minority": True},
             "Rack a has been unable to reach 8 other hosts since 08:00 UTC: "
-            "web-5, web-6, web-7, web-8, web-9, web-10, web-11, web-12 (including all of rack b and rack c).",
+            "web-5, web-6, web-7, web-8, web-9, web-10, web-11, web-12. "
+            "This includes every host in rack b and rack c.",
         ),
         (
             [view(number, "timeout") for number in (2, 4, 6, 8, 10, 12)],
@@ -104,7 +105,8 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
             RACK_B,
             {"kind": "again", "first_sender": view(1).entry.address},
             "Unresolved after 12 minutes: Rack b has been unreachable since 08:00 UTC: web-5, web-6, "
-            "web-7, web-8. Still healthy: web 8/12. web-1 reported sending the first alert.",
+            "web-7, web-8. Still healthy: web 8/12. "
+            "You should already have an alert about this from web-1.",
         ),
     ],
 )
@@ -246,7 +248,7 @@ def test_an_alert_about_a_few_hosts_names_all_of_them(numbers: Sequence[int]) ->
 
 def test_an_alert_about_many_hosts_names_ten_and_counts_the_rest() -> None:
     text = alert_for([view(number, ill={"db": "slow"}) for number in range(1, 13)])
-    assert len(listed_hosts(text)) == 10 and "web-9, web-10 and 2 more (slow)." in text
+    assert len(listed_hosts(text)) == 10 and "web-9, web-10 and 2 more. Reason: slow." in text
 
 
 @pytest.mark.parametrize("why", ["timeout", "refused", ""])

@@ -246,7 +246,8 @@ def test_toolbar() -> None:
         ),
         (
             events.ClusterMismatch(A, "prod", ""),
-            "127.0.0.1:5001 is in cluster prod, but this node is in an unnamed cluster; node.cluster must match",
+            "127.0.0.1:5001 is in cluster prod, but this node is in an unnamed cluster; "
+            "node.cluster must match",
         ),
         (events.JoinFailed("a:1", "refused"), "can't join a:1: refused; trying again"),
         (events.JoinFailed("a:1", "tls_x", "why"), "can't join a:1: tls_x: why; trying again"),

@@ -205,11 +205,11 @@ def test_a_healthy_node_passes() -> None:
         ({"table_error": "its table lacks it"}, "its table lacks it"),
         (
             {"levels": levels([30, 36, 36, 44])},
-            "RSS at rest grew from 36.0 to 44.0 MiB; the limit is 43.6",
+            "idle RSS grew from 36.0 to 44.0 MiB; the limit is 43.6",
         ),
         (
             {"levels": levels([30, 36, 36, 36], [8, 9, 9, 17])},
-            "descriptors at rest grew from 8 to 17; the limit is 16",
+            "idle descriptors grew from 8 to 17; the limit is 16",
         ),
     ],
 )
