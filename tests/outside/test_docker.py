@@ -76,6 +76,7 @@ class Docker:
         sent = re.findall(r"^!(.*)$", (ROOT / ".dockerignore").read_text(), re.MULTILINE)
         for name in ("Dockerfile", ".dockerignore", "compose.yaml", *sent):
             copy = shutil.copytree if (ROOT / name).is_dir() else shutil.copy
+            (self.project / name).parent.mkdir(exist_ok=True)
             copy(ROOT / name, self.project / name)
 
     def _make_base(self) -> None:
