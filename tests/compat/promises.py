@@ -337,7 +337,7 @@ def running() -> Offer:
         offer["control socket"] = client.heard
         offer["reports with --json"] = {line: _report(line.format(node=node.address)) for line in REPORTS}
         node.wait_event("people_told")
-        assert "web fails" in (Path(folder) / "told").read_text()
+        assert re.search("web (fails|has been failing)", (Path(folder) / "told").read_text())
         offer["messages to people"] = {"JSON": _fields(json.loads((Path(folder) / "told.json").read_text()))}
         offer["hooks"] = {on: _given(Path(folder), on) for on in ON}
         return offer

@@ -80,7 +80,7 @@ def main(argv: Sequence[str]) -> int:
     took_s = monotonic() - began
     if args.results is not None:
         results, took_s = merge_results(args.results, results, took_s)
-    table = ["| what happens | right | so many came | right cause | after it was noticed: median, longest |"]
+    table = ["| outage | expected alerts | runs with that number | correct cause | delay: median, longest |"]
     table.append("|---|---|---|---|---|")
     for outage in OUTAGES:
         if outcomes := [each for name, each in results if name == outage.name]:
