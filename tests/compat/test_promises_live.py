@@ -39,6 +39,13 @@ def seen_by(node: Node) -> Seen:
     return {row["name"]: (row["state"], chosen(row["tags"]), row["status"]) for row in rows}
 
 
+# The sentences for people in `history --json`: as releases up to 0.5.2 word them, and as they are now.
+REWORDED = {
+    "has state 7, before 0": "changed state from 0 to 7",
+    "was blocked by hand": "was blocked by an operator",
+}
+
+
 def history_of(node: Node) -> list[dict[str, Any]]:
     return list(json.loads(node.ask("history --all --json")[0]))
 
@@ -139,7 +146,7 @@ def test_a_data_folder_of_the_released_version_opens_whole(
     assert seen_by(new)["peer"][0] == 0
     assert new.ask("blacklist --blocked")[-1].startswith(f"{HOST}:{blocked}")
     kept = history_of(new)
-    assert all(each in kept for each in happened)
+    assert all(each | {"what": REWORDED.get(each["what"], each["what"])} in kept for each in happened)
     peer.wait_event("member_forgiven", member=new.address)
     assert not peer.events("key_changed")
     with socket.create_server((HOST, sink)) as server:
