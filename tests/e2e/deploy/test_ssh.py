@@ -327,7 +327,7 @@ def test_empty_host_list_does_not_mean_localhost(
         ("\ufeffa\u00a0web-1\trole=web\u200b", ["--name", "web-1", "--tag", "role=web"]),
         ("a log.level=debug tags.role=web", ["--set", "log.level=debug", "--set", "tags.role=web"]),
         ("a log.levl=debug", "unknown setting; did you mean log.level"),
-        ("a role=‘web’", "quotes are written"),
+        ("a role=‘web’", "is taken literally"),
         ("a note=it's", "missing closing quote"),
         ("a role=rack b", "expected HOST .NAME. .KEY=VALUE"),
         ("a,web-1,role=web", "expected HOST .NAME. .KEY=VALUE"),

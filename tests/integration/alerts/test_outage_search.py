@@ -19,4 +19,4 @@ def test_the_search_detects_nodes_that_ignore_delivery_claims(
 ) -> None:
     monkeypatch.setattr(IncidentTracker, "record_claim", lambda *_: None)
     story = run_steps(1, [(0.0, "crash", (2, True)), (60.0, "boot", (2,))])
-    assert any("was told like this: ['lost', 'lost'" in problem for problem in story.problems)
+    assert any("got these alerts: ['lost', 'lost'" in problem for problem in story.problems)

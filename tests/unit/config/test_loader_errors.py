@@ -111,7 +111,7 @@ def file(tmp_path: Path) -> Path:
         ('[node]\nlisten = "[::]:65536"', "expected ip:port; the port is a whole number from 1 to 65535"),
         ('[node]\nlisten = "10.0.0.0.0:1"', "expected ip:port; the IP is four numbers"),
         ('[node]\nlisten = "example.org:1"', "expected ip:port; the IP is four numbers"),
-        ('[node]\nadvertise = "0.0.0.0:1"', 'node.advertise = "0.0.0.0:1": expected ip:port; nobody can'),
+        ('[node]\nadvertise = "0.0.0.0:1"', 'node.advertise = "0.0.0.0:1": expected ip:port; cannot gossip'),
         ('[node]\njoin = ["a:1", "5001"]', """"5001": expected host:port, such as node7"""),
         ('[node]\njoin = ["b&c:1"]', '"b&c:1": expected a hostname of letters, digits, '),
         ('[node]\njoin = ["https://a:1/b"]', "expected host:port, such as node7.example.org:5001"),
