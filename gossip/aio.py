@@ -18,7 +18,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
 from gossip.client import cluster
-from gossip.client.events import Stream
+from gossip.client.events import BlockingIterator
 from gossip.client.members import Answer, Event, GossipError, Member, Move, NodeGone, Question
 from gossip.client.process import install_signal_handlers
 from gossip.client.session import Session
@@ -271,7 +271,7 @@ class _Stream(AsyncIterator[_Item]):
     `subscribe` receives a wake-up callback, which any thread may call, and returns the Stream to read.
     """
 
-    def __init__(self, subscribe: Callable[[Callable[[], None]], Stream[_Item]]) -> None:
+    def __init__(self, subscribe: Callable[[Callable[[], None]], BlockingIterator[_Item]]) -> None:
         self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()
         self._source = subscribe(self._wake)

@@ -71,7 +71,7 @@ class World:
 
     def __init__(self, seed: int = 1) -> None:
         """Create a world without nodes. `seed` seeds the simulator's random choices."""
-        self._sim = sim.World(seed)
+        self._sim = sim.SimulatedWorld(seed)
         self._started_at = time()
         self._nodes: dict[Address, _SimulatedSession] = {}
         self._clusters: list[Cluster] = []  # keeps each Cluster alive even if the test drops it

@@ -18,7 +18,7 @@ from gossip.sim.results import Distribution, RunResult, summarize_values
 from gossip.sim.roster import Roster
 from gossip.sim.scenario import Freeze, Links, Scenario, Stop
 from gossip.sim.simulation import reduced_gc, run_scenario
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from gossip.util.terminal import print_lines
 
 _INTERVAL_S = Settings().gossip.interval_s
@@ -93,7 +93,7 @@ def measure_false_positives(nodes: int, hours: float, seed: int) -> tuple[float,
 @reduced_gc()
 def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     """Measure the seconds until nodes that start together all know each other; inf on timeout."""
-    world = World(seed)
+    world = SimulatedWorld(seed)
     starting = Roster(world, Scenario(nodes=nodes, start="joining", seed=seed), Random(seed)).start()
     known = dict.fromkeys([sim_node.address for sim_node in starting], 0)
     converged = 0

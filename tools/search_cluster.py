@@ -24,7 +24,7 @@ from gossip.sim.network import block_between
 from gossip.sim.node import SimNode
 from gossip.sim.roster import Roster
 from gossip.sim.scenario import Clocks, Scenario, Stop
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from tools.search_invariants import DETECTION_DEADLINE_S, SearchInvariants
 
 _MAX_LINES_PER_SUBJECT = 1000  # per message type
@@ -176,7 +176,7 @@ class SearchCluster:
 
     def __init__(self, seed: int, steps: Sequence[SearchStep]) -> None:
         rng = Random(f"{seed} cast")
-        self.world = world = World(seed)
+        self.world = world = SimulatedWorld(seed)
         self._steps = steps
         self._corpus = LineCorpus()
         clocks = Clocks(offset_s=rng.choice([0.0, 0.0, 20.0]))

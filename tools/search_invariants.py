@@ -17,7 +17,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.sim.invariants import InvariantViolation, SafetyChecker
 from gossip.sim.node import SimNode
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 DETECTION_DEADLINE_S = 60.0  # every node must detect a death within this time
 _SETTLED_S = 30.0  # the grace period after a node starts
@@ -36,7 +36,7 @@ class SearchInvariants:
     those that left gracefully, and `sent` holds (sender, name, text) of each genuine message.
     """
 
-    def __init__(self, world: World, liars: set[Address]) -> None:
+    def __init__(self, world: SimulatedWorld, liars: set[Address]) -> None:
         self._world = world
         self._liars = liars
         self._safety = SafetyChecker(world, liars, strict=True)

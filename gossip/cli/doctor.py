@@ -89,7 +89,7 @@ class Finding(NamedTuple):
         return {"verdict": self.severity, "about": self.topic, "found": self.message, "do": self.remedy}
 
 
-class RunningNode(NamedTuple):
+class RunningNodeStatus(NamedTuple):
     """The status of a running node, as read from its control socket."""
 
     pid: int
@@ -155,7 +155,7 @@ def main(argv: Sequence[str], load_planned: Callable[[Sequence[str]], Settings])
 
 def _find_node(
     parser: CommandLineParser, where: str | None, settings: Settings, *, is_planned: bool
-) -> tuple[Settings, RunningNode | None]:
+) -> tuple[Settings, RunningNodeStatus | None]:
     """Return the settings and status of the running node, or `(settings, None)` if it is not running.
 
     The node is the one that `settings` describe if `is_planned`, and otherwise `where` or the default node.
@@ -177,7 +177,7 @@ def _find_node(
     return settings, None
 
 
-def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
+def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus]:
     """Read a node's current settings and status over its control socket."""
 
     def ask(line: str) -> Any:
@@ -196,7 +196,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNode]:
     named: dict[str, list[str]] = {}
     for row in live:
         named.setdefault(row["name"], []).append(row["address"])
-    running = RunningNode(
+    running = RunningNodeStatus(
         pid=node.pid,
         members=[Address.parse(row["address"]) for row in others],
         lost=sum(row["status"] in ("dead", "unreachable") for row in rows),
@@ -225,7 +225,7 @@ def _belongs_to_other_user(pid: int) -> bool:
     return False
 
 
-def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
+def examine(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
     """Run all checks and yield their findings. `running` is None for a planned node.
 
     If a planned node's settings are invalid, that is the only finding.
@@ -275,7 +275,7 @@ def examine(settings: Settings, running: RunningNode | None) -> Iterator[Finding
 
 
 def _contact_peers(
-    settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNode | None
+    settings: Settings, own: Address, tls: TlsPolicy | None, running: RunningNodeStatus | None
 ) -> list[PeerReport]:
     """Contact all seeds in `node.join` and a few members concurrently; return a report for each."""
     members = running.members[:_MEMBERS_CONTACTED] if running else ()
@@ -362,7 +362,7 @@ def _tls_remedy(silent: Sequence[PeerReport]) -> str:
 
 
 def _check_reachability(
-    own: Address, reports: Sequence[PeerReport], running: RunningNode
+    own: Address, reports: Sequence[PeerReport], running: RunningNodeStatus
 ) -> Iterator[Finding]:
     """Check that peers can reach a running node. A peer lists only nodes that it has contacted directly."""
     answered = [each for each in reports if not each.problem]
@@ -396,7 +396,7 @@ def _check_reachability(
 
 
 def _check_seeds(
-    settings: Settings, own: Address, reports: Sequence[PeerReport], running: RunningNode | None
+    settings: Settings, own: Address, reports: Sequence[PeerReport], running: RunningNodeStatus | None
 ) -> Iterator[Finding]:
     """Check the seeds in `node.join`. An unresponsive seed needs fixing only if no other peer replied."""
     seeds = [each for each in reports if each.name in settings.node.join]
@@ -440,7 +440,7 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
         )
 
 
-def _check_clock(reports: Sequence[PeerReport], running: RunningNode | None) -> Iterator[Finding]:
+def _check_clock(reports: Sequence[PeerReport], running: RunningNodeStatus | None) -> Iterator[Finding]:
     """Compare this host's clock with the peers' clocks, and with the time at which gossipd was installed."""
     answered = [each for each in reports if not each.problem]
     wrong = [each for each in answered if abs(each.ahead_s) > _CLOCK_TOLERANCE_S]
@@ -474,7 +474,7 @@ def _secret_number(secret: str) -> int:
     return int(secret.partition(" ")[0])
 
 
-def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -> Iterator[Finding]:
+def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | None) -> Iterator[Finding]:
     """Report an unfinished key rotation, or a secret file that the running node has not loaded yet."""
     in_files: list[str] = []
     for event in certificates:
@@ -491,7 +491,7 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNode | None) -
 
 
 def _check_security(
-    settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNode | None
+    settings: Settings, own: Address, certificates: Sequence[Event], running: RunningNodeStatus | None
 ) -> Iterator[Finding]:
     """Report on certificates, exposed key files, and who can join the cluster or read its table."""
     if running is not None and running.certificate_rejection:
@@ -535,7 +535,7 @@ def _check_security(
         )
 
 
-def _check_names_alerts_and_sinks(settings: Settings, running: RunningNode) -> Iterator[Finding]:
+def _check_names_alerts_and_sinks(settings: Settings, running: RunningNodeStatus) -> Iterator[Finding]:
     """Report name conflicts, a lack of other members that send alerts, and failing log sinks."""
     for name, addresses in running.name_conflicts.items():
         members = format_count(len(addresses), "member is", "members are")
@@ -580,7 +580,7 @@ def _check_disk(settings: Settings) -> Iterator[Finding]:
             yield Finding("ok", "disk", found)
 
 
-def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> Iterator[Finding]:
+def _check_descriptor_limit(settings: Settings, running: RunningNodeStatus | None) -> Iterator[Finding]:
     """Check that the hard limit on file descriptors is high enough for `listener.max_callers`."""
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if running is not None:
@@ -595,7 +595,7 @@ def _check_descriptor_limit(settings: Settings, running: RunningNode | None) -> 
         yield Finding("mend" if limit < _DESCRIPTORS_MIN else "note", "limits", found, do)
 
 
-def _format_report(own: str, running: RunningNode | None, findings: Sequence[Finding]) -> Iterator[str]:
+def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequence[Finding]) -> Iterator[str]:
     """Yield the lines of the text report: a heading, each finding with its remedy, and a summary."""
     yield f"{own} is running" if running else f"{own} is not running, or is running as another user"
     for severity, topic, message, remedy in findings:

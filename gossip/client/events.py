@@ -17,7 +17,7 @@ _WAKE_DESCRIPTION = "the `wake` callback of events()"
 _Item = TypeVar("_Item")
 
 
-class Stream(Iterator[_Item]):
+class BlockingIterator(Iterator[_Item]):
     """A blocking iterator that can also be read with a timeout.
 
     `is_over` becomes True when no more items will be added. Buffered items can still be read.
@@ -41,7 +41,7 @@ class Stream(Iterator[_Item]):
         return item
 
 
-class Events(Stream[Event]):
+class Events(BlockingIterator[Event]):
     """The events since `Cluster.events` was called, in order.
 
     The newest `size` unread events are buffered. If older ones were dropped, the next read returns an
@@ -99,7 +99,7 @@ class Events(Stream[Event]):
         run_callback(self._wake, _WAKE_DESCRIPTION)
 
     def take(self, timeout_s: float | None = None) -> Event | None:
-        """Return the next event, or None after `timeout_s` or at the end. See `Stream.take` for errors."""
+        """Return the next event, or None after `timeout_s` or at the end. See `BlockingIterator.take`."""
         if self._pid != os.getpid():
             raise NodeGone("this event stream does not survive a fork; call events() again")
         with self._changed:

@@ -6,14 +6,14 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
-from gossip.client.events import Events, Stream
+from gossip.client.events import BlockingIterator, Events
 from gossip.client.members import Move
 from gossip.client.rendezvous import OwnerCache
 from gossip.client.session import Session
 from gossip.client.timeouts import Deadline
 
 
-class Moves(Stream[Move]):
+class Moves(BlockingIterator[Move]):
     """The changes of key ownership since `Cluster.moves` was called.
 
     Moves are computed lazily, by comparing the members at the last read with the current members. A slow
@@ -43,7 +43,7 @@ class Moves(Stream[Move]):
         return self._changed.is_over
 
     def take(self, timeout_s: float | None = None) -> Move | None:
-        """Return the next Move, or None after `timeout_s` or at the end. See `Stream.take` for errors."""
+        """Return the next Move, or None after `timeout_s` or at the end. See `BlockingIterator.take`."""
         deadline = Deadline(timeout_s)
         while not self._moves:
             if self._changed.take(deadline.remaining_s) is None:

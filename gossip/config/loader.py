@@ -169,10 +169,10 @@ def parse_setting(text: str) -> tuple[str, object]:
 
 def validate_setting(key: str, value: object) -> Any:
     """Return `value` parsed and normalized for the setting `key`; raise ConfigError if either is invalid."""
-    return _validate(_RawValue(_require_setting_type(key, key), value, format_setting(key, value)))
+    return _validate(_RawValue(_require_setting_type(key, key), value, format_assignment(key, value)))
 
 
-def format_setting(key: str, value: object) -> str:
+def format_assignment(key: str, value: object) -> str:
     """Return `key = value` for an error message, or only the key for [notify], whose values hold secrets."""
     return key if key.startswith(_PRIVATE_PREFIX) else f"{key} = {format_value(value)}"
 
@@ -317,7 +317,7 @@ def _from_options(options: Mapping[str, tuple[str, object]]) -> Iterator[_RawVal
     for key, (origin, given) in options.items():
         value = "null" if given is None else given  # only a Python program can pass None
         is_python = origin == FROM_PYTHON_OPTION
-        where = f"{origin}: {format_setting(key, value)}"
+        where = f"{origin}: {format_assignment(key, value)}"
         if is_python:
             text = str(value) if isinstance(value, bool) else format_value(value)
             where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)

@@ -31,7 +31,7 @@ from gossip.core.wire.address import Address
 from gossip.sim.plot import predict_flood_spread
 from gossip.sim.recorder import Recorder
 from gossip.sim.scenario import Links
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from gossip.util import program
 from gossip.util.terminal import print_lines
 from gossip.web import standalone
@@ -122,7 +122,7 @@ _ENDS_S = 40.0
 @cache
 def simulate_lesson(trust: TrustMode) -> bytes:
     """Simulate the lesson's state changes and attack in one trust mode, and return all nodes' log."""
-    world = World(_SEED, _LINKS)
+    world = SimulatedWorld(_SEED, _LINKS)
     rng = Random(_SEED)
     addresses = [Address(f"10.0.0.{number}", 5001) for number in range(1, len(NAMES) + 1)]
     for at, (name, address) in enumerate(zip(NAMES, addresses, strict=True)):
@@ -143,7 +143,7 @@ def simulate_lesson(trust: TrustMode) -> bytes:
     return b"".join(lines)
 
 
-def _set_state(world: World, address: Address, state: int) -> None:
+def _set_state(world: SimulatedWorld, address: Address, state: int) -> None:
     """Make the simulated node at `address` announce a new state."""
     sim_node = world.nodes[address]
     world.apply_output(sim_node, sim_node.node.set_state(state, world.read_clock(sim_node)))

@@ -18,7 +18,7 @@ from gossip.config import secret_file
 from gossip.config.loader import (
     ConfigError,
     flatten_tables,
-    format_setting,
+    format_assignment,
     load_settings,
     parse_setting,
     validate_setting,
@@ -79,7 +79,7 @@ def prepare_settings(args: argparse.Namespace, target: InstallTarget) -> tuple[s
     could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
     if target.is_live_system and args.secret and could_lose_peers:
         service.require_no_live_peers(was_unsecured=was_unsecured)
-    changes = [format_setting(key, value) for key, value in after.items() if value != before.get(key)]
+    changes = [format_assignment(key, value) for key, value in after.items() if value != before.get(key)]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = settings.node.advertise or wildcard_addresses(str(DEFAULT_PORT), settings.node.join)[1]
         changes.append(f"the node detects its address at every start (currently {address})")

@@ -44,7 +44,7 @@ class Member:
     drained: str | None = None
 
 
-class MemberSelection(list[Member]):
+class UsableMembers(list[Member]):
     """A list of the usable members among `everyone`, or of all of them if none is usable (failing open).
 
     `everyone` is kept so that a narrower selection can fail open on its own.
@@ -93,16 +93,16 @@ def _members_from_rows(rows: Sequence[Mapping[str, Any]]) -> list[Member]:
 
 
 def tagged(members: Iterable[Member], *tags: str, **values: object) -> list[Member]:
-    """Template filter: select the members that have all these tags, as a MemberSelection.
+    """Template filter: select the members that have all these tags, as `UsableMembers`.
 
     `"canary"` matches any value, `"role=web"` or `role="web"` one value, and `"zone="` the tag's absence.
     """
     wanted = [[normalize_text(part) for part in tag.partition("=")] for tag in tags]
     wanted += [[tag, "=", str(value)] for tag, value in values.items()]
-    return MemberSelection(
+    return UsableMembers(
         [
             member
-            for member in (members.everyone if isinstance(members, MemberSelection) else members)
+            for member in (members.everyone if isinstance(members, UsableMembers) else members)
             if all(
                 member.tags.get(tag, "") == value if sign else tag in member.tags
                 for tag, sign, value in wanted

@@ -53,14 +53,14 @@ _FLOOD_PAUSE_S = 0.1
 _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: close() sends a reset
 
 
-class Credentials(NamedTuple):
+class ClientCredentials(NamedTuple):
     """A client's TLS key and certificate, and the CAs that it trusts, all in PEM."""
 
     key_and_certificate: str
     trusted_cas: str
 
 
-def _make_tls_context(credentials: Credentials) -> ssl.SSLContext:
+def _make_tls_context(credentials: ClientCredentials) -> ssl.SSLContext:
     """Return a client context for mutual TLS that verifies the node's CA but not its hostname."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -80,7 +80,7 @@ class LoadContext:
     """
 
     def __init__(
-        self, target: Address, timeout_s: float, rng: Random, credentials: Credentials | None = None
+        self, target: Address, timeout_s: float, rng: Random, credentials: ClientCredentials | None = None
     ) -> None:
         self.target = (target.host, target.port)
         self.family = socket.AF_INET6 if target.is_ipv6 else socket.AF_INET

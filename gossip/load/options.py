@@ -14,7 +14,7 @@ from gossip.config.arguments import CommandLineParser, bounded_int
 from gossip.config.loader import load_settings
 from gossip.config.own_address import detect_own_ip
 from gossip.core.wire.address import Address, AddressError, parse_user_address
-from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, Credentials
+from gossip.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS, ClientCredentials
 from gossip.load.report import MS_PER_UNIT, Expectation, LoadOptions
 
 _DEFAULT_PULLS = 100_000
@@ -154,12 +154,12 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     )
 
 
-def _load_credentials(secret: str, target: Address | None) -> Credentials:
+def _load_credentials(secret: str, target: Address | None) -> ClientCredentials:
     """Return TLS credentials for this host from a file with a secret or a pass. Raise ValueError."""
     from gossip.net.tls.files import TlsFileError, export_pem  # imported late: it costs 20 ms and 2 MiB
 
     try:
-        return Credentials(
+        return ClientCredentials(
             *export_pem(secret, "127.0.0.1" if target is None else detect_own_ip([str(target)]))
         )
     except TlsFileError as error:

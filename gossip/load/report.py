@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from gossip import __version__
 from gossip.core.wire.address import Address
-from gossip.load.clients import PULLING_CLIENTS, Credentials
+from gossip.load.clients import PULLING_CLIENTS, ClientCredentials
 from gossip.load.histogram import Histogram
 from gossip.load.tally import Tally
 
@@ -96,7 +96,7 @@ class LoadOptions:
     against: str
     is_ramp: bool
     as_json: bool
-    credentials: Credentials | None = None
+    credentials: ClientCredentials | None = None
 
     @property
     def total_clients(self) -> int:

@@ -26,7 +26,7 @@ from gossip.sim.scenario import (
     Storm,
     TargetedFault,
 )
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 _LEAVING_S = 1.0  # how long a leaving node has to notify its peers
 
@@ -36,7 +36,7 @@ class FaultInjector:
 
     def __init__(
         self,
-        world: World,
+        world: SimulatedWorld,
         roster: Roster,
         scenario: Scenario,
         rng: Random,

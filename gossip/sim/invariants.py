@@ -20,7 +20,7 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import EntryRules, parse_entry
 from gossip.core.wire.record import Record
 from gossip.sim.node import SimNode
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 _PERMISSIVE_RULES = EntryRules(4096, float("inf"), loopback_ok=True)
 # The events that report a new entry for a member.
@@ -63,7 +63,7 @@ class SafetyChecker:
     With `strict`, a false entry in an honest node's table is a violation. Otherwise it is only counted.
     """
 
-    def __init__(self, world: World, liars: set[Address], *, strict: bool) -> None:
+    def __init__(self, world: SimulatedWorld, liars: set[Address], *, strict: bool) -> None:
         self._world = world
         self.truth = GroundTruth(liars)
         self._strict = strict

@@ -9,7 +9,7 @@ from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.sim.invariants import UPDATE_EVENTS, GroundTruth
 from gossip.sim.node import SimNode
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 SHARES = (0.98, 0.99)
 
@@ -40,7 +40,7 @@ class TrackedChange:
 class DisseminationMeter:
     """Measures how long an honest node's state change takes to reach all live honest nodes."""
 
-    def __init__(self, world: World, truth: GroundTruth) -> None:
+    def __init__(self, world: SimulatedWorld, truth: GroundTruth) -> None:
         self._world = world
         self._truth = truth
         self.changes: list[TrackedChange] = []
@@ -119,7 +119,7 @@ class DetectionMeter:
         liars_caught: The (observer, liar) pairs in which the liar was blacklisted.
     """
 
-    def __init__(self, world: World, liars: Set[Address]) -> None:
+    def __init__(self, world: SimulatedWorld, liars: Set[Address]) -> None:
         self._world = world
         self._liars = liars
         self._died: dict[Address, float] = {}

@@ -48,7 +48,7 @@ class SimNode(Endpoint):
     aliases: tuple[Address, ...] = ()
     frozen_for_s: float = 0.0  # the length of the last freeze
     deferred: list[Callable[[], None]] = field(default_factory=list)  # callbacks waiting for a thaw
-    last_record: Record | None = None  # the last record reported to `World.on_announce`
+    last_record: Record | None = None  # the last record reported to `SimulatedWorld.on_announce`
     reply_filter: Callable[[bytes], bytes] | None = None  # can inspect or alter outgoing replies
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:

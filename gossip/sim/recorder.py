@@ -23,7 +23,7 @@ from gossip.sim.node import SimNode
 from gossip.sim.results import RunResult
 from gossip.sim.scenario import Scenario
 from gossip.sim.simulation import ProgressCallback, run_scenario
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 _KINDS = {kind.event: kind for kind in CATALOGUE.values()}
 LineWriter = Callable[[bytes], object]
@@ -35,7 +35,7 @@ PictureRow = tuple[
 class Recorder:
     """Passes the log lines of all of a world's nodes to `write`, from its construction onwards."""
 
-    def __init__(self, world: World, write: LineWriter) -> None:
+    def __init__(self, world: SimulatedWorld, write: LineWriter) -> None:
         self._world = world
         self._write = write
         self._line_counts: Counter[Address] = Counter()

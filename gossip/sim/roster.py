@@ -15,7 +15,7 @@ from gossip.core.wire.record import Record, sign_record
 from gossip.sim.clock import NodeClock
 from gossip.sim.node import SimNode
 from gossip.sim.scenario import Scenario, Stop
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 _DATA_DIR = "kept"  # never opened; a non-empty value makes the core request snapshots
 
@@ -25,7 +25,7 @@ def make_node_address(number: int) -> Address:
     return Address(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 5001)
 
 
-def start_cluster(world: World, settings: Settings, nodes: int) -> list[SimNode]:
+def start_cluster(world: SimulatedWorld, settings: Settings, nodes: int) -> list[SimNode]:
     """Start `nodes` honest nodes that already know each other, and return them."""
     return Roster(world, Scenario(nodes=nodes, settings=settings), Random(nodes)).start()
 
@@ -33,7 +33,7 @@ def start_cluster(world: World, settings: Settings, nodes: int) -> list[SimNode]
 class Roster:
     """A scenario's initial nodes, assigned to racks round-robin. `liars` are those that will attack."""
 
-    def __init__(self, world: World, scenario: Scenario, rng: Random) -> None:
+    def __init__(self, world: SimulatedWorld, scenario: Scenario, rng: Random) -> None:
         self._world = world
         self._scenario = scenario
         self._rng = rng

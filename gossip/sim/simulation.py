@@ -19,7 +19,7 @@ from gossip.sim.node import SimNode
 from gossip.sim.results import RunResult
 from gossip.sim.roster import Roster
 from gossip.sim.scenario import Scenario
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 _AUDIT_EVERY = 16  # rounds between two checks of the same table
 _COLLECT_EVERY = 200_000  # objects
@@ -29,7 +29,7 @@ ProgressCallback = Callable[[float], None]
 def run_scenario(
     scenario: Scenario,
     on_progress: ProgressCallback = lambda _: None,
-    on_setup: Callable[[World], object] = lambda _: None,
+    on_setup: Callable[[SimulatedWorld], object] = lambda _: None,
 ) -> RunResult:
     """Run a scenario and return its result. An invariant violation ends the run and is part of the result.
 
@@ -69,10 +69,10 @@ def reduced_gc() -> Iterator[None]:
 class _Simulation:
     """One run: a world with a scenario's nodes and faults, its safety checker and its meters."""
 
-    def __init__(self, scenario: Scenario, on_setup: Callable[[World], object]) -> None:
+    def __init__(self, scenario: Scenario, on_setup: Callable[[SimulatedWorld], object]) -> None:
         self._scenario = scenario
         self.interval_s = scenario.settings.gossip.interval_s
-        self.world = world = World(scenario.seed, scenario.links)
+        self.world = world = SimulatedWorld(scenario.seed, scenario.links)
         on_setup(world)
         self._rng = Random(f"{scenario.seed} plot")
         self._roster = Roster(world, scenario, Random(f"{scenario.seed} cast"))

@@ -45,7 +45,7 @@ class SeededSignatures(Ed25519):
         return self._rng.randbytes(32)
 
 
-class World(Scheduler):
+class SimulatedWorld(Scheduler):
     """A set of simulated nodes, their network, and the scheduler that drives them.
 
     Add nodes with `add_node`, and advance time with `run_until`. After calling a node's handler directly,
@@ -348,7 +348,7 @@ class SimulatedStreams:
     that has been silent for `streams.silent_s` is closed, as a real node would close it.
     """
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: SimulatedWorld) -> None:
         self._world = world
         self._network = world.network
         self._stream_ids = count(1)

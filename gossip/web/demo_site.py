@@ -26,7 +26,7 @@ _BUTTONS = (
 )
 
 
-class DemoControls(Protocol):
+class FaultControls(Protocol):
     """The fault injection that a demo cluster offers.
 
     `DemoSite` sets `show`. The demo calls it after a change, with the address of the affected node, if any.
@@ -45,7 +45,7 @@ class DemoSite(WebSite):
     """A WebSite that also serves the demo's controls, and performs actions for clients that have `token`."""
 
     def __init__(
-        self, nodes: Sequence[RunningNode], stage: DemoControls, token: str, invitation: str = ""
+        self, nodes: Sequence[RunningNode], stage: FaultControls, token: str, invitation: str = ""
     ) -> None:
         super().__init__(nodes, invitation)
         self._controls = stage
@@ -102,7 +102,7 @@ _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
 )
 
 
-def register_demo_commands(stage: DemoControls) -> None:
+def register_demo_commands(stage: FaultControls) -> None:
     """Add the shell commands kill, revive, cut, heal, fail and mend, which act on `stage`."""
     for usage, summary, action, parameters, confirmation in _COMMANDS:
         name, _, placeholder = usage.partition(" ")
@@ -114,7 +114,7 @@ def register_demo_commands(stage: DemoControls) -> None:
 
 
 def _run_command(
-    stage: DemoControls,
+    stage: FaultControls,
     action: str,
     parameters: Mapping[str, str],
     key: str,
@@ -137,7 +137,7 @@ def _run_command(
 
 
 def _complete_target(
-    stage: DemoControls, listed: str, console: NodeApi, before: Sequence[str]
+    stage: FaultControls, listed: str, console: NodeApi, before: Sequence[str]
 ) -> list[Suggestion]:
     """Complete a command's first argument with the demo's "nodes" or "racks", as `listed` says."""
     return [] if before else [Suggestion(each["name"], "") for each in stage.props()[listed]]

@@ -22,7 +22,7 @@ from gossip.core.effects import Instant
 from gossip.core.membership.bounded_dict import put_bounded
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
-from gossip.core.membership.table import Member, MemberTable
+from gossip.core.membership.table import MemberTable, TableMember
 from gossip.core.membership.tombstones import LEFT, MISBEHAVING, Tombstone, Tombstones
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address, is_in_networks
@@ -80,7 +80,7 @@ class Membership:
         known = tombstone if tombstone is not None and tombstone.is_lost else self.table.get(node)
         return known.record.key if known is not None and known.record is not None else None
 
-    def lookup(self, node: Address) -> Member | Tombstone | None:
+    def lookup(self, node: Address) -> TableMember | Tombstone | None:
         """Return the table entry or tombstone of another node, or None."""
         return self.table.get(node) or self.tombstones.get(node)
 
@@ -361,7 +361,7 @@ class Membership:
         """The round interval times the cluster size: the time to pull from every node once."""
         return (len(self.table) + 1) * self._settings.current.gossip.interval_s
 
-    def _remove(self, node: Address) -> Member | None:
+    def _remove(self, node: Address) -> TableMember | None:
         """Remove and return a member, dropping its suspicion, minimum RTT and pending probes."""
         self.detector.clear_suspicion(node)
         self.detector.timeouts.forget(node)

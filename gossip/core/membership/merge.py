@@ -18,7 +18,7 @@ from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership, record_name
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
-from gossip.core.membership.table import Member, MemberTable
+from gossip.core.membership.table import MemberTable, TableMember
 from gossip.core.membership.tombstones import LEFT, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
@@ -220,7 +220,7 @@ class RecordMerger:
         return outcome
 
     def _update_member(
-        self, member: Member, entry: Entry, record: Record | None, via: Address | None, now: Instant
+        self, member: TableMember, entry: Entry, record: Record | None, via: Address | None, now: Instant
     ) -> list[ev.Event]:
         """Store a member's accepted entry and record. `via` is the relaying peer, or None if first-hand."""
         previous_entry = member.entry

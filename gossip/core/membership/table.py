@@ -34,7 +34,7 @@ _LOOPBACK_LINE = re.compile(rb"^(?:127\.|\[::1\]:).*\n", re.MULTILINE)
 _LARGE = 100  # from this many members on, rendering is slow enough to be rate-limited
 
 
-class Member(Struct):
+class TableMember(Struct):
     """A node in the table. Times are monotonic seconds."""
 
     entry: Entry
@@ -77,7 +77,7 @@ class MemberTable:
         self._per_network: Counter[str] = Counter()
         self._on_loopback = 0  # the number of members with a loopback address
         self.version = 0
-        self.members: dict[Address, Member] = {}
+        self.members: dict[Address, TableMember] = {}
         self._native_peers: dict[Address, None] = {}
         self._by_name: dict[str, dict[Address, None]] = {}
         self.lines: set[bytes] = {local_record.entry.line, local_record.line}
@@ -122,7 +122,7 @@ class MemberTable:
         else:
             self._native_peers.pop(address, None)
 
-    def get(self, address: Address) -> Member | None:
+    def get(self, address: Address) -> TableMember | None:
         return self.members.get(address)
 
     @property
@@ -170,12 +170,12 @@ class MemberTable:
         self.version += 1
         self._rendered = None
 
-    def put(self, entry: Entry, record: Record | None, source: str) -> Member:
+    def put(self, entry: Entry, record: Record | None, source: str) -> TableMember:
         """Add a member or replace its entry and record, and return it. `source` applies to new members."""
         address = entry.address
         member = self.members.get(address)
         if member is None:
-            member = Member(entry, entry.line, record, source)
+            member = TableMember(entry, entry.line, record, source)
             self.members[address] = member
             self.set_native(address, is_native=record is not None)
             self._per_network[address.network] += 1
@@ -198,7 +198,7 @@ class MemberTable:
         self._mark_changed()
         return member
 
-    def remove(self, address: Address) -> Member | None:
+    def remove(self, address: Address) -> TableMember | None:
         """Remove and return a member, or return None."""
         member = self.members.pop(address, None)
         self._native_peers.pop(address, None)
@@ -214,7 +214,7 @@ class MemberTable:
             self._others_from = -inf  # stop serving the removed member immediately
         return member
 
-    def _unindex(self, member: Member) -> None:
+    def _unindex(self, member: TableMember) -> None:
         """Remove a member's current data from the name index, the line set and the digests."""
         name = member.record.name if member.record is not None else ""
         if name:

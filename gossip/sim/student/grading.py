@@ -34,7 +34,7 @@ from gossip.sim.student.node import (
     StudentProgram,
     record_student_node,
 )
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 DEFAULT_SCENARIO = "own_node"  # unless the user names another
 
@@ -67,7 +67,7 @@ class Grader:
         learned_s: How many seconds the node took to learn of each change.
     """
 
-    def __init__(self, world: World, student: StudentNode) -> None:
+    def __init__(self, world: SimulatedWorld, student: StudentNode) -> None:
         self.remarks: list[Remark] = []
         self.printed: deque[Remark] = deque(maxlen=_PRINTED_MAX)
         self.gaps: list[str] = []
@@ -217,7 +217,7 @@ def grade_program(
     def note_printed(lines: Sequence[str]) -> None:
         graders[0].printed.extend(graders[0].make_remark(printable(line, _LINE_MAX)) for line in lines)
 
-    def on_setup(world: World) -> None:
+    def on_setup(world: SimulatedWorld) -> None:
         recorder = Recorder(world, file.write) if file else None  # first, so that it misses nothing
         student = StudentNode(world, program, scenario.settings, Random(f"{scenario.seed} guest"))
         graders.append(Grader(world, student))

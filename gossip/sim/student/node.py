@@ -31,7 +31,7 @@ from gossip.sim.clock import NodeClock
 from gossip.sim.node import Endpoint
 from gossip.sim.recorder import Recorder
 from gossip.sim.student import worker
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from gossip.util.formatting import format_value
 
 STUDENT_ADDRESS = Address("10.9.9.9", 5001)
@@ -135,7 +135,9 @@ class StudentNode(Endpoint):
     On the program's first error, the node dies and `on_mistake` receives the message.
     """
 
-    def __init__(self, world: World, program: StudentProgram, settings: Settings, rng: Random) -> None:
+    def __init__(
+        self, world: SimulatedWorld, program: StudentProgram, settings: Settings, rng: Random
+    ) -> None:
         super().__init__(STUDENT_ADDRESS, settings, NodeClock())
         self.own = Entry(STUDENT_ADDRESS, int(self.clock.read(0.0).wall), 0)
         self.believed: EntryTable = {}
@@ -209,7 +211,7 @@ class StudentNode(Endpoint):
         self._schedule_pull()
 
 
-def record_student_node(world: World, recorder: Recorder, student: StudentNode) -> None:
+def record_student_node(world: SimulatedWorld, recorder: Recorder, student: StudentNode) -> None:
     """Add the student's node to a recording, from its first pull onwards."""
     has_begun = False
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.cli.doctor import Finding, RunningNode, examine
+from gossip.cli.doctor import Finding, RunningNodeStatus, examine
 from gossip.cli.main import main
 from gossip.config.loader import load_settings
 from tests.support.log.failing_collector import running_collector
@@ -65,7 +65,7 @@ def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
     )
 
     def found(**failing: str) -> Finding:
-        findings = examine(own, RunningNode(1, [], failing_sinks=failing))
+        findings = examine(own, RunningNodeStatus(1, [], failing_sinks=failing))
         return next(finding for finding in findings if finding.topic == "log")
 
     assert found().severity == "ok"

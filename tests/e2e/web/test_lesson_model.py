@@ -26,7 +26,7 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.sim.node import SimNode
 from gossip.sim.scenario import Links
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from gossip.web.standalone import STATIC
 
 PEOPLE, LIAR, LIE = 20, 11, 2
@@ -44,7 +44,7 @@ def _answer(scene: AttackContext) -> Iterator[ReplyStep]:
     yield scene.build_table(_lies(scene))
 
 
-class UnsignedWorld(World):
+class UnsignedWorld(SimulatedWorld):
     """A world in which signed records are stripped, as for Pygossip nodes."""
 
     def _deliver_result(self, actor: SimNode, peer: Address, result: RawReply | RequestFailure) -> None:
@@ -65,7 +65,7 @@ class Played:
 
 def play(trust: str, seed: int) -> Played:
     links = Links(delay_low_s=TAKES * ROUND_S / 2, delay_high_s=TAKES * ROUND_S / 2)
-    world = (World if trust == "seal" else UnsignedWorld)(seed, links)
+    world = (SimulatedWorld if trust == "seal" else UnsignedWorld)(seed, links)
     for address in ADDRESSES:
         world.add_node(_settings(address, trust), address)
     played, began = Played([], [], 0), WARM_UP * ROUND_S

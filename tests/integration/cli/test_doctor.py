@@ -14,7 +14,7 @@ from gossip.cli import doctor
 from gossip.cli.doctor import (
     Finding,
     PeerReport,
-    RunningNode,
+    RunningNodeStatus,
     _check_clock,
     _check_reachability,
     _check_secrets,
@@ -180,7 +180,7 @@ def test_a_running_node_without_replies_is_reported(reason: str, do: str) -> Non
     """Even in the first seconds, while it still considers its peers alive: they may have another secret."""
     node = load_settings(sets=[f"node.join={HOST}:5002"])
     silent = [PeerReport(f"{HOST}:{port}", reason, reason=reason) for port in (5002, 5003)]
-    running = RunningNode(1, [Address(HOST, 5002), Address(HOST, 5003)])
+    running = RunningNodeStatus(1, [Address(HOST, 5002), Address(HOST, 5003)])
     (address,), (seeds,) = (
         _check_reachability(Address(HOST, 5001), silent, running),
         _check_seeds(node, Address(HOST, 5001), silent, running),
@@ -195,7 +195,7 @@ def test_a_user_who_cannot_read_the_secret_learns_that_no_peer_was_contacted(tmp
     """Such as a member of the service's group."""
     node = load_settings(sets=[FAR, f"tls.secret={tmp_path}/missing"])
     for members, lost, verdict in (([Address(HOST, 5002)], 0, "note"), ([], 2, "mend")):
-        findings = examine(node, RunningNode(1, members, lost, is_other_user=True))
+        findings = examine(node, RunningNodeStatus(1, members, lost, is_other_user=True))
         reported = {each.topic: each for each in findings}
         assert (
             reported["settings"].remedy.startswith("run doctor as root")
@@ -219,21 +219,21 @@ def test_members_show_whether_a_node_is_reachable(
 ) -> None:
     asked = [PeerReport(f"n{number}", lists_us=lists_us) for number, lists_us in enumerate(listing)]
     (finding,) = _check_reachability(
-        Address(HOST, 5001), [*asked, PeerReport("gone", "refused")], RunningNode(1, [], lost)
+        Address(HOST, 5001), [*asked, PeerReport("gone", "refused")], RunningNodeStatus(1, [], lost)
     )
     assert finding[:3] == (verdict, "address", found)
 
 
 def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
     (finding,) = _check_reachability(
-        Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNode(1, [], is_contacted=False)
+        Address(HOST, 5001), [PeerReport("n1", lists_us=True)], RunningNodeStatus(1, [], is_contacted=False)
     )
     assert (finding.severity, finding.topic) == ("mend", "address")
     assert "another node may have that address" in finding.message
 
 
 def test_a_node_rejected_for_clock_skew_is_reported() -> None:
-    (finding,) = _check_clock([PeerReport("n1")], RunningNode(1, [], clock_ahead_s=3600.0))
+    (finding,) = _check_clock([PeerReport("n1")], RunningNodeStatus(1, [], clock_ahead_s=3600.0))
     assert finding.severity == "mend" and "clock is 1h00m ahead" in finding.message
 
 
@@ -280,7 +280,7 @@ def test_a_running_node_is_judged_by_its_members(
 
 def test_a_different_source_ip_needs_trust_advertised() -> None:
     asked = [PeerReport("four", has_no_source_ip=True)]
-    (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNode(1, [], 0))
+    (finding,) = _check_reachability(Address("::1", 5001), asked, RunningNodeStatus(1, [], 0))
     assert (finding.severity, "gossip.trust_advertised" in finding.remedy) == ("mend", True)
 
 
@@ -292,16 +292,16 @@ def test_an_unfinished_rotation_and_an_unloaded_secret_are_reported(tmp_path: Pa
         "key rotation is unfinished: this node accepts 1 ("
     )
     certificate = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 2 (00000000)",))
-    (finding,) = _check_secrets([certificate], RunningNode(1, [], secrets=["1 (11111111)"]))
+    (finding,) = _check_secrets([certificate], RunningNodeStatus(1, [], secrets=["1 (11111111)"]))
     assert finding.message == "this node uses 1 (11111111), but its file has 2 (00000000)"
-    assert not [*_check_secrets([certificate], RunningNode(1, [], secrets=["2 (00000000)"]))]
+    assert not [*_check_secrets([certificate], RunningNodeStatus(1, [], secrets=["2 (00000000)"]))]
     half = TlsCertificate("require", "CN=a", "", (), "", ("CN=gossipd secret 1 (11111111)", *certificate.ca))
     (finding,) = _check_secrets(
-        [half], RunningNode(1, [], secrets=["1 (11111111)"])
+        [half], RunningNodeStatus(1, [], secrets=["1 (11111111)"])
     )  # copied, and not reloaded
     assert finding.message.endswith("uses 1 (11111111), but its file has 1 (11111111) and 2 (00000000)")
     assert not [
-        *_check_secrets([half], RunningNode(1, [], secrets=["2 (00000000)"]))
+        *_check_secrets([half], RunningNodeStatus(1, [], secrets=["2 (00000000)"]))
     ]  # a pass drops the old secret
 
 
@@ -312,7 +312,7 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
     )
     reported = [
         each
-        for each in examine(node, RunningNode(1, [], certificate_rejection="it expired"))
+        for each in examine(node, RunningNodeStatus(1, [], certificate_rejection="it expired"))
         if each.topic == "tls"
     ]
     assert (reported[0].severity, reported[0].message) == ("mend", "it expired")

@@ -20,14 +20,14 @@ from gossip.sim.results import RunResult, summarize_values
 from gossip.sim.roster import Roster, start_cluster
 from gossip.sim.scenario import ClockJump, Scenario, Stop
 from gossip.sim.simulation import run_scenario
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 POISONS_HEARSAY = {"forge", "freeze", "future"}
 # The liar signs nothing, so peers cannot tell whether it or an honest relay lied (PROTOCOL.md).
 FRAMES = {"frame"}
 
 
-def dial_all(world: World, liar: SimNode, others: list[SimNode]) -> None:
+def dial_all(world: SimulatedWorld, liar: SimNode, others: list[SimNode]) -> None:
     """Have a liar open a stream to each node that it has none with."""
     peers = [each.address for each in others if not liar.node._streams.has_peer(each.address)]
     out = Output()
@@ -36,13 +36,13 @@ def dial_all(world: World, liar: SimNode, others: list[SimNode]) -> None:
     world.apply_output(liar, out)
 
 
-def forge_record(world: World, liar: SimNode, subject: Address) -> bytes:
+def forge_record(world: SimulatedWorld, liar: SimNode, subject: Address) -> bytes:
     """Return a record for another node, signed with a key of the liar."""
     time_ms = int(1000 * world.read_clock(liar).wall)
     return sign_record(subject, time_ms, 9, "", {}, "", b"x" * 32, world.signatures).line
 
 
-def broadcast(world: World, liar: SimNode, line: bytes) -> None:
+def broadcast(world: SimulatedWorld, liar: SimNode, line: bytes) -> None:
     """Have a liar send a line on all its streams."""
     world.apply_output(liar, Output([SendLines(number, line + b"\n") for number in liar.node._streams]))
 
@@ -86,7 +86,7 @@ def test_a_member_that_keeps_changing_its_key_is_probed_with_back_off() -> None:
 
 
 def test_one_slanderer_costs_its_victim_few_probes() -> None:
-    world = World(3)
+    world = SimulatedWorld(3)
     nodes = start_cluster(world, Settings(), 30)
     asked: list[Address] = []
     world.run_until(10.0)
@@ -104,7 +104,7 @@ def test_one_slanderer_costs_its_victim_few_probes() -> None:
 
 def test_a_liar_cannot_make_many_nodes_probe_a_candidate_at_once() -> None:
     """The candidate may be a Pygossip node, which more than five concurrent clients stop for good."""
-    world = World(1)
+    world = SimulatedWorld(1)
     *others, liar = start_cluster(world, Settings(), 30)
     world.run_until(10.0)
     dial_all(world, liar, others)
@@ -117,7 +117,7 @@ def test_a_liar_cannot_make_many_nodes_probe_a_candidate_at_once() -> None:
 
 def test_a_liar_cannot_hide_for_long_that_a_member_is_back() -> None:
     """It names the dead member all the time, under a key of its own."""
-    world = World(1)
+    world = SimulatedWorld(1)
     plan = Scenario(nodes=8, faults=(Stop(count=0, keep=True),))  # with data directories
     victim, *others, liar = Roster(world, plan, Random(1)).start()
     world.run_until(10.0)
@@ -141,7 +141,7 @@ def test_an_eclipsed_node_still_receives_updates() -> None:
 
 def test_a_lie_about_loopback_addresses_causes_no_request() -> None:
     """Otherwise a liar could make every host connect to its own local services."""
-    world, settings = World(5), Settings()
+    world, settings = SimulatedWorld(5), Settings()
     nodes = start_cluster(world, settings, 4)
     called: list[Address] = []
     world.on_request.append(lambda _, call: called.append(call.peer))

@@ -13,7 +13,7 @@ from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.sim.node import SimNode
 from gossip.sim.roster import start_cluster
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from tests.conftest import ReportFigure
 from tools import figures
 
@@ -56,7 +56,7 @@ def test_an_idle_cluster_has_little_traffic(tell_figure: ReportFigure) -> None:
 
 
 def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
-    world, settings = World(5), Settings()
+    world, settings = SimulatedWorld(5), Settings()
     hub = Address("10.0.0.1", 5001)
     world.add_node(settings, hub)
     for number in range(2, 31):
@@ -67,7 +67,7 @@ def test_a_star_of_joins_becomes_a_whole_cluster() -> None:
 
 
 def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
-    world = World(6)
+    world = SimulatedWorld(6)
     nodes = start_cluster(world, Settings(), 30)
     leaver, informed_at = nodes[3], dict[Address, float]()
 
@@ -83,7 +83,7 @@ def test_a_member_that_leaves_is_known_to_have_left_at_once() -> None:
 
 
 def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_nothing_on() -> None:
-    world = World(7)
+    world = SimulatedWorld(7)
     nodes = start_cluster(world, Settings(), 24)
     runs = Counter[tuple[str, Address]]()
 
@@ -112,7 +112,7 @@ def test_an_event_reaches_every_live_member_once_while_others_restart_or_pass_no
 
 
 def test_a_change_is_accepted_only_from_the_members_signed_record() -> None:
-    world = World(14)
+    world = SimulatedWorld(14)
     nodes = start_cluster(world, Settings(), 20)
     sources: list[str] = []
 

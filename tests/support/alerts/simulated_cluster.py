@@ -28,7 +28,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.record import fingerprint_receivers
 from gossip.sim.network import isolate
 from gossip.sim.node import SimNode
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from gossip.util.program import FROM_PYTHON_OPTION
 from gossip.web.cluster_feed import build_host_rows, summarize_cluster
 from tests.support.fake_node import FakeNodeApi
@@ -40,7 +40,7 @@ class AlertingCluster:
     """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, size: int, seed: int = 1, **names: str) -> None:
-        self.world = World(seed)
+        self.world = SimulatedWorld(seed)
         self.posts: list[tuple[float, str]] = []
         self.nodes: dict[Address, SimulatedNode] = {}
         self.names = names

@@ -18,7 +18,7 @@ from gossip.sim.clock import EPOCH, NodeClock
 from gossip.sim.network import SimNetwork, isolate
 from gossip.sim.roster import make_node_address, start_cluster
 from gossip.sim.scenario import Links
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 
 ONE, TWO, THREE = (make_node_address(number) for number in (1, 2, 3))
 FIXED = Links(delay_low_s=0.1, delay_high_s=0.1)
@@ -28,7 +28,7 @@ def pulled(
     links: Links, answer: bytes | Iterator[ReplyStep], speed: int | None = None
 ) -> tuple[RawReply | RequestFailure, float]:
     """Let node 1 pull the given reply from node 2, and return the outcome and its arrival time."""
-    world = World(1, links)
+    world = SimulatedWorld(1, links)
     client, target = start_cluster(world, Settings(streams=StreamSettings(dialled=0)), 2)
     for sim_node in (client, target):
         sim_node.timers.clear()
@@ -144,7 +144,7 @@ def test_a_clock_is_off_and_drifts_but_never_goes_back() -> None:
 
 def test_a_restarted_node_keeps_its_state_only_with_its_snapshot() -> None:
     for keep, expected in ((True, 2), (False, 1)):
-        world = World(3)
+        world = SimulatedWorld(3)
         settings = replace(Settings(), node=replace(Settings().node, data_dir="kept"))
         address = Address("10.0.0.1", 5001)
         sim_node, other = (
@@ -159,7 +159,7 @@ def test_a_restarted_node_keeps_its_state_only_with_its_snapshot() -> None:
 
 
 def test_lines_that_a_stream_brings_at_the_same_time_are_read_at_once_and_in_order() -> None:
-    world = World(1, FIXED)
+    world = SimulatedWorld(1, FIXED)
     one, two = start_cluster(world, Settings(streams=StreamSettings(dialled=1)), 2)
     world.run_until(2.0)
     read: list[list[bytes]] = []

@@ -14,7 +14,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.record import sign_record
 from gossip.sim.invariants import InvariantViolation
 from gossip.sim.roster import start_cluster
-from gossip.sim.world import World
+from gossip.sim.world import SimulatedWorld
 from tools import search, search_invariants
 from tools.search_cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep
 from tools.search_invariants import SearchInvariants, count_objects
@@ -48,9 +48,9 @@ def test_shrinking_keeps_only_the_necessary_steps(monkeypatch: pytest.MonkeyPatc
     assert search.shrink(search.Counterexample(1, "it", steps)).steps == (steps[3], steps[31])
 
 
-def make_checked_cluster() -> tuple[World, SearchInvariants]:
+def make_checked_cluster() -> tuple[SimulatedWorld, SearchInvariants]:
     """Return an idle cluster of four nodes, the last a liar, and its invariant checker."""
-    world = World(1)
+    world = SimulatedWorld(1)
     checker = SearchInvariants(world, {Address("10.0.0.4", 5001)})
     start_cluster(world, Settings(), 4)
     world.run_until(40.0)
@@ -121,7 +121,7 @@ def test_requests_events_and_memory_are_bounded(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_liar_mutates_the_corpus_and_signs_only_with_its_own_key() -> None:
-    world = World(1)
+    world = SimulatedWorld(1)
     corpus, secret = LineCorpus(), bytes(32)
     own = start_cluster(world, Settings(), 4)[0].node.local_record
     corpus.add(own.line + b"\n" + own.entry.line + b"\n#alive 10.0.0.2:5001 7 8 x\n")
