@@ -103,7 +103,7 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
         text = f"Unresolved after {member_text.format_rough_duration(context.wall - since)}: {text}"
         if alert.first_sender is not None:
             first_sender = _display_name(alert.first_sender, rows)
-            text += f" You should already have an alert about this from {first_sender}."
+            text += f" This is a reminder; {first_sender} was responsible for the first alert."
     if alert.suppressed:
         text += f" {_describe_suppressed(alert.suppressed, rows)}"
     fields = {

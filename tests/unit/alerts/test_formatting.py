@@ -106,7 +106,7 @@ RACK_B = [view(number, "timeout") for number in range(5, 9)]
             {"kind": "again", "first_sender": view(1).entry.address},
             "Unresolved after 12 minutes: Rack b has been unreachable since 08:00 UTC: web-5, web-6, "
             "web-7, web-8. Still healthy: web 8/12. "
-            "You should already have an alert about this from web-1.",
+            "This is a reminder; web-1 was responsible for the first alert.",
         ),
     ],
 )
