@@ -134,7 +134,7 @@ def test_a_package_is_installed_set_up_reloaded_and_purged(machine: ContainerHos
     assert machine.run("gossipd install") == "web-1 is running, but has no peers yet\n"
 
     as_user = "runuser -u www-data --"
-    refused = "only gossipd, root and members of the group gossipd can ask"
+    refused = "only gossipd, root and members of the group gossipd can access"
     assert refused in machine.run(f"{as_user} gossipd call members", status=3)
     machine.run("usermod -aG gossipd www-data")
     assert "web-1" in machine.run(f"{as_user} gossipd call members")
