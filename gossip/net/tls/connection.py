@@ -205,7 +205,7 @@ class TlsConnection:
         with suppress(ConnectionResetError):
             data = self._fill()
         if not data:
-            ended = "the peer disconnected after the ClientHello: it is stopping or does not support TLS"
+            ended = "the peer closed the connection after the ClientHello: it is stopping or lacks TLS"
             raise TlsError(TlsReason.NO_ANSWER, ended)
         if data[0] not in _RECORDS:
             raise PlaintextPeerError(data)

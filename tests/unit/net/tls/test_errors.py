@@ -143,7 +143,7 @@ def test_a_peer_that_ends_the_connection_at_a_client_hello_may_be_one_without_tl
 
     with FakePeer(behave) as peer:
         result = TlsParty(ours).pull(peer.address)
-    detail = "the peer disconnected after the ClientHello: it is stopping or does not support TLS"
+    detail = "the peer closed the connection after the ClientHello: it is stopping or lacks TLS"
     assert result == RequestFailure("tls_no_answer", detail=detail)
 
 
