@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.5.1 (commit 22c545da) offers, which includes everything that
+`released/promises.json` records what version 0.7.0 (commit c56cba75) offers, which includes everything that
 the earlier releases did. To record a release, copy this file into a checkout of that release and run
 `python -m tests.compat.promises > promises.json` there. Never record it from unreleased code.
 
@@ -501,6 +501,7 @@ def _given(folder: Path, on: str) -> Offer:
     """Return the environment of a hook's program, and its input, where the IP and the ports are the same."""
     lines = (folder / f"{on}.env").read_text().split("\0")[:-1]
     variables = dict(line.split("=", 1) for line in lines if line.startswith(("GOSSIPD_", "SERF_")))
+    variables.pop("GOSSIPD_SOCKET_DIR", None)  # inherited from the test process
     given = json.loads(variables["GOSSIPD_JSON"])
     return {
         "standard input": (folder / f"{on}.stdin").read_text(),

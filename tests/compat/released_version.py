@@ -87,4 +87,11 @@ class Version051(Released):
     program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
 
 
-ALL_RELEASED = (Released, LaterReleased, Version030, Version051)
+class Version070(Released):
+    """A node of version 0.7.0."""
+
+    commit = "c56cba75"
+    program = (sys.executable, "-u", str(folder_of(commit) / "gossipd.py"))
+
+
+ALL_RELEASED = (Released, LaterReleased, Version030, Version051, Version070)

@@ -10,15 +10,7 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from tests.compat.released_version import (
-    ALL_RELEASED,
-    FOLDER,
-    LaterReleased,
-    Released,
-    Version030,
-    Version051,
-    run_there,
-)
+from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there
 from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings, wait_until
 
 Seen = dict[str, tuple[int, dict[str, str], str]]
@@ -158,7 +150,7 @@ def test_a_data_folder_of_the_released_version_opens_whole(
             assert next(event for event in unsent if event["event"] == "member_blocked")
 
 
-@pytest.mark.parametrize("released", [LaterReleased, Version030, Version051], ids=lambda kind: kind.commit)
+@pytest.mark.parametrize("released", ALL_RELEASED[1:], ids=lambda kind: kind.commit)
 def test_a_released_version_opens_todays_data_folder(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:

@@ -6,9 +6,28 @@ import sys
 import msgspec
 
 from gossip import Cluster, MemberUpdated, UserEvent
-from gossip.shell.control import protocol
-from gossip.shell.control.protocol import Complete, Follow, Happened, Look, Run, Trace, Traced, Untrace
-from gossip.shell.control.sockets import reach
+
+# The program borrows the release's own codec for the control socket, an internal module.
+try:  # up to 0.5.1
+    from gossip.shell.control.protocol import Answer, Complete, Follow, Happened, Hello, Look, Looked, Offers
+    from gossip.shell.control.protocol import Outcome, Run, Trace, Traced, Untrace, encode
+    from gossip.shell.control.sockets import reach
+except ModuleNotFoundError:  # 0.7.0
+    from gossip.control.protocol import CompleteRequest as Complete
+    from gossip.control.protocol import CompletionsMessage as Offers
+    from gossip.control.protocol import EventMessage as Happened
+    from gossip.control.protocol import FollowRequest as Follow
+    from gossip.control.protocol import Hello
+    from gossip.control.protocol import OverviewMessage as Looked
+    from gossip.control.protocol import OverviewRequest as Look
+    from gossip.control.protocol import ResultMessage as Outcome
+    from gossip.control.protocol import RunRequest as Run
+    from gossip.control.protocol import ServerMessage as Answer
+    from gossip.control.protocol import TraceMessage as Traced
+    from gossip.control.protocol import TraceRequest as Trace
+    from gossip.control.protocol import UntraceRequest as Untrace
+    from gossip.control.protocol import encode_message as encode
+    from gossip.control.sockets import connect_to_node as reach
 
 (address,) = sys.argv[1:]
 told = {}
@@ -26,7 +45,7 @@ with Cluster.attach(address) as cluster:
     told["answers"] = [answer.problem for answer in cluster.ask("load", role="api")]
 
 # What `attach` sends, and reads strictly.
-read_answer = msgspec.json.Decoder(protocol.Answer).decode
+read_answer = msgspec.json.Decoder(Answer).decode
 with reach(address) as sock, sock.makefile("rb") as lines:
     sock.settimeout(60)
 
@@ -35,15 +54,15 @@ with reach(address) as sock, sock.makefile("rb") as lines:
             pass
         return answer
 
-    def ask(request, kind=protocol.Outcome):
-        sock.sendall(protocol.encode(request))
+    def ask(request, kind=Outcome):
+        sock.sendall(encode(request))
         return read(kind)
 
-    read(protocol.Hello)
+    read(Hello)
     assert ask(Run(1, "members --alive", live=True)).ok
     assert ask(Run(2, ("state", "8"))).ok
-    told["completed"] = [offer.text for offer in ask(Complete(3, "memb"), protocol.Offers).offers]
-    told["looked"] = ask(Look(4), protocol.Looked).picture.state
+    told["completed"] = [offer.text for offer in ask(Complete(3, "memb"), Offers).offers]
+    told["looked"] = msgspec.to_builtins(ask(Look(4), Looked))["picture"]["state"]
     ask(Follow(5, json=True))
     ask(Trace(6, address))
     ask(Run(7, "state 9"))

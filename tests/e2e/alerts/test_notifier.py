@@ -26,7 +26,7 @@ from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import fingerprint_receivers
-from tests.compat.released_version import Released, Version030, Version051
+from tests.compat.released_version import Released, Version030, Version051, Version070
 from tests.support import fork_server
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import scripted_servers
@@ -100,7 +100,7 @@ def test_one_death_causes_one_alert_and_the_webhook_secret_stays_hidden(spawn: S
         chat.wait()
 
 
-@pytest.mark.parametrize("released", [Version030, Version051], ids=lambda kind: kind.commit)
+@pytest.mark.parametrize("released", [Version030, Version051, Version070], ids=lambda kind: kind.commit)
 def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(
     spawn: Spawn, tmp_path: Path, released: type[Released]
 ) -> None:

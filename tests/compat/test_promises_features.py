@@ -1,4 +1,4 @@
-"""Version 0.5.1 beside the current code, in the features that earlier releases did not have.
+"""Versions 0.5.1 and 0.7.0 beside the current code, in the features that earlier releases did not have.
 
 `test_promises_live.py` covers what all releases have in common.
 """
@@ -8,20 +8,37 @@ import json
 import pytest
 
 from gossip.sim import scenario
-from tests.compat.released_version import Version051, unpack
+from tests.compat.released_version import Version051, Version070, unpack
 from tests.support import fork_server
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports, wait_until
 
 both_directions = pytest.mark.parametrize(
     ("tool_version", "node_version"),
-    [(Version051, Node), (Node, Version051)],
-    ids=["old tools, current nodes", "current tools, old nodes"],
+    [("released", "current"), ("current", "released")],
+    indirect=True,
 )
 
 
-@pytest.fixture(autouse=True)
-def release():
-    return unpack(Version051.commit)
+@pytest.fixture(params=[Version051, Version070], ids=lambda version: version.commit)
+def released(request):
+    unpack(request.param.commit)
+    return request.param
+
+
+@pytest.fixture
+def release(released):
+    """The directory with the files of the released version."""
+    return unpack(released.commit)
+
+
+@pytest.fixture
+def tool_version(request, released):
+    return released if request.param == "released" else Node
+
+
+@pytest.fixture
+def node_version(request, released):
+    return released if request.param == "released" else Node
 
 
 def run(version, home, *arguments):
@@ -118,13 +135,13 @@ def test_roll_and_inventory_work_across_versions(spawn, tmp_path, tool_version, 
     ]
 
 
-def test_the_templates_of_the_release_render_as_they_did(spawn, tmp_path, release):
+def test_the_templates_of_the_release_render_as_they_did(spawn, tmp_path, released, release):
     node, _ = start_web_nodes(spawn, Node)
     templates = sorted((release / "config" / "templates").iterdir())
     assert len(templates) == 6
     for template in templates:
         rendered = []
-        for version in (Version051, Node):
+        for version in (released, Node):
             output = tmp_path / f"{template.stem}.{version.__name__}"
             options = ("--template", template, "--output", output, "--var", "port_tag=http")
             run(version, tmp_path, "follow", "--once", "--socket", node.address, *options)
