@@ -15,10 +15,10 @@ from gossip.alerts.incidents import Incident
 from gossip.alerts.scheduler import PendingAlert
 from gossip.config.receivers import ALERT_TEXT_MAX_BYTES
 from gossip.core.text import escape_invisible, format_count, printable
-from gossip.core.views import member_text, outage, outage_text
 from gossip.core.views.models import MemberView
-from gossip.core.views.outage import HostProblem, Outage
 from gossip.core.wire.address import Address
+from gossip.presentation import member_text, outage, outage_text
+from gossip.presentation.outage import HostProblem, Outage
 
 _NAME_CHARS_MAX: Final = 40  # of a name or tag
 _LISTED_MAX: Final = 100  # hosts in the JSON payload

@@ -31,11 +31,11 @@ from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.tombstones import LEFT
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberReport, MemberView, filter_former_members
-from gossip.core.views.outage import NO_RESPONSE_REASONS, find_check_flapping_start
 from gossip.core.wire.address import Address
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
+from gossip.presentation import member_text
+from gossip.presentation.outage import NO_RESPONSE_REASONS, find_check_flapping_start
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1

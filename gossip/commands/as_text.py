@@ -22,9 +22,9 @@ from gossip.core.membership.tombstones import TOMBSTONE_STATUSES, TombstoneStatu
 from gossip.core.redaction import format_setting
 from gossip.core.settings import SettingDifference
 from gossip.core.text import escape_invisible, format_count, printable
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberView, NodeStatus
 from gossip.core.wire.entry import Entry
+from gossip.presentation import member_text
 from gossip.util.folding import DEAD_EARLIER, LEFT_EARLIER
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import iter_aligned_rows

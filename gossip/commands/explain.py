@@ -21,12 +21,12 @@ from gossip.commands.as_text import (
     member_line_kind,
 )
 from gossip.core.text import format_count
-from gossip.core.views import member_text, outage, timeline
 from gossip.core.views.history import HistoryEntry
-from gossip.core.views.member_text import Condition
 from gossip.core.views.models import MemberReport, MemberView, filter_former_members
-from gossip.core.views.outage import Outage
 from gossip.core.views.provenance import ProvenanceEntry
+from gossip.presentation import member_text, outage, timeline
+from gossip.presentation.member_text import Condition
+from gossip.presentation.outage import Outage
 from gossip.util.tables import align_columns
 
 _HISTORY_LINES = 12  # a node may have sent many user events

@@ -19,10 +19,10 @@ from gossip.commands.as_text import (
 )
 from gossip.core import events, user_messages
 from gossip.core.settings import SettingDifference
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import describe_cluster_mismatch
+from gossip.presentation import member_text
 
 
 def format_notice(event: events.Event, view_of: Callable[[Address], MemberView]) -> StyledLine | None:

@@ -14,7 +14,7 @@ from gossip.commands.arguments import resolve_node
 from gossip.commands.registry import ONE, CommandOption, CommandResult, command
 from gossip.commands.survey import survey_members
 from gossip.core.text import format_count
-from gossip.core.views.disagreement import describe_survey, find_disagreements
+from gossip.core.views.disagreement import find_disagreements
 from gossip.core.views.inspection import (
     DIRECTIVE,
     FORGED,
@@ -29,6 +29,7 @@ from gossip.core.views.inspection import (
 )
 from gossip.core.wire.legacy_table import RejectReason, escape_bytes
 from gossip.core.wire.reply import ReplyEnd
+from gossip.presentation.disagreement_text import describe_survey
 from gossip.util.tables import align_columns
 
 DEFAULT_LINES_MAX = 200  # lines listed without --all

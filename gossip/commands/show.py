@@ -21,9 +21,9 @@ from gossip.commands.registry import (
 )
 from gossip.commands.selection import has_tag, matches_pattern, select_members
 from gossip.core.text import normalize_text, printable
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberView, filter_former_members, round_seconds
-from gossip.core.views.outage_text import count_unnamed_checks, format_more_services, format_outage
+from gossip.presentation import member_text
+from gossip.presentation.outage_text import count_unnamed_checks, format_more_services, format_outage
 from gossip.util.slices import in_slices, yield_if_due
 from gossip.util.tables import align_columns
 from gossip.util.typos import find_quote_typo, find_tag_typo

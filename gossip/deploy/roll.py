@@ -26,7 +26,6 @@ from typing import Final
 from gossip.config.arguments import CommandLineParser
 from gossip.control.client import LIVE_STATUSES
 from gossip.control.sockets import SocketError
-from gossip.core.views.member_text import join_with_and
 from gossip.core.wire.address import Address
 from gossip.deploy import DeployError, roll_report
 from gossip.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard
@@ -44,6 +43,7 @@ from gossip.deploy.roll_plan import (
 from gossip.deploy.roll_watch import GroupWatch
 from gossip.deploy.routes import choose_routes
 from gossip.discovery.members import Member
+from gossip.presentation.member_text import join_with_and
 from gossip.util.terminal import print_error, print_note
 from gossip.util.typos import find_tag_typo
 

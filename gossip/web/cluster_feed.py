@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from gossip.api import RunningNode
 from gossip.commands.explain import ClusterState
 from gossip.core.text import format_count
-from gossip.core.views import member_text, outage, outage_text
 from gossip.core.views.models import MemberView, filter_former_members
-from gossip.core.views.timeline import TimelineLine, build_timeline
+from gossip.presentation import member_text, outage, outage_text
+from gossip.presentation.timeline import TimelineLine, build_timeline
 from gossip.util.slices import in_slices
 
 _POLL_S = 1.0

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from gossip.api import RunningNode
 from gossip.core.events import Event
 from gossip.core.views.models import ConvergenceView, filter_former_members
-from gossip.core.views.timeline import build_timeline
 from gossip.log.logger import EventLog, NodeLog, format_timestamp
+from gossip.presentation.timeline import build_timeline
 from gossip.util.slices import in_slices
 
 _BATCH_S = 0.05

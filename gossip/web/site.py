@@ -19,11 +19,11 @@ from gevent.lock import Semaphore
 from gossip.api import RunningNode
 from gossip.commands import explain
 from gossip.commands.survey import survey_members
-from gossip.core.views import member_text
-from gossip.core.views.disagreement import describe_survey
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import escape_bytes
 from gossip.monitoring.http_pages import HttpResponse
+from gossip.presentation import member_text
+from gossip.presentation.disagreement_text import describe_survey
 from gossip.web.cluster_feed import ClusterFeed
 from gossip.web.event_feed import EventFeed
 

@@ -21,11 +21,11 @@ from gossip.alerts.notifier import Notifier, _Outbox
 from gossip.alerts.scheduler import PendingAlert, SenderView
 from gossip.core import events as ev
 from gossip.core.effects import Instant
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import fingerprint_receivers
+from gossip.presentation import member_text
 from tests.compat.released_version import Released, Version030, Version051, Version070
 from tests.support import fork_server
 from tests.support.alerts import webhook_receiver

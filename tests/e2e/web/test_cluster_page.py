@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from gossip.core.views.member_text import LABELS_BY_SEVERITY
+from gossip.presentation.member_text import LABELS_BY_SEVERITY
 from tests.support.processes import DEADLINE_S, ROOT
 
 STATIC = ROOT / "gossip" / "web" / "static"

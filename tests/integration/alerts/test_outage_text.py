@@ -19,11 +19,11 @@ from gossip.commands import show
 from gossip.commands.explain import read_cluster_state
 from gossip.commands.registry import run_command
 from gossip.core.events import MemberUnblocked
-from gossip.core.views import member_text, outage, outage_text
 from gossip.core.views.history import History, HistoryEntry
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
+from gossip.presentation import member_text, outage, outage_text
 from gossip.web.cluster_feed import build_host_rows, build_timeline, read_alerting_state, summarize_cluster
 from tests.support.fake_node import FakeNodeApi
 

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from gossip.commands import explain
 from gossip.commands.registry import run_command
 from gossip.core import events
-from gossip.core.views import member_text
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
+from gossip.presentation import member_text
 from tests.support.fake_node import BAD, PEER, FakeNodeApi, tombstone_view
 from tests.support.processes import HOST, Node, Peer, Spawn, free_ports, wait_until
 

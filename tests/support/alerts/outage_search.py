@@ -19,7 +19,7 @@ import pytest
 
 from gossip.alerts.formatting import escape_for_chat
 from gossip.commands.explain import read_cluster_state
-from gossip.core.views import outage_text
+from gossip.presentation import outage_text
 from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 
 _SIZE = 5

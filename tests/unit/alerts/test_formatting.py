@@ -14,10 +14,10 @@ from gossip.alerts.formatting import AlertContext, compose_alert, escape_for_cha
 from gossip.alerts.incidents import Delivery, Incident
 from gossip.alerts.scheduler import PendingAlert
 from gossip.core.effects import Instant
-from gossip.core.views import member_text
 from gossip.core.views.history import HistoryEntry
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import FailingCheck
+from gossip.presentation import member_text
 
 NOW = Instant(1_800_000_000.0 + 12 * 60, 1000.0)  # 08:00 UTC, and twelve minutes
 

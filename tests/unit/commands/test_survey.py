@@ -7,9 +7,10 @@ import json
 import pytest
 
 from gossip.commands.registry import run_command
-from gossip.core.views.disagreement import LivenessSurvey, describe_survey
+from gossip.core.views.disagreement import LivenessSurvey
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
+from gossip.presentation.disagreement_text import describe_survey
 from tests.support.fake_node import BAD, OWN, PEER, FakeNodeApi, tombstone_view
 
 A, B, C, D, E, F, G, H = (Address("10.0.0.1", port) for port in range(1, 9))

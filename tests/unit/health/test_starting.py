@@ -12,7 +12,6 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.settings import HealthSettings
-from gossip.core.views import member_text
 from gossip.core.views.history import History
 from gossip.core.views.models import MemberView, filter_usable
 from gossip.core.wire.health_tags import (
@@ -29,6 +28,7 @@ from gossip.health import boot
 from gossip.health import checks as checks_module
 from gossip.health.boot import BootMarker
 from gossip.health.checks import HealthChecker
+from gossip.presentation import member_text
 from gossip.util.child_process import SpawnResourceError
 from tests.support.core.harness import A, NodeHarness, events_of_type
 from tests.support.peers import until

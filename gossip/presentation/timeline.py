@@ -11,16 +11,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from gossip.core.views import member_text
 from gossip.core.views.history import HistoryEntry
-from gossip.core.views.outage import (
+from gossip.presentation import member_text
+from gossip.presentation.outage import (
     NO_RESPONSE_REASONS,
     HostViews,
     find_ambiguous_names,
     find_covering_domain,
     find_failure_domains,
 )
-from gossip.core.views.outage_text import capitalize_first
+from gossip.presentation.outage_text import capitalize_first
 
 _MERGE_WINDOW_S: Final = 10.0  # entries within this time of each other may share a line
 _MAX_NAMED_PER_LINE: Final = 3

@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from gossip.core.text import format_count, printable
-from gossip.core.views import member_text
 from gossip.core.views.models import MemberView
-from gossip.core.views.outage import HostViews, Outage, find_covering_domain, find_failure_domains
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
+from gossip.presentation import member_text
+from gossip.presentation.outage import HostViews, Outage, find_covering_domain, find_failure_domains
 
 _MAX_NAMED_HOSTS: Final = 4  # in a headline or title
 _MAX_LISTED_HOSTS: Final = 10  # in a list of hosts

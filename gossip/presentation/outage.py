@@ -18,11 +18,11 @@ from ipaddress import ip_network
 from typing import Final, Literal, NamedTuple
 
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
-from gossip.core.views import member_text
 from gossip.core.views.history import HistoryEntry
-from gossip.core.views.member_text import Condition
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
+from gossip.presentation import member_text
+from gossip.presentation.member_text import Condition
 
 NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
 _REFUSED: Final = "refused"  # the host is up, but no process listens
