@@ -35,10 +35,10 @@ from gossip.agent.tls_setup import load_tls, reload_tls
 from gossip.api import JoinReport, QueryResponse, TableReadResult, build_join_report
 from gossip.config.loader import SettingsLoader, advertised_address
 from gossip.core import effects
+from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary import controller
 from gossip.core.effects import Instant, Output, ReplyStep, SendRequest, Timer
 from gossip.core.events import Event, PullFailed, PullFinished, QueryReceived
-from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.text import format_significant
@@ -145,9 +145,9 @@ class Daemon:
         if feature.around_reload is not None:
             self.config.add_reload_context(feature.around_reload)
 
-    def _create_node(self, address: Address, snapshot: Snapshot | None = None) -> Node:
+    def _create_node(self, address: Address, snapshot: Snapshot | None = None) -> AdversarialNode:
         """Create the protocol core, from a snapshot or with no prior state."""
-        return Node(self._settings.current, address, self._rng, Ed25519(), _now(), snapshot)
+        return AdversarialNode(self._settings.current, address, self._rng, Ed25519(), _now(), snapshot)
 
     def _restore_history(self, address: Address, snapshot: Snapshot | None) -> History:
         """Create the member history, continuing that of the snapshot if there is one."""
@@ -562,7 +562,7 @@ class Daemon:
             failure = f"{result.reason}: {result.detail}" if result.detail else result.reason
             return TableReadResult(peer, duration_ms, result.received, failure)
         enable_time_slicing()
-        inspection = self._node.handlers.inspect(peer, result, _now(), in_slices)
+        inspection = self._node.inspect(peer, result, _now(), in_slices)
         return TableReadResult(peer, duration_ms, len(result.data), end=result.end, inspection=inspection)
 
     def _dial(self, peer: Address, hello: bytes) -> None:

@@ -13,15 +13,17 @@ There are three main differences from SWIM:
 - Only the node itself can sign its record and raise its incarnation.
 - Probes are triggered by missed heartbeats and failed requests, not by a probe timer.
 
-"State" always means the user's digit, 0 to 9, and never SWIM's alive/suspect/dead. A *native* peer knows the
-messages that begin with `#`; a *legacy* peer (Pygossip) only serves a table of unsigned entries.
+`states.py` lists a member's states and transitions. Elsewhere, a node's "state" is the user's digit, 0 to 9.
+A *native* peer knows the messages that begin with `#`; a *legacy* peer (Pygossip) only serves a table of
+unsigned entries (`legacy.py`).
 
-Start with `node.py`. Each of these subpackages imports only those above it:
+Start with `states.py` and `node.py`. Each of these subpackages imports only those above it:
 
     wire/            addresses, records and messages: encoding, parsing and signatures
     detection/       suspicion, probes, adaptive timeouts, flapping and self-checks
-    membership/      the member table, merge rules, tombstones and the probe queue
+    membership/      candidates, the member table, tombstones and the probe queue
     dissemination/   streams, broadcast, anti-entropy, requests and joining
 
-`first_hand.py`, `handlers.py` and `node.py` combine them. docs/PROTOCOL.md specifies the wire format.
+`merge.py` (the trust rule), `replies.py` and `node.py` combine them.
+docs/PROTOCOL.md specifies the wire format.
 """

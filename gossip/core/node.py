@@ -1,4 +1,4 @@
-"""The node: the protocol's state machine, and the interface that the daemon and the simulator drive.
+"""The node: the protocol's components, behind the interface that the daemon and the simulator drive.
 
 Each handler takes the current time and returns an `Output` of effects and events (`effects.py`). It performs
 no I/O and never blocks. The main paths are:
@@ -11,7 +11,8 @@ no I/O and never blocks. The main paths are:
 - A join: `handle_join` pulls from the seeds, and `handle_reply` admits them and queues probes of the nodes
   that they list.
 
-Most handlers end in `_finish`, which starts whatever has become due and sets the wake-up timer.
+`states.py` lists the states that these paths lead a member through, and `replies.py` follows a request to its
+end. Most handlers end in `_finish`, which starts whatever has become due and sets the wake-up timer.
 """
 
 from __future__ import annotations
@@ -20,13 +21,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from random import Random
 
-from msgspec.structs import replace
-
 from gossip.core import events as ev
-from gossip.core.adversary.controller import Adversary
+from gossip.core import legacy
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.self_check import SelfCheck
-from gossip.core.dissemination.anti_entropy import StreamComparisons, encode_compared
+from gossip.core.dissemination.anti_entropy import AntiEntropy
 from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.dissemination.requests import RequestScheduler
@@ -34,7 +33,6 @@ from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import (
     CloseStream,
     Instant,
-    ListenOnAliases,
     Output,
     ReplyStep,
     ResolveJoinNames,
@@ -45,16 +43,16 @@ from gossip.core.effects import (
     Timer,
 )
 from gossip.core.events import RequestPurpose
-from gossip.core.handlers import MessageHandlers
+from gossip.core.membership.descriptions import health_events
 from gossip.core.membership.hearsay import HearsayVerifier
-from gossip.core.membership.lifecycle import Membership, health_events
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
-from gossip.core.membership.merge import RecordMerger
-from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
-from gossip.core.merge_result import MergeResult
+from gossip.core.merge import Merged, RecordMerger
 from gossip.core.redaction import redact_setting
+from gossip.core.replies import ReplyHandler
 from gossip.core.settings import LiveSettings, Settings, diff_settings
 from gossip.core.snapshot import Snapshot, restore_snapshot, take_snapshot
+from gossip.core.states import Evidence
 from gossip.core.user_messages import (
     INTERNAL_NAME_PREFIX,
     QUERY_PREFIX,
@@ -63,27 +61,35 @@ from gossip.core.user_messages import (
     parse_user_message,
 )
 from gossip.core.views.convergence import ConvergenceTracker
+from gossip.core.views.inspection import LineIterator, TableInspection, inspect_table
 from gossip.core.views.node_views import NodeViews
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import HealthFailure
-from gossip.core.wire.messages import ALIVE, ASK, COMPARED, END, PULL, SUSPECT, parse_ack, parse_hello
+from gossip.core.wire.messages import (
+    ALIVE,
+    ASK,
+    COMPARED,
+    END,
+    PULL,
+    SUSPECT,
+    parse_ack,
+    parse_hello,
+    parse_pull,
+)
 from gossip.core.wire.record import RECEIVERS_TAG, RECORD_PREFIX, Record, check_tags_size, merge_tags
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.core.wire.signing import SignatureScheme
 
 _MIN_WAKE_DELAY_S = 0.02
-_QUEUE_NEARLY_EMPTY = 32  # pending probes
-_MIN_MEMBERS_GAINED = 100  # a truncated pull is resumed only if it led to this many new members
-_MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a round
 
 
 class Node:
     """One gossip node, optionally restored from the snapshot `saved`.
 
     State changes only inside method calls, which must not overlap. `views` offers read-only views, `table`
-    holds the members, `membership` adds suspicions and tombstones, `messages` signs user queries, and
-    `adversary` controls deliberate misbehaviour.
+    holds the members, `membership` adds candidates and tombstones, `messages` signs user queries, and
+    `anti_entropy` builds pulls.
     """
 
     def __init__(
@@ -100,51 +106,45 @@ class Node:
         self._rng = rng
         self._next_round_at = now.mono
         self._wake_at = inf
-        self._dial_after_probe: set[Address] = set()
         self._saved_version: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
         self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None)
         self.membership = Membership(live, self._local.record, rng)
         self.table = self.membership.table
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
-        self._merger = RecordMerger(live, self.membership, self.table, self._hearsay, self._local)
         self._leave_line = b""  # a leave record for the former address, if the node has moved
         if saved is not None:
             restore_snapshot(self.membership, saved, now, self._local)
-            self.membership.exclude_disallowed()
+            self.membership.exclude_disallowed(now)
             if saved.address != address:
                 self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
 
         self._streams = StreamOverlay(live, rng)
-        self._anti_entropy = StreamComparisons(live, self._streams, self.table, rng)
         self._indirect_probes = IndirectProbes(live, self._local, self.membership, self._streams, signatures)
         self._requests = RequestScheduler(
             live, address, self.membership, self._hearsay, self._indirect_probes
         )
         self._join_schedule = JoinSchedule(live, self.membership, rng, now)
         self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
-        self.adversary = Adversary(live, self.membership, self._local, signatures, rng)
-        self._broadcaster = Broadcaster(
-            settings=live,
-            local=self._local,
-            table=self.table,
-            streams=self._streams,
-            signatures=signatures,
-            should_withhold=self.adversary.should_withhold,
+        self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
+        self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
+        self.anti_entropy = AntiEntropy(
+            live, self.membership, self.messages, self._streams, self._requests, rng
         )
-
-        self.messages = UserMessages(live, self._local, self._merger, now, saved.messages if saved else ())
+        self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
-        self.handlers = MessageHandlers(
+        self._replies = ReplyHandler(
             settings=live,
             rng=rng,
+            local=self._local,
             membership=self.membership,
             merger=self._merger,
             hearsay=self._hearsay,
-            local=self._local,
-            messages=self.messages,
+            requests=self._requests,
             streams=self._streams,
-            indirect_probes=self._indirect_probes,
+            broadcaster=self._broadcaster,
+            anti_entropy=self.anti_entropy,
+            join_schedule=self._join_schedule,
             convergence=self._convergence,
         )
         self._provenance = Provenance(settings.explain.history, 2 * settings.gossip.max_members)
@@ -160,7 +160,6 @@ class Node:
             self._streams,
             self._self_check,
             self._join_schedule,
-            self.adversary,
             self._convergence,
             self._provenance,
         )
@@ -182,8 +181,6 @@ class Node:
         out = Output([Schedule(Timer.ROUND, self._next_round_at)])
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
-        if self.adversary.aliases:
-            out.effects.append(ListenOnAliases(self.adversary.aliases))
         return self._finish(out, now)
 
     def handle_timer(self, timer: Timer, now: Instant) -> Output:
@@ -195,11 +192,12 @@ class Node:
             # Peers may have declared this node dead. A new incarnation makes them retry.
             self._broadcaster.announce(out, now)
         if timer is Timer.ROUND:
-            return self._begin_round(out, now)
-        self._wake_at = inf
+            self._begin_round(out, now)
+        else:
+            self._wake_at = inf
         return self._finish(out, now)
 
-    def _begin_round(self, out: Output, now: Instant) -> Output:
+    def _begin_round(self, out: Output, now: Instant) -> None:
         """Schedule the next round, expire old state, queue retries, and run anti-entropy with one peer."""
         interval_s = self._settings.current.gossip.interval_s
         self._next_round_at += interval_s
@@ -207,7 +205,8 @@ class Node:
             self._next_round_at = now.mono + interval_s
         out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
         self._hearsay.expire(now)
-        self.handlers.begin_round(now)
+        self._merger.refutations.begin_round(now.mono)
+        self._replies.expire(now)
         self.messages.expire(now)
         self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
@@ -216,35 +215,12 @@ class Node:
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)
         out.events += self._self_check.begin_round(now, has_inbound_streams=self._streams.has_inbound)
-        self.table.rotate()
+        self.table.legacy.rotate()
         self.membership.queue_due_retries(now, self._requests)
         self._requests.begin_round(now)
         if self._join_schedule.begin_round(now.mono):
             out.effects.append(ResolveJoinNames())
-        stream_id = self._anti_entropy.begin_round(self._requests.rounds, self._may_pull)
-        if stream_id is not None:
-            out.effects.append(SendLines(stream_id, self.handlers.build_pull(now) + b"\n"))
-        elif self.membership.detector.congestion.try_pull():
-            peer = self.membership.pull_order.select(self.table.members, self._may_pull)
-            if peer is not None:
-                out.effects.append(self._pull(peer, now))
-        eclipse_target = self.adversary.eclipse_target()
-        lies = self.adversary.build_updates(now)
-        if eclipse_target is not None and not self._streams.has_peer(eclipse_target):
-            self._broadcaster.dial(eclipse_target, out, now)
-        out.effects += [SendLines(stream_id, lies) for stream_id in self._streams if lies]
-        return self._finish(out, now)
-
-    def _may_pull(self, peer: Address) -> bool:
-        """Return whether `peer` is reachable and not overloaded, and a request to it may be opened."""
-        return self.membership.detector.is_available(peer) and self._requests.may_open(peer)
-
-    def _pull(self, peer: Address, now: Instant) -> SendRequest:
-        """Open an anti-entropy pull: by digests from a native peer, or the whole table from any other."""
-        if peer not in self.table.native_peers:
-            return self._requests.open(peer, RequestPurpose.ROUND, now)
-        timeout_s = self.membership.detector.timeouts.pull_timeout_s(peer, now.mono)
-        return self._requests.open(peer, RequestPurpose.ROUND, now, self.handlers.build_pull(now), timeout_s)
+        self.anti_entropy.begin_round(out, now)
 
     # Updates: made locally, received on a stream, or found in a reply.
 
@@ -264,53 +240,56 @@ class Node:
         stream = self._streams.get(stream_id)
         if stream is None:
             return Output()
-        if self.table.lines >= set(lines):  # fast path: most updates arrive from several peers
-            for line in lines:
+        new_lines = []
+        for line in lines:
+            if line in self.table.lines:
                 self._convergence.observe_line(stream.peer, line, now)
+            else:
+                new_lines.append(line)
+        if not new_lines:  # the usual case, because most updates arrive from several peers
             return Output()
         self._self_check.observe_traffic(now.mono)
-        result = self.handlers.handle_stream_lines(stream, lines, now)
-        out = Output(events=result.events)
-        for line in lines:
-            if line.startswith(RECORD_PREFIX):  # already merged above
-                continue
-            if line.startswith(ALIVE):
-                self._indirect_probes.handle_ack(line, stream.peer, out, now)
-            elif line.startswith(SUSPECT):
-                self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
-            elif line.startswith((PULL, COMPARED)):
-                self._handle_comparison(line, stream_id, stream, out, now)
-            elif line.split(b" ")[0] == END:
-                stream.is_replaced = True
-        self._forward(result, out, now, skip=stream_id)
-        if result.has_forgery:
+        merged = Merged()
+        self._merger.merge_stream_lines(stream, new_lines, merged, now)
+        self._convergence.observe_events(merged.events, now)
+        for record in merged.records:
+            self._convergence.observe_line(stream.peer, record.line, now)
+        out = Output(events=merged.events)
+        for line in new_lines:
+            if not line.startswith(RECORD_PREFIX):
+                self._handle_control_line(line, stream_id, stream, out, now)
+        self._broadcaster.forward(merged.records, merged.messages, out, now, skip=stream_id)
+        if merged.has_forgery:
             # An IP alone identifies no member, because every program on the host shares it.
             if stream.is_authenticated:
                 out.events += self._hearsay.strike(stream.peer, "forged_word", now)
             self._broadcaster.close_stream(stream_id, out, now)
         return self._finish(out, now)
 
-    def _handle_comparison(
+    def _handle_control_line(
         self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
     ) -> None:
-        """Answer a `#pull` on an authenticated stream, or pull from a peer whose `#compared` differs."""
-        if line.startswith(PULL):
-            if stream.is_authenticated:
-                out.effects.append(
-                    SendLines(stream_id, encode_compared(is_same=self.handlers.is_in_sync(line, now)))
+        """Handle a stream line about indirect probes, anti-entropy or the stream itself. Ignore any other."""
+        if line.startswith(ALIVE):
+            self._indirect_probes.handle_ack(line, stream.peer, out, now)
+        elif line.startswith(SUSPECT):
+            self._indirect_probes.handle_indirect_probe(line, stream_id, out, now)
+        elif line.startswith(PULL):
+            self.anti_entropy.answer_comparison(line, stream_id, stream, out, now)
+        elif line.startswith(COMPARED):
+            is_in_sync = self.anti_entropy.handle_compared(line, stream_id, stream.peer, out, now)
+            if is_in_sync:
+                self._convergence.observe_reply(
+                    stream.peer, frozenset(), now, is_full_table=False, is_same=True
                 )
-            return
-        differs = self._anti_entropy.handle_compared(line, stream_id)
-        if differs and self._may_pull(stream.peer) and self.membership.detector.congestion.try_pull():
-            out.effects.append(self._pull(stream.peer, now))
-        elif differs is False:
-            self._convergence.observe_reply(stream.peer, frozenset(), now, is_full_table=False, is_same=True)
+        elif line.split(b" ")[0] == END:
+            stream.is_replaced = True
 
     def handle_reply(self, peer: Address, reply: RawReply, now: Instant) -> Output:
         """Handle the reply to an open `SendRequest`, including the ack in the reply to a direct probe."""
         request = self._requests.require(peer)
         self._self_check.observe_traffic(now.mono)
-        out = self._finish_request(peer, self.handlers.handle_reply(peer, request, reply, now), now)
+        out = self._replies.handle_reply(peer, reply, now)
         for line in reply.data.splitlines() if request.payload.startswith(ASK) else ():
             ack = parse_ack(line)
             if ack is not None and ack.address == peer:
@@ -318,61 +297,22 @@ class Node:
                 self._indirect_probes.handle_ack(line, peer, out, now)
         return self._finish(out, now)
 
-    def _finish_request(self, peer: Address, result: MergeResult, now: Instant) -> Output:
-        """Close the request, broadcast what it yielded, and start any follow-up pull, stream or probe."""
-        finished = result.finished
-        assert finished is not None
-        self._requests.close(peer, now, answered=result.answered)
-        out = Output(
-            events=[finished, *result.events, *self._join_schedule.handle_pull_result(finished, now.mono)],
-            finished=finished,
+    def inspect(
+        self, peer: Address, reply: RawReply, now: Instant, each: LineIterator = iter
+    ) -> TableInspection:
+        """Classify each line of a peer's table without merging it. The iterator may pause between lines."""
+        settings = self._settings.current
+        return inspect_table(
+            reply,
+            peer,
+            self.local_record.address,
+            self.table.lines,
+            legacy.build_entry_rules(settings, peer, now),
+            settings.pull.max_lines,
+            lambda record: self._local.verify(record.line, record.key),
+            settings.node.cluster,
+            each,
         )
-        self._forward(result, out, now)
-        if result.is_first_contact and not self._streams.awaits_first_outbound:
-            # The peer is native, so pull the signed records that the legacy table lacks.
-            out.effects.append(
-                self._requests.open(peer, RequestPurpose.PROBE, now, self.handlers.build_pull(now))
-            )
-        if result.needs_table:
-            purpose = RequestPurpose.RETRY if self.membership.has_tombstone(peer) else RequestPurpose.PROBE
-            out.effects.append(replace(self._requests.open(peer, purpose, now), needs_table=True))
-        if result.needs_seed_lookup and self._settings.current.node.join:
-            out.effects.append(ResolveJoinNames())
-        if peer in self._dial_after_probe and not result.needs_table:
-            self._dial_after_probe.remove(peer)
-            if result.answered and peer in self.table.native_peers:
-                self._broadcaster.dial(peer, out, now)
-            else:
-                self._streams.handle_dial_failure(peer, now.mono)
-        if result.needs_stream and not self._streams.has_peer(peer):
-            self._broadcaster.dial(peer, out, now)
-        since = self._streams.inbound_since(peer)
-        if since is not None and self.membership.lookup(peer) is None:
-            # Keep probing an unverified node while its stream is open: its port may become reachable soon.
-            wait_s = min(self._settings.current.gossip.interval_s, max(_MIN_REPROBE_S, now.mono - since))
-            self.membership.probe_queue.add(PendingProbe(peer, None, ProbeReason.INBOUND, now.mono + wait_s))
-        return out
-
-    def _forward(self, result: MergeResult, out: Output, now: Instant, skip: int | None = None) -> None:
-        """Broadcast the records and user events in `result`, except on the stream `skip`."""
-        if result.new_key_record is not None:
-            self._broadcaster.introduce(result.new_key_record, out, now)
-        self._broadcaster.forward(
-            result.updates, (message.line for message in result.messages), out, now, skip
-        )
-
-    def _resume_truncated_pull(self, out: Output, now: Instant) -> None:
-        """Pull again from a peer whose reply was truncated, once the probe queue is nearly empty.
-
-        The first reply must have led to many new members. Otherwise a peer that invents nodes could keep this
-        node busy.
-        """
-        if self.handlers.truncated_peer is None or len(self.membership.probe_queue) > _QUEUE_NEARLY_EMPTY:
-            return
-        peer, members_before = self.handlers.truncated_peer
-        self.handlers.truncated_peer = None
-        if len(self.table) >= members_before + _MIN_MEMBERS_GAINED and self._requests.may_open(peer):
-            out.effects.append(self._pull(peer, now))
 
     # Failure detection. These handlers raise suspicions, `_finish` starts the probes, and
     # `detection/failure_detector.py` decides who is dead.
@@ -401,17 +341,13 @@ class Node:
 
     def _suspect(self, peer: Address, now: Instant) -> None:
         """Schedule a probe of `peer`, if it is a member: at once, unless this host is overloaded."""
-        detector = self.membership.detector
-        if peer in self.table:
-            detector.suspect(peer, now.mono, within_s=detector.congestion.allowance_s / 2)
+        self.membership.suspect(peer, now, within_s=self.membership.detector.congestion.allowance_s / 2)
 
     def handle_request_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
         """Handle a `SendRequest` that failed before a whole line was read."""
         if failure.reason in ("refused", "reset"):
             self._self_check.observe_traffic(now.mono)
-        self._requests.observe_failure(peer, failure, now)
-        result = self.handlers.handle_failure(peer, self._requests.require(peer), failure, now)
-        return self._finish(self._finish_request(peer, result, now), now)
+        return self._finish(self._replies.handle_failure(peer, failure, now), now)
 
     # Joining.
 
@@ -435,8 +371,9 @@ class Node:
         return self._finish(out, now)
 
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
-        """Open a request to a possibly unknown node. Send no payload unless TLS rules out legacy peers."""
-        payload = self.handlers.build_pull(now) if self._requests.is_tls_required else b""
+        """Open a request to a node that is treated as unknown: a pull if it cannot be a legacy peer."""
+        may_send = legacy.may_send_first(self._settings.current, known=None)
+        payload = self.anti_entropy.build_pull(now) if may_send else b""
         return self._requests.open(peer, purpose, now, payload)
 
     # Inbound requests and streams.
@@ -450,9 +387,17 @@ class Node:
         self._self_check.observe_inbound(client_host, is_native=bool(request))
         if request.startswith((b"#stream ", QUERY_PREFIX)):
             return None
-        self._hearsay.handle_inbound_connection(client_host, now)
-        lie = self.adversary.build_reply(client_host, request, now)
-        return self.handlers.reply_to(client_host, request, now) if lie is None else lie
+        self.membership.handle_inbound_connection(client_host, now)
+        return self._build_reply(client_host, request, now)
+
+    def _build_reply(self, client_host: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep]:
+        """Return the reply to a direct probe or a pull. Any other request, or b"", gets the legacy table."""
+        if request.split(b" ")[0] == ASK:
+            return self.table.encode_local_record() + self._indirect_probes.ack_for_request(request, now)
+        theirs = parse_pull(request)
+        if theirs is None:
+            return self.table.legacy.serve(client_host, now.mono)
+        return self.anti_entropy.reply_to_pull(theirs, now)
 
     def handle_inbound_stream(
         self,
@@ -497,7 +442,7 @@ class Node:
         if evicted != stream_id:
             out.effects.append(SendLines(stream_id, self.table.encode_local_record() + self._leave_line))
         if not self.membership.detector.is_reachable(client):  # the link may have recovered
-            self.membership.detector.suspect(client, now.mono)
+            self.membership.suspect(client, now)
         if not is_authenticated:
             out.events += self._merger.handle_inbound_contact(client, now, hello.key)
             if member is None and client in self.table:  # the hello revived a lost member
@@ -518,15 +463,10 @@ class Node:
             out.effects.append(SendLines(evicted, END + b"\n"))
             self._broadcaster.close_stream(evicted, out, now)
         out.effects.append(SendLines(stream_id, self.local_record.line + b"\n" + self._leave_line))
-        if replaced:  # the old stream was open until now, so no update was missed
-            return self._finish(out, now)
-        # Pull only now that the stream is open, or updates in between would be missed.
-        if self._anti_entropy.begin_stream(stream_id):
-            out.effects.append(SendLines(stream_id, self.handlers.build_pull(now) + b"\n"))
-        elif self._requests.may_open(peer):
-            out.effects.append(
-                self._requests.open(peer, RequestPurpose.PROBE, now, self.handlers.build_pull(now))
-            )
+        # Pull only now that the stream is open, or updates in between would be missed. A stream that this one
+        # replaces was open until now, so then none was.
+        if not replaced:
+            self.anti_entropy.synchronise(stream_id, peer, out, now)
         return self._finish(out, now)
 
     def handle_query(
@@ -634,7 +574,7 @@ class Node:
         """
         if address == self.local_record.address:
             raise ValueError(f"{address} is this node itself")
-        return self._finish(Output(events=self.membership.block(address, now)), now)
+        return self._finish(Output(events=self.membership.change_state(address, Evidence.BLOCK, now)), now)
 
     def unblock(self, address: Address, now: Instant) -> Output:
         """Remove an address's tombstone and probe it. Emit no event if it had no tombstone."""
@@ -642,7 +582,7 @@ class Node:
 
     def retire(self, address: Address, now: Instant) -> Output:
         """Remove an address's tombstone without probing it. Emit no event if it had no tombstone."""
-        return self._finish(Output(events=self.membership.retire(address)), now)
+        return self._finish(Output(events=self.membership.retire(address, now)), now)
 
     def apply_settings(self, settings: Settings, now: Instant) -> Output:
         """Switch to new settings. Budgets change with the next round.
@@ -657,14 +597,14 @@ class Node:
         if settings.gossip.interval_s != before.gossip.interval_s:
             self._next_round_at = now.mono + self._rng.uniform(0, settings.gossip.interval_s)
             out.effects.append(Schedule(Timer.ROUND, self._next_round_at))
-        self.table.set_render_interval(settings.listener.render_min_s)
+        self.table.legacy.set_render_interval(settings.listener.render_min_s)
         self._join_schedule.apply_settings()
         if settings.gossip.allow != before.gossip.allow:
-            out.events += self.membership.exclude_disallowed()
+            out.events += self.membership.exclude_disallowed(now)
         self._provenance.set_limits(settings.explain.history, 2 * settings.gossip.max_members)
         if self._local.apply_settings():
             self._broadcaster.announce(out, now)
-            out.events += self.membership.report_name_conflict(self.local_record)
+            out.events += self.membership.descriptions.report_name_conflict(self.local_record)
         return self._finish(out, now)
 
     # Leaving, snapshots, and interrupted requests.
@@ -687,9 +627,7 @@ class Node:
     def abandon_request(self, peer: Address, now: Instant) -> None:
         """Close an open request that will have no result, without blaming the peer."""
         self._requests.close(peer, now, answered=None)
-        if peer in self._dial_after_probe:
-            self._dial_after_probe.remove(peer)
-            self._streams.handle_dial_failure(peer, now.mono)
+        self._streams.cancel_awaited_dial(peer, now.mono)
 
     # After every handler.
 
@@ -699,7 +637,7 @@ class Node:
         Also close streams to peers that were just banned, and record the events for `explain`.
         """
         self._requests.launch(out, now)
-        self._resume_truncated_pull(out, now)
+        self.anti_entropy.resume_truncated_pull(out, now)
         if any(isinstance(event, ev.MemberBlacklisted) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
             out.events[:0] = self._self_check.check_partition(now.mono, has_streams=len(self._streams) > 0)
@@ -740,9 +678,9 @@ class Node:
             if self.table.members[peer].contacted_at is not None and peer not in detector:
                 self._broadcaster.dial(peer, out, now)
             elif peer in self._requests:
-                self._dial_after_probe.add(peer)
+                self._streams.awaiting_probe.add(peer)
             elif peer not in detector and self._requests.may_open(peer):
-                self._dial_after_probe.add(peer)
+                self._streams.awaiting_probe.add(peer)
                 probe = self._indirect_probes.build_direct_probe(peer)
                 out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, probe))
             else:

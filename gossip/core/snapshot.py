@@ -8,21 +8,36 @@ The encoded field names are a stored format that other releases read.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from math import inf
+from typing import Any
 
 from msgspec import Struct, field
 
+from gossip.core import legacy
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
-from gossip.core.membership.tombstones import PersistedTombstone, Tombstone
+from gossip.core.membership.tombstones import STATUS_BY_STATE
+from gossip.core.peers import Tombstone
+from gossip.core.states import MemberState
 from gossip.core.user_messages import UserMessages
 from gossip.core.views.history import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record, parse_record
 
-_TombstoneT = TypeVar("_TombstoneT", bound=PersistedTombstone)
+
+class PersistedTombstone(Struct):
+    """The fields of a `Tombstone` that survive a restart, with Unix times. They imply its state."""
+
+    address: Address
+    reason: str
+    since: float
+    retry_at: float | None  # None if the operator blocked the address
+    retries: int
+    entry: Entry | None
+    record: Record | None = field(name="word")
+    successor: Address | None = None
 
 
 class PersistedMember(Struct, frozen=True):
@@ -61,30 +76,61 @@ def take_snapshot(
     """Return the core's state as a `Snapshot`. The caller adds `history` and `alert_state`."""
     to_wall = now.wall - now.mono
     members = membership.table.members.values()
-    tombstones = (
-        _convert_tombstone(tombstone, PersistedTombstone, to_wall, _to_persisted_record(tombstone.record))
-        for tombstone in membership.tombstones
-    )
     return Snapshot(
         address=local_node.record.address,
         identity=local_node.identity,
         members=tuple(
             PersistedMember(each.entry, _to_persisted_record(each.record), each.source) for each in members
         ),
-        tombstones=tuple(tombstones),
+        tombstones=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.tombstones),
         messages=tuple(messages.lines),
     )
 
 
-def _convert_tombstone(
-    tombstone: PersistedTombstone, kind: type[_TombstoneT], by_s: float, record: Record | None
-) -> _TombstoneT:
-    """Copy a tombstone's persisted fields into a `kind`, shifting its times by `by_s` seconds."""
-    converted = kind(**{name: getattr(tombstone, name) for name in PersistedTombstone.__struct_fields__})
-    converted.since = tombstone.since + by_s
-    converted.retry_at = None if tombstone.retry_at is None else tombstone.retry_at + by_s
-    converted.record = record
-    return converted
+def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTombstone:
+    """Return a tombstone as it is stored. Adding `to_wall` to a monotonic time gives the Unix time."""
+    return PersistedTombstone(
+        address=tombstone.address,
+        reason=tombstone.reason,
+        since=tombstone.since + to_wall,
+        retry_at=None if tombstone.state is MemberState.BLOCKED else tombstone.retry_at + to_wall,
+        retries=tombstone.retries,
+        entry=tombstone.entry,
+        record=_to_persisted_record(tombstone.record),
+        successor=tombstone.successor,
+    )
+
+
+def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float, now: Instant) -> Tombstone:
+    """Return a stored tombstone with monotonic times, and its retry at most `max_delay_s` ahead."""
+    to_mono = now.mono - now.wall
+    retry_at = (
+        inf if persisted.retry_at is None else min(persisted.retry_at + to_mono, now.mono + max_delay_s)
+    )
+    return Tombstone(
+        address=persisted.address,
+        state=_read_state(persisted),
+        protocol=legacy.protocol_after_removal(persisted.record, persisted.reason),
+        reason=persisted.reason,
+        since=min(now.mono, persisted.since + to_mono),
+        entry=persisted.entry,
+        record=_from_persisted_record(persisted.record),
+        retry_at=retry_at,
+        retries=persisted.retries,
+        successor=persisted.successor,
+    )
+
+
+def _read_state(persisted: PersistedTombstone) -> MemberState:
+    """Return the state of a stored tombstone. The format has no field for it."""
+    if persisted.retry_at is None:
+        return MemberState.BLOCKED
+    for state in (MemberState.BANNED, MemberState.LEFT):
+        if persisted.reason == STATUS_BY_STATE[state]:
+            return state
+    if persisted.successor is not None:
+        return MemberState.REPLACED
+    return MemberState.FAILED if persisted.entry is None else MemberState.DEAD
 
 
 def _to_persisted_record(record: Record | None) -> Record | None:
@@ -111,27 +157,21 @@ def restore_snapshot(membership: Membership, snapshot: Snapshot, now: Instant, l
     back-off, since the clock may have been wrong. Only the first record's signature is verified; if it is
     invalid, the members are restored without their records.
     """
-    to_mono = now.mono - now.wall
-    tombstones = membership.tombstones
+
+    def is_new(address: Address) -> bool:  # this node may have taken over a former member's address
+        return address != local_node.record.address and membership.lookup(address) is None
+
     for persisted in snapshot.tombstones:
-        if persisted.address == local_node.record.address:  # this node now has that address
-            continue
-        tombstone = _convert_tombstone(
-            persisted, Tombstone, to_mono, _from_persisted_record(persisted.record)
-        )
-        tombstone.since = min(now.mono, tombstone.since)
-        if tombstone.retry_at is not None:
-            tombstone.retry_at = min(
-                tombstone.retry_at, now.mono + tombstones.max_retry_delay_s(tombstone.retries)
-            )
-        tombstones.put(tombstone)
+        if is_new(persisted.address):
+            max_delay_s = membership.tombstones.max_retry_delay_s(persisted.retries)
+            membership.tombstones.add(_from_persisted_tombstone(persisted, max_delay_s, now))
     # Records signed for a former cluster name would look forged to peers.
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
     for member in snapshot.members:
-        address = member.entry.address
-        if address != local_node.record.address and address not in tombstones:
+        if is_new(member.entry.address):
             record = _from_persisted_record(member.record) if is_same_cluster else None
-            membership.table.put(member.entry, record, member.source)
+            membership.table.add(member.entry, record, member.source)
             if record is not None:
-                membership.report_name_conflict(record)  # register the name; any conflict was reported before
+                # Register the name; any conflict was reported before.
+                membership.descriptions.report_name_conflict(record)

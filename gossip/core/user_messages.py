@@ -23,8 +23,8 @@ from msgspec import Struct
 
 from gossip.core.effects import Instant
 from gossip.core.events import MessageRejection
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
-from gossip.core.membership.merge import RecordMerger
 from gossip.core.membership.table import hash_line
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
@@ -150,13 +150,13 @@ class UserMessages:
         self,
         settings: LiveSettings,
         local_node: LocalNode,
-        merger: RecordMerger,
+        membership: Membership,
         now: Instant,
         restored: Sequence[bytes] = (),
     ) -> None:
         self._settings = settings
         self._local_node = local_node
-        self._merger = merger
+        self._membership = membership
         self._started = now.mono
         self._latest_ms = 0
         self._batches: dict[int, _SecondBatch] = {}
@@ -215,7 +215,7 @@ class UserMessages:
             return "too_old"
         if -age_s > self._settings.current.gossip.max_clock_skew_s:
             return "too_new"
-        if not self._merger.is_trusted_key(message.sender, message.key):
+        if not self._membership.is_trusted_key(message.sender, message.key):
             return "unknown_key"
         if self._is_over_quota(message):
             return "too_many"

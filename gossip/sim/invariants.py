@@ -85,7 +85,7 @@ class SafetyChecker:
     def audit_table(self, sim_node: SimNode) -> None:
         """In strict mode, check an honest node's whole table for entries that no event reported."""
         if self._strict and sim_node.address not in self.truth.liars:
-            for line in sorted(set(sim_node.node.table.render().split(b"\n")) - self.truth.lines):
+            for line in sorted(set(sim_node.node.table.legacy.render().split(b"\n")) - self.truth.lines):
                 entry = parse_entry(line, _PERMISSIVE_RULES)
                 if isinstance(entry, Entry):
                     self._check_entry(sim_node, entry)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.effects import Instant, ReplyStep, Timer
-from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
@@ -39,7 +39,7 @@ class Endpoint:
 class SimNode(Endpoint):
     """A simulated gossipd process: the core `node`, and the state that the daemon and its disk would hold."""
 
-    node: Node
+    node: AdversarialNode
     up_since: float = 0.0  # virtual time
     snapshot: Snapshot | None = None
     save_due: bool = False

@@ -17,9 +17,9 @@ from random import Random
 from msgspec.structs import replace
 
 from gossip.core import effects as fx
+from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.effects import Instant, Output, SendRequest, Timer
 from gossip.core.events import Event
-from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
@@ -130,10 +130,10 @@ class SimulatedWorld(Scheduler):
 
     def _create_core(
         self, settings: Settings, address: Address, clock: NodeClock, snapshot: Snapshot | None
-    ) -> Node:
+    ) -> AdversarialNode:
         """Create a core with a random generator of its own, seeded from the world's."""
         rng = Random(self._rng.getrandbits(64))
-        return Node(settings, address, rng, self.signatures, clock.read(self.now), snapshot)
+        return AdversarialNode(settings, address, rng, self.signatures, clock.read(self.now), snapshot)
 
     def _start(self, sim_node: SimNode) -> None:
         """Count a node as running, notify the listeners, and schedule its start handler."""
@@ -540,9 +540,11 @@ class SimulatedStreams:
         world = self._world
         is_quiet = False
         cpus = world.cpus
-        starved = {
-            each.address for each in world.live_nodes() if not cpus.send_heartbeat(each.address)
-        } if cpus is not None else set()
+        starved = (
+            {each.address for each in world.live_nodes() if not cpus.send_heartbeat(each.address)}
+            if cpus is not None
+            else set()
+        )
         for end in list(self._ends.values()):
             sim_node = end.owner
             other = end.other

@@ -49,7 +49,7 @@ MAY_IMPORT = {
     "testing": "core util config api commands client sim",
     "cli": "core util config net log commands control shell discovery alerts web agent deploy sim load demo",
 }
-MAY_IMPORT_NODE = {"gossip.agent.daemon", "gossip.sim", "tools"}
+MAY_IMPORT_NODE = {"gossip.core.adversarial_node", "gossip.agent.daemon", "gossip.sim", "tools"}
 
 # The same for gossip/core/. Every layer above the foundation may import all of the foundation.
 FOUNDATION = {
@@ -61,19 +61,22 @@ FOUNDATION = {
     "settings": "",
     "events": "wire settings",
     "effects": "wire events",
+    "states": "events",
+    "peers": "wire events states",
+    "legacy": "wire settings effects peers",
 }
 CORE_LAYERS = FOUNDATION | {
     "detection": "",
     "membership": "detection",
-    "dissemination": "detection membership",
-    "adversary": "membership",
-    "views": "detection membership dissemination adversary",
     "user_messages": "membership",
+    "dissemination": "detection membership user_messages",
+    "adversary": "membership",
+    "views": "detection membership dissemination",
     "snapshot": "membership views user_messages",
-    "merge_result": "membership user_messages",
-    "first_hand": "membership dissemination merge_result",
-    "handlers": "detection membership dissemination views user_messages merge_result first_hand",
-    "node": "detection membership dissemination adversary views user_messages snapshot merge_result handlers",
+    "merge": "membership dissemination user_messages",
+    "replies": "membership dissemination views merge",
+    "node": "detection membership dissemination views user_messages snapshot merge replies",
+    "adversarial_node": "adversary snapshot node",
 }
 CORE_MAY_IMPORT = {
     "msgspec",  # for fast value classes; it does no I/O
@@ -203,10 +206,17 @@ def test_only_the_daemon_and_the_simulator_import_the_node() -> None:
     for path in SOURCES:
         importer = module_name(path)
         for name in imports_of(path):
-            if is_within(name, "gossip.core.node"):
+            if name.startswith(("gossip.core.node.", "gossip.core.adversarial_node.")):
                 assert any(is_within(importer, allowed) for allowed in MAY_IMPORT_NODE), (
                     f"{importer} imports {name}: go through the daemon or the simulator"
                 )
+
+
+def test_only_the_lifecycle_changes_the_state_of_an_address() -> None:
+    """The snapshot sets the initial states."""
+    changes_state = re.compile(r"\.state = |\b_?(table|tombstones|candidates)\.(add|remove)\(")
+    found = {module_name(path) for path in CORE if changes_state.search(path.read_text())}
+    assert found == {"gossip.core.membership.lifecycle", "gossip.core.snapshot"}
 
 
 def test_the_core_is_pure() -> None:

@@ -202,7 +202,7 @@ class SyntheticFleet:
             sock.sendall(b"".join(missing) if differing else SAME + b"\n")
         else:
             own = b"%s\n%s\n" % (record.entry.line, record.line)
-            sock.sendall(own + self._table.render(monotonic()))
+            sock.sendall(own + self._table.legacy.render(monotonic()))
 
     def broadcast_forever(self, records_per_s: int) -> None:
         """Send this many new records per second on all streams. At a rate of 0, send only heartbeats."""
@@ -226,8 +226,16 @@ class SyntheticFleet:
         if record.address == self._table.local_record.address:
             self._table.set_local_record(record)
         else:
-            self._table.put(record.entry, record, "")
+            self._put_member(record)
         self._records[record.address.host] = record
+
+    def _put_member(self, record: Record) -> None:
+        """Add the record's member to the table, or update it."""
+        member = self._table.get(record.address)
+        if member is None:
+            self._table.add(record.entry, record, "")
+        else:
+            self._table.update(member, record.entry, record)
 
     def _serve_stream(self, sock: socket.socket, record: Record) -> None:
         """Serve a stream as the member of `record` until EOF, and store the records of real nodes."""
@@ -239,7 +247,7 @@ class SyntheticFleet:
                 *lines, rest = (rest + data).split(b"\n")
                 for received in map(parse_record, [line for line in lines if line.startswith(RECORD_PREFIX)]):
                     if received is not None and received.address.host not in self._records:
-                        self._table.put(received.entry, received, "")
+                        self._put_member(received)
         finally:
             self._streams.discard(sock)
 

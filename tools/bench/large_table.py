@@ -67,7 +67,7 @@ def _time_legacy_pull(node: Node, changed: int, number: int) -> float:
     `number` counts the calls, so that each call uses later timestamps.
     """
     now = Instant(_NOW + 200.0 + number, 1000.0 + 3.0 * number)
-    lines = node.table.render().split(b"\n")
+    lines = node.table.legacy.render().split(b"\n")
     for index in range(21, 21 + 7 * changed, 7):
         address, _, state = lines[index].split(b",")
         lines[index] = b"%s,%d,%d" % (address, _NOW + 100 + number, (int(state) + 1) % 10)
@@ -104,7 +104,7 @@ def _measure_anti_entropy() -> BenchRow:
         now = Instant(_NOW + 60.0, 60.0)
         initiator.connect(peer, now)
         (request,) = _requests_in(
-            initiator.handle_reply(peer, RawReply(responder.table.render(), ReplyEnd.CLOSED), now)
+            initiator.handle_reply(peer, RawReply(responder.table.legacy.render(), ReplyEnd.CLOSED), now)
         )[:1]
         began = process_time()
         reply = responder.reply_to(_OWN.host, request.payload, now) or b""
@@ -113,7 +113,7 @@ def _measure_anti_entropy() -> BenchRow:
         initiator.handle_reply(peer, RawReply(answer, ReplyEnd.CLOSED), now)
         spent.append(process_time() - began)
         size = len(answer)
-        legacy_size = len(responder.table.render())
+        legacy_size = len(responder.table.legacy.render())
     return BenchRow(
         f"anti-entropy pull, {_MEMBERS:,} members, {_CHANGED} new records",
         f"{size / 1000:.0f} kB, {format_ms(median(spent))} at both ends",

@@ -22,11 +22,12 @@ from gossip.core.detection import indirect_probe
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.effects import Instant, Output, Schedule, SendLines, SendRequest, Timer
-from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.lifecycle import Details, Membership
 from gossip.core.membership.local_node import LocalNode
-from gossip.core.membership.merge import RecordMerger
+from gossip.core.merge import Merged, RecordMerger
 from gossip.core.node import Node
 from gossip.core.settings import Settings, TrustMode
+from gossip.core.states import Evidence
 from gossip.core.wire import messages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -321,16 +322,17 @@ class LivenessWorld:
 
 
 def _believe_suspicion(membership: Membership, member: Address, _: Address, now: Instant) -> object:
-    return membership.add_tombstone(member, "refused", now)
+    return membership.change_state(member, Evidence.SUSPICION_TIMEOUT, now, Details(reason="refused"))
 
 
 def _revive_by_record() -> AbstractContextManager[Any]:
     merge = RecordMerger.merge_relayed_record
 
-    def merge_and_revive(merger: RecordMerger, record: Record, source: Address, now: Instant) -> object:
-        outcome = merge(merger, record, source, now)
-        outcome.events += merger.handle_inbound_contact(record.address, now, record.key)  # as after a hello
-        return outcome
+    def merge_and_revive(
+        merger: RecordMerger, record: Record, source: Address, merged: Merged, now: Instant
+    ) -> None:
+        merge(merger, record, source, merged, now)
+        merged.events += merger.handle_inbound_contact(record.address, now, record.key)  # as after a hello
 
     return patch.object(RecordMerger, "merge_relayed_record", merge_and_revive)
 
@@ -341,7 +343,9 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
         "NO_SIGNATURE": lambda: patch.object(LocalNode, "verify", return_value=True),
         "NO_ORDER": lambda: patch.object(Record, "supersedes", lambda one, other: one.line != other.line),
         "NO_OWN_VERDICT": lambda: patch.object(Membership, "handle_peer_suspicion", _believe_suspicion),
-        "NO_SECOND_PROBE": lambda: patch.object(FailureDetector, "handle_probe_failure", return_value=True),
+        "NO_SECOND_PROBE": lambda: patch.object(
+            FailureDetector, "handle_probe_failure", return_value=Evidence.SUSPICION_TIMEOUT
+        ),
         "NO_ACK_SIGNATURE": lambda: patch.object(indirect_probe, "verify_line", return_value=True),
         "NO_NONCE_CHECK": lambda: patch.object(IndirectProbes, "_matches", return_value=True),
         "NO_FRESH_NONCE": lambda: patch.object(

@@ -1,8 +1,7 @@
 """Adversarial mode: make this node a Byzantine member, to test or demonstrate the protocol's defences.
 
-An adversarial node still pulls, verifies and merges like any other node. Only its output changes. Before the
-node replies to a client, broadcasts on its streams or forwards a line, it consults `Adversary`, which passes
-the node's current knowledge to the active strategy. The strategies are in `attacks.py`.
+`AdversarialNode` consults `Adversary`, which passes the node's current knowledge to the active strategy. The
+strategies are in `attacks.py`.
 """
 
 from __future__ import annotations
@@ -129,10 +128,10 @@ class Adversary:
         victim = Address.parse(self._settings.current.adversary.victim)
         return victim if victim in members else min(members)
 
-    def should_withhold(self, line: bytes) -> bool:
-        """Return whether to suppress an outgoing line. A mute attack sends only its own record."""
+    def may_send(self, line: bytes) -> bool:
+        """Return whether to broadcast a line. A mute attack sends only its own record."""
         is_mute = self._attack is not None and self._attack.is_mute
-        return is_mute and line != self._local_node.record.line
+        return not is_mute or line == self._local_node.record.line
 
     def _activate(self, strategy: str | None) -> None:
         """Make `strategy` the active attack, remember the current table and choose aliases."""
@@ -174,7 +173,7 @@ class Adversary:
             superseded_records=[
                 record for record in self._seen_records.values() if record.line not in table.lines
             ],
-            table=table.render(),
+            table=table.legacy.render(),
             initial_entries=self._initial_entries,
             dead=[each.entry for each in self._membership.tombstones if each.entry is not None],
             aliases=self.aliases,

@@ -1,11 +1,7 @@
-"""The failure detector: decides which members are suspect, unreachable or dead.
+"""The failure detector: schedules probes of members, and turns their results into `Evidence` (`states.py`).
 
 As in SWIM, a member goes through a period of suspicion before it is declared dead. Unlike in SWIM, only this
 node's own probes and signed acks count. A peer's suspicion merely triggers a probe.
-
-    ok ---- probe fails ----> suspect ---- suspicion times out ----> dead
-    ^                          |   |
-    +----- probe succeeds -----+   +---- ack, twice ----> unreachable
 
 A missed heartbeat, a broken stream or a peer's suspicion opens a `Suspicion` and schedules a direct probe.
 Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
@@ -22,8 +18,7 @@ Each failed probe requests an indirect probe (`indirect_probe.py`). Then:
   twice the timeout.
 - The listener sheds the connection: the first few such probes are repeated, and do not count as failures.
   Later ones count as resets.
-- A legacy peer cannot ack, and frequent connections can crash it. It is probed again after
-  `attention.recheck_rounds`, and is dead after `blacklist.failures_to_blacklist` consecutive failures.
+- A legacy peer cannot ack, and has its own rule (`legacy.py`).
 
 To a node that was paused, every peer looks silent. Like Lifeguard, the detector blames itself first: after a
 local stall, all suspicions restart.
@@ -33,20 +28,19 @@ from __future__ import annotations
 
 from math import inf
 from random import Random
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
-from msgspec import Struct
-
+from gossip.core import legacy
 from gossip.core.backoff import backoff_s, jitter, next_backoff_s
 from gossip.core.detection.congestion import CongestionControl
 from gossip.core.detection.timeouts import AdaptiveTimeouts
+from gossip.core.peers import NO_SUSPICION, Member, PeerProtocol, Suspicion, Unreachability
 from gossip.core.settings import LiveSettings
+from gossip.core.states import Evidence, MemberState
 from gossip.core.wire.address import Address
 
-Liveness = Literal["ok", "suspect", "unreachable"]
 _REFUSED, _TIMEOUT, _RESET = "refused", "timeout", "reset"
 _REFUSALS_UNTIL_DEAD = 2
-_UNREACHABLE_AFTER = 2  # failed probes, each followed by an ack
 _RETRY_S, _RETRY_MAX_S = 1.0, 60.0  # exponential back-off for probing an unreachable member
 _ACK_GRACE_S = 20.0  # for this long after an ack, peers' suspicions do not shorten that back-off
 _MAX_REPORTS_PER_PEER = 8  # unconfirmed suspicions accepted from one peer
@@ -57,34 +51,6 @@ _WEAK_LINK_FACTOR = 3  # multiplies the suspicion timeout of a member that was r
 _WEAK_LINK_MEMORY_S = 100.0
 
 
-class _Unreachability(Struct):
-    """Evidence that a member is alive although this node's direct probes fail."""
-
-    since: float
-    confirmations: int = 0  # consecutive failed probes that were followed by an ack
-    retry_at: float = inf  # the next probe, unless a new suspicion comes first
-
-    @property
-    def is_confirmed(self) -> bool:
-        return self.confirmations >= _UNREACHABLE_AFTER
-
-
-class Suspicion(Struct):
-    """The probing state of a member that may be dead. Times are monotonic seconds."""
-
-    next_probe_at: float  # infinity while a probe is in flight
-    raised_at: float  # when the suspicion arose
-    failing_since: float | None = None  # when the first failed probe began
-    silent_since: float | None = None  # the start of the current silence; a connection reset restarts it
-    last_ack_at: float = -inf
-    failed_probes: int = 0
-    refusals: int = 0
-    unreachability: _Unreachability | None = None
-
-
-_NO_SUSPICION = Suspicion(next_probe_at=inf, raised_at=-inf)
-
-
 class _PeerReport(NamedTuple):
     """When a peer's suspicion of a member was last accepted, and how long repeats are ignored."""
 
@@ -93,10 +59,10 @@ class _PeerReport(NamedTuple):
 
 
 class FailureDetector:
-    """Track suspicions, schedule probes and judge their results. Times are monotonic seconds.
+    """Keep each member's `suspicion`, schedule probes and judge their results. Times are monotonic seconds.
 
-    `member in detector` is true for any open suspicion, even before a probe has failed. `len(detector)`
-    counts only members whose last probe failed.
+    The caller applies the evidence that a method returns. `address in detector` is true for any open
+    suspicion, even before a probe has failed. `len(detector)` counts only members whose last probe failed.
     """
 
     def __init__(self, settings: LiveSettings, rng: Random) -> None:
@@ -104,45 +70,34 @@ class FailureDetector:
         self.congestion = CongestionControl(settings, rng)
         self._settings = settings
         self._rng = rng
-        self._suspicions: dict[Address, Suspicion] = {}
+        self._suspected: dict[Address, Member] = {}  # the members that have a suspicion
         # Unconfirmed suspicions, by reporting peer and member.
         self._peer_reports: dict[Address, dict[Address, _PeerReport]] = {}
         self._weak_links: dict[Address, float] = {}  # when each member was last alive but unreachable
         self._indirect_probe_targets: list[Address] = []
         self.version = 0  # changes when a member becomes unreachable or reachable
 
-    def __contains__(self, member: object) -> bool:
-        return member in self._suspicions
+    def __contains__(self, address: object) -> bool:
+        return address in self._suspected
 
     def __len__(self) -> int:
-        return sum(suspicion.failed_probes > 0 for suspicion in self._suspicions.values())
+        return len(self.suspects())
 
     @property
     def unreachable_count(self) -> int:
-        return sum(self.unreachable_since(member) is not None for member in self._suspicions)
+        return sum(member.state is MemberState.UNREACHABLE for member in self._suspected.values())
 
     def failed_probes(self, member: Address) -> int:
         """Return the number of consecutive failed probes since the last reply or ack."""
-        return self._suspicions.get(member, _NO_SUSPICION).failed_probes
+        return self._suspicion_of(member).failed_probes
 
     def suspects(self) -> list[Address]:
         """Return the members whose last probe failed and that have not acked since."""
-        return [member for member, suspicion in self._suspicions.items() if suspicion.failed_probes]
-
-    def liveness(self, member: Address) -> Liveness:
-        """Return this node's view of a member. An address without a suspicion is "ok"."""
-        if self.unreachable_since(member) is not None:
-            return "unreachable"
-        return "suspect" if self.failed_probes(member) else "ok"
-
-    def unreachable_since(self, member: Address) -> float | None:
-        """Return when the member first acked after a failed probe, if it is confirmed unreachable."""
-        unreachability = self._suspicions.get(member, _NO_SUSPICION).unreachability
-        return unreachability.since if unreachability is not None and unreachability.is_confirmed else None
+        return [address for address, member in self._suspected.items() if member.suspicion.failed_probes]
 
     def is_reachable(self, member: Address) -> bool:
         """Return False if the member is known to be alive only by an ack, even if just once."""
-        return self._suspicions.get(member, _NO_SUSPICION).unreachability is None
+        return self._suspicion_of(member).unreachability is None
 
     def is_available(self, member: Address) -> bool:
         """Return whether to choose a member for a stream or a pull: it is reachable and not overloaded."""
@@ -150,31 +105,33 @@ class FailureDetector:
 
     # Scheduling probes.
 
-    def suspect(self, member: Address, now: float, within_s: float = 0.0) -> None:
+    def suspect(self, member: Member, now: float, within_s: float = 0.0) -> None:
         """Open a suspicion, and schedule a probe at a random time within `within_s` seconds.
 
         If probes are already failing or being shed, their schedule is not brought forward.
         """
         at = now + (self._rng.uniform(0, within_s) if within_s else 0.0)
-        suspicion = self._suspicions.setdefault(member, Suspicion(next_probe_at=at, raised_at=now))
-        is_backing_off = suspicion.failed_probes > 0 or self.congestion.is_shedding(member)
+        if member.suspicion is NO_SUSPICION:
+            self._set_suspicion(member, Suspicion(next_probe_at=at, raised_at=now))
+        suspicion = member.suspicion
+        is_backing_off = suspicion.failed_probes > 0 or self.congestion.is_shedding(member.address)
         # With no probe scheduled, the last one was inconclusive.
         if not is_backing_off or suspicion.next_probe_at == inf:
             suspicion.next_probe_at = min(suspicion.next_probe_at, at)
 
-    def handle_peer_suspicion(self, member: Address, source: Address, now: float) -> bool:
+    def handle_peer_suspicion(self, member: Member, source: Address, now: float) -> bool:
         """Schedule a probe of a member that `source` suspects. Return False if the report is ignored.
 
         Honest peers raise false suspicions too, so these earn no strike. Instead, each peer may have only a
         few unconfirmed reports, and repeats are subject to exponential back-off. For an unreachable member,
         an indirect probe goes first.
         """
-        suspicion = self._suspicions.get(member, _NO_SUSPICION)
+        suspicion = member.suspicion
         reports = self._peer_reports.setdefault(source, {})
         has_recent_ack = suspicion.unreachability is not None and now - suspicion.last_ack_at < _ACK_GRACE_S
         if suspicion.failed_probes or has_recent_ack:
             return False
-        previous = reports.get(member)
+        previous = reports.get(member.address)
         if previous is None:
             if len(reports) >= _MAX_REPORTS_PER_PEER:
                 return False
@@ -183,45 +140,39 @@ class FailureDetector:
             if now < previous.at + previous.wait_s:
                 return False
             wait_s = next_backoff_s(previous.wait_s, _REPORT_BACKOFF_S, _REPORT_BACKOFF_MAX_S)
-        reports[member] = _PeerReport(now, wait_s)
+        reports[member.address] = _PeerReport(now, wait_s)
         if suspicion.unreachability is None:
             spread_s = max(self.timeouts.probe_jitter_s(now), self.congestion.allowance_s / 2)
             self.suspect(member, now, within_s=spread_s)
         elif suspicion.next_probe_at > now + _ACK_WAIT_S:
             suspicion.next_probe_at = now + _ACK_WAIT_S
-            self.request_indirect_probe(member)
+            self.request_indirect_probe(member.address)
         return True
 
     def due_probes(self, now: float) -> list[Address]:
         """Return the members whose next probe is due."""
-        return [member for member, suspicion in self._suspicions.items() if suspicion.next_probe_at <= now]
+        return [address for address, each in self._suspected.items() if each.suspicion.next_probe_at <= now]
 
     def next_due(self, after: float = -inf) -> float:
         """Return the earliest probe time later than `after`, or infinity."""
-        return min(
-            (
-                suspicion.next_probe_at
-                for suspicion in self._suspicions.values()
-                if suspicion.next_probe_at > after
-            ),
-            default=inf,
-        )
+        if not self._suspected:  # the usual case; this method runs after every handler
+            return inf
+        times = (member.suspicion.next_probe_at for member in self._suspected.values())
+        return min((at for at in times if at > after), default=inf)
 
     def mark_probe_started(self, member: Address) -> None:
-        """Schedule no further probe of `member` until the one in flight has a result."""
-        suspicion = self._suspicions.get(member)
-        if suspicion is not None:
-            suspicion.next_probe_at = inf
+        """Schedule no further probe of a suspected member until the one in flight has a result."""
+        self._suspected[member].suspicion.next_probe_at = inf
 
     def probe_timeout_s(self, member: Address, now: float) -> float:
         """Return the timeout for a member's next probe.
 
         The first probe is short, so that the indirect probe follows soon. Later probes wait longer.
         """
-        suspicion = self._suspicions.get(member)
+        suspicion = self._suspicion_of(member)
         timeout_s = max(self.timeouts.probe_timeout_s(member, now), self.congestion.min_probe_timeout_s)
         first_s = self._settings.current.suspicion.first_answer_s
-        if suspicion is None or suspicion.failing_since is None:
+        if suspicion.failing_since is None:
             # An unreachable member may only have been slow to reply.
             return timeout_s if self.is_reachable(member) else 4 * max(first_s, timeout_s)
         # The last probe ends when the suspicion times out.
@@ -231,97 +182,88 @@ class FailureDetector:
 
     # Probe results.
 
-    def clear_suspicion(self, member: Address) -> None:
-        """Drop any suspicion of a member that has replied or was removed."""
-        suspicion = self._suspicions.pop(member, None)
-        if suspicion is not None and suspicion.unreachability is not None:
+    def clear_suspicion(self, member: Member) -> None:
+        """Drop any suspicion of a member that has replied or is being removed."""
+        if member.suspicion.unreachability is not None:
             self.version += 1
+        member.suspicion = NO_SUSPICION
+        self._suspected.pop(member.address, None)
 
     def suspected_since(self, member: Address) -> float:
         """Return when the first failed probe began, or else when the suspicion arose.
 
         An ack counts only if its nonce was drawn at or after this time. Without a suspicion, return -inf.
         """
-        suspicion = self._suspicions.get(member, _NO_SUSPICION)
+        suspicion = self._suspicion_of(member)
         return suspicion.raised_at if suspicion.failing_since is None else suspicion.failing_since
 
-    def handle_ack(self, member: Address, nonce_drawn_at: float, now: float) -> None:
-        """Apply a verified ack, unless its nonce is older than the suspicion.
+    def handle_ack(self, member: Member, nonce_drawn_at: float, now: float) -> Evidence | None:
+        """Judge a verified ack. It counts only if its nonce is no older than the suspicion.
 
         Before any probe has failed, the ack cancels the scheduled probe. After a failure, it shows that the
         member is alive but cannot be reached directly.
         """
-        suspicion = self._suspicions.get(member)
-        if suspicion is None or nonce_drawn_at < self.suspected_since(member):
-            return
+        suspicion = member.suspicion
+        if suspicion is NO_SUSPICION or nonce_drawn_at < self.suspected_since(member.address):
+            return None
         suspicion.last_ack_at = now
         if suspicion.failing_since is not None:
-            self._mark_unreachable(member, suspicion, now)
-        elif suspicion.next_probe_at < inf and suspicion.unreachability is None:
-            del self._suspicions[member]
-        elif suspicion.next_probe_at < inf and suspicion.unreachability is not None:
+            return self._count_ack_after_failure(member, now)
+        if suspicion.next_probe_at == inf:  # the probe in flight will decide
+            return None
+        if suspicion.unreachability is not None:
             suspicion.next_probe_at = suspicion.unreachability.retry_at
+            return None
+        self.clear_suspicion(member)
+        return Evidence.ACK
 
-    def handle_rejoin_by_ack(self, member: Address, now: float) -> None:
+    def handle_rejoin_by_ack(self, member: Member, now: float) -> None:
         """Probe a member that an ack revived. One more failure and ack will make it unreachable."""
-        self._mark_weak_link(member, now)
-        unreachability = _Unreachability(now, _UNREACHABLE_AFTER - 1)
-        self._suspicions[member] = Suspicion(
-            next_probe_at=now, raised_at=now, last_ack_at=now, unreachability=unreachability
+        self._mark_weak_link(member.address, now)
+        suspicion = Suspicion(
+            next_probe_at=now, raised_at=now, last_ack_at=now, unreachability=Unreachability(now, acks=1)
         )
+        self._set_suspicion(member, suspicion)
 
-    def handle_probe_failure(
-        self, member: Address, reason: str, began: float, now: float, *, is_legacy: bool
-    ) -> bool:
-        """Apply a failed probe that started at `began`, and return whether the member is now dead.
+    def handle_probe_failure(self, member: Member, reason: str, began: float, now: float) -> Evidence | None:
+        """Judge a failed probe that started at `began`.
 
-        Otherwise, schedule the next probe and, for a native peer, request an indirect probe. A failure does
-        not count if an ack arrived after the probe began.
+        Unless the suspicion has timed out, schedule the next probe and request an indirect probe. A failure
+        does not count if an ack arrived after the probe began.
         """
         for reports in self._peer_reports.values():  # every peer that suspected the member was right
-            reports.pop(member, None)
-        suspicion = self._suspicions.setdefault(member, Suspicion(next_probe_at=inf, raised_at=began))
+            reports.pop(member.address, None)
+        if member.suspicion is NO_SUSPICION:
+            self._set_suspicion(member, Suspicion(next_probe_at=inf, raised_at=began))
+        suspicion = member.suspicion
         if began < suspicion.last_ack_at:
             if suspicion.next_probe_at == inf:
-                self._mark_unreachable(member, suspicion, now)
-            return False
-        if suspicion.failing_since is None:
-            suspicion.failing_since = began
-        if reason == _RESET:
-            suspicion.silent_since = None
-        elif suspicion.silent_since is None:
-            suspicion.silent_since = began
-            if not suspicion.failed_probes and suspicion.unreachability is None:
-                backdated = max(suspicion.raised_at, suspicion.last_ack_at, began - _MAX_BACKDATE_S)
-                suspicion.silent_since = min(began, backdated)
-        suspicion.failed_probes += 1
-        suspicion.refusals = suspicion.refusals + 1 if reason == _REFUSED else 0
-        suspicion.next_probe_at = now + self._reprobe_delay_s(reason, now, is_legacy=is_legacy)
-
-        settings = self._settings.current
-        if is_legacy:
-            is_dead = suspicion.failed_probes >= settings.blacklist.failures_to_blacklist
+                return self._count_ack_after_failure(member, now)
+            return Evidence.PROBE_FAILURE if suspicion.failed_probes else None
+        _count_failure(suspicion, reason, began)
+        if member.protocol is PeerProtocol.LEGACY:
+            suspicion.next_probe_at = now + legacy.draw_reprobe_delay_s(self._settings.current, self._rng)
+            is_dead = legacy.is_dead(self._settings.current, member)
         else:
-            failing_s = now - suspicion.failing_since
-            timeout_s = self._suspicion_timeout_s(member, now)
-            is_stopped = (
-                suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= settings.suspicion.refused_s
-            )
-            is_silent = suspicion.silent_since is not None and now - suspicion.silent_since >= timeout_s
-            has_timed_out = is_silent or failing_s >= 2 * timeout_s
-            is_dead = is_stopped or (suspicion.failed_probes > 1 and has_timed_out)
-        if is_dead:
-            self.clear_suspicion(member)
-        elif not is_legacy:
-            self.request_indirect_probe(member)
-        return is_dead
+            suspicion.next_probe_at = now + self._reprobe_delay_s(reason, now)
+            is_dead = self._has_timed_out(member, now)
+            if not is_dead:
+                self.request_indirect_probe(member.address)
+        return Evidence.SUSPICION_TIMEOUT if is_dead else Evidence.PROBE_FAILURE
 
-    def _reprobe_delay_s(self, reason: str, now: float, *, is_legacy: bool) -> float:
+    def _has_timed_out(self, member: Member, now: float) -> bool:
+        """Return whether a member's probes have been refused, unanswered or reset for long enough."""
+        suspicion = member.suspicion
+        failing_s = now - self.suspected_since(member.address)
+        timeout_s = self._suspicion_timeout_s(member.address, now)
+        refused_s = self._settings.current.suspicion.refused_s
+        is_stopped = suspicion.refusals >= _REFUSALS_UNTIL_DEAD and failing_s >= refused_s
+        is_silent = suspicion.silent_since is not None and now - suspicion.silent_since >= timeout_s
+        return is_stopped or (suspicion.failed_probes > 1 and (is_silent or failing_s >= 2 * timeout_s))
+
+    def _reprobe_delay_s(self, reason: str, now: float) -> float:
         """Return how long to wait before the next probe, after one that failed for `reason`."""
         settings = self._settings.current
-        if is_legacy:
-            recheck_s = settings.attention.recheck_rounds * settings.gossip.interval_s
-            return recheck_s * self._rng.uniform(0.75, 1.25)
         under_load_s = self.congestion.allowance_s / 2
         if reason == _TIMEOUT:  # leave time for an ack to arrive first
             return max(self.timeouts.probe_jitter_s(now), under_load_s)
@@ -350,20 +292,20 @@ class FailureDetector:
         self.congestion.observe_timer_lag(late_s, now)
         if not self.timeouts.observe_timer_lag(late_s, now):
             return False
-        for member in self._suspicions:
+        for member in self._suspected:
             at = now + self._rng.uniform(0, self._settings.current.suspicion.first_answer_s)
             self.restart_suspicion(member, now, probe_at=at)
         return True
 
-    def restart_suspicion(self, member: Address, now: float, probe_at: float) -> None:
+    def restart_suspicion(self, address: Address, now: float, probe_at: float) -> None:
         """Discard the time for which a member's probes have failed, if it is under suspicion."""
-        suspicion = self._suspicions.get(member)
-        if suspicion is not None:
-            self._suspicions[member] = Suspicion(
+        member = self._suspected.get(address)
+        if member is not None:
+            member.suspicion = Suspicion(
                 next_probe_at=probe_at,
                 raised_at=now,
-                failed_probes=min(suspicion.failed_probes, 1),
-                unreachability=suspicion.unreachability,
+                failed_probes=min(member.suspicion.failed_probes, 1),
+                unreachability=member.suspicion.unreachability,
             )
 
     def expire(self, now: float) -> None:
@@ -378,22 +320,30 @@ class FailureDetector:
 
     # Helpers.
 
-    def _mark_unreachable(self, member: Address, suspicion: Suspicion, now: float) -> None:
+    def _suspicion_of(self, address: Address) -> Suspicion:
+        member = self._suspected.get(address)
+        return NO_SUSPICION if member is None else member.suspicion
+
+    def _set_suspicion(self, member: Member, suspicion: Suspicion) -> None:
+        member.suspicion = suspicion
+        self._suspected[member.address] = member
+
+    def _count_ack_after_failure(self, member: Member, now: float) -> Evidence:
         """Count an ack that followed a failed probe, and restart the suspicion with a longer back-off."""
-        unreachability = suspicion.unreachability or _Unreachability(now)
-        unreachability.confirmations += 1
+        unreachability = member.suspicion.unreachability or Unreachability(now, acks=0)
+        unreachability.acks += 1
         if unreachability.is_confirmed:
-            self._mark_weak_link(member, now)
-        if unreachability.confirmations == _UNREACHABLE_AFTER:
-            self.version += 1
-        wait_s = backoff_s(_RETRY_S, unreachability.confirmations, _RETRY_MAX_S)
+            self._mark_weak_link(member.address, now)
+            self.version += member.state is not MemberState.UNREACHABLE
+        wait_s = backoff_s(_RETRY_S, unreachability.acks, _RETRY_MAX_S)
         unreachability.retry_at = now + jitter(wait_s, 0.2, self._rng)
-        self._suspicions[member] = Suspicion(
+        member.suspicion = Suspicion(
             next_probe_at=unreachability.retry_at,
             raised_at=now,
-            last_ack_at=suspicion.last_ack_at,
+            last_ack_at=member.suspicion.last_ack_at,
             unreachability=unreachability,
         )
+        return Evidence.REPEATED_ACK if unreachability.is_confirmed else Evidence.ACK
 
     def _mark_weak_link(self, member: Address, now: float) -> None:
         """Remember that the link to `member` is unreliable. One successful probe does not clear this."""
@@ -409,3 +359,18 @@ class FailureDetector:
             if now - self._weak_links.get(member, -inf) < _WEAK_LINK_MEMORY_S
             else limit_s
         )
+
+
+def _count_failure(suspicion: Suspicion, reason: str, began: float) -> None:
+    """Add a failed probe to a suspicion, and note since when the member has been failing and silent."""
+    if suspicion.failing_since is None:
+        suspicion.failing_since = began
+    if reason == _RESET:
+        suspicion.silent_since = None
+    elif suspicion.silent_since is None:
+        suspicion.silent_since = began
+        if not suspicion.failed_probes and suspicion.unreachability is None:
+            backdated = max(suspicion.raised_at, suspicion.last_ack_at, began - _MAX_BACKDATE_S)
+            suspicion.silent_since = min(began, backdated)
+    suspicion.failed_probes += 1
+    suspicion.refusals = suspicion.refusals + 1 if reason == _REFUSED else 0

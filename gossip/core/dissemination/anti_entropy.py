@@ -1,7 +1,7 @@
 """Anti-entropy: repair what the broadcast missed, by comparing digests with one peer per round.
 
 The node sends the digests of its 64 buckets (`membership/table.py`) in a `#pull` request. The peer replies
-`#same`, or with the contents of the buckets that differ (`handlers.py`).
+`#same`, or with the contents of the buckets that differ, which `replies.py` merges like any other reply.
 
 With TLS each request costs a handshake, so the node first compares digests on an open stream:
 
@@ -12,89 +12,197 @@ Only outbound streams are used, because an attacker chooses whom it dials. A rou
 
 - every fourth round, so that every member gets its turn;
 - after an unanswered comparison, because older versions do not reply;
-- while any member is a legacy peer, whose updates arrive only by request.
+- while any member is not known to be native, because its updates arrive only by request.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 from random import Random
 
-from gossip.core.dissemination.streams import StreamOverlay
-from gossip.core.membership.table import MemberTable
+from gossip.core.dissemination.requests import RequestScheduler
+from gossip.core.dissemination.streams import Stream, StreamOverlay
+from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
+from gossip.core.events import RequestPurpose
+from gossip.core.membership.lifecycle import Membership
+from gossip.core.membership.table import bucket_of
 from gossip.core.settings import LiveSettings
+from gossip.core.user_messages import UserMessages
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import COMPARED
+from gossip.core.wire.messages import COMPARED, SAME, Digest, encode_pull, encode_suspect, parse_pull
 
 _PULL_EVERY_ROUNDS = 4
-_SAME = b"same"
+_MAX_SUSPECTS_PER_REPLY = 64
+_MAX_LEAVE_RECORDS_PER_REPLY = 64
+_MAX_JOINED_REPLY_BYTES = 65_536
+_QUEUE_NEARLY_EMPTY = 32  # pending probes
+_MIN_MEMBERS_GAINED = 100  # a truncated pull is resumed only if it led to this many new members
+_COMPARED_SAME = b"same"
 
 
-class StreamComparisons:
-    """Decide when anti-entropy can use a stream instead of a request, and track the replies."""
+class AntiEntropy:
+    """Both sides of anti-entropy: choose a peer and pull from it, and answer the pulls of peers."""
 
     def __init__(
-        self, settings: LiveSettings, streams: StreamOverlay, table: MemberTable, rng: Random
+        self,
+        settings: LiveSettings,
+        membership: Membership,
+        messages: UserMessages,
+        streams: StreamOverlay,
+        requests: RequestScheduler,
+        rng: Random,
     ) -> None:
         self._settings = settings
+        self._membership = membership
+        self._table = membership.table
+        self._messages = messages
         self._streams = streams
-        self._table = table
+        self._requests = requests
         self._rng = rng
-        self._pending: set[int] = set()  # streams on which a reply is due
+        self._pending: set[int] = set()  # streams on which a `#compared` is due
         self._unresponsive: set[int] = set()  # streams on which none came
-        self._capable_peers: set[Address] = set()  # peers that have replied before
+        self._capable_peers: set[Address] = set()  # peers that have sent one before
+        # A peer whose reply was not read in full, and the size of the table after that reply.
+        self._truncated: tuple[Address, int] | None = None
 
-    def begin_round(self, round_number: int, is_free: Callable[[Address], bool]) -> int | None:
+    # Pulling.
+
+    def build_pull(self, now: Instant) -> bytes:
+        """Return the `#pull` line with this node's current digests."""
+        return encode_pull(self._table.digests, self._messages.bucket_digests(now))
+
+    def begin_round(self, out: Output, now: Instant) -> None:
+        """Compare digests on a stream, or else pull from the next member."""
+        stream_id = self._choose_stream()
+        if stream_id is not None:
+            self._compare(stream_id, out, now)
+        elif self._membership.detector.congestion.try_pull():
+            peer = self._membership.pull_order.select(self._table.members, self._may_pull)
+            if peer is not None:
+                out.effects.append(self._pull(peer, now))
+
+    def synchronise(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
+        """Fetch what this node missed before its new outbound stream to `peer` was open."""
+        if peer in self._capable_peers:
+            self._compare(stream_id, out, now)
+        elif self._requests.may_open(peer):
+            out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, self.build_pull(now)))
+
+    def handle_compared(self, line: bytes, stream_id: int, peer: Address, out: Output, now: Instant) -> bool:
+        """Pull from a peer whose `#compared` reports a difference. Return whether it is in sync instead.
+
+        An unsolicited line is ignored.
+        """
+        if stream_id not in self._pending:
+            return False
+        self._pending.remove(stream_id)
+        self._capable_peers.add(peer)
+        if line.removeprefix(COMPARED).split(b" ")[0] == _COMPARED_SAME:
+            return True
+        if self._may_pull(peer) and self._membership.detector.congestion.try_pull():
+            out.effects.append(self._pull(peer, now))
+        return False
+
+    def observe_truncation(self, peer: Address) -> None:
+        """Note that the reply of a native peer was not read in full."""
+        self._truncated = (peer, len(self._table))
+
+    def resume_truncated_pull(self, out: Output, now: Instant) -> None:
+        """Pull again from a peer whose reply was truncated, once the probe queue is nearly empty.
+
+        The first reply must have led to many new members. Otherwise a peer that invents nodes could keep this
+        node busy.
+        """
+        if self._truncated is None or len(self._membership.probe_queue) > _QUEUE_NEARLY_EMPTY:
+            return
+        peer, members_before = self._truncated
+        self._truncated = None
+        if len(self._table) >= members_before + _MIN_MEMBERS_GAINED and self._requests.may_open(peer):
+            out.effects.append(self._pull(peer, now))
+
+    def _pull(self, peer: Address, now: Instant) -> SendRequest:
+        """Open a pull: by digests from a native peer, or the whole table from any other."""
+        if peer not in self._table.native_peers:
+            return self._requests.open(peer, RequestPurpose.ROUND, now)
+        timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
+        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now), timeout_s)
+
+    def _may_pull(self, peer: Address) -> bool:
+        """Return whether `peer` is reachable and not overloaded, and a request to it may be opened."""
+        return self._membership.detector.is_available(peer) and self._requests.may_open(peer)
+
+    def _compare(self, stream_id: int, out: Output, now: Instant) -> None:
+        """Send this node's digests on a stream, and expect a `#compared`."""
+        self._pending.add(stream_id)
+        out.effects.append(SendLines(stream_id, self.build_pull(now) + b"\n"))
+
+    def _choose_stream(self) -> int | None:
         """Return the stream on which to compare digests in this round, or None to use a request."""
         if self._settings.current.tls.mode == "off":
             return None
-        was_unanswered = bool(self._pending)
-        self._unresponsive = (self._unresponsive | self._pending) & set(self._streams)
-        self._capable_peers &= self._table.native_peers - {
-            self._peer_of(stream_id) for stream_id in self._pending
-        }
-        self._pending.clear()
-        has_legacy = len(self._table.native_peers) < len(self._table.members)
-        if was_unanswered or has_legacy or round_number % _PULL_EVERY_ROUNDS == 0:
+        unanswered = self._pending
+        self._pending = set()
+        self._unresponsive = (self._unresponsive | unanswered) & set(self._streams)
+        silent_peers = {stream.peer for stream in map(self._streams.get, unanswered) if stream is not None}
+        self._capable_peers &= self._table.native_peers - silent_peers
+        are_all_native = len(self._table.native_peers) == len(self._table)
+        if unanswered or not are_all_native or self._requests.rounds % _PULL_EVERY_ROUNDS == 0:
             return None
-        eligible = [stream_id for stream_id in self._streams if self._may_compare(stream_id, is_free)]
-        if not eligible:
-            return None
-        stream_id = self._rng.choice(eligible)
-        self._pending.add(stream_id)
-        return stream_id
+        eligible = [stream_id for stream_id in self._streams if self._may_compare(stream_id)]
+        return self._rng.choice(eligible) if eligible else None
 
-    def begin_stream(self, stream_id: int) -> bool:
-        """Return whether to compare digests on a new outbound stream, and if so expect a reply."""
-        is_capable = self._peer_of(stream_id) in self._capable_peers
-        if is_capable:
-            self._pending.add(stream_id)
-        return is_capable
-
-    def handle_compared(self, line: bytes, stream_id: int) -> bool | None:
-        """Return whether a `#compared` line reports a difference, or None if it was unsolicited."""
-        stream = self._streams.get(stream_id)
-        if stream is None or stream_id not in self._pending:
-            return None
-        self._pending.remove(stream_id)
-        self._capable_peers.add(stream.peer)
-        return line.removeprefix(COMPARED).split(b" ")[0] != _SAME
-
-    def _peer_of(self, stream_id: int) -> Address | None:
-        stream = self._streams.get(stream_id)
-        return None if stream is None else stream.peer
-
-    def _may_compare(self, stream_id: int, is_free: Callable[[Address], bool]) -> bool:
-        """Return whether a stream is outbound, has ignored no comparison, and its peer `is_free`."""
+    def _may_compare(self, stream_id: int) -> bool:
+        """Return whether a stream is outbound, has ignored no comparison, and its peer may be pulled from."""
         stream = self._streams.get(stream_id)
         return (
             stream is not None
             and stream.is_outbound
             and stream_id not in self._unresponsive
-            and is_free(stream.peer)
+            and self._may_pull(stream.peer)
         )
 
+    # Answering.
 
-def encode_compared(*, is_same: bool) -> bytes:
-    """Return the `#compared` reply, with its newline."""
-    return COMPARED + (_SAME if is_same else b"other") + b"\n"
+    def reply_to_pull(self, theirs: Digest, now: Instant) -> bytes | Iterator[ReplyStep]:
+        """Return `#same`, or this node's record, the differing buckets, recent suspects and user events.
+
+        Digests do not cover tombstones, so a peer that missed a death or a leave learns of it here.
+        """
+        table = self._table
+        membership = self._membership
+        differing, events = self._find_differences(theirs, now)
+        if not differing and not events:
+            return table.header + SAME + b"\n"
+        dead = membership.tombstones.latest_dead(_MAX_SUSPECTS_PER_REPLY)
+        suspects = [*membership.detector.suspects(), *dead][:_MAX_SUSPECTS_PER_REPLY]
+        leave_records = membership.tombstones.latest_leave_records(_MAX_LEAVE_RECORDS_PER_REPLY)
+        pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
+        pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]
+        pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]
+        pieces += events
+        # A slow client holds a long reply for a while, so long replies share the cached buckets.
+        return b"".join(pieces) if sum(map(len, pieces)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(pieces)
+
+    def answer_comparison(
+        self, line: bytes, stream_id: int, stream: Stream, out: Output, now: Instant
+    ) -> None:
+        """Answer a `#pull` on a stream with `#compared`, if the stream is authenticated."""
+        if stream.is_authenticated:
+            theirs = parse_pull(line)
+            is_same = theirs is not None and not any(self._find_differences(theirs, now))
+            verdict = _COMPARED_SAME if is_same else b"other"
+            out.effects.append(SendLines(stream_id, COMPARED + verdict + b"\n"))
+
+    def _find_differences(self, theirs: Digest, now: Instant) -> tuple[set[int], Sequence[bytes]]:
+        """Return the member buckets that differ from a peer's digests, and the user events it may lack."""
+        events = self._messages.events_in_buckets(
+            _differing_buckets(self._messages.bucket_digests(now), theirs.events), now
+        )
+        return _differing_buckets(self._table.digests, theirs.members), events
+
+
+def _differing_buckets(ours: Sequence[int], theirs: Sequence[int]) -> set[int]:
+    """Return the indexes of the buckets whose digests differ. Missing digests count as empty buckets."""
+    pairs = zip_longest(ours, theirs, fillvalue=0)
+    return {at for at, (one, other) in enumerate(pairs) if one != other}

@@ -62,7 +62,7 @@ class RecordRateLimiter:
 class Broadcaster:
     """Add the effects that open, write to and close streams to a handler's `Output`.
 
-    `should_withhold` lets an adversary suppress lines.
+    `line_filter` selects the records and broadcast lines to send; by default, all.
     """
 
     def __init__(
@@ -72,14 +72,13 @@ class Broadcaster:
         table: MemberTable,
         streams: StreamOverlay,
         signatures: SignatureScheme,
-        should_withhold: Callable[[bytes], bool],
     ) -> None:
         self._settings = settings
         self._local = local
         self._table = table
         self._streams = streams
         self._signatures = signatures
-        self._should_withhold = should_withhold
+        self.line_filter: Callable[[bytes], bool] = lambda line: True
         self.limiter = RecordRateLimiter()
 
     def announce(
@@ -103,7 +102,7 @@ class Broadcaster:
 
     def introduce(self, record: Record, out: Output, now: Instant) -> None:
         """Send a record with a new key on inbound streams only: peers ignore new keys from their clients."""
-        if self.limiter.try_broadcast(record.address, now.mono) and not self._should_withhold(record.line):
+        if self.limiter.try_broadcast(record.address, now.mono) and self.line_filter(record.line):
             out.effects += [
                 SendLines(stream_id, record.line + b"\n") for stream_id in self._streams.inbound_ids()
             ]
@@ -114,7 +113,7 @@ class Broadcaster:
         messages: Iterable[bytes],
         out: Output,
         now: Instant,
-        skip: int | None,
+        skip: int | None = None,
     ) -> None:
         """Broadcast accepted records, within the rate limit, and user events on all streams but `skip`."""
         local_address = self._local.record.address
@@ -132,7 +131,7 @@ class Broadcaster:
 
     def broadcast(self, out: Output, *lines: bytes, skip: int | None = None) -> None:
         """Send lines, adding newlines, on all streams but `skip`. No rate limit applies."""
-        data = b"".join(line + b"\n" for line in lines if not self._should_withhold(line))
+        data = b"".join(line + b"\n" for line in lines if self.line_filter(line))
         if data:
             out.effects += [SendLines(stream_id, data) for stream_id in self._streams if stream_id != skip]
 

@@ -4,8 +4,7 @@ A request is one short TCP exchange. At most one is open to each peer, and `atte
 total. Probes of suspects and probes from the queue each leave a quarter of those slots to the other kind.
 Probes from the queue also wait for the congestion window (`detection/congestion.py`).
 
-Legacy peers can crash under load or if a client sends first. So probes that may reach one have a budget per
-round, and carry no payload.
+Probes that may reach a legacy peer have a budget per round, and carry no payload (`legacy.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from math import inf
 
 from msgspec import Struct, field
 
+from gossip.core import legacy
 from gossip.core.detection.congestion import CLOSED_REASONS
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.probe_targets import select_probe_targets
@@ -22,12 +22,10 @@ from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
+from gossip.core.peers import PeerProtocol
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
-
-# Failures that suggest a partition rather than a stopped process.
-_PARTITION_REASONS = ("timeout", "unreachable")
 
 
 class OpenRequest(Struct):
@@ -67,8 +65,7 @@ class RequestScheduler:
         self._open: dict[Address, OpenRequest] = {}
         self._in_window: dict[Address, float] = {}  # when each open probe from the queue began
         self._liveness_probes = 0  # open probes of suspects
-        self._legacy_budget = settings.current.attention.checks_per_round_joining
-        self._joining_since = 0  # the last round that began without members
+        self._legacy_budget = legacy.ProbeBudget(settings)
         self._blocked_until = -inf  # queued probes are waiting: for the window, or (infinity) for a slot
         self.rounds = 0  # the number of rounds begun
 
@@ -130,10 +127,10 @@ class RequestScheduler:
             self._membership.detector.restart_suspicion(peer, now.mono, probe_at=request.repeat_at)
             for probe in request.probes:
                 probe.due = request.repeat_at
-                self._membership.probe_queue.add(probe)
+                self._membership.queue_probe(probe)
         elif answered is None and peer in self._membership.detector:
             # The result was inconclusive, so probe the suspect again.
-            self._membership.detector.suspect(peer, now.mono, self._settings.current.suspicion.first_answer_s)
+            self._membership.suspect(peer, now, self._settings.current.suspicion.first_answer_s)
         return request
 
     def observe_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> None:
@@ -158,14 +155,11 @@ class RequestScheduler:
             request.repeat_at = self._congestion.excuse_shed(peer, request.began, now.mono, members)
 
     def begin_round(self, now: Instant) -> None:
-        """Update congestion control, and renew the budget for legacy probes, which is larger when joining."""
-        attention = self._settings.current.attention
+        """Update congestion control, and renew the budget for legacy probes."""
         queue = self._membership.probe_queue
         self.rounds += 1
-        if not self._membership.table.members:
-            self._joining_since = self.rounds
-        is_joining = self.rounds - self._joining_since <= attention.joining_rounds and len(queue)
-        self._legacy_budget = attention.checks_per_round_joining if is_joining else attention.checks_per_round
+        has_members = len(self._membership.table) > 0
+        self._legacy_budget.begin_round(has_members=has_members, has_waiting_probes=len(queue) > 0)
         queue.wake()
         self._congestion.begin_round(now.mono, len(self._membership.table), queue.credible_subject_count)
 
@@ -193,7 +187,7 @@ class RequestScheduler:
         for member in detector.due_probes(now.mono):
             if member in self._open:
                 detector.mark_probe_started(member)  # the open request serves as the probe
-            elif member in table:
+            else:
                 due.append(member)
         if not due:
             return
@@ -202,9 +196,8 @@ class RequestScheduler:
         for peer in select_probe_targets(due, probing, len(self._open), slots):
             if not self.may_open(peer):
                 break
-            known = table.get(peer)
-            is_native = known is not None and known.record is not None
-            timeout_s = detector.probe_timeout_s(peer, now.mono) if is_native else 0.0
+            is_legacy = table.members[peer].protocol is PeerProtocol.LEGACY
+            timeout_s = 0.0 if is_legacy else detector.probe_timeout_s(peer, now.mono)
             request = self.open(peer, RequestPurpose.PROBE, now, self._probe_payload(peer), timeout_s)
             out.effects.append(request)
             self._open[peer].is_liveness_probe = True
@@ -221,12 +214,13 @@ class RequestScheduler:
             self._blocked_until = self._congestion.next_probe_at(self._in_window.values())
             if self._blocked_until > now.mono:
                 return
-            probes, events = self._hearsay.take_next(now, self._open, allow_legacy=self._legacy_budget > 0)
+            allow_legacy = self._legacy_budget.left > 0
+            probes, events = self._hearsay.take_next(now, self._open, allow_legacy=allow_legacy)
             out.events += events
             if not probes:
                 return
             if all(probe.may_be_legacy for probe in probes):
-                self._legacy_budget -= 1
+                self._legacy_budget.left -= 1
             out.effects.append(self._open_queued_probe(probes[0].subject, probes, now))
             self._in_window[probes[0].subject] = now.mono
             self._congestion.mark_probe_started(now.mono)
@@ -246,14 +240,5 @@ class RequestScheduler:
 
     def _probe_payload(self, peer: Address) -> bytes:
         """Return an `#ask` line for a peer known to be native, or b"" if it may be a legacy peer."""
-        tombstone = self._membership.tombstones.get(peer)
-        is_partitioned = (
-            tombstone is not None and tombstone.is_lost and tombstone.reason in _PARTITION_REASONS
-        )
-        is_native = is_partitioned or peer in self._membership.table.native_peers or self.is_tls_required
-        return self._indirect_probes.build_direct_probe(peer) if is_native else b""
-
-    @property
-    def is_tls_required(self) -> bool:
-        """Whether TLS is required, in which case only native peers can reply."""
-        return self._settings.current.tls.mode == "require"
+        may_send = legacy.may_send_first(self._settings.current, self._membership.lookup(peer))
+        return self._indirect_probes.build_direct_probe(peer) if may_send else b""

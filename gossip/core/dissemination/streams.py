@@ -60,6 +60,7 @@ class StreamOverlay:
         self._selector = PeerSelector(rng)
         self._open: dict[int, Stream] = {}
         self._dialling: set[Address] = set()
+        self.awaiting_probe: set[Address] = set()  # peers that are dialled only if their probe succeeds
         self._dial_at = 0.0
         self._exhausted_at_count = inf  # the number of native peers when none was left to dial
 
@@ -144,6 +145,12 @@ class StreamOverlay:
         """Record that dialling `peer` failed, and delay the next dial by about a second plus `extra_s`."""
         self._dialling.discard(peer)
         self._dial_at = now + (_REDIAL_S + extra_s) * self._rng.uniform(0.5, 1.5)
+
+    def cancel_awaited_dial(self, peer: Address, now: float) -> None:
+        """Give up dialling `peer`, if that was waiting for a probe."""
+        if peer in self.awaiting_probe:
+            self.awaiting_probe.remove(peer)
+            self.handle_dial_failure(peer, now)
 
     def add_inbound(self, stream_id: int, stream: Stream) -> int | None:
         """Register an inbound stream. Return the id of a stream to close, possibly the new one, or None.

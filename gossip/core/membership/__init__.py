@@ -1,4 +1,4 @@
-"""Membership: the member table, the rules for merging records into it, and tombstones.
+"""Membership: the candidates, the member table and the tombstones, and the probes that verify reports.
 
-`merge.py` enforces the trust rule, and `lifecycle.py` moves nodes between the table and the tombstones.
+`lifecycle.py` moves addresses between the three, as `core/states.py` prescribes.
 """

@@ -4,7 +4,7 @@ Hearsay is never accepted, but it causes probes. A malicious peer could use them
 to delay real candidates behind invented ones, or to waste its time. The defences are:
 
 - fair queuing gives every reporting peer an equal share (`probe_queue.py`);
-- a network whose candidates do not exist is probed ever more rarely, until a host there connects;
+- a network whose candidates do not exist is probed ever more rarely (`candidates.py`);
 - a peer whose hints are false is ignored, and a forged record earns a strike (`reputation.py`).
 """
 
@@ -16,14 +16,16 @@ from math import inf
 from random import Random
 
 from gossip.core import events as ev
+from gossip.core import legacy
 from gossip.core.backoff import next_backoff_s
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.reputation import Reputation
-from gossip.core.membership.tombstones import MISBEHAVING
+from gossip.core.peers import PeerProtocol
 from gossip.core.settings import LiveSettings
+from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
@@ -58,40 +60,25 @@ class HearsayVerifier:
         membership = self._membership
         if not membership.allows(subject):
             return []
-        if reason is ProbeReason.CANDIDATE and not self.queue.may_probe_candidate(subject, now.mono):
+        if reason is ProbeReason.CANDIDATE and not membership.candidates.may_probe(subject, now.mono):
             return []
         distrust = self.reputation.reason_to_ignore(source, subject, now.mono)
         if distrust is not None:
             return [ev.HintIgnored(subject, source, distrust)] if reason is ProbeReason.HINT else []
         known = membership.lookup(subject)
-        is_known_legacy = known is not None and known.record is None
+        is_known_legacy = known is not None and known.protocol is PeerProtocol.LEGACY
         entry, record = (None, report) if isinstance(report, Record) else (report, None)
         probe = PendingProbe(subject, source, reason, max(now.mono, after), entry, record, is_known_legacy)
-        if probe.may_be_legacy:  # a legacy peer can crash if many nodes connect at once
-            settings = self._settings.current
-            probe.due += self._rng.uniform(0, settings.attention.jitter_rounds * settings.gossip.interval_s)
-        if not self.queue.add(probe):
+        if probe.may_be_legacy:
+            probe.due += legacy.draw_probe_delay_s(self._settings.current, self._rng)
+        if not membership.queue_probe(probe):
             return []
         if reason is ProbeReason.CANDIDATE:
-            return [ev.CandidateDiscovered(subject, str(source))]
+            return membership.handle_report(subject, str(source), now)
         if reason is ProbeReason.RETRY:
             return []
         reported_entry = report.entry if isinstance(report, Record) else report
         return [ev.HintReceived(subject, str(source), reported_entry.timestamp, reported_entry.state)]
-
-    def handle_inbound_connection(self, host: str, now: Instant) -> None:
-        """If `host` has no members, retry its lost members soon and end its back-off: it may be back.
-
-        Only the host itself can trigger this, so a malicious peer cannot renew probes of a victim.
-        """
-        membership = self._membership
-        # Fast path: this method runs for every inbound request.
-        if not (membership.tombstones or self.queue.network_misses):
-            return
-        client = Address(host, 1)
-        if not membership.table.count_on_network(client):
-            membership.retry_soon(membership.tombstones.lost_on_network(client), now)
-            self.queue.clear_network_backoff(client.network)
 
     def throttle_key_changes(self, member: Address, now: Instant) -> None:
         """Record a key change. If a member keeps changing keys, double the cooldown on reports about it."""
@@ -105,13 +92,12 @@ class HearsayVerifier:
 
     def handle_admission(self, member: Address, now: Instant) -> None:
         """Clear a new member's back-off, and requeue the reports that its reply did not settle."""
-        for probe in self.queue.clear_backoff(member):
+        for probe in self._membership.clear_backoff(member):
             if probe.source is not None and self._is_worth_probing([probe], now.mono):
-                self.queue.add(probe)
+                self._membership.queue_probe(probe)
 
     def expire(self, now: Instant) -> None:
-        """Expire old state here, in the probe queue and in the reputation table."""
-        self.queue.expire(now.mono)
+        """Expire old state here and in the reputation table."""
         self.reputation.expire(now.mono)
         self._probing_by_network = +self._probing_by_network  # drops zero counts
         cutoff = now.mono - self._settings.current.attention.distrust_s
@@ -162,7 +148,7 @@ class HearsayVerifier:
         return (
             in_flight > 0
             and not self._membership.lookup(subject)
-            and in_flight > self.queue.miss_allowance(subject)
+            and in_flight > self._membership.candidates.miss_allowance(subject)
         )
 
     def _is_worth_probing(self, probes: Sequence[PendingProbe], mono: float) -> bool:
@@ -175,9 +161,8 @@ class HearsayVerifier:
             return not membership.tombstones.is_blocked(subject)
         member = membership.table.get(subject)
         if member is None:
-            return any(probe.source is None for probe in probes) or self.queue.may_probe_candidate(
-                subject, mono
-            )
+            is_not_hearsay = any(probe.source is None for probe in probes)
+            return is_not_hearsay or membership.candidates.may_probe(subject, mono)
         for probe in probes:
             record = probe.record
             if record is not None and member.record is None and record.entry.supersedes(member.entry):
@@ -239,5 +224,5 @@ class HearsayVerifier:
         events: list[ev.Event] = [ev.StrikeGiven(peer, reason, strikes)]
         if strikes >= self._settings.current.blacklist.strikes_to_blacklist:
             self.reputation.clear(peer)
-            events += self._membership.add_tombstone(peer, MISBEHAVING, now)
+            events += self._membership.change_state(peer, Evidence.STRIKES, now)
         return events

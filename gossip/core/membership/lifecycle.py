@@ -1,31 +1,36 @@
-"""The membership lifecycle: how nodes are admitted, suspected, removed and readmitted.
+"""The membership lifecycle: apply evidence to an address, as the table in `states.py` prescribes.
 
-    candidate ---- first-hand reply ----> member ---- dead, left or banned ----> tombstone
-                                            ^                                        |
-                                            +------ reply, ack or signed hello ------+
+`Membership.change_state` is the only place where a state changes. It also moves the address's object
+(`peers.py`) between the candidates, the member table and the tombstones, and emits the events. The `handle_*`
+methods turn probe results and acks into evidence for it.
 
-`Membership` applies the failure detector's verdicts to the member table and the tombstones. When one of
-several members that were lost together rejoins, a partition has probably healed, and the others are retried
-at once. Methods return the events that they cause.
+When one of several members that were lost together rejoins, a partition has probably healed, and the others
+are retried at once. Methods return the events that they cause.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from math import inf
 from random import Random
 
+from msgspec import Struct
+
 from gossip.core import events as ev
-from gossip.core.bounded_dict import put_bounded
+from gossip.core import legacy
 from gossip.core.detection.congestion import BUSY_REASONS
-from gossip.core.detection.failure_detector import FailureDetector, Liveness
+from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.flapping import FlapDetector
 from gossip.core.effects import Instant
+from gossip.core.membership.candidates import Candidates
+from gossip.core.membership.descriptions import DescriptionEvents, record_name
 from gossip.core.membership.peer_selection import PeerSelector
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
-from gossip.core.membership.table import MemberTable, TableMember
-from gossip.core.membership.tombstones import LEFT, MISBEHAVING, Tombstone, Tombstones
+from gossip.core.membership.table import MemberTable
+from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
+from gossip.core.peers import Candidate, Member, Peer, PeerProtocol, Tombstone
 from gossip.core.settings import LiveSettings
+from gossip.core.states import CANDIDATES, MEMBERS, TOMBSTONES, Evidence, MemberState, find_transition
 from gossip.core.wire.address import Address, is_in_networks
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_cluster_header
@@ -36,27 +41,338 @@ _HEALING_S = 5.0
 _MAX_DETECTION_S = 15.0  # the longest that detecting a death is assumed to take
 
 
+class Details(Struct, frozen=True):
+    """The particulars of a piece of evidence, for the new state and its event."""
+
+    reason: str = ""  # why a request failed
+    source: str = ""  # how the node was discovered
+    relay: Address | None = None  # the peer that delivered an ack
+    entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
+    record: Record | None = None
+
+
+_NO_DETAILS = Details()
+
+
 class Membership:
-    """The member table with its failure detector, tombstones, flap detector and probe queue."""
+    """All addresses that this node knows, with the failure detector and the probe queue that verify them."""
 
     def __init__(self, settings: LiveSettings, local_record: Record, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
         self._healing_until = -inf
-        self._reported_conflicts: dict[frozenset[Address], bool] = {}  # name conflicts
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
         self.table = MemberTable(
             local_record,
             encode_cluster_header(settings.current.node.cluster),
             settings.current.listener.render_min_s,
         )
-        self.detector = FailureDetector(settings, rng)
+        self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
+        self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
+        self.descriptions = DescriptionEvents(settings, self.table)
         self.pull_order = PeerSelector(rng)
-        self.probe_queue = ProbeQueue(settings, self.table, rng)
+        self.probe_queue = ProbeQueue(settings, rng)
 
-    # Lookups and admission rules.
+    # The state machine.
+
+    def state_of(self, address: Address) -> MemberState:
+        """Return the state of another node's address."""
+        peer = self._find(address)
+        return MemberState.UNKNOWN if peer is None else peer.state
+
+    def change_state(
+        self, address: Address, evidence: Evidence, now: Instant, details: Details = _NO_DETAILS
+    ) -> list[ev.Event]:
+        """Apply the transition that `evidence` causes, if any. Return its event, then those that follow.
+
+        The caller has verified the evidence. Before an admission, it has also checked `admission_problem`.
+        """
+        before = self._find(address)
+        transition = find_transition(MemberState.UNKNOWN if before is None else before.state, evidence)
+        if transition is None:
+            return []
+        state = transition.after
+        consequences: list[ev.Event] = []
+        if before is not None and _stays_in_place(before.state, state):
+            before.state = state
+        else:
+            self._remove(address, before, state)
+            if state in MEMBERS:
+                consequences = self._add_member(before, details, now, has_replied=evidence is Evidence.REPLY)
+            elif state in TOMBSTONES:
+                consequences = self._add_tombstone(address, before, state, details, now)
+            elif state in CANDIDATES:
+                self.candidates.add(Candidate(address, state))
+        if transition.event is None:
+            return consequences
+        event = _build_event(transition.event, address, before, self._find(address), details, now)
+        return [event, *consequences]
+
+    def _remove(self, address: Address, before: Peer | None, state: MemberState) -> None:
+        """Remove an address's object before it enters `state`, and notify the components that track it."""
+        match before:
+            case Member():
+                self.detector.clear_suspicion(before)
+                self.detector.timeouts.forget(address)
+                self.table.remove(address)
+            case Tombstone():
+                self.tombstones.remove(address)
+            case Candidate():
+                self.candidates.remove(address)
+        # A waiting probe would cut a new tombstone's back-off short, or revive a forgotten address.
+        if state in TOMBSTONES or (state not in MEMBERS and isinstance(before, Member | Tombstone)):
+            self.probe_queue.discard(address)
+
+    def _add_member(
+        self, before: Peer | None, details: Details, now: Instant, *, has_replied: bool
+    ) -> list[ev.Event]:
+        """Add a node to the table. Return the events for its name, tags, health and flapping."""
+        assert details.entry is not None
+        record = details.record
+        member = self.table.add(details.entry, record, details.source)
+        member.contacted_at = now.mono if has_replied else None
+        self.pull_order.add(member.address)
+        self._link_successors(record, now)
+        if not isinstance(before, Tombstone):
+            return self.descriptions.compare(None, record, ev.FIRST_HAND)
+        self._retry_lost_together(before, now)
+        events = self.descriptions.compare(before.reported_record or before.record, record, ev.FIRST_HAND)
+        return events if before.state is MemberState.LEFT else events + self._count_flap(member.address, now)
+
+    def _add_tombstone(
+        self, address: Address, before: Peer | None, state: MemberState, details: Details, now: Instant
+    ) -> list[ev.Event]:
+        """Create a tombstone with the node's last record, and schedule its retry. Count a death as a flap."""
+        last = before if details.entry is None and isinstance(before, Member | Tombstone) else details
+        reason = details.reason or STATUS_BY_STATE[state]
+        tombstone = Tombstone(
+            address=address,
+            state=state,
+            protocol=legacy.protocol_after_removal(last.record, reason),
+            reason=reason,
+            since=now.mono,
+            entry=last.entry,
+            record=last.record,
+        )
+        self.tombstones.add(tombstone)
+        if state is MemberState.BLOCKED:
+            return []
+        tombstone.last_probe_at = now.mono
+        tombstone.reported_record = last.record
+        self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
+        self._link_successors(last.record, now)
+        return self._count_flap(address, now) if state is MemberState.DEAD else []
+
+    # Evidence from probes and acks.
+
+    def suspect(self, address: Address, now: Instant, within_s: float = 0.0) -> None:
+        """If the address is a member, schedule a probe within `within_s` seconds. No state changes yet."""
+        member = self.table.get(address)
+        if member is not None:
+            self.detector.suspect(member, now.mono, within_s)
+
+    def handle_peer_suspicion(self, address: Address, source: Address, now: Instant) -> list[ev.Event]:
+        """Schedule a probe of a member that `source` suspects, subject to the detector's limits."""
+        member = self.table.get(address)
+        if member is None or member.protocol is PeerProtocol.LEGACY:
+            return []
+        is_accepted = self.detector.handle_peer_suspicion(member, source, now.mono)
+        return [ev.SuspicionReceived(address, source)] if is_accepted else []
+
+    def handle_probe_success(self, member: Member, now: Instant) -> list[ev.Event]:
+        """Clear any suspicion of a member that has replied, and record the time of contact."""
+        self.detector.clear_suspicion(member)
+        member.contacted_at = now.mono
+        return self.change_state(member.address, Evidence.REPLY, now)
+
+    def handle_probe_failure(
+        self,
+        address: Address,
+        reason: str,
+        now: Instant,
+        probes: Sequence[PendingProbe] = (),
+        began: float = inf,
+        *,
+        is_shed: bool = False,
+    ) -> list[ev.Event]:
+        """Apply a failed request, or a reply that does not qualify the peer as a member.
+
+        `probes` are the reports that caused the request, and `began` is when it started.
+        """
+        match self.lookup(address):
+            case Member() as member:
+                self.table.set_protocol(member, legacy.protocol_after_failure(member.protocol, reason))
+                # A shed is reported as a timeout, but like a reset it shows that something is listening.
+                symptom = "reset" if is_shed else reason
+                evidence = self.detector.handle_probe_failure(member, symptom, began, now.mono)
+                details = Details(reason=reason)
+                return [] if evidence is None else self.change_state(address, evidence, now, details)
+            case Tombstone() as tombstone:
+                return self._reschedule_retry(tombstone, reason, began, now)
+            case None:
+                return self._reject_candidate(address, reason, probes, now)
+
+    def handle_ack(
+        self, node: Address, nonce_drawn_at: float, source: Address, now: Instant
+    ) -> list[ev.Event]:
+        """Apply a verified ack that `source` delivered. A fresh enough ack revives a lost member."""
+        match self.lookup(node):
+            case Member() as member:
+                evidence = self.detector.handle_ack(member, nonce_drawn_at, now.mono)
+                details = Details(relay=source)
+                return [] if evidence is None else self.change_state(node, evidence, now, details)
+            case Tombstone(record=Record() as record, last_probe_at=probed_at) if nonce_drawn_at >= probed_at:
+                events = self.revive(record, Evidence.ACK, now)
+                if events:
+                    self.detector.handle_rejoin_by_ack(self.table.members[node], now.mono)
+                return events
+        return []
+
+    def revive(self, record: Record, proof: Evidence, now: Instant) -> list[ev.Event]:
+        """Readmit a lost member that proved its key by a hello or an ack, if there is room.
+
+        A probe is scheduled to find out whether it is also directly reachable.
+        """
+        address = record.address
+        if self.admission_problem(address) is not None:
+            return []
+        self.clear_backoff(address)
+        details = Details(source="caller", entry=record.entry, record=record)
+        events = self.change_state(address, proof, now, details)
+        self.suspect(address, now)
+        return events
+
+    def _reschedule_retry(
+        self, tombstone: Tombstone, reason: str, began: float, now: Instant
+    ) -> list[ev.Event]:
+        """Apply a failed retry, which changes no state. A lost member may still answer an indirect probe."""
+        delay = self.tombstones.handle_retry_failure(tombstone.address, now.mono, self._cycle_s)
+        novelty = tombstone.novelty_of(reason)
+        tombstone.last_failure = reason
+        if tombstone.is_lost:
+            tombstone.last_probe_at = min(began, now.mono)
+            self.detector.request_indirect_probe(tombstone.address)
+        return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
+
+    def _reject_candidate(
+        self, address: Address, reason: str, probes: Sequence[PendingProbe], now: Instant
+    ) -> list[ev.Event]:
+        """Back off from an address that failed verification, and from its network if only peers named it."""
+        events = self.change_state(address, Evidence.PROBE_FAILURE, now, Details(reason=reason))
+        if all(probe.source is not None for probe in probes):
+            self.candidates.count_miss(address, now.mono)
+        reports = [*probes, *self.probe_queue.discard(address)]
+        self.candidates.back_off(address, now, reports, may_be_busy=reason in BUSY_REASONS)
+        self._expire_all(self.candidates.find_surplus(self.probe_queue), now)
+        return events
+
+    # Evidence from reports, the operator and the clock.
+
+    def handle_report(self, address: Address, source: str, now: Instant) -> list[ev.Event]:
+        """Make an address a candidate, once a probe of it is queued. `source` says how it was discovered."""
+        events = self.change_state(address, Evidence.REPORT, now, Details(source=source))
+        self._expire_all(self.candidates.find_surplus(self.probe_queue), now)
+        return events
+
+    def handle_leave_record(self, record: Record, now: Instant) -> list[ev.Event]:
+        """Apply a verified leave record, which the tombstone keeps for peers that have missed it."""
+        details = Details(entry=record.entry, record=record)
+        return self.change_state(record.address, Evidence.LEAVE_RECORD, now, details)
+
+    def unblock(self, address: Address, now: Instant) -> list[ev.Event]:
+        """Remove any tombstone of the address, and queue a probe. Return no event if it had none."""
+        record = self.last_record_of(address)  # shows whether the same node answers the probe
+        events = self.change_state(address, Evidence.UNBLOCK, now)
+        if events:
+            self.clear_backoff(address)
+            self.queue_probe(PendingProbe(address, None, ProbeReason.CANDIDATE, now.mono, record=record))
+        return events
+
+    def retire(self, address: Address, now: Instant) -> list[ev.Event]:
+        """Remove any tombstone of the address, without a probe. Return no event if it had none."""
+        events = self.change_state(address, Evidence.RETIRE, now)
+        if events:
+            self.clear_backoff(address)
+        return events
+
+    def exclude_disallowed(self, now: Instant) -> list[ev.Event]:
+        """Drop members and tombstones outside `gossip.allow`. Blocked addresses stay blocked."""
+        known = [*self.table, *(tombstone.address for tombstone in self.tombstones)]
+        excluded = [address for address in known if not self.allows(address)]
+        return [event for each in excluded for event in self.change_state(each, Evidence.NOT_ALLOWED, now)]
+
+    def expire(self, now: Instant) -> list[ev.Event]:
+        """Expire candidates, tombstones, suspicion reports and flapping marks. Call this once per round."""
+        self.detector.expire(now.mono)
+        self.probe_queue.expire(now.mono)
+        self._expire_all(self.candidates.expire(now.mono, self.probe_queue), now)
+        forgotten = self._expire_all(self.tombstones.find_expired(now.mono), now)
+        self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
+        settled = self.flapping.expire(now.mono)
+        return forgotten + [ev.MemberStable(each, round(s, 3), self.name_of(each)) for each, s in settled]
+
+    def _expire_all(self, addresses: Iterable[Address], now: Instant) -> list[ev.Event]:
+        return [event for each in addresses for event in self.change_state(each, Evidence.EXPIRY, now)]
+
+    # Queueing probes and retries.
+
+    def queue_probe(self, probe: PendingProbe) -> bool:
+        """Queue a probe unless its subject is in back-off. Return whether it was added."""
+        return not self.candidates.is_ignored(probe) and self.probe_queue.add(probe)
+
+    def clear_backoff(self, address: Address) -> list[PendingProbe]:
+        """Forget what delays probes of the address. Remove and return its waiting probes."""
+        self.candidates.forget_timeouts(address)
+        return self.probe_queue.reset(address)
+
+    def handle_inbound_connection(self, host: str, now: Instant) -> None:
+        """If `host` has no members, retry its lost members soon and end its back-off: it may be back.
+
+        Only the host itself can trigger this, so a malicious peer cannot renew probes of a victim.
+        """
+        # Fast path: this method runs for every inbound request.
+        if not (self.tombstones or self.candidates.network_misses):
+            return
+        client = Address(host, 1)
+        if not self.table.count_on_network(client):
+            self._retry_soon(self.tombstones.lost_on_network(client), now)
+            self._expire_all(self.candidates.clear_network(client.network), now)
+
+    def queue_due_retries(self, now: Instant, busy: Container[Address]) -> None:
+        """Queue a probe for each tombstone whose retry is due, except for addresses in `busy`."""
+        for address in self.tombstones.due_retries(now.mono):
+            if address not in busy:
+                self.queue_probe(PendingProbe(address, None, ProbeReason.RETRY, now.mono))
+
+    def _retry_soon(self, lost: Sequence[Address], now: Instant) -> None:
+        """Queue early retries of lost members, spread over a period that grows with their number."""
+        within_s = max(_RETRY_SPREAD_S, len(lost) / _RETRIES_PER_SECOND)
+        for address in lost:
+            tombstone = self.tombstones.get(address)
+            if tombstone is not None:
+                due = max(now.mono + self._rng.uniform(0, within_s), tombstone.early_retry_from)
+                self.queue_probe(PendingProbe(address, None, ProbeReason.RETRY, due, record=tombstone.record))
+
+    def is_partition_healing(self, now: float) -> bool:
+        """Return whether members that were lost together began to rejoin in the last few seconds."""
+        return now < self._healing_until
+
+    def _retry_lost_together(self, rejoined: Tombstone, now: Instant) -> None:
+        """Retry the members that were lost at the same time as one that has rejoined."""
+        if now.mono < self._healing_until - _HEALING_S + _RETRY_SPREAD_S:  # their retries are already queued
+            return
+        together = self.tombstones.lost_with(rejoined) if rejoined.is_lost else []
+        if together:
+            self._retry_soon([each.address for each in together], now)
+            self._healing_until = now.mono + _HEALING_S
+
+    # Lookups.
+
+    def lookup(self, node: Address) -> Member | Tombstone | None:
+        """Return the table entry or tombstone of another node, or None."""
+        return self.table.get(node) or self.tombstones.get(node)
 
     def is_member(self, node: Address) -> bool:
         return node in self.table
@@ -82,9 +398,10 @@ class Membership:
         known = tombstone if tombstone is not None and tombstone.is_lost else self.table.get(node)
         return known.record.key if known is not None and known.record is not None else None
 
-    def lookup(self, node: Address) -> TableMember | Tombstone | None:
-        """Return the table entry or tombstone of another node, or None."""
-        return self.table.get(node) or self.tombstones.get(node)
+    def suspected_since(self, node: Address) -> float:
+        """Return the earliest time at which a nonce may have been drawn for the node's ack to count."""
+        tombstone = self.tombstones.get(node)
+        return self.detector.suspected_since(node) if tombstone is None else tombstone.last_probe_at
 
     def last_record_of(self, node: Address) -> Record | None:
         """Return the last accepted record of a member, a former member or this node, or None."""
@@ -94,6 +411,13 @@ class Membership:
     def name_of(self, node: Address) -> str | None:
         """Return the name in a node's last accepted record, or None."""
         return record_name(self.last_record_of(node))
+
+    def is_trusted_key(self, address: Address, key: bytes) -> bool:
+        """Return whether `key` is the accepted key of `address`, and the node is not banned."""
+        current = self.last_record_of(address)
+        return current is not None and current.key == key and not self.tombstones.is_banned(address)
+
+    # Admission rules.
 
     def allows(self, node: Address) -> bool:
         """Return whether `gossip.allow` permits the address. An empty setting permits all."""
@@ -133,328 +457,63 @@ class Membership:
             else None
         )
 
-    def exclude_disallowed(self) -> list[ev.Event]:
-        """Drop members and tombstones outside `gossip.allow`. Blocked addresses stay blocked."""
-        listed = [tombstone.address for tombstone in self.tombstones if tombstone.retry_at is not None]
-        excluded = [node for node in (*self.table, *listed) if not self.allows(node)]
-        for node in excluded:
-            self._remove(node)
-            self.tombstones.remove(node)
-        return [ev.MemberExcluded(node) for node in excluded]
-
-    # Probe results.
-
-    def handle_probe_success(self, peer: Address, now: Instant) -> list[ev.Event]:
-        """Clear any suspicion of a peer that has replied, and record the time of contact."""
-        member = self.table.get(peer)
-        before = self.detector.liveness(peer)
-        self.detector.clear_suspicion(peer)
-        if member is None:
-            return []
-        member.contacted_at = now.mono
-        return self._liveness_events(peer, before, peer)
-
-    def suspected_since(self, node: Address) -> float:
-        """Return the earliest time at which a nonce may have been drawn for the node's ack to count."""
-        tombstone = self.tombstones.get(node)
-        return self.detector.suspected_since(node) if tombstone is None else tombstone.last_probe_at
-
-    def handle_ack(
-        self, node: Address, nonce_drawn_at: float, source: Address, now: Instant
-    ) -> list[ev.Event]:
-        """Apply a verified ack that `source` delivered. A fresh enough ack revives a lost member."""
-        tombstone = self.tombstones.get(node)
-        detector = self.detector
-        if tombstone is not None:
-            if tombstone.record is None or nonce_drawn_at < tombstone.last_probe_at:
-                return []
-            events = self.revive(tombstone.record, now)
-            if events:
-                detector.handle_rejoin_by_ack(node, now.mono)
-            return events
-        before = detector.liveness(node)
-        detector.handle_ack(node, nonce_drawn_at, now.mono)
-        return self._liveness_events(node, before, source)
-
-    def handle_peer_suspicion(self, member: Address, source: Address, now: Instant) -> list[ev.Event]:
-        """Schedule a probe of a native member that `source` suspects, subject to the detector's limits."""
-        known = self.table.get(member)
-        if (
-            known is None
-            or known.record is None
-            or not self.detector.handle_peer_suspicion(member, source, now.mono)
-        ):
-            return []
-        return [ev.SuspicionReceived(member, source)]
-
-    def handle_probe_failure(
-        self,
-        peer: Address,
-        reason: str,
-        now: Instant,
-        probes: Sequence[PendingProbe] = (),
-        began: float = inf,
-        *,
-        is_shed: bool = False,
-    ) -> list[ev.Event]:
-        """Apply a failed request, or a reply that does not qualify the peer as a member.
-
-        A tombstone's retry is rescheduled, a candidate goes into back-off, and a member becomes suspect or
-        dead. `probes` are the reports that caused the request, and `began` is when it started.
-        """
-        tombstone = self.tombstones.get(peer)
-        member = self.table.get(peer)
-        if tombstone is not None:
-            delay = self.tombstones.handle_retry_failure(peer, now.mono, self._cycle_s)
-            novelty = tombstone.novelty_of(reason)
-            tombstone.last_failure = reason
-            if tombstone.is_lost:
-                tombstone.last_probe_at = min(began, now.mono)
-                self.detector.request_indirect_probe(peer)
-            return [ev.RetryFailed(peer, reason, round(delay, 3), novelty)]
-        if member is None:
-            is_new = self.probe_queue.back_off(peer, now, probes, may_be_busy=reason in BUSY_REASONS)
-            return [ev.CandidateRefused(peer, reason)] if is_new else []
-        # The process is stopping or has stopped, and another program may take its port.
-        if reason != "timeout":
-            self.table.set_native(peer, is_native=False)
-        before = self.detector.liveness(peer)
-        # A shed is reported as a timeout, but like a reset it shows that something is listening.
-        symptom = "reset" if is_shed else reason
-        is_legacy = member.record is None
-        if self.detector.handle_probe_failure(peer, symptom, began, now.mono, is_legacy=is_legacy):
-            return self.add_tombstone(peer, reason, now)
-        if self.detector.liveness(peer) == "suspect":
-            return [ev.MemberSuspected(peer, self.detector.failed_probes(peer))]
-        return self._liveness_events(peer, before, peer)
-
-    # Removal.
-
-    def add_tombstone(
-        self, peer: Address, reason: str, now: Instant, leave_record: Record | None = None
-    ) -> list[ev.Event]:
-        """Create a tombstone for `peer`, removing it from the table if it is a member.
-
-        `leave_record` is the record with which the node announced that it left, if any.
-        """
-        member = self._remove(peer)
-        entry, record = (member.entry, member.record) if member else (None, None)
-        if leave_record is not None:
-            entry = leave_record.entry
-            record = leave_record
-        delay = self.tombstones.add(peer, reason, entry, record, now.mono, self._cycle_s)
-        self._link_successors(record, now)
-        events: list[ev.Event] = [ev.MemberBlacklisted(peer, reason, round(delay, 3), record_name(record))]
-        is_death = member is not None and reason not in (LEFT, MISBEHAVING)
-        return events + (self._flapping_events(peer, now) if is_death else [])
-
-    def block(self, address: Address, now: Instant) -> list[ev.Event]:
-        """Remove an address and block it until `unblock`. Return no event if it was already blocked."""
-        known = self._remove(address) or self.tombstones.get(address)
-        entry, record = (known.entry, known.record) if known else (None, None)
-        is_new = self.tombstones.block(address, entry, record, now.mono)
-        return [ev.MemberBlocked(address)] if is_new else []
-
-    def unblock(self, address: Address, now: Instant) -> list[ev.Event]:
-        """Remove any tombstone of the address, and queue a probe. Return no event if it had none."""
-        record = self.last_record_of(address)  # shows whether the same node answers the probe
-        events = self.retire(address)
-        if events:
-            self.probe_queue.add(PendingProbe(address, None, ProbeReason.CANDIDATE, now.mono, record=record))
-        return events
-
-    def retire(self, address: Address) -> list[ev.Event]:
-        """Remove any tombstone of the address, and its pending retries. Return no event if it had none."""
-        if self.tombstones.remove(address) is None:
-            return []
-        self.probe_queue.clear_backoff(address)
-        return [ev.MemberUnblocked(address)]
-
-    def expire(self, now: Instant) -> list[ev.Event]:
-        """Expire suspicion reports, tombstones and flapping marks. Call this once per round."""
-        self.detector.expire(now.mono)
-        forgotten: list[ev.Event] = []
-        for node in self.tombstones.expire(now.mono):
-            self.probe_queue.discard(node)  # a waiting retry would treat the address as a new candidate
-            forgotten.append(ev.MemberForgotten(node))
-        self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
-        settled = self.flapping.expire(now.mono)
-        return forgotten + [ev.MemberStable(each, round(s, 3), self.name_of(each)) for each, s in settled]
-
-    # Admission and rejoining.
-
-    def queue_due_retries(self, now: Instant, busy: Container[Address]) -> None:
-        """Queue a probe for each tombstone whose retry is due, except for addresses in `busy`."""
-        for address in self.tombstones.due_retries(now.mono):
-            if address not in busy:
-                self.probe_queue.add(PendingProbe(address, None, ProbeReason.RETRY, now.mono))
-
-    def retry_soon(self, lost: Sequence[Address], now: Instant) -> None:
-        """Queue early retries of lost members, spread over a period that grows with their number."""
-        within_s = max(_RETRY_SPREAD_S, len(lost) / _RETRIES_PER_SECOND)
-        for address in lost:
-            tombstone = self.tombstones.get(address)
-            if tombstone is not None:
-                due = max(now.mono + self._rng.uniform(0, within_s), tombstone.early_retry_from)
-                self.probe_queue.add(
-                    PendingProbe(address, None, ProbeReason.RETRY, due, record=tombstone.record)
-                )
-
-    def revive(self, record: Record, now: Instant) -> list[ev.Event]:
-        """Readmit a lost member that proved its key by a hello or an ack, if there is room.
-
-        A probe is scheduled to find out whether it is also directly reachable.
-        """
-        subject = record.address
-        if self.admission_problem(subject) is not None:
-            return []
-        self.probe_queue.clear_backoff(subject)
-        events = self.admit(record.entry, record, "caller", now)
-        self.detector.suspect(subject, now.mono)
-        return events
-
-    def admit(
-        self, entry: Entry, record: Record | None, source: str, now: Instant, contacted: float | None = None
-    ) -> list[ev.Event]:
-        """Add a verified node to the table and remove its tombstone. The caller checks `admission_problem`.
-
-        `source` says how the node was discovered, and `contacted` when it last replied.
-        """
-        subject = entry.address
-        name = record_name(record)
-        tombstone = self.tombstones.remove(subject)
-        self.table.put(entry, record, source).contacted_at = contacted
-        self.pull_order.add(subject)
-        self._link_successors(record, now)
-        if tombstone is None:
-            added = ev.MemberAdded(subject, entry.state, entry.timestamp, source, name)
-            return [added, *self.description_events(None, record, ev.FIRST_HAND)]
-        self._retry_lost_together(tombstone, now)
-        after_s = round(now.mono - tombstone.since, 3)
-        events: list[ev.Event] = [ev.MemberRejoined(subject, entry.state, after_s, name)]
-        events += self.description_events(
-            tombstone.reported_record or tombstone.record, record, ev.FIRST_HAND
-        )
-        return events + (self._flapping_events(subject, now) if tombstone.reason != LEFT else [])
-
-    def is_partition_healing(self, now: float) -> bool:
-        """Return whether members that were lost together began to rejoin in the last few seconds."""
-        return now < self._healing_until
-
-    # Changes to names, tags and health.
-
-    def description_events(self, before: Record | None, record: Record | None, source: str) -> list[ev.Event]:
-        """Return events for a changed name, tags or health between two records, and for a name conflict."""
-        if record is None:
-            return []
-        events: list[ev.Event] = []
-        known = (before.name, before.tags) if before is not None else ("", {})
-        if (record.name, record.tags) != known:
-            events.append(
-                ev.MemberDescribed(
-                    member=record.address,
-                    name=record.name,
-                    tags=dict(record.tags),
-                    source=source,
-                    previous_name=None if before is None else before.name,
-                    previous_tags=None if before is None else dict(before.tags),
-                )
-            )
-        return [*events, *self.report_name_conflict(record), *health_events(before, record)]
-
-    def report_name_conflict(self, record: Record) -> list[ev.Event]:
-        """Return NameConflict if another node has the record's name, once for each pair of nodes."""
-        if not record.name:
-            return []
-        other = next((node for node in self.table.find_by_name(record.name) if node != record.address), None)
-        if other is None:
-            return []
-        pair = frozenset((record.address, other))
-        is_new = put_bounded(self._reported_conflicts, pair, True, self._settings.current.gossip.max_members)
-        return [ev.NameConflict(record.address, record.name, other)] if is_new else []
-
     # Helpers.
+
+    def _find(self, address: Address) -> Peer | None:
+        return self.lookup(address) or self.candidates.get(address)
 
     @property
     def _cycle_s(self) -> float:
         """The round interval times the cluster size: the time to pull from every node once."""
         return (len(self.table) + 1) * self._settings.current.gossip.interval_s
 
-    def _remove(self, node: Address) -> TableMember | None:
-        """Remove and return a member, dropping its suspicion, minimum RTT and pending probes."""
-        self.detector.clear_suspicion(node)
-        self.detector.timeouts.forget(node)
-        self.probe_queue.discard(node)
-        return self.table.remove(node)
-
     def _link_successors(self, record: Record | None, now: Instant) -> None:
         """Mark lost nodes with the record's name as replaced by a member that started after they died."""
         if record is None or not record.name:
             return
         for tombstone in self.tombstones.lost():
-            if record_name(tombstone.record) == record.name:
-                ended = now.wall - now.mono + tombstone.since - _MAX_DETECTION_S
-                records = (
-                    member.record
-                    for member in map(self.table.get, self.table.find_by_name(record.name))
-                    if member
-                )
-                found = (
-                    record.address
-                    for record in records
-                    if record is not None and (record.started_at or 0) > ended
-                )
-                tombstone.successor = next(found, tombstone.successor)
+            if record_name(tombstone.record) != record.name:
+                continue
+            died_at = now.wall - now.mono + tombstone.since - _MAX_DETECTION_S
+            for member in filter(None, map(self.table.get, self.table.find_by_name(record.name))):
+                if member.record is not None and (member.record.started_at or 0) > died_at:
+                    tombstone.successor = member.address
+                    self.change_state(tombstone.address, Evidence.NAME_TAKEN, now)
+                    break
 
-    def _liveness_events(self, member: Address, before: Liveness, source: Address) -> list[ev.Event]:
-        """Return the event for a member that is no longer suspect: cleared, or unreachable per `source`."""
-        health = self.detector.liveness(member)
-        if health == before:
-            return []
-        is_ok = health == "ok"
-        return [ev.SuspicionCleared(member) if is_ok else ev.MemberUnreachable(member, source)]
-
-    def _flapping_events(self, member: Address, now: Instant) -> list[ev.Event]:
+    def _count_flap(self, member: Address, now: Instant) -> list[ev.Event]:
         """Count a death or rejoin, and return MemberFlapping if the member starts flapping."""
         changes = self.flapping.observe_transition(member, now.mono)
         return [ev.MemberFlapping(member, changes, self.name_of(member))] if changes else []
 
-    def _retry_lost_together(self, rejoined: Tombstone, now: Instant) -> None:
-        """Retry the members that were lost at the same time as one that has rejoined."""
-        if now.mono < self._healing_until - _HEALING_S + _RETRY_SPREAD_S:  # their retries are already queued
-            return
-        together = self.tombstones.lost_with(rejoined) if rejoined.is_lost else []
-        if together:
-            self.retry_soon([each.address for each in together], now)
-            self._healing_until = now.mono + _HEALING_S
+
+def _stays_in_place(before: MemberState, after: MemberState) -> bool:
+    """Return whether an address keeps its object. Otherwise it gets a new one, with new timers."""
+    return after in (before, MemberState.REPLACED) or (before in MEMBERS and after in MEMBERS)
 
 
-def record_name(record: Record | None) -> str | None:
-    """Return the name in a record, or None if there is no record or no name."""
-    return record.name or None if record is not None else None
-
-
-def health_events(before: Record | None, record: Record) -> list[ev.Event]:
-    """Return MemberUnhealthy or MemberHealthy if a node's health differs between two records."""
-    previous = before.health_failure if before is not None else None
-    failure = record.health_failure
-    if previous == failure:
-        return []
-    name = record_name(record)
-    if failure is not None:
-        reasons = {check.name: check.why for check in failure.failing}
-        return [
-            ev.MemberUnhealthy(
-                record.address,
-                why=failure.why,
-                since=failure.since,
-                name=name,
-                failing=reasons,
-                more_failing=failure.more_failing,
-                drained=failure.drained,
-                starting={check.name: check.why for check in failure.starting},
-            )
-        ]
-    assert previous is not None
-    unhealthy_s = max(0, record.incarnation_ms // 1000 - previous.since)
-    return [ev.MemberHealthy(record.address, unhealthy_s, name)]
+def _build_event(
+    kind: Callable[..., ev.Event],
+    address: Address,
+    before: Peer | None,
+    after: Peer | None,
+    details: Details,
+    now: Instant,
+) -> ev.Event:
+    """Return a transition's event, given the address's objects before and after it."""
+    match kind, before, after:
+        case ev.CandidateDiscovered, _, _:
+            return ev.CandidateDiscovered(address, details.source)
+        case ev.CandidateRefused, _, _:
+            return ev.CandidateRefused(address, details.reason)
+        case ev.MemberAdded, _, Member(entry=entry, source=source, record=record):
+            return ev.MemberAdded(address, entry.state, entry.timestamp, source, record_name(record))
+        case ev.MemberRejoined, Tombstone(since=since), Member(entry=entry, record=record):
+            return ev.MemberRejoined(address, entry.state, round(now.mono - since, 3), record_name(record))
+        case ev.MemberSuspected, _, Member(suspicion=suspicion):
+            return ev.MemberSuspected(address, suspicion.failed_probes)
+        case ev.MemberUnreachable, _, _:
+            return ev.MemberUnreachable(address, details.relay or address)
+        case ev.MemberBlacklisted, _, Tombstone(reason=reason, retry_at=retry_at, record=record):
+            return ev.MemberBlacklisted(address, reason, round(retry_at - now.mono, 3), record_name(record))
+    return kind(address)

@@ -14,15 +14,12 @@ otherwise probe the same newcomer at once.
 Each flow has a limit on its probes in flight, which follows the quality of its reports. A successful probe
 allows one more. A failed probe halves the limit and pauses the flow, with exponential back-off. The limit for
 all flows together follows the load (`detection/congestion.py`).
-
-Back-off also applies to candidates that fail verification, and to their networks, so that a malicious peer
-cannot aim this node's probes at a victim.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
 from itertools import chain, islice
 from math import inf
@@ -31,9 +28,6 @@ from random import Random
 from msgspec import Struct, field
 
 from gossip.core.backoff import next_backoff_s
-from gossip.core.bounded_dict import put_bounded
-from gossip.core.effects import Instant
-from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -82,10 +76,6 @@ class PendingProbe(Struct):
 
 _INITIAL_LIMIT, _MAX_LIMIT = 16, 64  # probes in flight per flow
 _PAUSE_S, _PAUSE_MAX_S = 0.1, 3.0
-# Failed candidates allowed per member on a network before that network goes into back-off.
-_MISSES_PER_MEMBER = 8
-_NO_MISSES = (0, -inf)
-_BACKOFF_DIVISOR = 900  # back-off starts at `attention.candidate_retry_s` divided by this, and quadruples
 FlowKey = tuple[ProbeReason, Address | str | None]
 
 
@@ -100,29 +90,27 @@ class _Flow(Struct):
 
 
 class ProbeQueue:
-    """Pending probes, and the back-off state of their targets. Times are monotonic seconds."""
+    """Pending probes. An address is `in` the queue while one waits or is taken. Times are monotonic."""
 
-    def __init__(self, settings: LiveSettings, table: MemberTable, rng: Random) -> None:
+    def __init__(self, settings: LiveSettings, rng: Random) -> None:
         self._settings = settings
-        self._table = table
         self._rng = rng
         self._flows: dict[FlowKey, _Flow] = {}
         self._service_order: dict[ProbeReason, OrderedDict[FlowKey, None]] = {
             reason: OrderedDict() for reason in ProbeReason
         }
         self._flows_of: dict[Address, list[FlowKey]] = {}
+        self._taken: set[Address] = set()
         self._size = 0
         self._turn = 0
         self._idle_until = inf  # no probe can be taken before this time
-        # By candidate: the end of its back-off, and the highest incarnation reported.
-        self._backoffs: dict[Address, tuple[float, int]] = {}
-        self._timeout_counts: dict[Address, int] = {}  # by candidate: how many probes timed out or were shed
-        # By network: the number of failed candidates, and when reports about it are accepted again.
-        self.network_misses: dict[str, tuple[int, float]] = {}
         self._cooldowns: dict[Address, float] = {}
 
     def __len__(self) -> int:
         return self._size
+
+    def __contains__(self, subject: object) -> bool:
+        return subject in self._flows_of or subject in self._taken
 
     @property
     def credible_subject_count(self) -> int:
@@ -136,14 +124,10 @@ class ProbeQueue:
     def add(self, probe: PendingProbe) -> bool:
         """Queue a probe, or merge it with the flow's probe of the same subject. Return whether it was added.
 
-        A peer's report about a candidate in back-off is dropped unless it has a newer incarnation, and one
-        about a recently probed subject waits for the cooldown. A full flow drops the probe, except that an
-        inbound flow evicts its oldest.
+        A peer's report about a recently probed subject waits for the cooldown. A full flow drops the probe,
+        except that an inbound flow evicts its oldest.
         """
         if probe.source is not None:
-            until, incarnation_ms = self._backoffs.get(probe.subject, (-inf, 0))
-            if until > probe.due and (probe.record is None or probe.record.incarnation_ms <= incarnation_ms):
-                return False
             probe.due = max(probe.due, self._cooldowns.get(probe.subject, -inf))
         key = probe.flow
         flow = self._flows.get(key) or _Flow()
@@ -207,6 +191,7 @@ class ProbeQueue:
         probes = self.discard(subject)
         for probe in probes:
             self._flows[probe.flow].in_flight += 1
+            self._taken.add(subject)
         return probes
 
     def discard(self, subject: Address) -> list[PendingProbe]:
@@ -217,6 +202,7 @@ class ProbeQueue:
         """Adjust the flows' limits after a request. `answered` is None for an inconclusive result."""
         self._idle_until = -inf
         for probe in probes:
+            self._taken.discard(probe.subject)
             flow = self._flows.get(probe.flow)
             if flow is None:
                 continue
@@ -243,72 +229,18 @@ class ProbeQueue:
         for subject in list(flow.waiting) if flow else ():
             self._remove(subject, (reason, source))
 
-    # Back-off.
-
-    def may_probe_candidate(self, candidate: Address, now: float) -> bool:
-        """Return whether a peer's report may trigger a probe: the candidate's network is not in back-off."""
-        _, again_at = self.network_misses.get(candidate.network, _NO_MISSES)
-        return now >= again_at or self.miss_allowance(candidate) >= 0
-
-    def miss_allowance(self, candidate: Address) -> int:
-        """Return how many more candidates may fail on this network before back-off; negative once exceeded.
-
-        A malicious peer can name any port of a victim. The allowance grows with the number of members on the
-        network, because a candidate there is more likely to be real.
-        """
-        misses, _ = self.network_misses.get(candidate.network, _NO_MISSES)
-        return _MISSES_PER_MEMBER * self._table.count_on_network(candidate) - misses
-
-    def back_off(
-        self, candidate: Address, now: Instant, probes: Sequence[PendingProbe], *, may_be_busy: bool
-    ) -> bool:
-        """Back off from a candidate that failed verification. Return True if it was not already in back-off.
-
-        If only third parties named it, the failure also counts against its whole network. `may_be_busy` means
-        that the probe timed out or was shed, which starts with a short back-off.
-        """
-        attention = self._settings.current.attention
-        retry_s = attention.candidate_retry_s
-        # A node that connected by itself was not a false report.
-        if all(probe.source is not None for probe in probes):
-            growth = 4.0 ** min(-self.miss_allowance(candidate), 60)
-            misses, _ = self.network_misses.get(candidate.network, _NO_MISSES)
-            again_at = now.mono + retry_s * min(1.0, growth / _BACKOFF_DIVISOR)
-            put_bounded(self.network_misses, candidate.network, (misses + 1, again_at), attention.queue_max)
-        if may_be_busy:  # as when a whole cluster starts at once
-            times = self._timeout_counts.get(candidate, 0)
-            put_bounded(self._timeout_counts, candidate, times + 1, attention.queue_max)
-            retry_s *= min(1.0, 4.0 ** min(times, 60) / _BACKOFF_DIVISOR)
-        reports = [*probes, *self.discard(candidate)]
-        latest_ms = max((probe.record.incarnation_ms for probe in reports if probe.record), default=0)
-        backoff = now.mono + retry_s, min(latest_ms, int(1000 * now.wall))
-        return put_bounded(self._backoffs, candidate, backoff, attention.queue_max)
-
-    def clear_backoff(self, candidate: Address) -> list[PendingProbe]:
-        """End a candidate's back-off and cooldown. Remove and return its waiting probes."""
-        self._backoffs.pop(candidate, None)
-        self._timeout_counts.pop(candidate, None)
-        self._cooldowns.pop(candidate, None)
-        return self.discard(candidate)
-
-    def clear_network_backoff(self, network: str) -> None:
-        """End the back-off of a network and its candidates, because a host there has connected."""
-        if self.network_misses.pop(network, None) is not None:
-            refused = self._backoffs.items()
-            self._backoffs = {each: backoff for each, backoff in refused if each.network != network}
+    def reset(self, subject: Address) -> list[PendingProbe]:
+        """End the cooldown of `subject`. Remove and return its waiting probes."""
+        self._cooldowns.pop(subject, None)
+        return self.discard(subject)
 
     def start_cooldown(self, subject: Address, until: float) -> None:
         """Delay probes of `subject` that peers report from now on until `until`."""
         self._cooldowns[subject] = max(until, self._cooldowns.get(subject, until))
 
     def expire(self, now: float) -> None:
-        """Drop expired back-offs and cooldowns, and idle flows."""
-        self._backoffs = {subject: each for subject, each in self._backoffs.items() if each[0] > now}
+        """Drop expired cooldowns and idle flows."""
         self._cooldowns = {subject: until for subject, until in self._cooldowns.items() if until > now}
-        long_ago = now - self._settings.current.attention.candidate_retry_s
-        self.network_misses = {
-            network: each for network, each in self.network_misses.items() if each[1] > long_ago
-        }
         self._flows = {
             key: flow
             for key, flow in self._flows.items()

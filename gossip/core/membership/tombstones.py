@@ -17,80 +17,38 @@ See PROTOCOL.md, section 4. Times are monotonic seconds.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Set
+from collections.abc import Iterator, Mapping, Set
 from heapq import heapify, heappop, heappush
 from itertools import islice
 from math import inf
 from random import Random
 from typing import Literal, get_args
 
-from msgspec import Struct, field
-
 from gossip.core.backoff import backoff_s
-from gossip.core.events import Novelty
+from gossip.core.peers import Tombstone
 from gossip.core.settings import LiveSettings
+from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
-from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import Record
 
-BLOCKED = "blocked"
-MISBEHAVING = "misbehaving"
-LEFT = "left"
+LEFT = "left"  # the reason in events, for a node that sent a leave record
 TombstoneStatus = Literal["dead", "left", "misbehaving", "blocked"]
 TOMBSTONE_STATUSES: tuple[TombstoneStatus, ...] = get_args(TombstoneStatus)
+# What users see. For the last three, this is also the tombstone's reason.
+STATUS_BY_STATE: Mapping[MemberState, TombstoneStatus] = {
+    MemberState.DEAD: "dead",
+    MemberState.FAILED: "dead",
+    MemberState.REPLACED: "left",
+    MemberState.LEFT: "left",
+    MemberState.BANNED: "misbehaving",
+    MemberState.BLOCKED: "blocked",
+}
 _RETRIES_PER_ROUND = 3  # of one lost member, by the whole cluster
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
 
 
-class PersistedTombstone(Struct):
-    """The fields of a tombstone that survive a restart. In a snapshot, times are Unix seconds."""
-
-    address: Address
-    reason: str
-    since: float
-    retry_at: float | None  # None if the operator blocked the address
-    retries: int
-    entry: Entry | None  # the last accepted entry; None if the node never was a member
-    record: Record | None = field(name="word")
-    successor: Address | None = None  # a member that has since taken over its name
-
-
-class Tombstone(PersistedTombstone):
-    """A node that was removed from the table or failed to join it, with its retry state."""
-
-    last_failure: str = ""  # why the last retry failed
-    early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
-    # The earliest time at which a peer that still lists the node triggers an indirect probe.
-    indirect_probe_from: float = -inf
-    last_probe_at: float = inf  # when the last failed retry began; an ack needs a nonce drawn since then
-    reported_record: Record | None = None  # the last record that events described
-
-    @property
-    def is_banned(self) -> bool:
-        """Whether the node misbehaved or the operator blocked it."""
-        return self.retry_at is None or self.reason == MISBEHAVING
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the node was a native member that became unreachable, rather than left or was banned."""
-        return self.record is not None and not self.is_banned and self.reason != LEFT
-
-    @property
-    def status(self) -> TombstoneStatus:
-        """The status to display. A dead node that has a successor counts as "left"."""
-        if self.retry_at is None:
-            return "blocked"
-        if self.reason == MISBEHAVING:
-            return "misbehaving"
-        return "left" if self.reason == LEFT or self.successor is not None else "dead"
-
-    def novelty_of(self, reason: str) -> Novelty:
-        """Return "routine" if the previous retry failed for the same reason, and otherwise "known"."""
-        return "routine" if reason == self.last_failure else "known"
-
-
 class Tombstones:
-    """All tombstones, oldest first. `expire` limits them to `gossip.max_members`, plus blocked addresses."""
+    """Store the tombstones, oldest first, and schedule their retries. `Membership` decides who has one."""
 
     def __init__(self, settings: LiveSettings, rng: Random) -> None:
         self._settings = settings
@@ -121,7 +79,7 @@ class Tombstones:
     def is_blocked(self, address: Address) -> bool:
         """Return whether the operator blocked `address`."""
         tombstone = self._by_address.get(address)
-        return tombstone is not None and tombstone.retry_at is None
+        return tombstone is not None and tombstone.state is MemberState.BLOCKED
 
     def is_banned(self, address: Address) -> bool:
         """Return whether `address` misbehaved or the operator blocked it."""
@@ -145,59 +103,23 @@ class Tombstones:
         last = next(reversed(self._lost.values()), None)
         return [] if last is None else self.lost_with(last)
 
-    def add(
-        self,
-        node: Address,
-        reason: str,
-        entry: Entry | None,
-        record: Record | None,
-        mono: float,
-        cycle_s: float = 0,
-    ) -> float:
-        """Create a tombstone, and return the seconds until its first retry.
-
-        `cycle_s` is the round interval times the cluster size; it spreads retries across the cluster.
-        """
-        tombstone = Tombstone(
-            address=node,
-            reason=reason,
-            since=mono,
-            retry_at=inf,
-            retries=0,
-            entry=entry,
-            record=record,
-            last_probe_at=mono,
-            reported_record=record,
-        )
-        self.put(tombstone)
-        return self._schedule_retry(tombstone, mono, cycle_s)
-
-    def put(self, tombstone: Tombstone) -> None:
-        """Store a tombstone as it is, replacing any earlier one for its address."""
-        self.remove(tombstone.address)
+    def add(self, tombstone: Tombstone) -> None:
+        """Store the tombstone of an address that has none, with the retry time that it has, if any."""
+        self.version += 1
         self._by_address[tombstone.address] = tombstone
-        if tombstone.retry_at is not None and tombstone.retry_at < inf:
+        if tombstone.retry_at < inf:
             self._set_retry_time(tombstone, tombstone.retry_at)
         if tombstone.is_lost:
             self._lost[tombstone.address] = tombstone
             self._lost_by_network.setdefault(tombstone.address.network, {})[tombstone.address] = None
             self._losses_by_second[int(tombstone.since)] += 1
 
-    def block(self, address: Address, entry: Entry | None, record: Record | None, mono: float) -> bool:
-        """Create a permanent tombstone. Return False if the address was already blocked."""
-        if self.is_blocked(address):
-            return False
-        self.put(
-            Tombstone(address, BLOCKED, since=mono, retry_at=None, retries=0, entry=entry, record=record)
-        )
-        return True
-
-    def remove(self, address: Address) -> Tombstone | None:
-        """Remove and return the tombstone of `address`, or return None."""
+    def remove(self, address: Address) -> None:
+        """Remove the tombstone of `address`, which must have one."""
         self.version += 1
-        tombstone = self._by_address.pop(address, None)
+        tombstone = self._by_address.pop(address)
         self._due.pop(address, None)
-        if tombstone is not None and self._lost.pop(address, None) is not None:
+        if self._lost.pop(address, None) is not None:
             on_network = self._lost_by_network[address.network]
             del on_network[address]
             if not on_network:
@@ -206,7 +128,6 @@ class Tombstones:
             self._losses_by_second[second] -= 1
             if not self._losses_by_second[second]:
                 del self._losses_by_second[second]
-        return tombstone
 
     def mark_retry_started(self, address: Address, mono: float) -> None:
         """Record the start of a retry. After an early retry, the next must wait `blacklist_base_s`.
@@ -214,7 +135,7 @@ class Tombstones:
         Otherwise a malicious peer, or a node that can connect but not be reached, could defeat the back-off.
         """
         tombstone = self._by_address[address]
-        if tombstone.retry_at is not None and mono < tombstone.retry_at:
+        if mono < tombstone.retry_at:
             tombstone.early_retry_from = mono + self._settings.current.blacklist.blacklist_base_s
 
     def handle_retry_failure(self, address: Address, mono: float, cycle_s: float = 0.0) -> float:
@@ -224,19 +145,15 @@ class Tombstones:
         retry.
         """
         tombstone = self._by_address[address]
-        if tombstone.retry_at is not None and mono < tombstone.retry_at:
+        if mono < tombstone.retry_at:
             return tombstone.retry_at - mono
         tombstone.retries += 1
         self.version += 1
-        return self._schedule_retry(tombstone, mono, cycle_s)
+        return self.schedule_retry(tombstone, mono, cycle_s)
 
     def latest_dead(self, limit: int) -> list[Address]:
         """Return up to `limit` former members that died, rather than left or were banned, latest first."""
-        dead = (
-            tombstone.address
-            for tombstone in reversed(self._by_address.values())
-            if tombstone.reason != LEFT and tombstone.entry is not None and not tombstone.is_banned
-        )
+        dead = (tombstone.address for tombstone in reversed(self._by_address.values()) if tombstone.has_died)
         return list(islice(dead, limit))
 
     def latest_leave_records(self, limit: int) -> list[Record]:
@@ -259,24 +176,22 @@ class Tombstones:
         """Return the earliest time at which another retry may be due, or infinity."""
         return self._schedule[0][0] if self._schedule else inf
 
-    def expire(self, mono: float) -> list[Address]:
-        """Drop tombstones older than `forget_after_s` or beyond `gossip.max_members`; return the addresses.
+    def find_expired(self, mono: float) -> list[Address]:
+        """Return the addresses whose tombstones are older than `forget_after_s` or beyond `max_members`.
 
-        Blocked addresses never expire.
+        Blocked addresses never expire, and do not count towards the limit.
         """
         settings = self._settings.current
         surplus = len(self) - settings.gossip.max_members
         if surplus > 0:
-            surplus -= sum(tombstone.retry_at is None for tombstone in self)
+            surplus -= sum(tombstone.state is MemberState.BLOCKED for tombstone in self)
         old: list[Address] = []
         for tombstone in self:
-            if tombstone.retry_at is None:
+            if tombstone.state is MemberState.BLOCKED:
                 continue
             if len(old) >= surplus and mono - tombstone.since < settings.blacklist.forget_after_s:
                 break  # all further tombstones are younger
             old.append(tombstone.address)
-        for address in old:
-            self.remove(address)
         return old
 
     def max_retry_delay_s(self, retries: int) -> float:
@@ -284,8 +199,11 @@ class Tombstones:
         settings = self._settings.current.blacklist
         return 1.25 * backoff_s(settings.blacklist_base_s, retries, settings.blacklist_max_s)
 
-    def _schedule_retry(self, tombstone: Tombstone, mono: float, cycle_s: float) -> float:
-        """Set the tombstone's next retry time, with jitter, and return the delay in seconds."""
+    def schedule_retry(self, tombstone: Tombstone, mono: float, cycle_s: float = 0.0) -> float:
+        """Set a stored tombstone's next retry time, with jitter, and return the delay in seconds.
+
+        `cycle_s` is the round interval times the cluster size; it spreads retries across the cluster.
+        """
         if tombstone.is_lost:
             # However many are lost, retry about one per second. The latest losses together get as many
             # retries as all the others.
@@ -305,7 +223,7 @@ class Tombstones:
         """Return the delay at which long-departed members share their retries, or 0 for any other node."""
         retries = tombstone.retries
         is_at_limit = self.max_retry_delay_s(retries) == self.max_retry_delay_s(retries + 1)
-        if tombstone.reason != LEFT or not is_at_limit or tombstone.address in self.seeds:
+        if tombstone.state is not MemberState.LEFT or not is_at_limit or tombstone.address in self.seeds:
             return 0.0
         return (len(self) - len(self._lost)) * self._settings.current.blacklist.blacklist_base_s
 

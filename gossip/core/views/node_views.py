@@ -6,11 +6,13 @@ Views are built on demand and are not updated afterwards.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from gossip.core.effects import Instant
+from gossip.core.membership.tombstones import STATUS_BY_STATE
+from gossip.core.states import MemberState
 from gossip.core.views.models import (
     ConvergenceView,
     MemberReport,
@@ -26,7 +28,6 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
 if TYPE_CHECKING:
-    from gossip.core.adversary.controller import Adversary
     from gossip.core.detection.self_check import SelfCheck
     from gossip.core.dissemination.join import JoinSchedule
     from gossip.core.dissemination.requests import RequestScheduler
@@ -54,7 +55,6 @@ class NodeViews:
         streams: StreamOverlay,
         self_check: SelfCheck,
         join_schedule: JoinSchedule,
-        adversary: Adversary,
         convergence: ConvergenceTracker,
         provenance: Provenance,
     ) -> None:
@@ -65,26 +65,22 @@ class NodeViews:
         self._streams = streams
         self._self_check = self_check
         self._join_schedule = join_schedule
-        self._adversary = adversary
         self._convergence = convergence
         self._provenance = provenance
+        self.get_strategy: Callable[[], str | None] = lambda: None  # `AdversarialNode` replaces this
 
     def status(self) -> NodeStatus:
         """Return a summary of this node and its view of the cluster."""
         membership = self._membership
         self_check = self._self_check
         own = self._membership.table.local_record
-        listed = [
-            tombstone
-            for tombstone in membership.tombstones
-            if tombstone.entry is not None or tombstone.is_banned
-        ]
+        listed = [each.state for each in membership.tombstones if each.state is not MemberState.FAILED]
         return NodeStatus(
             own=own.entry,
             round=self._requests.rounds,
             members=len(membership.table) + 1,
-            tombstones=Counter(tombstone.status for tombstone in listed),
-            strategy=self._adversary.strategy,
+            tombstones=Counter(STATUS_BY_STATE[state] for state in listed),
+            strategy=self.get_strategy(),
             trust=self._settings.current.gossip.trust,
             version=membership.table.version + membership.detector.version + membership.flapping.version,
             is_reachable=self_check.is_reachable,
@@ -103,7 +99,7 @@ class NodeViews:
             open_pulls=len(self._requests),
             streams=len(self._streams),
             pending_probes=len(membership.probe_queue),
-            table_bytes=membership.table.rendered_bytes,
+            table_bytes=membership.table.legacy.size,
             clients=clients,
             accepted=accepted,
             unreachable=membership.detector.unreachable_count,
@@ -135,9 +131,10 @@ class NodeViews:
         if member is None:
             return None
         strikes, distrusted_s = self._reputation.penalties(address, now.mono)
-        unreachable_since = membership.detector.unreachable_since(address)
+        unreachability = member.suspicion.unreachability if member.state is MemberState.UNREACHABLE else None
+        unreachable_since = None if unreachability is None else unreachability.since
         flapping_since = membership.flapping.flapping_since(address)
-        failures = 0 if unreachable_since is not None else membership.detector.failed_probes(address)
+        is_suspect = member.state is MemberState.SUSPECT
         is_healthy = member.record is None or member.record.health_failure is None or keep_unhealthy
         return _build_view(
             member.entry,
@@ -146,10 +143,10 @@ class NodeViews:
             contact_s=_elapsed_s(member.contacted_at, now),
             round_trip_s=round_seconds(member.last_rtt_s),
             learned_from=member.source or None,
-            failures=failures,
+            failures=member.suspicion.failed_probes if is_suspect else 0,
             strikes=strikes,
             distrusted_s=round_seconds(distrusted_s),
-            status="suspect" if failures else "ok",
+            status="suspect" if is_suspect else "ok",
             told_by=member.update_source,
             contradicts=self._reputation.has_contradicted(address, now.mono),
             unreachable_s=_elapsed_s(unreachable_since, now),
@@ -187,12 +184,14 @@ class NodeViews:
         if tombstone is None:
             return None
         reason = (tombstone.is_lost and tombstone.last_failure) or tombstone.reason
-        retry_in_s = None if tombstone.retry_at is None else max(0.0, tombstone.retry_at - now.mono)
+        retry_in_s = (
+            None if tombstone.state is MemberState.BLOCKED else max(0.0, tombstone.retry_at - now.mono)
+        )
         fields: dict[str, Any] = {
             "blacklisted": reason if tombstone.successor is None else f"replaced by {tombstone.successor}",
             "retry_in_s": round_seconds(retry_in_s),
             "retries": tombstone.retries,
-            "status": tombstone.status,
+            "status": STATUS_BY_STATE[tombstone.state],
             "gone_s": _elapsed_s(tombstone.since, now),
         }
         if tombstone.entry is None:
@@ -213,7 +212,7 @@ class NodeViews:
     def recently_dead(self, now: Instant) -> list[MemberView]:
         """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""
         listed = reversed(list(self._membership.tombstones))
-        dead = (each.address for each in listed if each.entry is not None and each.status == "dead")
+        dead = (each.address for each in listed if each.state is MemberState.DEAD)
         views = (self.tombstone(address, now) for address in islice(dead, MAX_DEAD_IN_METRICS))
         return [view for view in views if view is not None]
 

@@ -218,7 +218,7 @@ def test_an_invalid_reply_is_rejected_with_its_reason(answer: bytes, reason: str
 
 def test_the_next_pull_carries_the_digests_of_the_last_reply() -> None:
     table = MemberTable(RECORD)
-    table.put(Entry(Address(HOST, 5002), 1795400818, 2), None, "test")
+    table.add(Entry(Address(HOST, 5002), 1795400818, 2), None, "test")
     answer = b"\n".join(
         [table.local_record.line, *table.encode_buckets({*range(BUCKETS)}), b"#suspect 127.0.0.1:5002\n"]
     )

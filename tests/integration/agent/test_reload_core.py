@@ -199,10 +199,10 @@ def test_table_is_rendered_at_the_current_rate() -> None:
     world = NodeHarness(listener={"render_min_s": 60.0})
     table = world.node.table
     for number in range(1000):
-        table.put(world.entry(A._replace(port=number + 1)), None, "")
+        table.add(world.entry(A._replace(port=number + 1)), None, "")
     world.node.reply_to("10.0.0.9", b"", world.now)
     late = world.entry(B)
-    table.put(late, None, "")
+    table.add(late, None, "")
     assert late.line not in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]
     changed(world, listener__render_min_s=0.0)
     assert late.line in bytes(world.node.reply_to("10.0.0.9", b"", world.now))  # type: ignore[arg-type]

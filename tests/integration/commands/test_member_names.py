@@ -17,7 +17,7 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from tests.support.core.harness import OWN as SELF
-from tests.support.core.harness import A, B, C, NodeHarness, events_of_type, make_settings
+from tests.support.core.harness import A, B, C, NodeHarness, events_of_type, make_settings, put_member
 from tests.support.fake_node import OWN, FakeNodeApi, tombstone_view
 
 WEB, DB, TWIN, OLD, LOST = (Address("10.0.0.9", port) for port in (7001, 7002, 7003, 7004, 7005))
@@ -139,11 +139,11 @@ def test_table_finds_members_by_name(steps: list[tuple[Address, str | None]]) ->
     table, names = MemberTable(world.node.local_record), dict[Address, str]()
     for address, name in steps:
         if name is None:
-            table.remove(address)
-            names.pop(address, None)
+            if names.pop(address, None) is not None:
+                table.remove(address)
         else:
             word = world.record(address, name=name)
-            table.put(word.entry, word, "")
+            put_member(table, word.entry, word)
             names[address] = name
         for each in ("x", "y"):
             assert {*table.find_by_name(each)} == {address for address, name in names.items() if name == each}

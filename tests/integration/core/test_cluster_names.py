@@ -146,7 +146,7 @@ def test_mismatch_reports_are_bounded() -> None:
 def test_nodes_of_one_cluster_say_so_in_every_answer() -> None:
     world = clustered("prod")
     world.connect_and_reply(A, *header("prod"), world.record(A))
-    for request in (b"", b"#ask", world.node.handlers.build_pull(world.now)):
+    for request in (b"", b"#ask", world.node.anti_entropy.build_pull(world.now)):
         answer = world.node.reply_to(OUTSIDER.host, request, world.now)
         assert isinstance(answer, bytes)
         assert answer.startswith(b"#cluster prod\n")

@@ -17,6 +17,7 @@ from gossip.core.detection import indirect_probe
 from gossip.core.effects import Instant
 from gossip.core.membership.table import bucket_of, hash_line
 from gossip.core.node import Node
+from gossip.core.states import MemberState
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.legacy_table import parse_entry
 from gossip.core.wire.messages import encode_hello
@@ -170,14 +171,14 @@ def test_digests(case: Case) -> None:
     for item in case["members"][1:]:
         record = parse_record(item["line"].encode())
         entry = record.entry if record else parse_entry(item["line"].encode(), PERMISSIVE_RULES)
-        node.table.put(entry, record, "join")
+        node.table.add(entry, record, "join")
         assert bucket_of(entry.address) == item["bucket"]
     for line in events:
         node.messages.receive(line.encode(), now)
     for item in case["members"] + case["events"]:
         assert f"{hash_line(item['line'].encode()):08x}" == item["hash"]
         assert second.bucket_of(item["line"]) == item["bucket"]
-    assert node.handlers.build_pull(now).decode() == second.write_pull(members, events) == case["request"]
+    assert node.anti_entropy.build_pull(now).decode() == second.write_pull(members, events) == case["request"]
 
 
 def test_signing_a_hello() -> None:
@@ -232,7 +233,7 @@ def test_accepting_an_ack(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
         f"#suspect {address} {ACKS['nonce']}".encode()
     ]
     world.receive(stream, case["line"].encode())
-    assert (world.node.membership.detector.liveness(address) == "ok") == case["counts"]
+    assert (world.node.membership.state_of(address) is MemberState.ALIVE) == case["counts"]
     key = bytes.fromhex(target["key"])
     assert second.ack_counts(case["line"], ACKS["nonce"], key, target["cluster"]) == case["counts"]
 

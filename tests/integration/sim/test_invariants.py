@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.effects import Instant
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.membership.merge import RecordMerger, RecordOutcome
+from gossip.core.merge import Merged, RecordMerger
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -44,11 +44,9 @@ def trusting(trust: Literal["verify", "hearsay"]) -> Settings:
 def believe_hearsay(monkeypatch: pytest.MonkeyPatch) -> None:
     """Break the core, so that it merges second-hand entries in `verify` mode too."""
 
-    def merge(self: RecordMerger, record: Record, source: Address, now: Instant) -> RecordOutcome:
-        member = self._table.get(record.address)
-        return RecordOutcome(
-            self._update_member(member, record.entry, record, source, now) if member is not None else []
-        )
+    def merge(self: RecordMerger, record: Record, source: Address, merged: Merged, now: Instant) -> None:
+        if (member := self._table.get(record.address)) is not None:
+            merged.events += self._update_member(member, record.entry, record, source)
 
     monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
 
@@ -70,10 +68,9 @@ def test_a_node_that_believes_liars_is_caught(
 
 
 def test_a_false_entry_without_an_event_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def merge(self: RecordMerger, record: Record, *_: object) -> RecordOutcome:
-        if record.address in self._table:
-            self._table.put(record.entry, record, "")
-        return RecordOutcome()
+    def merge(self: RecordMerger, record: Record, *_: object) -> None:
+        if (member := self._table.get(record.address)) is not None:
+            self._table.update(member, record.entry, record)
 
     monkeypatch.setattr(RecordMerger, "merge_relayed_record", merge)
     assert "never announced by" in (run_scenario(FORGING).violation or "")

@@ -24,7 +24,9 @@ from gossip.core.effects import (
     Timer,
 )
 from gossip.core.events import Event, MemberBlacklisted
+from gossip.core.membership.table import MemberTable
 from gossip.core.node import Node
+from gossip.core.peers import Member
 from gossip.core.settings import PullSettings, Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
@@ -101,6 +103,23 @@ ED = CachedEd25519()
 def secret_of(peer: Address, life: int = 0) -> bytes:
     """Return a scripted peer's secret key, which differs for each `life` (restart)."""
     return sha256(f"{peer} {life}".encode("ascii")).digest()
+
+
+def put_member(table: MemberTable, entry: Entry, record: Record | None = None) -> Member:
+    """Add a member to the table, or update it, and return it."""
+    member = table.get(entry.address)
+    if member is None:
+        return table.add(entry, record, "test")
+    table.update(member, entry, record)
+    return member
+
+
+def native_member(address: Address) -> Member:
+    """Return a member that belongs to no node."""
+    own, record = (
+        sign_record(each, 1000 * WALL, 0, "", {}, "", secret_of(each), ED) for each in (OWN, address)
+    )
+    return put_member(MemberTable(own), record.entry, record)
 
 
 def line_of(payload: Payload) -> bytes:
@@ -192,6 +211,8 @@ class NodeHarness:
     `mono` is the time for the next handler. A request stays open until the test replies to it.
     """
 
+    node_type = Node
+
     def __init__(
         self,
         seed: int = 1,
@@ -218,7 +239,9 @@ class NodeHarness:
     def new_node(self, own: Address = OWN, saved: Snapshot | None = None) -> Node:
         """Return a node that starts now, optionally from a snapshot."""
         self.seed += 1
-        return Node(self.settings, own, Random(self.seed), CachedEd25519(self.seed), self.now, saved)
+        return self.node_type(
+            self.settings, own, Random(self.seed), CachedEd25519(self.seed), self.now, saved
+        )
 
     @property
     def now(self) -> Instant:

@@ -364,7 +364,7 @@ class NodeMachine(RuleBasedStateMachine):
 
     @invariant()
     def the_served_table_is_whole_and_holds_nobody_blacklisted(self) -> None:
-        served = decode_all(self.node.table.render(), rules=PERMISSIVE_RULES)
+        served = decode_all(self.node.table.legacy.render(), rules=PERMISSIVE_RULES)
         assert served.rejected == {}
         assert served.entries[0] == self.node.local_record.entry
         assert served.messages == [self.node.local_record.line]
@@ -397,8 +397,8 @@ class NodeMachine(RuleBasedStateMachine):
         fresh = MemberTable(self.node.local_record)
         for payloads in self.world.accepted_records().values():
             record = payloads if isinstance(payloads, Record) else None
-            fresh.put(record.entry if record else payloads, record, "")  # type: ignore[arg-type]
-        assert parse_pull(self.node.handlers.build_pull(self.world.now)) == (list(fresh.digests), [])
+            fresh.add(record.entry if record else payloads, record, "")  # type: ignore[arg-type]
+        assert parse_pull(self.node.anti_entropy.build_pull(self.world.now)) == (list(fresh.digests), [])
         assert self.node.table.lines == fresh.lines
 
     @invariant()

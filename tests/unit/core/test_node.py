@@ -131,7 +131,7 @@ def test_a_member_that_comes_or_is_back_is_pulled_as_soon_as_any_other(was_lost:
 def test_a_long_table_goes_round_from_round_to_round() -> None:
     world = NodeHarness()
     world.admit(*(nth_address(number) for number in range(100)))
-    served = [world.node.table.render() for _ in range(5) if world.tick()]
+    served = [world.node.table.legacy.render() for _ in range(5) if world.tick()]
     assert len(set(served)) == 5
     assert len({frozenset(table.split(b"\n")) for table in served}) == 1
 
@@ -212,7 +212,7 @@ def test_a_new_state_is_served_at_once() -> None:
     world.mono += 5.0
     out = world.node.set_state(7, world.now)
     assert out.events == [ev.OwnStateSet(0, 7, WALL + 105)]
-    assert world.node.table.render().startswith(b"10.0.0.1:5001,%d,7\n" % (WALL + 105))
+    assert world.node.table.legacy.render().startswith(b"10.0.0.1:5001,%d,7\n" % (WALL + 105))
     said = world.node.reply_to("6.6.6.6", ASK, world.now)
     assert isinstance(said, bytes) and said.startswith(world.node.local_record.line + b"\n#alive ")
     for state in (-1, 10):
@@ -292,7 +292,7 @@ def test_an_unknown_request_gets_the_legacy_table() -> None:
     world = NodeHarness()
     world.admit(A)
     for request in (b"", b"GET / HTTP/1.1", b"#pull", b"#pull x", b"#unknown"):
-        assert world.node.reply_to("6.6.6.6", request, world.now) == world.node.table.render()
+        assert world.node.reply_to("6.6.6.6", request, world.now) == world.node.table.legacy.render()
     assert world.node.reply_to("6.6.6.6", b"#stream x", world.now) is None
     assert events_of_type(world.tick(), ev.PullFailed) == []
 

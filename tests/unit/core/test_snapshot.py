@@ -17,8 +17,8 @@ from gossip.core.events import RequestPurpose
 from gossip.core.membership.hearsay import HearsayVerifier
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import Identity, LocalNode
-from gossip.core.membership.merge import RecordMerger
 from gossip.core.membership.tombstones import Tombstone
+from gossip.core.merge import RecordMerger
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.snapshot import (
     PersistedMember,
@@ -227,7 +227,7 @@ def test_a_clock_that_was_a_day_ahead_hides_a_restarted_node_from_nobody() -> No
     again.node.handle_start(again.now)
     neighbour = NodeHarness(own=B)
     neighbour.wall_ahead = again.now.wall - neighbour.now.wall
-    neighbour.connect_and_reply(OWN, again.node.table.render())
+    neighbour.connect_and_reply(OWN, again.node.table.legacy.render())
     assert neighbour.accepted_records() == {OWN: again.node.local_record}
     (view,) = again.node.views.tombstones(again.now)
     assert view.retry_in_s is not None

@@ -85,7 +85,7 @@ def test_a_partitioned_node_gets_missed_events_with_its_next_pull() -> None:
     here, there, _ = make_pair()
     event_of(there)
     there.connect_and_reply(OWN, here.node.local_record)
-    request = here.node.handlers.build_pull(here.now)
+    request = here.node.anti_entropy.build_pull(here.now)
     answer = there.node.reply_to(OWN.host, request, there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
@@ -95,11 +95,11 @@ def test_a_partitioned_node_gets_missed_events_with_its_next_pull() -> None:
 
 def test_pulls_cost_nothing_more_once_events_are_old() -> None:
     world = NodeHarness()
-    before = world.node.handlers.build_pull(world.now)
+    before = world.node.anti_entropy.build_pull(world.now)
     event_of(world)
-    assert len(world.node.handlers.build_pull(world.now)) > 2 * len(before) - 10
+    assert len(world.node.anti_entropy.build_pull(world.now)) > 2 * len(before) - 10
     world.mono += 61
-    assert len(world.node.handlers.build_pull(world.now)) == len(before)
+    assert len(world.node.anti_entropy.build_pull(world.now)) == len(before)
 
 
 # Forgery and replay.
@@ -189,7 +189,7 @@ def test_an_event_sent_by_a_clock_that_is_ahead_does_not_arrive_when_its_time_co
         world.reply_to_all()
         world.tick(3600 - 30)
     here.reply_to_all()
-    answer = there.node.reply_to(OWN.host, here.node.handlers.build_pull(here.now), there.now)
+    answer = there.node.reply_to(OWN.host, here.node.anti_entropy.build_pull(here.now), there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
     assert not received(here.reply(A, *answer.splitlines()))
@@ -204,7 +204,7 @@ def test_events_from_before_a_change_of_the_clusters_name_make_nobody_a_liar() -
         NodeHarness(6, own=A, saved=before.node.snapshot(before.now), node=red),
     )
     here.connect_and_reply(A, there.node.local_record)
-    answer = there.node.reply_to(OWN.host, here.node.handlers.build_pull(here.now), there.now)
+    answer = there.node.reply_to(OWN.host, here.node.anti_entropy.build_pull(here.now), there.now)
     assert isinstance(answer, bytes)
     here.node.connect(A, here.now)
     assert not events_of_type(here.reply(A, *answer.splitlines()), ev.StrikeGiven)
@@ -223,7 +223,7 @@ def test_replies_share_the_encoded_events() -> None:
     world = NodeHarness()
     for _ in range(99):
         world.node.send_event("a", "x" * MAX_TEXT_BYTES, {}, world.now)
-    request = world.node.handlers.build_pull(world.now).rpartition(b" ")[0]
+    request = world.node.anti_entropy.build_pull(world.now).rpartition(b" ")[0]
     first, second = (list(world.node.reply_to(A.host, request, world.now) or ()) for _ in range(2))
     of_its_own = [piece for piece in second if not any(piece is other for other in first)]
     assert sum(map(len, of_its_own)) < MAX_MESSAGE_BYTES  # type: ignore[arg-type]
@@ -350,7 +350,7 @@ def test_a_query_is_not_forwarded() -> None:
     here, there, _ = make_pair()
     assert here.node.handle_query(A.host, make_query(there), here.now).effects == []
     there.connect_and_reply(OWN, here.node.local_record)
-    answer = here.node.reply_to(A.host, there.node.handlers.build_pull(there.now), here.now)
+    answer = here.node.reply_to(A.host, there.node.anti_entropy.build_pull(there.now), here.now)
     assert isinstance(answer, bytes) and b"#question" not in answer
 
 

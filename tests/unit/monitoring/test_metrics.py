@@ -12,6 +12,8 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from gossip.core import events as ev
 from gossip.core.events import RequestPurpose
+from gossip.core.membership.tombstones import STATUS_BY_STATE
+from gossip.core.states import MemberState
 from gossip.core.views.models import MemberView, NodeStats
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason
@@ -173,15 +175,12 @@ def test_the_reasons_that_the_code_gives_are_all_known() -> None:
     assert set(counted.FAILURES) == {*ours, "tls"}
     assert client.failure_from_error(OSError(errno.ETIMEDOUT, "")).reason in counted.FAILURES
     core = "".join(path.read_text() for path in sorted((ROOT / "gossip" / "core").rglob("*.py")))
-    given = {
-        "REFUSALS": re.findall(r'return "(table_full)"|"(too_many_on_ip)" if|"(no_own_entry)" if', core),
-        "TOMBSTONE_REASONS": re.findall(
-            r'\.ban\(peer, "(\w+)"|(?:MISBEHAVING|LEFT) = "(\w+)"|failed\(peer, "(\w+)"', core
-        ),
-    }
-    for name, found in given.items():
-        reasons = {word for words in found for word in ([words] if isinstance(words, str) else words) if word}
-        assert len(reasons) >= 2 and reasons <= set(getattr(counted, name)), (name, reasons)
+    found = re.findall(r'return "(table_full)"|"(too_many_on_ip)" if|"(no_own_entry)" if', core)
+    refusals = {word for words in found for word in words if word}
+    assert len(refusals) >= 2 and refusals <= set(counted.REFUSALS), refusals
+    assert {STATUS_BY_STATE[MemberState.LEFT], STATUS_BY_STATE[MemberState.BANNED]} <= set(
+        counted.TOMBSTONE_REASONS
+    )
 
 
 def test_bucket_includes_its_upper_bound_and_negative_lag_is_zero() -> None:

@@ -101,7 +101,7 @@ def test_an_undetected_death_and_a_forged_record_are_violations() -> None:
         secret,
         world.signatures,
     )
-    table.put(record.entry, record, "")
+    table.update(table.get(record.address), record.entry, record)
     with pytest.raises(InvariantViolation, match="which nobody said"):
         checker.check_final_state()
 

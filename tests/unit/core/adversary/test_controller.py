@@ -8,6 +8,7 @@ import pytest
 
 from gossip.config.loader import ConfigError, load_settings
 from gossip.core import events as ev
+from gossip.core.adversarial_node import AdversarialNode
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.adversary.controller import find_unmet_requirement, list_strategies
 from gossip.core.effects import ListenOnAliases
@@ -16,24 +17,28 @@ from gossip.core.settings import AdversarySettings
 from tests.support.core.harness import OWN, A, NodeHarness, make_settings, requests_by_peer
 
 
+class AdversaryHarness(NodeHarness):
+    node_type = AdversarialNode
+
+
 def test_an_honest_node_replies_with_its_table_in_one_piece() -> None:
-    world = NodeHarness()
+    world = AdversaryHarness()
     world.admit(A)
-    assert world.node.reply_to("10.0.0.9", b"", world.now) is world.node.table.render()
+    assert world.node.reply_to("10.0.0.9", b"", world.now) is world.node.table.legacy.render()
 
 
 def test_a_node_lies_until_it_is_switched_off() -> None:
-    world = NodeHarness()
+    world = AdversaryHarness()
     assert world.node.adversary.set_strategy("garbage").events == [ev.AdversarySet("garbage")]
     assert list(world.node.reply_to("10.0.0.9", b"", world.now)) == [b"Gossiping something adversarial:)\n"]
     assert world.node.adversary.set_strategy("garbage").events == []
     assert world.node.views.status().strategy == "garbage"
     assert world.node.adversary.set_strategy(None).events == [ev.AdversarySet(None)]
-    assert world.node.reply_to("10.0.0.9", b"", world.now) == world.node.table.render()
+    assert world.node.reply_to("10.0.0.9", b"", world.now) == world.node.table.legacy.render()
 
 
 def test_the_settings_may_start_a_node_as_an_adversary() -> None:
-    world = NodeHarness(adversary={"on": True, "strategy": "frame"})
+    world = AdversaryHarness(adversary={"on": True, "strategy": "frame"})
     assert world.node.views.status().strategy == "frame"
     (order,) = (e for e in world.node.handle_start(world.now).effects if isinstance(e, ListenOnAliases))
     assert order.addresses == tuple(OWN._replace(port=port) for port in range(5002, 5006))
@@ -41,7 +46,7 @@ def test_the_settings_may_start_a_node_as_an_adversary() -> None:
 
 def test_aliases_use_the_next_free_ports_and_end_with_the_attack() -> None:
     high = OWN._replace(port=65_533)
-    world = NodeHarness(own=high)
+    world = AdversaryHarness(own=high)
     world.admit(high._replace(port=65_534), high._replace(port=1024))
     (order,) = world.node.adversary.set_strategy("frame").effects
     assert order == ListenOnAliases(tuple(high._replace(port=port) for port in (65_535, 1025, 1026, 1027)))
@@ -51,7 +56,7 @@ def test_aliases_use_the_next_free_ports_and_end_with_the_attack() -> None:
 
 
 def test_an_attacker_still_pulls_and_merges_honestly() -> None:
-    world = NodeHarness()
+    world = AdversaryHarness()
     world.node.adversary.set_strategy("garbage")
     (record,) = world.admit(A)
     assert world.node.table.record_of(A) == record
@@ -60,7 +65,7 @@ def test_an_attacker_still_pulls_and_merges_honestly() -> None:
 
 def test_an_unknown_strategy_raises() -> None:
     with pytest.raises(ValueError, match="no such strategy"):
-        NodeHarness().node.adversary.set_strategy("kindness")
+        AdversaryHarness().node.adversary.set_strategy("kindness")
 
 
 # Refusals.

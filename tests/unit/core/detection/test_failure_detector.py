@@ -13,6 +13,7 @@ from gossip.core import events as ev
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.events import RequestPurpose
 from gossip.core.settings import LiveSettings, Settings
+from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME
 from gossip.core.wire.reply import RequestFailure
@@ -24,6 +25,7 @@ from tests.support.core.harness import (
     C,
     NodeHarness,
     events_of_type,
+    native_member,
     nth_address,
     requested_peers,
     schedules,
@@ -210,12 +212,13 @@ def test_a_stalled_node_blames_itself_first() -> None:
 
 def test_a_late_timer_restarts_all_suspicions() -> None:
     detector = FailureDetector(LiveSettings(Settings()), Random(1))
+    member = native_member(A)
     for began, ended in ((0.0, 0.5), (0.5, 4.9)):
-        assert not detector.handle_probe_failure(A, "timeout", began, ended, is_legacy=False)
+        assert detector.handle_probe_failure(member, "timeout", began, ended) is Evidence.PROBE_FAILURE
     assert not detector.observe_timer_lag(0.9, 4.9)
     assert detector.observe_timer_lag(1.1, 4.9)
-    assert detector.liveness(A) == "suspect"
-    assert not detector.handle_probe_failure(A, "timeout", 5.0, 5.5, is_legacy=False)
+    assert detector.suspects() == [A]
+    assert detector.handle_probe_failure(member, "timeout", 5.0, 5.5) is Evidence.PROBE_FAILURE
 
 
 def test_a_probe_that_failed_locally_is_repeated() -> None:
@@ -275,7 +278,7 @@ def test_many_silent_members_neither_overload_the_node_nor_hide_a_death() -> Non
     world.failing = dict.fromkeys(crowd, TIMED_OUT)
     world.apply_output(world.node.handle_start(world.now))
     for peer in crowd:
-        world.node.membership.detector.suspect(peer, world.mono)
+        world.node.membership.suspect(peer, world.now)
     world.apply_output(world.wake_after(0.0))
     world.run(1.0)
     assert world.wakes <= 20
@@ -296,7 +299,7 @@ def test_many_silent_members_lock_no_new_node_out() -> None:
     world.failing = dict.fromkeys(crowd, TIMED_OUT)
     world.apply_output(world.node.handle_start(world.now))
     for peer in crowd:
-        world.node.membership.detector.suspect(peer, world.mono)
+        world.node.membership.suspect(peer, world.now)
     world.apply_output(world.wake_after(0.0))
     world.run(1.0)
     assert len(world.open_requests) >= 30
@@ -330,15 +333,16 @@ def test_a_request_that_waited_for_another_connection_is_not_late() -> None:
 
 def test_silence_is_counted_from_the_last_evidence_of_life() -> None:
     detector = FailureDetector(LiveSettings(Settings()), Random(1))
+    member = native_member(A)
     for reason, began, ended in (
         ("timeout", 0.0, 0.5),
         ("reset", 0.5, 0.6),
         ("timeout", 2.5, 3.0),
         ("timeout", 3.0, 7.4),
     ):
-        assert not detector.handle_probe_failure(A, reason, began, ended, is_legacy=False)
+        assert detector.handle_probe_failure(member, reason, began, ended) is Evidence.PROBE_FAILURE
     assert detector.probe_timeout_s(A, 7.4) == 0.5
-    assert detector.handle_probe_failure(A, "timeout", 7.0, 7.5, is_legacy=False)
+    assert detector.handle_probe_failure(member, "timeout", 7.0, 7.5) is Evidence.SUSPICION_TIMEOUT
 
 
 def test_an_unreachable_member_is_probed_with_back_off_whatever_peers_report() -> None:

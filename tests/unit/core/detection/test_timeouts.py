@@ -9,7 +9,8 @@ import pytest
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.timeouts import AdaptiveTimeouts
 from gossip.core.settings import LiveSettings, Settings
-from tests.support.core.harness import A, nth_address
+from gossip.core.states import Evidence
+from tests.support.core.harness import A, native_member, nth_address
 
 SETTINGS = LiveSettings(Settings())
 
@@ -53,17 +54,28 @@ def test_a_few_slow_peers_do_not_raise_the_timeouts_of_the_rest() -> None:
 def test_silence_is_counted_from_the_suspicion_that_caused_the_first_probe() -> None:
     for waited_s, dies_at in ((0.5, 5.0), (10.0, 14.0)):  # a probe that was long delayed is weaker evidence
         detector = FailureDetector(SETTINGS, Random(1))
-        detector.suspect(A, 0.0)
-        assert not detector.handle_probe_failure(A, "timeout", waited_s, waited_s + 0.15, is_legacy=False)
+        member = native_member(A)
+        detector.suspect(member, 0.0)
+        assert (
+            detector.handle_probe_failure(member, "timeout", waited_s, waited_s + 0.15)
+            is Evidence.PROBE_FAILURE
+        )
         assert detector.probe_timeout_s(A, dies_at - 1.0) == pytest.approx(1.0)
-        assert not detector.handle_probe_failure(A, "timeout", waited_s + 0.2, dies_at - 0.1, is_legacy=False)
-        assert detector.handle_probe_failure(A, "timeout", dies_at - 0.1, dies_at, is_legacy=False)
+        assert (
+            detector.handle_probe_failure(member, "timeout", waited_s + 0.2, dies_at - 0.1)
+            is Evidence.PROBE_FAILURE
+        )
+        assert (
+            detector.handle_probe_failure(member, "timeout", dies_at - 0.1, dies_at)
+            is Evidence.SUSPICION_TIMEOUT
+        )
 
 
 def test_a_member_that_acked_gets_a_longer_probe_timeout() -> None:
     detector = FailureDetector(SETTINGS, Random(1))
-    detector.suspect(A, 0.0)
+    member = native_member(A)
+    detector.suspect(member, 0.0)
     assert detector.probe_timeout_s(A, 0.0) == 0.15
-    assert not detector.handle_probe_failure(A, "timeout", 0.0, 0.15, is_legacy=False)
-    detector.handle_ack(A, 0.2, 0.3)
+    assert detector.handle_probe_failure(member, "timeout", 0.0, 0.15) is Evidence.PROBE_FAILURE
+    detector.handle_ack(member, 0.2, 0.3)
     assert detector.probe_timeout_s(A, 2.5) == 2.0

@@ -116,7 +116,7 @@ def test_only_an_authenticated_peer_gets_a_comparison() -> None:
     world = NodeHarness()
     world.admit(A)
     stream_id, _ = world.open_inbound(A)
-    assert sent_lines(world.receive(stream_id, world.node.handlers.build_pull(world.now))) == {
+    assert sent_lines(world.receive(stream_id, world.node.anti_entropy.build_pull(world.now))) == {
         stream_id: [SAME]
     }
     assert sent_lines(world.receive(stream_id, encode_pull([7] * 64))) == {stream_id: [OTHER]}

@@ -187,7 +187,7 @@ def test_an_address_that_leads_to_another_member_is_not_admitted() -> None:
     world = NodeHarness()
     (heir,) = world.admit(B)
     table = [heir.entry, heir, world.entry(A)]
-    assert world.node.handlers.inspect(A, reply_of(*table), world.now).rejection == "no_own_entry"
+    assert world.node.inspect(A, reply_of(*table), world.now).rejection == "no_own_entry"
     assert ev.CandidateRefused(A, "no_own_entry") in world.connect_and_reply(A, *table).events
 
 

@@ -8,7 +8,9 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.membership.tombstones import LEFT, Tombstones
+from gossip.core.peers import PeerProtocol, Tombstone
 from gossip.core.settings import LiveSettings, Settings
+from gossip.core.states import MemberState
 from gossip.core.views.provenance import Provenance
 from gossip.core.wire.messages import encode_pull, encode_suspect
 from tests.support.core.harness import (
@@ -156,7 +158,9 @@ def test_long_departed_members_share_their_retries_but_a_seed_keeps_its_own() ->
     tombstones = Tombstones(LiveSettings(Settings()), Random(1))
     tombstones.seeds = {A}
     for address in (A, *map(nth_address, range(2000))):
-        tombstones.add(address, LEFT, None, None, 0.0)
+        tombstone = Tombstone(address, MemberState.LEFT, PeerProtocol.LEGACY, LEFT, 0.0, None, None)
+        tombstones.add(tombstone)
+        tombstones.schedule_retry(tombstone, 0.0)
     retried = []
     for now in range(0, 86_400, 60):
         for address in tombstones.due_retries(now):

@@ -29,7 +29,7 @@ def test_a_stopping_node_sends_its_leave_record_to_streams_and_clients() -> None
     record = world.node.local_record
     assert record.is_leaving
     assert sent_lines(out) == {stream: [record.line] for stream in streams}
-    assert record.line in world.node.table.render()
+    assert record.line in world.node.table.legacy.render()
 
 
 def test_a_leave_record_removes_the_member_and_is_forwarded_without_a_probe() -> None:

@@ -13,7 +13,7 @@ from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeRe
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from tests.support.core.harness import WALL, A, B, C, D, NodeHarness, at, make_settings, nth_address
+from tests.support.core.harness import WALL, A, B, C, D, NodeHarness, make_settings, nth_address
 from tests.support.cost import count_calls
 
 WORLD = NodeHarness()
@@ -24,7 +24,7 @@ def anybody(subject: Address) -> bool:
 
 
 def probe_queue(**limits: int) -> ProbeQueue:
-    return ProbeQueue(LiveSettings(make_settings(attention=limits)), WORLD.node.table, Random(1))
+    return ProbeQueue(LiveSettings(make_settings(attention=limits)), Random(1))
 
 
 def pending_probe(
@@ -99,21 +99,6 @@ def test_legacy_probes_wait_for_the_budget_and_hold_up_no_other() -> None:
     assert queue.next_due() == inf  # time does not help it: the next round does
     queue.wake()
     assert [m.subject for m in queue.take_next(0.0, anybody, allow_legacy=True)] == [A]
-
-
-def test_a_refused_candidate_is_queued_again_after_back_off_or_with_a_newer_record() -> None:
-    queue = ProbeQueue(
-        LiveSettings(make_settings(attention={"candidate_retry_s": 10.0})), WORLD.node.table, Random(1)
-    )
-    said, now = WORLD.record(A), at(0.0, WORLD.now.wall)
-    claims = [PendingProbe(A, B, ProbeReason.CANDIDATE, 0.0, None, said)]
-    assert queue.back_off(A, now, claims, may_be_busy=False)
-    assert not queue.back_off(A, now, claims, may_be_busy=False)
-    assert not queue.add(pending_probe(A, B, ProbeReason.CANDIDATE, due=9.9))
-    assert not queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, said))
-    assert queue.add(PendingProbe(A, B, ProbeReason.CANDIDATE, 9.9, None, WORLD.record(A, age_s=0)))
-    assert queue.add(pending_probe(A, C, ProbeReason.CANDIDATE, due=10.0))
-    assert queue.add(inbound_probe(A))
 
 
 def test_reports_about_a_recently_probed_node_wait_for_the_cooldown() -> None:
@@ -311,11 +296,3 @@ def test_clients_from_many_networks_cost_little_and_the_newest_comes_first() -> 
                 queue.complete([taken], 0.0, answered=False)
 
     assert count_calls(add_clients) < 100 * 10_000  # a scan of all flows would take thousands per client
-
-
-def test_the_back_off_table_is_bounded() -> None:
-    queue = probe_queue(queue_max=10)
-    for number in range(50):
-        queue.back_off(nth_address(number), at(100.0), [], may_be_busy=False)
-    assert not queue.add(pending_probe(nth_address(49), A, ProbeReason.CANDIDATE))
-    assert queue.add(pending_probe(nth_address(0), A, ProbeReason.CANDIDATE))

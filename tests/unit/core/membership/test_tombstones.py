@@ -10,7 +10,9 @@ from gossip.core import events as ev
 from gossip.core.effects import Output, Timer
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.tombstones import Tombstones
+from gossip.core.peers import PeerProtocol, Tombstone
 from gossip.core.settings import LiveSettings
+from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_pull, encode_suspect
@@ -40,11 +42,19 @@ def blacklist(size_max: int = 100, seed: int = 1) -> Tombstones:
     return Tombstones(LiveSettings(settings), Random(seed))
 
 
+def add_dead(listed, address, since, record=None, cycle_s=0.0):
+    """Add the tombstone of a dead member, and return the delay until its first retry."""
+    protocol = PeerProtocol.LEGACY if record is None else PeerProtocol.NATIVE
+    tombstone = Tombstone(address, MemberState.DEAD, protocol, "timeout", since, ENTRY, record)
+    listed.add(tombstone)
+    return listed.schedule_retry(tombstone, since, cycle_s)
+
+
 def test_the_back_off_doubles_from_base_to_max_with_jitter_of_a_quarter() -> None:
     factors = set()
     for seed in range(50):
         listed = blacklist(seed=seed)
-        delays = [listed.add(A, "refused", ENTRY, None, 0.0)]
+        delays = [add_dead(listed, A, 0.0)]
         delays += [listed.handle_retry_failure(A, number * MAX_S * 2) for number in range(1, 10)]
         for retries, delay in enumerate(delays):
             factor = delay / min(BASE_S * 2**retries, MAX_S)
@@ -55,7 +65,7 @@ def test_the_back_off_doubles_from_base_to_max_with_jitter_of_a_quarter() -> Non
 
 def test_the_back_off_bears_any_number_of_retries() -> None:
     listed = blacklist()
-    listed.add(A, "refused", ENTRY, None, 0.0)
+    add_dead(listed, A, 0.0)
     assert all(
         listed.handle_retry_failure(A, number * MAX_S * 2) <= 1.25 * MAX_S for number in range(1, 2000)
     )
@@ -63,7 +73,7 @@ def test_the_back_off_bears_any_number_of_retries() -> None:
 
 def test_a_retry_is_due_when_its_delay_is_over() -> None:
     listed = blacklist()
-    delay = listed.add(A, "refused", ENTRY, None, 100.0)
+    delay = add_dead(listed, A, 100.0)
     assert listed.due_retries(100.0 + delay - 0.01) == []
     assert listed.due_retries(100.0 + delay) == [A]
     again = listed.handle_retry_failure(A, 200.0)
@@ -73,7 +83,7 @@ def test_a_retry_is_due_when_its_delay_is_over() -> None:
 
 def test_an_early_retry_puts_off_the_next_early_one_only() -> None:
     listed = blacklist()
-    due = listed.add(A, "refused", ENTRY, None, 0.0)
+    due = add_dead(listed, A, 0.0)
     tombstone = listed.get(A)
     assert tombstone is not None
     listed.mark_retry_started(A, 1.0)
@@ -86,31 +96,28 @@ def test_an_early_retry_puts_off_the_next_early_one_only() -> None:
 
 def test_old_tombstones_expire() -> None:
     listed = blacklist()
-    listed.add(A, "refused", ENTRY, None, 0.0)
+    add_dead(listed, A, 0.0)
     listed.handle_retry_failure(A, 900.0)  # a retry does not renew it
-    assert listed.expire(999.9) == []
-    assert listed.expire(1000.0) == [A]
-    assert A not in listed
+    assert listed.find_expired(999.9) == []
+    assert listed.find_expired(1000.0) == [A]
 
 
 def test_beyond_the_bound_the_oldest_is_forgotten() -> None:
     listed = blacklist(size_max=3)
     for number in range(5):
-        listed.add(nth_address(number), "refused", None, None, float(number))
-    assert listed.expire(10.0) == [nth_address(0), nth_address(1)]
-    assert len(listed) == 3
+        add_dead(listed, nth_address(number), float(number))
+    assert listed.find_expired(10.0) == [nth_address(0), nth_address(1)]
 
 
 def test_a_block_is_permanent_and_outside_the_bound() -> None:
     listed = blacklist(size_max=1)
-    assert listed.block(A, ENTRY, None, 0.0)
-    assert not listed.block(A, ENTRY, None, 0.0)
-    listed.add(B, "refused", None, None, 0.0)
+    listed.add(Tombstone(A, MemberState.BLOCKED, PeerProtocol.LEGACY, "blocked", 0.0, ENTRY, None))
+    add_dead(listed, B, 0.0)
     assert listed.due_retries(1e9) == [B]
-    assert listed.expire(1.0) == []
-    assert listed.expire(1e9) == [B]
+    assert listed.find_expired(1.0) == []
+    assert listed.find_expired(1e9) == [B]
     assert listed.is_blocked(A)
-    assert listed.remove(A) is not None
+    listed.remove(A)
     assert not listed.is_blocked(A)
 
 
@@ -261,11 +268,8 @@ def test_retries_of_lost_members_are_paced_across_the_cluster() -> None:
     listed, many = blacklist(size_max=1000), 300
     record = NodeHarness().record(A)
     for number in range(many):
-        listed.add(nth_address(number), "timeout", ENTRY, record, 0.0, cycle_s=30.0)
-    last = [
-        listed.add(nth_address(many + number), "timeout", ENTRY, record, 500.0, cycle_s=30.0)
-        for number in range(3)
-    ]
+        add_dead(listed, nth_address(number), 0.0, record, cycle_s=30.0)
+    last = [add_dead(listed, nth_address(many + number), 500.0, record, cycle_s=30.0) for number in range(3)]
     assert all(5.0 <= delay <= 15.0 for delay in last)
     old = [listed.handle_retry_failure(nth_address(number), 1000.0, cycle_s=30.0) for number in range(many)]
     assert all(0.5 * many <= delay <= 1.5 * (many + 3) for delay in old)

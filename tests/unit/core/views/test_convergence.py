@@ -189,7 +189,7 @@ def test_departed_members_are_dropped_from_memory() -> None:
     convergence.observe_events([OwnStateSet(1, 0, 1)], now)
     for number in range(1000):
         peer: Address = nth_address(number)
-        table.put(Entry(peer, 1, 0), None, "join")
+        table.add(Entry(peer, 1, 0), None, "join")
         convergence.observe_reply(peer, {table.local_record.line}, now, is_full_table=True, is_same=False)
         table.remove(peer)
     assert len(convergence._confirmed) <= 3

@@ -176,7 +176,7 @@ def test_equal_tables_reply_same_and_others_reply_with_the_difference(
     asked.connect_and_reply(one, asking.node.local_record)
     asking.node.connect(other, asking.now)
     asking.reply(other, asked.node.local_record)
-    request = asking.node.handlers.build_pull(asking.now)
+    request = asking.node.anti_entropy.build_pull(asking.now)
     assert parse_pull(request) is not None
     answer = asked.node.reply_to(one.host, request, asked.now)
     assert isinstance(answer, bytes)
@@ -205,12 +205,12 @@ def test_a_flood_of_candidates_liars_and_failures_leaves_nothing_behind() -> Non
             carry_out(world.reply(peer, truth[peer]) if peer in truth else world.fail(peer))
 
     def sizes() -> int:
-        guard, merge, streams = world.node._hearsay, world.node.handlers, world.node._streams
+        guard, replies, streams = world.node._hearsay, world.node._replies, world.node._streams
         queue, membership = guard.queue, world.node.membership
-        kept = [queue, queue._backoffs, queue._cooldowns, queue._flows, queue._flows_of]
-        kept += [queue.network_misses, guard._probing]
-        kept += [membership.detector._suspicions, guard.reputation._conduct, membership.tombstones]
-        kept += [merge._mismatch_muted_until, merge._refutation_times, world.node._requests._open]
+        kept = [queue, queue._taken, queue._cooldowns, queue._flows, queue._flows_of]
+        kept += [membership.candidates, membership.candidates.network_misses, guard._probing]
+        kept += [membership.detector._suspected, guard.reputation._conduct, membership.tombstones]
+        kept += [replies._mismatch_muted_until, world.node._merger.refutations._times, world.node._requests]
         kept += [
             world.node._broadcaster.limiter._sent_times,
             world.node._broadcaster.limiter._deferred,

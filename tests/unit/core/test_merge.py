@@ -7,6 +7,8 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.effects import Output
 from gossip.core.events import RequestPurpose
+from gossip.core.membership.lifecycle import Details
+from gossip.core.states import Evidence
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME, encode_suspect
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
@@ -496,7 +498,7 @@ def test_a_distrusted_peer_does_not_use_up_the_early_retry_of_a_dead_member() ->
     assert requested_peers(world.receive(liars, of_a).effects) == [A]
     world.reply(A, world.record(A))  # it denies the record
     world.mono += 5.0
-    world.node.membership.add_tombstone(A, "refused", world.now)
+    world.node.membership.change_state(A, Evidence.SUSPICION_TIMEOUT, world.now, Details(reason="refused"))
     world.mono += 1.0
     assert not requested_peers(world.receive(liars, world.record(A, age_s=-1, secret=secret_of(B))).effects)
     world.mono += 1.0

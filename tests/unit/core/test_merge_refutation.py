@@ -17,7 +17,7 @@ def test_a_forged_own_entry_is_refuted_at_most_once_a_round() -> None:
     out = world.connect_and_reply(A, a, forged)
     assert out.events[1:] == [ev.OwnEntryRefuted(A, forged.timestamp, 9, forged.timestamp + 1)]
     assert world.node.local_record.entry == Entry(OWN, forged.timestamp + 1, 3)
-    assert world.node.table.render().startswith(world.node.local_record.entry.line)
+    assert world.node.table.legacy.render().startswith(world.node.local_record.entry.line)
     again = Entry(OWN, forged.timestamp + 5, 9)
     world.connect_and_reply(A, a, again)
     assert world.node.local_record.entry == Entry(OWN, forged.timestamp + 1, 3)

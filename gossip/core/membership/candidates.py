@@ -1,0 +1,136 @@
+"""Candidates: addresses that were reported but not verified, and the back-off after a failed verification.
+
+A malicious peer can report any address. So back-off applies to a rejected candidate and to its whole network,
+and the peer cannot aim this node's probes at a victim. Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from itertools import islice
+from math import inf
+
+from gossip.core.bounded_dict import put_bounded
+from gossip.core.effects import Instant
+from gossip.core.membership.probe_queue import PendingProbe
+from gossip.core.membership.table import MemberTable
+from gossip.core.peers import Candidate
+from gossip.core.settings import LiveSettings
+from gossip.core.states import MemberState
+from gossip.core.wire.address import Address
+
+# Failed candidates allowed per member on a network before that network goes into back-off.
+_MISSES_PER_MEMBER = 8
+_NO_MISSES = (0, -inf)
+_BACKOFF_DIVISOR = 900  # back-off starts at `attention.candidate_retry_s` divided by this, and quadruples
+
+
+class Candidates:
+    """Store the candidates, and compute their back-off. Only `Membership` adds and removes them."""
+
+    def __init__(self, settings: LiveSettings, table: MemberTable) -> None:
+        self._settings = settings
+        self._table = table
+        self._waiting: dict[Address, Candidate] = {}
+        self._rejected: dict[Address, Candidate] = {}  # the least recently rejected first
+        # By address: how many probes timed out or were shed. This outlasts each back-off.
+        self._timeout_counts: dict[Address, int] = {}
+        # By network: the number of failed candidates, and when reports about it are accepted again.
+        self.network_misses: dict[str, tuple[int, float]] = {}
+
+    def __len__(self) -> int:
+        return len(self._waiting) + len(self._rejected)
+
+    def get(self, address: Address) -> Candidate | None:
+        """Return the candidate at `address`, or None."""
+        return self._waiting.get(address) or self._rejected.get(address)
+
+    def add(self, candidate: Candidate) -> None:
+        """Store a new candidate."""
+        is_rejected = candidate.state is MemberState.REJECTED
+        (self._rejected if is_rejected else self._waiting)[candidate.address] = candidate
+
+    def remove(self, address: Address) -> None:
+        """Remove the candidate at `address`, if there is one."""
+        self._waiting.pop(address, None)
+        self._rejected.pop(address, None)
+
+    # Back-off.
+
+    def is_ignored(self, probe: PendingProbe) -> bool:
+        """Return whether a peer's report is about a rejected candidate, and has no newer incarnation."""
+        candidate = self._rejected.get(probe.subject)
+        if candidate is None or probe.source is None or candidate.ignored_until <= probe.due:
+            return False
+        return probe.record is None or probe.record.incarnation_ms <= candidate.reported_ms
+
+    def may_probe(self, address: Address, now: float) -> bool:
+        """Return whether a peer's report may trigger a probe: the address's network is not in back-off."""
+        _, again_at = self.network_misses.get(address.network, _NO_MISSES)
+        return now >= again_at or self.miss_allowance(address) >= 0
+
+    def miss_allowance(self, address: Address) -> int:
+        """Return how many more candidates may fail on this network before back-off; negative once exceeded.
+
+        A malicious peer can name any port of a victim. The allowance grows with the number of members on the
+        network, because a candidate there is more likely to be real.
+        """
+        misses, _ = self.network_misses.get(address.network, _NO_MISSES)
+        return _MISSES_PER_MEMBER * self._table.count_on_network(address) - misses
+
+    def count_miss(self, address: Address, now: float) -> None:
+        """Count a failed candidate against its whole network."""
+        attention = self._settings.current.attention
+        growth = 4.0 ** min(-self.miss_allowance(address), 60)
+        misses, _ = self.network_misses.get(address.network, _NO_MISSES)
+        again_at = now + attention.candidate_retry_s * min(1.0, growth / _BACKOFF_DIVISOR)
+        put_bounded(self.network_misses, address.network, (misses + 1, again_at), attention.queue_max)
+
+    def back_off(
+        self, address: Address, now: Instant, reports: Sequence[PendingProbe], *, may_be_busy: bool
+    ) -> None:
+        """Start or renew the back-off of a rejected candidate, which `reports` have named.
+
+        `may_be_busy` means that the probe timed out or was shed, which starts with a short back-off.
+        """
+        attention = self._settings.current.attention
+        retry_s = attention.candidate_retry_s
+        if may_be_busy:  # as when a whole cluster starts at once
+            times = self._timeout_counts.get(address, 0)
+            put_bounded(self._timeout_counts, address, times + 1, attention.queue_max)
+            retry_s *= min(1.0, 4.0 ** min(times, 60) / _BACKOFF_DIVISOR)
+        latest_ms = max((probe.record.incarnation_ms for probe in reports if probe.record), default=0)
+        candidate = self._rejected[address] = self._rejected.pop(address)  # moves it to the end
+        candidate.ignored_until = now.mono + retry_s
+        candidate.reported_ms = min(latest_ms, int(1000 * now.wall))
+
+    def forget_timeouts(self, address: Address) -> None:
+        """Make the address's next back-off start short again."""
+        self._timeout_counts.pop(address, None)
+
+    def clear_network(self, network: str) -> list[Address]:
+        """End the back-off of a network, if it has misses, and return its rejected candidates."""
+        if self.network_misses.pop(network, None) is None:
+            return []
+        return [address for address in self._rejected if address.network == network]
+
+    # Limits.
+
+    def find_surplus(self, probed: Container[Address]) -> list[Address]:
+        """Return the candidates to drop so that a flood of reports or failures cannot fill the memory."""
+        limit = self._settings.current.attention.queue_max
+        oldest = list(islice(self._rejected, max(0, len(self._rejected) - limit)))
+        return oldest + self._find_unprobed(probed) if len(self._waiting) > 2 * limit else oldest
+
+    def expire(self, now: float, probed: Container[Address]) -> list[Address]:
+        """Forget networks' old misses. Return the candidates that need no probe and no back-off any more."""
+        long_ago = now - self._settings.current.attention.candidate_retry_s
+        self.network_misses = {
+            network: each for network, each in self.network_misses.items() if each[1] > long_ago
+        }
+        ended = [address for address, each in self._rejected.items() if each.ignored_until <= now]
+        return ended + self._find_unprobed(probed)
+
+    def _find_unprobed(self, probed: Container[Address]) -> list[Address]:
+        """Return the candidates whose probes the queue has dropped."""
+        return [address for address in self._waiting if address not in probed]

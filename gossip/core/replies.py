@@ -1,0 +1,576 @@
+"""The end of a request: classify the reply or failure once, apply it, close the request and follow up.
+
+Every reply is a sequence of lines (PROTOCOL.md). The peer's own record or entry is first-hand, and all other
+lines are relayed. An address does not identify a node, however: it may lead to another member, another
+program, or a node of another cluster (`membership/address_reuse.py`). So `ReplyHandler._classify` first
+decides who has replied, as one of the `Outcome` types, and `handle_reply` has one branch for each.
+
+A branch changes the peer's state through `Membership`, and the records in the table through `RecordMerger`.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gossip.core import events as ev
+from gossip.core.bounded_dict import put_bounded
+from gossip.core.dissemination.anti_entropy import AntiEntropy
+from gossip.core.dissemination.broadcast import Broadcaster
+from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.requests import OpenRequest, RequestScheduler
+from gossip.core.dissemination.streams import StreamOverlay
+from gossip.core.effects import Instant, Output, ResolveJoinNames
+from gossip.core.events import RequestPurpose
+from gossip.core.legacy import build_entry_rules
+from gossip.core.membership.address_reuse import ADDRESS_REUSED, has_unexplained_key, lists_only_strangers
+from gossip.core.membership.failure_novelty import FailureNovelty
+from gossip.core.membership.hearsay import HearsayVerifier
+from gossip.core.membership.lifecycle import Details, Membership
+from gossip.core.membership.local_node import LocalNode
+from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
+from gossip.core.membership.tombstones import LEFT
+from gossip.core.merge import Merged, RecordMerger
+from gossip.core.settings import LiveSettings
+from gossip.core.states import TOMBSTONES, Evidence, MemberState
+from gossip.core.views.convergence import ConvergenceTracker
+from gossip.core.wire.address import Address
+from gossip.core.wire.entry import Entry
+from gossip.core.wire.legacy_table import DecodedReply, decode_reply, parse_entry
+from gossip.core.wire.messages import SAME, describe_cluster_mismatch, parse_cluster_name
+from gossip.core.wire.record import (
+    RECORD_PREFIX,
+    Record,
+    describe_malformed_record,
+    find_first_record,
+    parse_record,
+)
+from gossip.core.wire.reply import TRUNCATING_ENDS, RawReply, ReplyEnd, RequestFailure
+
+_MISMATCH_REPORT_INTERVAL_S = 60.0
+_MAX_REJECTED_RECORDS = 1024
+_MESSAGES_PER_ENTRY = 2  # multiplies `pull.max_new_lines`: a new node learns all members from their records
+_MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a round
+_ACCEPTANCE_EVENTS = (
+    ev.MemberAdded,
+    ev.MemberRejoined,
+    ev.StateChanged,
+    ev.EntryRefreshed,
+    ev.MemberDescribed,
+)
+
+
+class Answered(Struct, frozen=True):
+    """The peer is or becomes a member. `entry` is None for a reply such as `#same`, which omits it."""
+
+    entry: Entry | None
+    record: Record | None
+
+
+class Declined(Struct, frozen=True):
+    """The peer described itself, but is leaving or may not be admitted."""
+
+    reason: str
+    entry: Entry
+    record: Record | None
+
+
+class Rejected(Struct, frozen=True):
+    """The reply is not a valid description of the peer, or is from another node. It counts as a failure."""
+
+    reason: str
+    detail: str | None = None
+
+
+class OtherCluster(Struct, frozen=True):
+    """The reply names another cluster, or none although this node has one. It counts as a failure."""
+
+    name: str
+
+
+class NeedsTable(Struct, frozen=True):
+    """The peer has a new key, and only its whole table shows whether its address was reused."""
+
+
+class Obsolete(Struct, frozen=True):
+    """The peer got a tombstone while the request was open."""
+
+
+Outcome = Answered | Declined | Rejected | OtherCluster | NeedsTable | Obsolete
+
+
+class _Reply(Struct, frozen=True):
+    """A reply to `request`, the time at which it arrived, and what has been merged from it."""
+
+    peer: Address
+    request: OpenRequest
+    raw: RawReply
+    decoded: DecodedReply
+    now: Instant
+    merged: Merged = field(default_factory=Merged)
+
+
+class ReplyHandler:
+    """Take each open request from its reply or failure to its end. The caller then runs `Node._finish`."""
+
+    def __init__(
+        self,
+        *,
+        settings: LiveSettings,
+        rng: Random,
+        local: LocalNode,
+        membership: Membership,
+        merger: RecordMerger,
+        hearsay: HearsayVerifier,
+        requests: RequestScheduler,
+        streams: StreamOverlay,
+        broadcaster: Broadcaster,
+        anti_entropy: AntiEntropy,
+        join_schedule: JoinSchedule,
+        convergence: ConvergenceTracker,
+    ) -> None:
+        self._settings = settings
+        self._rng = rng
+        self._local = local
+        self._membership = membership
+        self._table = membership.table
+        self._merger = merger
+        self._hearsay = hearsay
+        self._requests = requests
+        self._streams = streams
+        self._broadcaster = broadcaster
+        self._anti_entropy = anti_entropy
+        self._join_schedule = join_schedule
+        self._convergence = convergence
+        # These three only keep the log from repeating itself.
+        self._failures = FailureNovelty(membership)
+        self._mismatch_muted_until: dict[Address, float] = {}
+        self._rejected_records: dict[Address, None] = {}
+
+    def handle_reply(self, peer: Address, raw: RawReply, now: Instant) -> Output:
+        """Handle the reply to the open request to `peer`."""
+        reply = _Reply(peer, self._requests.require(peer), raw, self._decode(peer, raw, now), now)
+        out = Output()
+        self._failures.handle_reply(peer)
+        match self._classify(reply):
+            case Answered(entry, record):
+                self._accept(reply, entry, record, out)
+            case Declined(reason, entry, record):
+                self._decline(reply, reason, entry, record, out)
+            case Rejected(reason, detail):
+                self._reject(reply, reason, detail, out)
+            case OtherCluster(name):
+                self._refuse_cluster(reply, name, out)
+            case NeedsTable():
+                self._fetch_table(reply, out)
+            case Obsolete():
+                self._close_reply(reply, out, answered=True)
+        self._settle_streams(peer, now)
+        return out
+
+    def handle_failure(self, peer: Address, failure: RequestFailure, now: Instant) -> Output:
+        """Count a failed request against the peer, unless it was shed, failed locally or is obsolete."""
+        request = self._requests.require(peer)
+        detector = self._membership.detector
+        took_s = now.mono - request.began
+        self._requests.observe_failure(peer, failure, now)
+        novelty = self._failures.classify(peer, request.purpose, failure.reason)
+        # A timeout that fires late means that this process stalled, not the peer. A shed involves no timer.
+        is_local = failure.is_local or (
+            failure.reason == "timeout"
+            and not failure.is_shed
+            and detector.observe_timer_lag(took_s - request.timeout_s, now.mono)
+        )
+        counts = not is_local and request.repeat_at is None and not self._is_obsolete(peer, request)
+        out = Output(events=self._count_failure(peer, request, failure, now) if counts else [])
+        finished = ev.PullFailed(
+            peer=peer,
+            purpose=request.purpose,
+            duration_ms=round(1000 * took_s, 3),
+            bytes=failure.received,
+            reason=failure.reason,
+            failures=detector.failed_probes(peer),
+            detail=failure.detail,
+            novelty=novelty,
+        )
+        self._close(finished, out, now, answered=False if counts else None)
+        self._settle_streams(peer, now)
+        return out
+
+    def expire(self, now: Instant) -> None:
+        """Forget which failures were logged for former members, and old mismatch reports."""
+        self._failures.expire()
+        self._mismatch_muted_until = {
+            peer: until for peer, until in self._mismatch_muted_until.items() if until > now.mono
+        }
+
+    # Who has replied. Nothing here changes the membership.
+
+    def _decode(self, peer: Address, raw: RawReply, now: Instant) -> DecodedReply:
+        """Decode a reply within the `pull.*` limits, keeping a random sample of excess messages."""
+        limits = self._settings.current.pull
+        rules = build_entry_rules(self._settings.current, peer, now)
+        decoded = decode_reply(raw, self._table.lines, rules, limits.max_lines, limits.max_new_lines, peer)
+        # The cluster header and the peer's own record come first.
+        first = decoded.messages[:2]
+        rest = decoded.messages[2:]
+        limit = _MESSAGES_PER_ENTRY * limits.max_new_lines
+        if len(rest) > limit:
+            # Sample at random: the first ones may all be unreachable from here. The rest arrive in later
+            # pulls.
+            decoded.messages = first + self._rng.sample(rest, limit)
+            decoded.skipped_messages = len(rest) - limit
+        return decoded
+
+    def _classify(self, reply: _Reply) -> Outcome:
+        """Decide who has replied, and whether that node may be a member."""
+        peer = reply.peer
+        decoded = reply.decoded
+        if self._is_obsolete(peer, reply.request):
+            return Obsolete()
+        cluster = parse_cluster_name(reply.raw.data)
+        if reply.raw.data and cluster != self._settings.current.node.cluster:
+            return OtherCluster(cluster)
+        record_line = find_first_record(reply.raw.data)
+        if self._is_from_another_node(reply, record_line):
+            return Rejected("no_own_entry")
+
+        member = self._table.get(peer)
+        record = self._read_own_record(reply, record_line)
+        entry = record.entry if record else decoded.newest_entry(peer, member.entry if member else None)
+        if member is None and (entry is None or decoded.mostly_rejected):
+            reason = "no_own_entry" if entry is None else "rejected_lines"
+            return Rejected(reason, self._explain_rejection(reply, has_entry=entry is not None))
+        if entry is None:
+            # Garbage earns a member a strike, but proves that it is alive.
+            is_alive = decoded.mostly_rejected or _names_itself(peer, decoded)
+            return Answered(None, None) if is_alive else Rejected("no_own_entry")
+        if record is None and member is not None and member.line in decoded.seen:
+            record = member.record  # a native peer's record line was truncated or dropped
+
+        if self._may_be_reused(reply, record):
+            # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
+            if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
+                return NeedsTable()
+            rules = build_entry_rules(self._settings.current, peer, reply.now)
+            if lists_only_strangers(self._membership, peer, decoded.seen, rules):
+                return Rejected(ADDRESS_REUSED)
+        if record is not None and record.is_leaving:
+            return Declined(LEFT, entry, record)
+        problem = self._membership.admission_problem(peer) if member is None else None
+        return Answered(entry, record) if problem is None else Declined(problem, entry, record)
+
+    def _is_obsolete(self, peer: Address, request: OpenRequest) -> bool:
+        """Return whether the peer got a tombstone during the request.
+
+        Retries, joins and `connect` still count, unless the peer is blocked.
+        """
+        state = self._membership.state_of(peer)
+        expects_tombstone = request.purpose.is_operator_requested or request.purpose is RequestPurpose.RETRY
+        return state is MemberState.BLOCKED or (state in TOMBSTONES and not expects_tombstone)
+
+    def _is_from_another_node(self, reply: _Reply, record_line: bytes | None) -> bool:
+        """Return whether another node sent the reply, as happens behind a port forwarder or after a failover.
+
+        A native node sends its own record before any other. A table of entries does not show its sender, but
+        if it has a native peer's last or an older entry anywhere but at the top, that entry is only relayed.
+        """
+        if record_line is not None:
+            return not record_line.startswith(_record_prefix(reply.peer))
+        known = self._membership.last_record_of(reply.peer)
+        if known is None:
+            return False
+        entry = reply.decoded.newest_entry(reply.peer, known.entry)
+        if entry is None or entry.supersedes(known.entry):
+            return False
+        return not reply.raw.data.removeprefix(self._table.header).startswith(entry.line)
+
+    def _read_own_record(self, reply: _Reply, line: bytes | None) -> Record | None:
+        """Return the peer's own record `line`, if valid and not from the future. Report an invalid one."""
+        if line is None:
+            return None
+        known = self._table.record_of(reply.peer)
+        if known is not None and known.line == line:
+            return known
+        record = parse_record(line)
+        if record is not None and self._merger.is_from_future(record, reply.now):
+            return None
+        if record is not None and self._local.verify(record.line, record.key):
+            self._rejected_records.pop(reply.peer, None)
+            return record
+        problem = describe_malformed_record(line) if record is None else "the signature is invalid"
+        if put_bounded(self._rejected_records, reply.peer, None, _MAX_REJECTED_RECORDS):
+            reply.merged.events.append(ev.RecordRejected(reply.peer, problem))
+        return None
+
+    def _may_be_reused(self, reply: _Reply, record: Record | None) -> bool:
+        """Return whether the peer has an unexplained key, at an address that the operator has not named."""
+        settings = self._settings.current
+        if reply.request.purpose.is_operator_requested or str(reply.peer) in settings.node.join:
+            return False
+        # With hearsay, anybody may have replaced a live member's key, so a different one means nothing.
+        if settings.gossip.trust == "hearsay" and reply.peer in self._table:
+            return False
+        return has_unexplained_key(self._membership, reply.peer, record, reply.request.probes)
+
+    def _explain_rejection(self, reply: _Reply, *, has_entry: bool) -> str | None:
+        """Return why a candidate's own record or entry was rejected, for the operator, or None."""
+        for record in map(parse_record, reply.decoded.messages):
+            if record and record.address == reply.peer and self._merger.is_from_future(record, reply.now):
+                return "its clock is ahead of this node's"
+        prefix = f"{reply.peer},".encode("ascii")
+        refused = [line for line in reply.decoded.seen if line.startswith(prefix)]
+        if refused and not has_entry:
+            rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
+            return f"its own entry was rejected: {parse_entry(refused[0], rules)}"
+        return None
+
+    # One method per outcome: change the membership, close the request, and follow up.
+
+    def _accept(self, reply: _Reply, entry: Entry | None, record: Record | None, out: Output) -> None:
+        """Admit or update the peer, and merge what it relays."""
+        peer = reply.peer
+        now = reply.now
+        was_healing = self._membership.is_partition_healing(now.mono)
+        member = self._table.get(peer)
+        if member is not None:
+            reply.merged.events += self._membership.handle_probe_success(member, now)
+        if entry is not None:
+            self._store_own_description(reply, entry, record, out)
+            self._check_claims(reply, entry, record)
+        self._merge_relayed_lines(reply, is_from_member=peer in self._table)
+        self._observe_convergence(reply)
+
+        member = self._table.get(peer)  # a strike may have banned it
+        key = member.record.key if member is not None and member.record is not None else None
+        if member is not None:
+            member.last_rtt_s = now.mono - reply.request.began
+        if key is not None:  # a legacy peer's RTT includes waiting for the end of its table
+            self._membership.detector.timeouts.observe_rtt(peer, reply.request.began, now.mono)
+            self._streams.authenticate(peer, key)
+        self._close_reply(reply, out, answered=True)
+
+        is_first_contact = reply.request.purpose.is_operator_requested and not reply.request.payload
+        if key is not None and is_first_contact and not self._streams.awaits_first_outbound:
+            # The peer is native, so pull the signed records that its table of entries lacks.
+            pull = self._anti_entropy.build_pull(now)
+            out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
+        if peer in self._streams.awaiting_probe and peer in self._table.native_peers:
+            self._streams.awaiting_probe.remove(peer)
+            self._broadcaster.dial(peer, out, now)
+        # A peer that has restarted may know no members. The few nodes that find it by themselves dial it.
+        if key is not None and not was_healing and _has_found_restart(reply):
+            self._dial_unless_connected(peer, out, now)
+
+    def _decline(self, reply: _Reply, reason: str, entry: Entry, record: Record | None, out: Output) -> None:
+        """Remove a member that is leaving. For any other node, count a failure."""
+        merged = reply.merged
+        member = self._table.get(reply.peer)
+        if member is not None and record is not None:
+            merged.events += self._membership.handle_probe_success(member, reply.now)
+            merged.events += self._membership.handle_leave_record(record, reply.now)
+            merged.records.append(record)
+        else:
+            merged.events += self._membership.handle_probe_failure(reply.peer, reason, reply.now)
+        self._check_claims(reply, entry, record)
+        self._merge_relayed_lines(reply, is_from_member=False)
+        self._observe_convergence(reply)
+        self._close_reply(reply, out, answered=False, against=reason)
+
+    def _reject(self, reply: _Reply, reason: str, detail: str | None, out: Output) -> None:
+        """Count a failure. A member is first judged by the lines of the reply, which may get it banned."""
+        membership = self._membership
+        peer = reply.peer
+        request = reply.request
+        merged = reply.merged
+        is_newly_reused = reason == ADDRESS_REUSED and peer not in membership.reused_addresses
+        if is_newly_reused:
+            membership.reused_addresses.add(peer)
+            merged.events.append(ev.AddressReused(peer))
+        if peer not in self._table:
+            merged.events += membership.handle_probe_failure(peer, reason, reply.now, request.probes)
+        self._merge_relayed_lines(reply, is_from_member=False)
+        if peer in self._table:
+            merged.events += membership.handle_probe_failure(peer, reason, reply.now, began=request.began)
+        self._observe_convergence(reply)
+        self._close_reply(reply, out, answered=False, against=reason, detail=detail)
+        if is_newly_reused and self._settings.current.node.join:  # a name in `node.join` may lead there
+            out.effects.append(ResolveJoinNames())
+
+    def _refuse_cluster(self, reply: _Reply, theirs: str, out: Output) -> None:
+        """Count a failure, and report the mismatch once a minute per peer, or once for a tombstone."""
+        peer = reply.peer
+        request = reply.request
+        now = reply.now
+        settings = self._settings.current
+        reason = "cluster_mismatch"
+        # Stop reporting at the limit, which only invented addresses would reach.
+        is_full = len(self._mismatch_muted_until) >= settings.gossip.max_members
+        tombstone = None if request.purpose is RequestPurpose.USER else self._membership.tombstones.get(peer)
+        is_routine = tombstone is not None and tombstone.last_failure == reason
+        is_news = peer not in self._mismatch_muted_until and not is_full and not is_routine
+        if is_news:
+            self._mismatch_muted_until[peer] = now.mono + _MISMATCH_REPORT_INTERVAL_S
+            reply.merged.events.append(ev.ClusterMismatch(peer, theirs, settings.node.cluster))
+        reply.merged.events += self._membership.handle_probe_failure(
+            peer, reason, now, request.probes, request.began
+        )
+        detail = f"it {describe_cluster_mismatch(theirs, settings.node.cluster)}"
+        self._close_reply(reply, out, answered=False, against=reason, detail=detail)
+        if is_news and request.purpose.is_operator_requested and _record_prefix(peer) in reply.raw.data:
+            # The peer will refuse the stream, but then probes this node and can report the mismatch too.
+            self._streams.cancel_awaited_dial(peer, now.mono)
+            self._dial_unless_connected(peer, out, now)
+
+    def _fetch_table(self, reply: _Reply, out: Output) -> None:
+        """Request the peer's whole table. That request settles the probes of this one."""
+        peer = reply.peer
+        for probe in reply.request.probes:
+            self._membership.queue_probe(probe)
+        self._close_reply(reply, out, answered=None)
+        purpose = RequestPurpose.RETRY if self._membership.has_tombstone(peer) else RequestPurpose.PROBE
+        out.effects.append(replace(self._requests.open(peer, purpose, reply.now), needs_table=True))
+
+    def _count_failure(
+        self, peer: Address, request: OpenRequest, failure: RequestFailure, now: Instant
+    ) -> list[ev.Event]:
+        """Apply a failed request to the peer's state.
+
+        A failed `connect` creates a tombstone at once, except for a member that shed the request. A failed
+        request to a seed counts only against a member.
+        """
+        membership = self._membership
+        is_new = peer not in membership.tombstones and membership.allows(peer)
+        is_busy_member = failure.is_shed and peer in self._table
+        if request.purpose is RequestPurpose.USER and is_new and not is_busy_member:
+            return membership.change_state(peer, Evidence.JOIN_FAILURE, now, Details(reason=failure.reason))
+        if request.purpose is RequestPurpose.JOIN and peer not in self._table:
+            return []
+        return membership.handle_probe_failure(
+            peer, failure.reason, now, request.probes, request.began, is_shed=failure.is_shed
+        )
+
+    # Steps that the outcomes share.
+
+    def _store_own_description(self, reply: _Reply, entry: Entry, record: Record | None, out: Output) -> None:
+        """Admit the peer with its own entry and record, or update them, and pass a new record on."""
+        peer = reply.peer
+        has_new_key = record is not None and not self._membership.is_trusted_key(peer, record.key)
+        member = self._table.get(peer)
+        if member is None:
+            sources = (probe.learned_from for probe in reply.request.probes)
+            source = next(filter(None, sources), str(reply.request.purpose))
+            details = Details(source=source, entry=entry, record=record)
+            reply.merged.events += self._membership.change_state(peer, Evidence.REPLY, reply.now, details)
+            self._hearsay.handle_admission(peer, reply.now)
+        elif (events := self._merger.merge_first_hand(member, entry, record, reply.now)) is not None:
+            reply.merged.events += events
+        else:
+            return
+        if record is not None and has_new_key:
+            self._broadcaster.introduce(record, out, reply.now)
+        elif record is not None:
+            reply.merged.records.append(record)
+
+    def _check_claims(self, reply: _Reply, entry: Entry, record: Record | None) -> None:
+        """Settle the reports about a peer that has described itself, and any doubt about its address."""
+        self._membership.reused_addresses.discard(reply.peer)
+        reply.merged.events += self._hearsay.check_claims(reply.request.probes, entry, record, reply.now)
+
+    def _merge_relayed_lines(self, reply: _Reply, *, is_from_member: bool) -> None:
+        """Merge what a member, a seed or the target of `connect` relays. Strike a member for garbage."""
+        peer = reply.peer
+        if is_from_member or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
+            self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
+        if reply.decoded.mostly_rejected:
+            reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
+
+    def _observe_convergence(self, reply: _Reply) -> None:
+        """Track any state change that the reply brought, and whether the peer has the latest one."""
+        self._convergence.observe_events(reply.merged.events, reply.now)
+        self._convergence.observe_reply(
+            reply.peer,
+            reply.decoded.seen,
+            reply.now,
+            is_full_table=not reply.request.payload and reply.raw.end not in TRUNCATING_ENDS,
+            is_same=SAME in reply.decoded.messages,
+        )
+
+    def _close_reply(
+        self,
+        reply: _Reply,
+        out: Output,
+        *,
+        answered: bool | None,
+        against: str | None = None,
+        detail: str | None = None,
+    ) -> None:
+        """Close the request, and broadcast what it yielded. `against` is why the peer did not qualify."""
+        data = reply.raw.data
+        decoded = reply.decoded
+        merged = reply.merged
+        is_truncated = reply.raw.end is ReplyEnd.MAX_BYTES or decoded.skipped_messages > 0
+        if is_truncated and reply.peer in self._table.native_peers:
+            self._anti_entropy.observe_truncation(reply.peer)
+        message_count = data.count(b"\n#") + data.startswith(b"#")
+        finished = ev.PullFinished(
+            peer=reply.peer,
+            purpose=reply.request.purpose,
+            duration_ms=round(1000 * (reply.now.mono - reply.request.began), 3),
+            bytes=len(data),
+            lines=decoded.lines,
+            taken=sum(isinstance(event, _ACCEPTANCE_EVENTS) for event in merged.events),
+            rejected=decoded.rejected,
+            end=reply.raw.end,
+            sample=decoded.sample,
+            entries=max(0, decoded.lines - sum(decoded.rejected.values()) - message_count),
+            against=against,
+            detail=detail,
+        )
+        out.events += merged.events
+        self._close(finished, out, reply.now, answered=answered)
+        self._broadcaster.forward(merged.records, merged.messages, out, reply.now)
+
+    def _close(
+        self, finished: ev.PullFinished | ev.PullFailed, out: Output, now: Instant, *, answered: bool | None
+    ) -> None:
+        """Close a request and report its end, before its other events. `answered` is None if inconclusive."""
+        self._requests.close(finished.peer, now, answered=answered)
+        out.finished = finished
+        out.events = [finished, *out.events, *self._join_schedule.handle_pull_result(finished, now.mono)]
+
+    def _dial_unless_connected(self, peer: Address, out: Output, now: Instant) -> None:
+        if not self._streams.has_peer(peer):
+            self._broadcaster.dial(peer, out, now)
+
+    def _settle_streams(self, peer: Address, now: Instant) -> None:
+        """After any request: give up a dial that it did not justify, and verify the client of a stream."""
+        if peer not in self._requests:
+            self._streams.cancel_awaited_dial(peer, now.mono)
+        # Keep probing an unverified node while its stream is open: its port may become reachable soon.
+        since = self._streams.inbound_since(peer)
+        if since is not None and self._membership.lookup(peer) is None:
+            wait_s = min(self._settings.current.gossip.interval_s, max(_MIN_REPROBE_S, now.mono - since))
+            self._membership.queue_probe(PendingProbe(peer, None, ProbeReason.INBOUND, now.mono + wait_s))
+
+
+def _record_prefix(peer: Address) -> bytes:
+    """Return how the peer's own record line begins."""
+    return b"%s%s " % (RECORD_PREFIX, str(peer).encode("ascii"))
+
+
+def _names_itself(peer: Address, decoded: DecodedReply) -> bool:
+    """Return whether a reply is `#same` or has a line about the peer, even a rejected one.
+
+    This distinguishes a peer with a wrong clock from another program, such as a proxy, at its address.
+    """
+    prefixes = (f"{peer},".encode("ascii"), _record_prefix(peer))
+    return SAME in decoded.messages or any(line.startswith(prefixes) for line in decoded.seen)
+
+
+def _has_found_restart(reply: _Reply) -> bool:
+    """Return whether the peer is back or has a new key, and no other peer reported that first."""
+    is_back = any(isinstance(each, ev.MemberRejoined | ev.KeyChanged) for each in reply.merged.events)
+    return is_back and all(probe.source is None for probe in reply.request.probes)

@@ -1,0 +1,135 @@
+"""The member state machine: every state that an address can have at this node, and every transition.
+
+    candidates                members                    tombstones
+
+    CANDIDATE  --- reply -->  ALIVE        -- removal -->  DEAD, REPLACED, FAILED,
+    REJECTED                  SUSPECT      <-- return ---  LEFT, BANNED, BLOCKED
+                              UNREACHABLE
+
+ALIVE, SUSPECT, DEAD and LEFT are SWIM's states. The others exist because a node takes no peer's word about a
+third node. An address that peers report is only a candidate until it replies, and a peer's suspicion is no
+evidence at all: it merely schedules a probe. So each node has its own view, and states are never gossiped.
+
+`TRANSITIONS` is the whole machine, and evidence for which it has no row changes nothing. Only
+`Membership.change_state` (`membership/lifecycle.py`) applies a row. A node that restarts from its snapshot
+begins with its members ALIVE, and its tombstones as they were.
+
+Flapping and health are not states; they describe a member in any state. Nor is the digit that users call a
+node's "state", which is `entry.state`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Set
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+from gossip.core import events as ev
+
+
+class MemberState(StrEnum):
+    """What this node knows about an address."""
+
+    UNKNOWN = auto()  # nothing is stored
+
+    CANDIDATE = auto()  # it may be a node, and a probe will tell
+    REJECTED = auto()  # that probe failed, so reports of it are ignored for a while
+
+    ALIVE = auto()
+    SUSPECT = auto()  # its last probe failed, and it has not acked since
+    UNREACHABLE = auto()  # it acks through other members, but this node's own probes fail
+
+    DEAD = auto()
+    REPLACED = auto()  # dead, and a younger member has its name; users see "left"
+    FAILED = auto()  # it never was a member, and the operator's `join` failed; users see "dead"
+    LEFT = auto()
+    BANNED = auto()  # users see "misbehaving"
+    BLOCKED = auto()  # by the operator; the only tombstone that is never retried and never expires
+
+
+class Evidence(StrEnum):
+    """What can change the state of an address."""
+
+    REPORT = auto()  # a peer lists the address, or an unknown node dials this one
+    REPLY = auto()  # it answers a request with its own record or entry, and there is room for it
+    HELLO = auto()  # it dials this node, and signs the hello with its trusted key
+    ACK = auto()  # it signs a fresh nonce with its trusted key; any peer may relay the ack
+    REPEATED_ACK = auto()  # for the second time in a row, a direct probe fails and an ack follows
+    PROBE_FAILURE = auto()  # a request fails, or the reply does not qualify it as a member
+    SUSPICION_TIMEOUT = auto()  # probes have failed for long enough (`detection/failure_detector.py`)
+    JOIN_FAILURE = auto()  # the request of the operator's `join` command fails
+    LEAVE_RECORD = auto()  # signed with its trusted key
+    STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
+    NAME_TAKEN = auto()  # a member with its name started after its death
+    BLOCK = auto()  # this and the next two are commands of the operator
+    UNBLOCK = auto()
+    RETIRE = auto()
+    NOT_ALLOWED = auto()  # `gossip.allow` no longer includes it
+    EXPIRY = auto()  # nothing has happened for long enough, or newer addresses need the room
+
+
+UNKNOWN = MemberState.UNKNOWN
+CANDIDATE = MemberState.CANDIDATE
+REJECTED = MemberState.REJECTED
+ALIVE = MemberState.ALIVE
+SUSPECT = MemberState.SUSPECT
+UNREACHABLE = MemberState.UNREACHABLE
+DEAD = MemberState.DEAD
+REPLACED = MemberState.REPLACED
+FAILED = MemberState.FAILED
+LEFT = MemberState.LEFT
+BANNED = MemberState.BANNED
+BLOCKED = MemberState.BLOCKED
+
+CANDIDATES = frozenset({CANDIDATE, REJECTED})
+MEMBERS = frozenset({ALIVE, SUSPECT, UNREACHABLE})
+TOMBSTONES = frozenset({DEAD, REPLACED, FAILED, LEFT, BANNED, BLOCKED})
+_UNLISTED = CANDIDATES | {UNKNOWN}
+_RETRIED = TOMBSTONES - {BLOCKED}
+
+
+class Transition(NamedTuple):
+    """In any state of `before`, `evidence` leads to the state `after`, and emits `event`."""
+
+    before: Set[MemberState]
+    evidence: Evidence
+    after: MemberState
+    event: Callable[..., ev.Event] | None
+
+
+TRANSITIONS = (
+    # Discovery and admission.
+    Transition({UNKNOWN, CANDIDATE}, Evidence.REPORT, CANDIDATE, ev.CandidateDiscovered),
+    Transition({REJECTED}, Evidence.REPORT, REJECTED, ev.CandidateDiscovered),
+    Transition({UNKNOWN, CANDIDATE}, Evidence.PROBE_FAILURE, REJECTED, ev.CandidateRefused),
+    Transition(CANDIDATES, Evidence.EXPIRY, UNKNOWN, None),
+    Transition(_UNLISTED, Evidence.REPLY, ALIVE, ev.MemberAdded),
+    Transition(_UNLISTED, Evidence.JOIN_FAILURE, FAILED, ev.MemberBlacklisted),
+    # Failure detection.
+    Transition({ALIVE, SUSPECT}, Evidence.PROBE_FAILURE, SUSPECT, ev.MemberSuspected),
+    Transition({SUSPECT, UNREACHABLE}, Evidence.REPLY, ALIVE, ev.SuspicionCleared),
+    Transition({SUSPECT}, Evidence.ACK, ALIVE, ev.SuspicionCleared),
+    Transition({ALIVE, SUSPECT}, Evidence.REPEATED_ACK, UNREACHABLE, ev.MemberUnreachable),
+    # Removal.
+    Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted),
+    Transition(MEMBERS, Evidence.JOIN_FAILURE, DEAD, ev.MemberBlacklisted),
+    Transition(MEMBERS | {DEAD, REPLACED}, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted),
+    Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
+    # Tombstones.
+    Transition(_RETRIED, Evidence.REPLY, ALIVE, ev.MemberRejoined),
+    Transition({DEAD, REPLACED}, Evidence.HELLO, ALIVE, ev.MemberRejoined),
+    Transition({DEAD, REPLACED}, Evidence.ACK, ALIVE, ev.MemberRejoined),
+    Transition({DEAD}, Evidence.NAME_TAKEN, REPLACED, None),
+    Transition(_RETRIED, Evidence.EXPIRY, UNKNOWN, ev.MemberForgotten),
+    # The operator.
+    Transition(_UNLISTED | MEMBERS | _RETRIED, Evidence.BLOCK, BLOCKED, ev.MemberBlocked),
+    Transition(TOMBSTONES, Evidence.UNBLOCK, CANDIDATE, ev.MemberUnblocked),
+    Transition(TOMBSTONES, Evidence.RETIRE, UNKNOWN, ev.MemberUnblocked),
+    Transition(MEMBERS | _RETRIED, Evidence.NOT_ALLOWED, UNKNOWN, ev.MemberExcluded),
+)
+_BY_CAUSE = {(state, each.evidence): each for each in TRANSITIONS for state in each.before}
+
+
+def find_transition(state: MemberState, evidence: Evidence) -> Transition | None:
+    """Return the transition that `evidence` causes in `state`, or None if it changes nothing."""
+    return _BY_CAUSE.get((state, evidence))
