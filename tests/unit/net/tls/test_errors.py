@@ -13,6 +13,7 @@ import pytest
 
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.reply import RequestFailure
+from gossip.net.tls import certificate_hosts
 from gossip.net.tls.certificates import verification_error
 from gossip.net.tls.identity import load_identity
 from tests.support.peers import ON_LOOPBACK, Behaviour, FakePeer, discard_until_closed, reset, until
@@ -70,8 +71,9 @@ def test_a_peer_whose_certificate_is_not_valid_is_not_pulled_from(
 
 
 def test_a_peer_whose_certificate_is_for_another_ip_is_not_pulled_from(
-    ours: TlsSettings, tmp_path: Path
+    ours: TlsSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(certificate_hosts, "resolve", lambda name: [])
     theirs = write_tls_files(tmp_path / "n2", "10.0.0.2", "nowhere.invalid")
     with FakePeer(by_tls(theirs, serves)) as peer:
         result = TlsParty(ours).pull(peer.address)
