@@ -1,0 +1,110 @@
+"""The exact evidence that makes a member dead: which probes failed, how, and for how long."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossip.core import events as ev
+from gossip.core.wire.messages import SUSPECT, encode_suspect, parse_nonces
+from gossip.core.wire.reply import RequestFailure
+from tests.support.core.harness import (
+    REFUSED,
+    TIMED_OUT,
+    A,
+    B,
+    NodeHarness,
+    events_of_type,
+    nth_address,
+    requested_peers,
+    sent_lines,
+)
+
+RESET = RequestFailure("reset")
+STEP_S = 1 / 16  # exact in binary, so that a probe can fail at the very end of a timeout
+
+
+class Suspect:
+    """A node whose stream to its member A has just ended. The first probe is in flight."""
+
+    def __init__(self):
+        self.world = NodeHarness(streams={"dialled": 0})
+        self.world.admit(A, B)
+        self.relay = self.world.open_outbound(B)
+        self.began = self.world.mono
+        self.world.node.handle_stream_end(self.world.open_inbound(A)[0], self.world.now)
+        self.is_probing = True
+        self.nonces = ()
+
+    def fail_at(self, after_s, failure):
+        """Fail a probe that ends `after_s` after the suspicion began. Return A's status."""
+        world = self.world
+        if not self.is_probing:
+            assert requested_peers(world.wake_after(self.began + after_s - world.mono).effects) == [A]
+        world.mono = self.began + after_s
+        for line in sent_lines(world.fail(A, failure)).get(self.relay, []):
+            self.nonces = parse_nonces(line) if line.startswith(SUSPECT) else self.nonces
+        self.is_probing = False
+        return (world.node.views.member(A, world.now) or world.node.views.tombstone(A, world.now)).status
+
+    def ack(self):
+        return self.world.receive(self.relay, self.world.ack(A, nonces=self.nonces))
+
+
+@pytest.mark.parametrize(
+    ("failures", "dead_after_s"),
+    [
+        ([(0, TIMED_OUT), (1, TIMED_OUT)], 5),
+        ([(0, RESET), (1, RESET)], 10),
+        ([(0, TIMED_OUT), (1, RESET), (3, TIMED_OUT)], 8),
+        ([(0, TIMED_OUT), (1, RESET), (7, TIMED_OUT)], 10),
+    ],
+    ids=["silence", "resets", "a reset restarts the silence", "but not beyond twice the timeout"],
+)
+@pytest.mark.parametrize(("early_s", "status"), [(STEP_S, "suspect"), (0, "dead")])
+def test_a_member_is_dead_exactly_when_its_suspicion_times_out(failures, dead_after_s, early_s, status):
+    suspect = Suspect()
+    assert {suspect.fail_at(*failure) for failure in failures} == {"suspect"}
+    assert suspect.fail_at(dead_after_s - early_s, failures[-1][1]) == status
+
+
+def test_a_stopped_process_is_dead_after_two_refusals_in_a_row():
+    suspect = Suspect()
+    assert [suspect.fail_at(after_s, REFUSED) for after_s in (0, 2.5)] == ["suspect", "dead"]
+
+
+def test_another_failure_between_two_refusals_restarts_their_count():
+    suspect = Suspect()
+    statuses = [suspect.fail_at(*each) for each in ((0, REFUSED), (2.5, RESET), (4, REFUSED), (6.5, REFUSED))]
+    assert statuses == ["suspect", "suspect", "suspect", "dead"]
+
+
+def test_one_failed_probe_is_never_a_death_however_long_it_took():
+    suspect = Suspect()
+    assert suspect.fail_at(30, RESET) == "suspect"
+    assert suspect.fail_at(31, RESET) == "dead"
+
+
+def test_an_ack_restarts_the_timeout_and_the_second_makes_the_member_unreachable():
+    suspect = Suspect()
+    suspect.fail_at(0, TIMED_OUT)
+    assert suspect.ack().events == [ev.SuspicionCleared(A)]
+    assert suspect.fail_at(6, TIMED_OUT) == "suspect"
+    assert suspect.ack().events == [ev.MemberUnreachable(A, B)]
+
+
+@pytest.mark.parametrize(("early_s", "is_dead"), [(STEP_S, False), (0, True)])
+def test_a_member_that_was_unreachable_gets_three_times_the_timeout(early_s, is_dead):
+    suspect = Suspect()
+    for after_s in (0, 3):
+        suspect.fail_at(after_s, TIMED_OUT)
+        suspect.ack()
+    suspect.fail_at(10, TIMED_OUT)
+    assert (suspect.fail_at(25 - early_s, TIMED_OUT) == "dead") is is_dead
+
+
+def test_a_peer_may_raise_eight_unconfirmed_suspicions():
+    world = NodeHarness(streams={"dialled": 0})
+    members = [nth_address(number) for number in range(9)]
+    world.admit(B, *members)
+    out = world.receive(world.open_outbound(B), *map(encode_suspect, members))
+    assert [event.member for event in events_of_type(out, ev.SuspicionReceived)] == members[:8]
