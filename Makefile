@@ -9,6 +9,7 @@
 # make search  search for invariant violations with randomised attacks, until Ctrl-C (ARGS="--seeds 80" takes a minute)
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
 # make fuzz   coverage-guided fuzzing of the parsers (five minutes)
+# make mutate  mutation tests of the code that decides what to trust and who is dead (half an hour; ARGS=gossip/net/tls limits it)
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
 # make bench  relative cost of the listener, core, library, log shipping and an idle node (four minutes; needs a C compiler)
@@ -29,7 +30,7 @@ DEB := .venv-deb
 DEB_PYTHON ?= /usr/bin/python3
 PIP := python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: install run lesson test test-quick test-portable lint types check sim search model fuzz soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
+.PHONY: install run lesson test test-quick test-portable lint types check sim search model fuzz mutate soak bench docs scorecard figures churn race hosts hosts-install outages outside deb clean
 
 install: $(VENV)/.installed-gossipd
 	@echo "gossipd is installed; now run:  . $(BIN)/activate"
@@ -80,6 +81,9 @@ model: $(VENV)/.installed
 
 fuzz: $(VENV)/.installed-fuzz
 	@$(BIN)/python -m tools.fuzz $(ARGS)
+
+mutate: $(VENV)/.installed-mutate
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m tools.mutate $(ARGS)
 
 soak: $(VENV)/.installed
 	@$(BIN)/python -m tools.soak.runner $(ARGS)
@@ -147,6 +151,10 @@ $(VENV)/.installed-fuzz: requirements/fuzz.txt $(VENV)/.installed-dev
 	@$(BIN)/$(PIP) -r requirements/fuzz.txt
 	@touch $@
 
+$(VENV)/.installed-mutate: requirements/mutate.txt $(VENV)/.installed-dev
+	@$(BIN)/$(PIP) -r requirements/mutate.txt
+	@touch $@
+
 # The programs that gossipd is compared with get a separate environment.
 $(RACE)/.installed: requirements/race.txt | $(BIN)/python
 	@echo "installing into $(RACE) ..."
@@ -166,4 +174,4 @@ deb: $(DEB)/.installed
 	@PYTHONPATH=. $(DEB)/bin/python deb/build.py
 
 clean:
-	rm -rf $(VENV) $(RACE) $(DEB) dist .pytest_cache .mypy_cache .ruff_cache .hypothesis .fuzz
+	rm -rf $(VENV) $(RACE) $(DEB) dist .pytest_cache .mypy_cache .ruff_cache .hypothesis .fuzz .mutate
