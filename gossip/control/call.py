@@ -19,7 +19,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from gossip.config.arguments import CommandLineParser
-from gossip.control.client import ControlClient, InvalidRequestError, join_if_plain
+from gossip.control.client import ControlClient, InvalidRequestError, join_if_plain, require_subscription
 from gossip.control.progress import progress_note
 from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
 from gossip.core.text import printable
@@ -192,7 +192,7 @@ def _stream_trace(client: ControlClient, first: Sequence[str], words: Sequence[s
     queue: Queue[Sequence[str]] = Queue(_TRACE_QUEUE_MAX)
     try:
         _print_lines(first)
-        client.request(do="trace", address=words[0], json="--json" in words)
+        require_subscription(client.request(do="trace", address=words[0], json="--json" in words))
         Thread(target=_queue_trace_lines, args=(client, queue), daemon=True).start()
         while lines := queue.get():
             _print_lines(lines)

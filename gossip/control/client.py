@@ -18,7 +18,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
-from gossip.control.sockets import LINE_MAX_BYTES, SocketError
+from gossip.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot, locate_node
 from gossip.core.text import printable
 
 _HELLO_S = 5.0
@@ -33,6 +33,23 @@ LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a curr
 
 class InvalidRequestError(SocketError):
     """The request cannot be encoded, is too long, or was rejected by the node as malformed."""
+
+
+class ClientRefusedError(SocketError):
+    """The node is running, but has reached a limit on its clients. The message names the limit."""
+
+
+def open_client(target: str | None, response_timeout_s: float | None = None) -> ControlClient:
+    """Connect to the node that `target` selects, as in `connect_to_node`. Raise SocketError."""
+    sock, location = locate_node(target)
+    return ControlClient(sock, response_timeout_s, target=location)
+
+
+def require_subscription(outcome: ControlMessage) -> None:
+    """Raise ClientRefusedError unless the response to a `follow` or `trace` request reports success."""
+    if not outcome["ok"]:
+        reason = printable("; ".join(outcome["lines"]), 200)
+        raise ClientRefusedError(f"the node refused the subscription: {reason}")
 
 
 def join_if_plain(words: Sequence[str]) -> str | Sequence[str]:
@@ -87,12 +104,18 @@ class ControlClient:
     """
 
     def __init__(
-        self, sock: socket.socket, response_timeout_s: float | None = None, *, target: str | None = None
+        self,
+        sock: socket.socket,
+        response_timeout_s: float | None = None,
+        *,
+        target: str | None = None,
+        may_use_reserve: bool = True,
     ) -> None:
         """Take ownership of a connected socket and wait up to five seconds for the node's greeting.
 
         Raise SocketError if none arrives or the node refuses the connection. `request` treats the node as
         disconnected after `response_timeout_s` without a message; by default it waits indefinitely.
+        `may_use_reserve` is False for programs, which must leave the reserved slots to the operator.
         """
         self._sock = sock
         self._response_timeout_s = response_timeout_s
@@ -104,14 +127,17 @@ class ControlClient:
         self.disconnected = self.make_event()
         self.skipped = 0  # unrelated messages that `request` dropped
         self.hello: ControlMessage = {}
+        if may_use_reserve:
+            claim_reserved_slot(sock)
         with suppress(TimeoutError):
             self.hello = self.read(_HELLO_S) or {}
         if self.hello.get("is") != "hello":
-            reason = "no response on the control socket: the node is hung, or another program owns it"
-            if problem := self.hello.get("problem"):
-                reason = f"the node refused the connection: {printable(problem, 200)}"
             sock.close()
-            raise SocketError(reason)
+            if problem := self.hello.get("problem"):
+                raise ClientRefusedError(f"the node refused the connection: {printable(problem, 200)}")
+            raise SocketError(
+                "no response on the control socket: the node is hung, or another program owns it"
+            )
         self.address = printable(self.hello["node"], 100)
         self.pid = int(self.hello.get("pid", 0))
         self.directory = str(self.hello.get("folder", ""))

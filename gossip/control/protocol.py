@@ -83,6 +83,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     """The node's greeting, with its address in `node` and its working directory.
 
     It is the first message, and is sent again to followers of notices when the node's name changes.
+    `cluster`, `secrets`, `data_dir` and `launch` let a client recognise the node after a restart.
     """
 
     node: str
@@ -91,6 +92,10 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     directory: str = msgspec.field(default="", name="folder")
     name: str = ""
     keeps_history: bool = True
+    cluster: str = ""
+    secrets: tuple[str, ...] = ()  # their names, which are public
+    data_dir: str = ""
+    launch: str = ""  # a digest of the command line, the working directory and the gossip port
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):

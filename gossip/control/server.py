@@ -2,7 +2,8 @@
 
 A slow client cannot delay the node or another client. Each connection has two greenlets: one runs its
 requests in order, and the other writes to the socket. The queue between them is bounded. Events that do not
-fit are dropped and counted, and a client that does not read its responses is disconnected.
+fit are dropped and counted, and a client that does not read its responses is disconnected. A message for
+many clients is encoded once, and their queues share the bytes. `admission` limits the number of clients.
 
 Root and the node's own user have full access. Other users who can open the socket get `read_only_node`.
 """
@@ -10,9 +11,11 @@ Root and the node's own user have full access. Other users who can open the sock
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 from itertools import count
 from pathlib import Path
 from time import monotonic, time
@@ -43,9 +46,11 @@ from gossip.commands.registry import (
 )
 from gossip.commands.trace import event_subject, format_event_json, format_traced_event, is_published_event
 from gossip.control import protocol
+from gossip.control.admission import Admission, LimitError, Slot
 from gossip.control.credentials import has_write_access
 from gossip.control.protocol import QueryReply, ServerMessage
 from gossip.control.read_only import read_only_message, read_only_node
+from gossip.control.shared_overview import SharedOverview
 from gossip.control.sockets import LINE_MAX_BYTES, has_inode
 from gossip.core.events import Event, SettingChanged
 from gossip.core.settings import LiveSettings
@@ -53,6 +58,7 @@ from gossip.util.slices import enable_time_slicing, in_slices
 
 _QUEUE_MAX = 256  # queued messages per client, of which at most one is a response
 _CHUNK_BYTES = 16_384
+_ACCEPT_BATCH = 8  # connections accepted at a time, each of which takes a descriptor even if it is refused
 _IDLE_S = 300.0  # idle timeout for a client without a subscription
 _INVALID_LINES_MAX = 20  # a client is disconnected after this many
 _QUERY_NAMES_MAX = 256  # query names that one client may register
@@ -64,13 +70,15 @@ _JOIN_POLL_S = 0.1
 
 # The messages that are dropped and counted if a client falls behind.
 _Published = protocol.NoticeMessage | protocol.TraceMessage | protocol.EventMessage
+_Subscription = protocol.FollowRequest | protocol.TraceRequest | protocol.RegisterQueryRequest
+_Encoded = tuple[bytes, ...]  # one message, in parts that other clients may share
 
 
 class ControlServer:
     """Serve a node's control socket, given as a socket that is already listening at `path`.
 
     `on_crash` is called with any greenlet that dies of an unexpected exception. `why_incomplete` returns why
-    the node may not know all members yet, or None.
+    the node may not know all members yet, or None. `on_refusal` is called whenever a limit refuses a client.
     """
 
     def __init__(
@@ -81,6 +89,7 @@ class ControlServer:
         settings: LiveSettings,
         on_crash: Callable[[Greenlet], None],
         why_incomplete: Callable[[], str | None] = lambda: None,
+        on_refusal: Callable[[], None] = lambda: None,
     ) -> None:
         self.path = path
         self._inode = path.lstat().st_ino
@@ -89,12 +98,16 @@ class ControlServer:
         self._settings = settings
         self._on_crash = on_crash
         self._why_incomplete = why_incomplete
+        self._on_refusal = on_refusal
+        self._admission = Admission(settings)
+        self._overview = SharedOverview(node, why_incomplete)
         self._clients: set[_Connection] = set()
         self._is_stopping = False
         self._closed = gevent.event.Event()
         self._server = StreamServer(
             sock, self._serve, spawn=lambda *args: gevent.spawn(*args).link_exception(on_crash)
         )
+        self._server.max_accept = _ACCEPT_BATCH
 
     def start(self) -> None:
         """Start accepting connections, and return at once."""
@@ -104,13 +117,13 @@ class ControlServer:
         """Queue an event for the clients that follow the node or trace its address. Never blocks."""
         followers = [client for client in self._clients if client.follows == "text"]
         line = overview.notice_for_event(self._node, event) if followers else None
-        for client in followers:
-            if line is not None:
-                notice = protocol.NoticeMessage(
-                    line=str(line), kind=line.kind, at=round(time(), 3), about=tuple(line.subjects)
-                )
-                client.publish(notice)
-            if isinstance(event, SettingChanged) and event.setting == "node.name":
+        if line is not None:
+            notice = protocol.NoticeMessage(
+                line=str(line), kind=line.kind, at=round(time(), 3), about=tuple(line.subjects)
+            )
+            _publish_to_all(followers, notice)
+        if isinstance(event, SettingChanged) and event.setting == "node.name":
+            for client in followers:
                 client.try_send(self._hello())
         programs = [client for client in self._clients if client.follows == "json"]
         if programs and is_published_event(event):
@@ -119,8 +132,7 @@ class ControlServer:
             event_message = protocol.EventMessage(
                 raw, overview.member_view_of(self._node, event_subject(event, own))
             )
-            for client in programs:
-                client.publish(event_message)
+            _publish_to_all(programs, event_message)
         for client in list(self._clients):
             trace_line = client.tracer(event, time()) if client.tracer is not None else None
             if trace_line is not None:
@@ -154,26 +166,26 @@ class ControlServer:
         gevent.joinall([gevent.spawn(client.finish) for client in self._clients], timeout=2 * _CLOSE_S)
 
     def _serve(self, sock: socket.socket, _: object) -> None:
-        """Serve one connection until it ends, or refuse it if `control.max_clients` is reached."""
-        client = _Connection(
-            sock, self._node, self._settings, self._on_crash, can_write=has_write_access(sock)
-        )
+        """Serve one connection until it ends, or tell the client which limit refuses it."""
         try:
-            same_access = sum(other.can_write is client.can_write for other in self._clients)
-            limit = self._settings.current.control.max_clients
-            if same_access >= limit:  # counted per access level, so readers cannot lock the node's user out
-                client.send_response(
-                    protocol.ErrorMessage(f"too many clients: control.max_clients is {limit}")
-                )
-                return
-            self._clients.add(client)
-            client.send_response(self._hello())
-            self._run_requests(client)
+            slot = self._admission.admit(sock, can_write=has_write_access(sock))
+        except LimitError as error:
+            self._on_refusal()
+            with suppress(OSError):  # the client has disconnected
+                sock.sendall(protocol.encode_message(protocol.ErrorMessage(str(error))))
+            return
+        client = _Connection(sock, self._node, self._settings, self._on_crash, slot)
+        try:
+            if not self._closed.is_set():  # `close` may have run during the admission
+                self._clients.add(client)
+                client.send_response(self._hello())
+                self._run_requests(client)
         except Full:
             pass  # the client stopped reading
         finally:
             client.finish()
             self._clients.discard(client)
+            self._admission.release(slot)
 
     def _hello(self) -> protocol.Hello:
         """Build the greeting from the node's current name and settings."""
@@ -182,10 +194,19 @@ class ControlServer:
             directory.encode()
         except (OSError, UnicodeEncodeError):
             directory = ""  # deleted, or its name is not valid UTF-8
-        name = overview.local_name(self._node)
-        keeps_history = bool(self._node.config.current.shell.history)
+        settings = self._node.config.current
+        data_dir = settings.node.data_dir
+        launch = (sys.argv[1:], directory, self._address.rpartition(":")[2])
         return protocol.Hello(
-            self._address, pid=os.getpid(), directory=directory, name=name, keeps_history=keeps_history
+            self._address,
+            pid=os.getpid(),
+            directory=directory,
+            name=overview.local_name(self._node),
+            keeps_history=bool(settings.shell.history),
+            cluster=settings.node.cluster,
+            secrets=tuple(self._node.secrets),
+            data_dir=data_dir and os.path.normpath(os.path.join(directory, os.path.expanduser(data_dir))),
+            launch=sha256(ascii(launch).encode()).hexdigest()[:16],
         )
 
     def _run_requests(self, client: _Connection) -> None:
@@ -208,7 +229,11 @@ class ControlServer:
             ):
                 client.run_live(partial(self._run_live, client, request))
                 continue
-            response = self._handle_request(client, request)
+            try:
+                response = self._handle_request(client, request)
+            except LimitError as error:  # disconnect, or a client that ignores this would wait forever
+                self._on_refusal()
+                response = protocol.ResultMessage(request.id, ok=False, lines=(str(error),), stop=True)
             if response is not None:
                 client.send_response(response)
             if isinstance(response, protocol.ResultMessage) and response.stop:
@@ -217,8 +242,15 @@ class ControlServer:
                 return
             gevent.sleep(0)  # so that a burst of requests doesn't block the node
 
-    def _handle_request(self, client: _Connection, request: protocol.ClientMessage) -> ServerMessage | None:
-        """Handle one request and return its response, or None for a `QueryReply`, which gets none."""
+    def _handle_request(
+        self, client: _Connection, request: protocol.ClientMessage
+    ) -> ServerMessage | _Encoded | None:
+        """Handle one request and return its response, or None for a `QueryReply`, which gets none.
+
+        Raise LimitError if the request is a subscription for which there is no room.
+        """
+        if isinstance(request, _Subscription):
+            self._admission.admit_subscription(client.slot)
         problem = ""
         is_usage_error = False
         match request:
@@ -234,9 +266,7 @@ class ControlServer:
                     ),
                 )
             case protocol.OverviewRequest(request_id):
-                return protocol.OverviewMessage(
-                    request_id, overview.build_overview(self._node), self._why_incomplete()
-                )
+                return self._overview.encode_response(request_id)
             case QueryReply():
                 client.accept_query_reply(request)
                 return None
@@ -305,6 +335,13 @@ class ControlServer:
         return why
 
 
+def _publish_to_all(clients: list[_Connection], message: _Published) -> None:
+    """Queue a message for each of the clients, encoding it only once."""
+    encoded = protocol.encode_message(message)
+    for client in clients:
+        client.publish(message, encoded)
+
+
 def _acts_on_all_members(line: CommandLine, *, can_write: bool) -> bool:
     """Return whether a command is allowed, and its success would claim that it has addressed every member."""
     name, *args = split_words(line) or [""]
@@ -356,18 +393,18 @@ class _Connection:
         node: NodeApi,
         settings: LiveSettings,
         on_crash: Callable[[Greenlet], None],
-        *,
-        can_write: bool,
+        slot: Slot,
     ) -> None:
-        self.can_write = can_write
-        self.node = node if can_write else read_only_node(node)  # with this client's privileges
+        self.slot = slot
+        self.can_write = slot.can_write
+        self.node = node if slot.can_write else read_only_node(node)  # with this client's privileges
         self.follows: Literal["", "text", "json"] = ""
         self.tracer: Callable[[Event, float], str | None] | None = None
         self.query_names: set[str] = set()  # of the queries that this client handles
         self._settings = settings
         self._sock = sock
         self._lost: dict[type[_Published], int] = {}  # dropped messages not yet reported, by type
-        self._queue: Queue[tuple[bytes, bool] | None] = Queue(_QUEUE_MAX)  # (data, is_response)
+        self._queue: Queue[tuple[_Encoded, bool] | None] = Queue(_QUEUE_MAX)  # (parts, is_response)
         self._response_slot = Semaphore(1)  # one response at a time: it can be as large as the table
         self._sender = gevent.spawn(self._send_queued)
         self._sender.link_exception(on_crash)
@@ -400,7 +437,7 @@ class _Connection:
         self._live.link_exception(self._on_crash)
         self._live.link_exception(lambda _: self._shut_down_socket())
 
-    def send_response(self, response: ServerMessage) -> None:
+    def send_response(self, response: ServerMessage | _Encoded) -> None:
         """Queue a response, blocking until the previous one has been sent.
 
         Raise Full if the client has disconnected or has not read for `control.timeout_s`.
@@ -408,27 +445,32 @@ class _Connection:
         if not self._response_slot.acquire(timeout=self._timeout_s) or self._sender.ready():
             raise Full
         try:
-            self._queue.put((protocol.encode_message(response), True), timeout=self._timeout_s)
+            parts = response if isinstance(response, tuple) else (protocol.encode_message(response),)
+            self._queue.put((parts, True), timeout=self._timeout_s)
         except BaseException:  # not queued, so `_send_queued` will not release the slot
             self._response_slot.release()
             raise
 
-    def try_send(self, message: ServerMessage) -> bool:
-        """Queue a message without blocking. Return False if the queue is full."""
+    def try_send(self, message: ServerMessage, encoded: bytes = b"") -> bool:
+        """Queue a message, as `encoded` if given, without blocking. Return False if the queue is full."""
         try:
-            self._queue.put_nowait((protocol.encode_message(message), False))
+            self._queue.put_nowait(((encoded or protocol.encode_message(message),), False))
         except Full:
             return False
         return True
 
-    def publish(self, message: _Published) -> None:
+    def publish(self, message: _Published, encoded: bytes = b"") -> None:
         """Queue a notice, trace line or event without blocking. If the queue is full, count it as lost.
 
         The count is reported with the next message of the same type.
         """
         lost = self._lost.pop(type(message), 0)
-        if not self.try_send(replace(message, lost=lost) if lost else message):
+        if self._queue.full():
             self._lost[type(message)] = lost + 1
+        elif lost:
+            self.try_send(replace(message, lost=lost))
+        else:
+            self.try_send(message, encoded)
 
     def forward_query(self, sender: str, name: str, text: str) -> AsyncResult[QueryReply]:
         """Queue a query and return the future for its reply, which has a `problem` if it cannot be sent."""
@@ -473,9 +515,10 @@ class _Connection:
     def _send_queued(self) -> None:
         """Write queued messages to the socket until None is queued or a write fails or times out."""
         try:
-            for data, is_response in iter(self._queue.get, None):
+            for parts, is_response in iter(self._queue.get, None):
                 with Timeout(self._timeout_s, TimeoutError):
-                    self._sock.sendall(data)
+                    for part in parts:
+                        self._sock.sendall(part)
                 if is_response:
                     self._response_slot.release()
                 if self._lost and self._queue.empty():  # report losses now; the next event may be far off

@@ -37,7 +37,7 @@ from gossip.core.wire.address import Address, AddressError, parse_user_address
 
 SERVICE_SOCKET = Path("/run/gossipd/control.sock")  # must match the systemd unit
 SOCKET_DIR_VARIABLE = "GOSSIPD_SOCKET_DIR"  # if set, the only directory for default control sockets
-_BACKLOG = 16
+_BACKLOG = 1024  # all workers of a web server may connect at once
 _PATH_BYTES_MAX = 103  # the shortest sun_path holds 103 bytes and a NUL
 _LOCK_TRIES = 50  # another starting node holds the lock only briefly
 _LOCK_EVERY_S = 0.02
@@ -225,6 +225,15 @@ def connect(path: Path) -> socket.socket:
     return sock
 
 
+def claim_reserved_slot(sock: socket.socket) -> None:
+    """Mark a new connection as the operator's, which a node serves even if programs occupy all its slots.
+
+    Nodes of every version ignore the empty line. A broken connection is reported by the next read.
+    """
+    with suppress(OSError):
+        sock.sendall(b"\n")
+
+
 def _describe_connect_error(error: OSError, path: Path) -> str:
     """Explain to the user why connecting to the socket at `path` failed."""
     if error.errno in (errno.ENOENT, errno.ECONNREFUSED):
@@ -268,7 +277,7 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         path = resolve_target(target, option_name)
         return connect(path), target if ":" in target else str(path)  # the node may be renamed
     live = {}
-    for path in _list_sockets():
+    for path in list_sockets():
         with suppress(SocketError):
             live[path] = connect(path)
     if len(live) == 1:
@@ -301,11 +310,11 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
     if "/" in target or os.path.exists(path):
         return path
     if target.isdigit():
-        matches = [path for path in _list_sockets() if path.stem.endswith(f"_{target}")]
+        matches = [path for path in list_sockets() if path.stem.endswith(f"_{target}")]
     else:
         matches = [
             path
-            for path in _list_sockets()
+            for path in list_sockets()
             if ":" not in target and _read_hello(path).get("name") == normalize_text(target)
         ]
     if len(matches) > 1:
@@ -319,14 +328,10 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
         return SERVICE_SOCKET
     if path != Path(target).expanduser() or path.suffix == ".sock":  # an address or a path
         return path
-    unresponsive = "".join(
-        f"; {_address_or_path(path)} is not responding" for path in _list_sockets() if _is_unresponsive(path)
-    )
-    running = ", ".join(
-        _target_names(path for path in _list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S))
-    )
+    unidentified = "".join(map(_describe_unidentified, list_sockets()))
+    running = ", ".join(_target_names(path for path in list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S)))
     others = f"; running: {running}" if running else ""
-    raise SocketError(f"no running node of yours is named {printable(target)}{others}{unresponsive}")
+    raise SocketError(f"no running node of yours is named {printable(target)}{others}{unidentified}")
 
 
 def find_node_address(target: str, option_name: str) -> Address:
@@ -351,7 +356,7 @@ def local_target_at(address: str) -> str:
     """Return the name or address that selects this user's node at `address`, or "" if none runs there."""
     paths = [
         path
-        for path in _list_sockets()
+        for path in list_sockets()
         if _address_or_path(path) == address and _read_hello(path, _HELLO_TIMEOUT_S)
     ]
     return "".join(_target_names(paths))
@@ -381,7 +386,7 @@ def _address_or_path(path: Path) -> str:
     return address if _socket_path(address) == path else str(path)
 
 
-def _list_sockets() -> list[Path]:
+def list_sockets() -> list[Path]:
     """Return the socket files in this user's private socket directories, stale ones included."""
     private = [directory for directory in _socket_directories() if _is_private(directory)]
     return sorted(path for directory in private for path in directory.glob("*.sock"))[:_SOCKETS_MAX]
@@ -401,17 +406,24 @@ def _target_names(paths: Iterable[Path]) -> list[str]:
     ]
 
 
-def _is_unresponsive(path: Path) -> bool:
-    """Return whether a socket accepts connections but sends no greeting in time."""
+def _describe_unidentified(path: Path) -> str:
+    """Return a clause for an error message if a socket accepts connections but sends no greeting, else ""."""
     with suppress(SocketError):
         connect(path).close()
-        return not _read_hello(path, _HELLO_TIMEOUT_S)
-    return False
+        hello = _read_hello(path, _HELLO_TIMEOUT_S)
+        if "problem" in hello:
+            return (
+                f"; {_address_or_path(path)} refused the connection: {printable(str(hello['problem']), 200)}"
+            )
+        if not hello:
+            return f"; {_address_or_path(path)} is not responding"
+    return ""
 
 
 def _read_hello(path: Path, within_s: float = _CONNECT_S) -> dict[str, Any]:
     """Connect to a socket and return the node's greeting, or an empty dict on any failure."""
     with suppress(SocketError, OSError, ValueError, RecursionError), closing(connect(path)) as sock:
+        claim_reserved_slot(sock)
         sock.settimeout(within_s)
         with sock.makefile("rb") as file:
             hello = json.loads(file.readline(_HELLO_BYTES_MAX))

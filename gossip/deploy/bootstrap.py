@@ -198,6 +198,7 @@ def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
         with suppress(OSError, ValueError, KeyError), socket.socket(socket.AF_UNIX) as sock:
             sock.settimeout(REPLY_TIMEOUT_S)
             sock.connect(path)
+            sock.sendall(b"\n")  # claims a slot that is reserved for the operator
             lines = sock.makefile("rw", encoding="utf-8")
             address = json.loads(lines.readline())["node"]
             if node in ("", address):

@@ -15,7 +15,7 @@ from gevent import Timeout, socket
 
 from gossip.commands import as_json
 from gossip.control import protocol, server
-from gossip.control.client import ControlClient, join_if_plain
+from gossip.control.client import join_if_plain
 from gossip.control.sockets import SocketError, connect
 from gossip.core.events import (
     MemberForgotten,
@@ -47,6 +47,7 @@ FORGOTTEN = Address("10.9.9.9", 5001)
 def test_documented_session(serve: ControlFactory) -> None:
     client = serve().connect_raw()
     own = {"pid": os.getpid(), "folder": os.getcwd(), "name": "", "keeps_history": True}
+    own |= {"cluster": "", "secrets": [], "data_dir": "", "launch": client.hello["launch"]}
     assert client.hello == {"is": "hello", "node": str(OWN), "version": 1, **own}
     outcome: dict[str, Any] = {"is": "outcome", "id": 1, "ok": True, "stop": False, "is_misuse": False}
     outcome |= {"opens": "", "kinds": {}}
@@ -203,7 +204,7 @@ def test_client_over_the_limit_is_refused_with_a_reason(serve: ControlFactory) -
     problem = "too many clients: control.max_clients is 2"
     assert served.connect_raw().hello == {"is": "problem", "problem": problem}
     with pytest.raises(SocketError, match=problem), closing(to_gevent_socket(connect(served.path))) as sock:
-        ControlClient(sock)
+        GeventControlClient(sock, may_use_reserve=False)
     first.close()
     until(lambda: served.connect_raw().hello["is"] == "hello")
 
