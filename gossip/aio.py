@@ -19,6 +19,7 @@ from typing import Any, Self, TypeVar, overload
 
 from gossip.client import cluster
 from gossip.client.arguments import normalize_tags
+from gossip.client.callbacks import run_callback
 from gossip.client.events import BlockingIterator
 from gossip.client.members import Answer, Event, GossipError, Member, Move, NodeGone, Question
 from gossip.client.moves import Moves as BlockingMoves
@@ -206,13 +207,17 @@ class Cluster(cluster.Members):
         """Return a decorator that registers a function as the handler for queries called `name`.
 
         The handler may be a coroutine function, and runs in the event loop. It may be registered before the
-        Cluster starts. See `gossip.Cluster.answers` for the rest.
+        Cluster starts. If the node refuses it, `start` raises the error; a later refusal is logged.
+        See `gossip.Cluster.answers` for the rest.
         """
 
         def decorate(function: _Function) -> _Function:
             self._query_handlers[name] = function
             if self._opened is not None:
-                _submit_to_new_thread(partial(self._register_handler, asyncio.get_running_loop(), name))
+                register = partial(self._register_handler, asyncio.get_running_loop(), name)
+                _submit_to_new_thread(
+                    partial(run_callback, register, f"registering the handler for query {name}")
+                )
             return function
 
         return decorate

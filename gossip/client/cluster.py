@@ -31,7 +31,7 @@ class Members:
     """The read-only API shared by `gossip.Cluster` and `gossip.aio.Cluster`.
 
     All methods read a local snapshot of the members and send no request to the node. They raise NodeGone once
-    the Cluster is closed or its own node has exited.
+    the Cluster is closed or its own node has exited, and while a limit of the node refuses this process.
     """
 
     session: Session  # the backend, shared with `gossip.aio` and `gossip.testing`; not a stable interface
@@ -163,8 +163,9 @@ class Cluster(Members):
         where: the node's `ip:port`, or the path of its control socket. The default is this user's only
             running node or, if the user has none, the host's gossipd service.
 
-        Raise NodeGone if the node cannot be reached. If the node goes down later, the Cluster reconnects when
-        it is back. Meanwhile `members()` returns the last known members, and `me.health` is `suspect`.
+        Raise NodeGone if the node cannot be reached or has too many clients. If the node goes down later, the
+        Cluster logs a warning and reconnects when it is back, even at another address. Meanwhile `members()`
+        returns the last known members, and `me.health` is `suspect`.
 
         >>> with Cluster.attach(cluster.address) as same:
         ...     same.members() == cluster.members()

@@ -10,7 +10,8 @@ from errno import ECONNREFUSED, ENOENT
 
 from gossip.client.callbacks import LOG
 from gossip.client.members import NodeGone, Refused
-from gossip.control.client import ControlClient, ControlMessage, InvalidRequestError
+from gossip.control.client import ClientRefusedError, ControlClient, ControlMessage, InvalidRequestError
+from gossip.control.finder import NodeFinder
 from gossip.control.sockets import SocketError, locate_node
 
 
@@ -18,20 +19,36 @@ class NodeNotListening(NodeGone):
     """The control socket is missing or refuses connections, as opposed to a node that is busy or hung."""
 
 
-def connect_to_node(where: str | None) -> ControlClient:
-    """Connect to the node at `where`, an address or a socket path. None finds the default node.
+class NodeFull(NodeGone):
+    """The node is running, but has reached a limit on its clients. The message names the limit."""
 
-    Raise NodeNotListening if nothing listens there, and NodeGone for any other failure, such as a node with
-    too many clients.
+
+def create_finder(where: str | None) -> NodeFinder:
+    """Return a finder for the node at `where`, an address or a socket path. None finds the default node."""
+    return NodeFinder(where, _open_client)
+
+
+def connect_to_node(where: NodeFinder | str | None) -> ControlClient:
+    """Connect to the node that a finder remembers, or to the node at `where`, as in `create_finder`.
+
+    Raise NodeNotListening if nothing listens there, NodeFull if a limit refuses the connection, and NodeGone
+    for any other failure.
     """
     try:
-        sock, location = locate_node(where, "Cluster.attach(ADDRESS)")
-        return ControlClient(to_native_socket(sock), target=location)
+        return where.connect() if isinstance(where, NodeFinder) else _open_client(where)
+    except ClientRefusedError as error:
+        raise NodeFull(str(error)) from None
     except SocketError as error:
         is_missing = getattr(error.__cause__, "errno", None) in (ENOENT, ECONNREFUSED)
         raise (NodeNotListening if is_missing else NodeGone)(str(error)) from None
     except OSError as error:  # such as running out of file descriptors
         raise NodeGone(f"the node can't be reached: {error.strerror or error}") from None
+
+
+def _open_client(where: str | None) -> ControlClient:
+    """Connect as a program, which takes no reserved slot. Raise SocketError or OSError."""
+    sock, location = locate_node(where, "Cluster.attach(ADDRESS)")
+    return ControlClient(to_native_socket(sock), target=location, may_use_reserve=False)
 
 
 @contextmanager

@@ -34,7 +34,6 @@ from gossip.util.program import FROM_PYTHON_OPTION
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005
 _STOP_TIMEOUT_S = 65.0  # longer than the maximum of node.shutdown_s
-_CLIENTS_MAX = 1000  # every forked worker is a client of the control socket
 _running: set[NodeProcess] = set()  # the nodes whose lifeline is open in this process
 
 
@@ -58,12 +57,11 @@ class NodeProcess:
         log = settings.get("log", {"level": "warning", "levels": ["pull=error"]})
         if isinstance(log, dict) and log.get("format") == "console" and log.get("file", "") in ("", "-"):
             log = {**log, "format": "json"}  # `node_log` parses the lines, and makes them readable itself
-        control = {"max_clients": _CLIENTS_MAX, **settings.get("control", {})}
         self._node = dict(settings["node"])
         if isinstance(join := self._node.get("join"), list | tuple):
             self._node["join"] = [address for text in join for address in expand_port_range(str(text))]
-        self._settings = {**settings, "log": log, "control": control, "node": self._node}
-        self._socket = control.get("socket", "auto")
+        self._settings = {**settings, "log": log, "node": self._node}
+        self._socket = settings.get("control", {}).get("socket", "auto")
         if not self._socket:
             raise NodeFailed('control.socket = "": a Cluster needs that socket; leave this setting out')
         self._popen: subprocess.Popen[bytes] | None = None

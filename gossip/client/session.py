@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from gossip.client.callbacks import LOG
+from gossip.client.connection import create_finder
 from gossip.client.events import Events
 from gossip.client.feed import Feed
 from gossip.client.members import CLOSED_MESSAGE, NodeGone
@@ -52,7 +53,8 @@ class NodeSession:
     """
 
     def __init__(self, where: str, address: str, process: NodeProcess | None = None) -> None:
-        self._where = where
+        # Inherited through a fork, so that a new worker finds a node that has moved.
+        self._finder = create_finder(where)
         self._address = address
         self._process = process
         self._feeds: dict[int, Feed] = {}  # by pid; entries of other pids were inherited through a fork
@@ -76,7 +78,7 @@ class NodeSession:
     @property
     def where(self) -> str:
         """The argument with which `Cluster.attach` reaches this node from another process."""
-        return self._where if self._process is None else self._process.where
+        return str(self._finder.target) if self._process is None else self._process.where
 
     def start(self, connect: Callable[[], ControlClient], snapshot: MemberSnapshot | None = None) -> None:
         """Start the feed, and arrange for the session to be closed when the program exits. Does not block.
@@ -105,7 +107,7 @@ class NodeSession:
 
     @property
     def snapshot(self) -> MemberSnapshot:
-        """The current members. Raises NodeGone or NodeFailed if the session or its node has ended."""
+        """The current members. Raises NodeGone or NodeFailed as `_live_feed` does."""
         return self._live_feed().replica.snapshot
 
     def run_command(self, *words: str, is_slow: bool = False) -> list[str]:
@@ -169,15 +171,16 @@ class NodeSession:
     def _live_feed(self) -> Feed:
         """Return this process's feed; after a fork, wait for its first sync.
 
-        Raise NodeGone if the session is closed, or the feed's error if the feed has failed.
+        Raise the feed's error if the feed has failed. Raise NodeGone if the session is closed, and for as
+        long as a limit of the node refuses the feed.
         """
         if self.is_closed:
             raise NodeGone(CLOSED_MESSAGE)
         feed = self._feed or self._ensure_feed()
         if feed.is_inherited and not feed.has_members.is_set():
             feed.has_members.wait(_FIRST_SYNC_TIMEOUT_S)  # the inherited snapshot may be stale
-        if feed.error is not None:
-            raise type(feed.error)(*feed.error.args)
+        if (error := feed.error or feed.refusal) is not None:
+            raise type(error)(*error.args)
         return feed
 
     def _ensure_feed(
@@ -199,7 +202,7 @@ class NodeSession:
             if inherited:
                 _, latest = inherited[-1]
                 snapshot = latest.replica.snapshot
-            new = Feed(self.where, self.address, pid, snapshot)
+            new = Feed(self._finder if self._process is None else self.where, self.address, pid, snapshot)
             new.is_inherited = connect is None
             feed = self._feeds.setdefault(own_pid, new)
             if feed is new:

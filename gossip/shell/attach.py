@@ -13,9 +13,9 @@ from collections.abc import Sequence
 
 from gossip.config.arguments import CommandLineParser
 from gossip.control.call import EXIT_OK, NODE_ARGUMENT_HELP, report_socket_error
-from gossip.control.client import ControlClient
+from gossip.control.client import open_client
 from gossip.control.progress import progress_note
-from gossip.control.sockets import SocketError, locate_node
+from gossip.control.sockets import SocketError
 from gossip.util.program import program_command
 
 _ATTACH_EPILOG = "quit and Ctrl-D leave the node running; stop shuts it down."
@@ -61,8 +61,7 @@ def _open_shell(target: str | None, history_file: str, keys: str, only: str = ""
 
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
-            sock, reconnect_target = locate_node(target)
-            client = ControlClient(sock, target=reconnect_target)
+            client = open_client(target)
     except SocketError as error:
         return report_socket_error(error)
     shell = RemoteShell(client)

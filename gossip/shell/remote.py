@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import count
 
 import gevent
 import msgspec
@@ -21,8 +20,17 @@ from gossip.commands.as_text import StyledLine
 from gossip.commands.completion import Suggestion
 from gossip.commands.overview import NodeOverview
 from gossip.commands.registry import DETACH_COMMANDS, CommandResult, command_in_line
-from gossip.control.client import ControlClient, ControlMessage, InvalidRequestError, PendingRequest
-from gossip.control.sockets import SocketError, connect_to_node
+from gossip.control.client import (
+    ClientRefusedError,
+    ControlClient,
+    ControlMessage,
+    InvalidRequestError,
+    PendingRequest,
+    open_client,
+    require_subscription,
+)
+from gossip.control.finder import NodeFinder, OtherClusterError
+from gossip.control.sockets import SocketError
 from gossip.core.text import printable
 from gossip.shell.local import LineQueue, LocalShell
 
@@ -48,6 +56,8 @@ class RemoteShell:
         self._overview_request: PendingRequest | None = None
         self._toolbar = client.address
         self._status_requested_at: float | None = None  # while a status request is pending
+        self._finder = NodeFinder(client.target, open_client)
+        self._finder.remember(client)
         self._use_connection(client)
         self._poller = gevent.spawn(self._poll_status)
         self._reconnector: Greenlet | None = None
@@ -62,10 +72,10 @@ class RemoteShell:
         """Subscribe to the node's notices and start reconnecting automatically.
 
         `notify` receives each notice, and a line whenever the connection is lost or restored. Raise
-        SocketError if the node has already disconnected.
+        SocketError if the node has already disconnected, or has no room for a subscriber.
         """
         self._notify = notify
-        self._client.start_request(do="follow").wait()
+        require_subscription(self._client.start_request(do="follow").wait())
         self._reconnector = gevent.spawn(self._stay_connected)
 
     def run(self, line: str, show: Callable[[str], None] | None = None) -> CommandResult:
@@ -196,19 +206,27 @@ class RemoteShell:
         previous = self._client
         name = self.name()
         previous.close()
-        for attempt in count():
-            with suppress(SocketError):
-                self._use_connection(ControlClient(connect_to_node(previous.target), target=previous.target))
-                self._client.start_request(do="follow").wait()
+        reason = None
+        while True:
+            try:
+                self._use_connection(self._finder.connect())
+                require_subscription(self._client.start_request(do="follow").wait())
                 break
-            if attempt == 0:
-                away = f"lost the connection to {name}; waiting to reconnect (Ctrl-D exits)"
-                self._notify(StyledLine(away, as_text.SUSPECT))
-                self._toolbar = f"{previous.address} | disconnected since {time.strftime('%H:%M')}"
+            except SocketError as error:
+                self._client.close()
+                if reason is None:
+                    away = f"lost the connection to {name}; waiting to reconnect (Ctrl-D exits)"
+                    self._notify(StyledLine(away, as_text.SUSPECT))
+                    self._toolbar = f"{previous.address} | disconnected since {time.strftime('%H:%M')}"
+                if isinstance(error, ClientRefusedError | OtherClusterError) and str(error) != reason:
+                    self._notify(StyledLine(str(error), as_text.SUSPECT))
+                reason = str(error)
             gevent.sleep(_RECONNECT_EVERY_S)
-        is_same = self._client.pid == previous.pid
+        is_same = self._client.pid == previous.pid and self._client.address == previous.address
         again = f"reconnected to {name}; some notices may have been missed"
         self._notify(again if is_same else f"{name} is back")
+        if change := self._finder.remember(self._client):
+            self._notify(StyledLine(change, as_text.SUSPECT))
 
     def _poll_status(self) -> None:
         """Refresh the cached toolbar line from the node about once a second, forever."""

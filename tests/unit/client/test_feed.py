@@ -12,13 +12,15 @@ import gevent
 import pytest
 from gevent.event import Event as Flag
 
-from gossip import EventsLost, MemberUpdated, NodeGone, Refused, UserEvent
+from gossip import Cluster, EventsLost, MemberUpdated, NodeGone, Refused, UserEvent
 from gossip.api import QueryResponse
 from gossip.client import connection
 from gossip.client import feed as feed_module
 from gossip.client.events import Events
 from gossip.client.feed import Feed
 from gossip.client.queries import QueryHandlers
+from gossip.client.session import NodeSession
+from gossip.control import server
 from gossip.control.client import InvalidRequestError
 from gossip.control.sockets import LINE_MAX_BYTES
 from gossip.core.events import OwnStateSet, UserEventReceived
@@ -263,3 +265,58 @@ def test_queries_beyond_the_thread_limit_are_refused(serve, monkeypatch):
         assert refused.get(timeout=DEADLINE_S).problem == "its program is busy"
         may_answer.set()
         assert [reply.get(timeout=DEADLINE_S).text for reply in accepted] == ["done", "done"]
+
+
+def test_a_refused_worker_gets_the_reason_until_a_slot_is_free(serve, caplog):
+    served = serve(max_clients=1)
+    other = served.connect_raw()
+    reason = "too many clients: control.max_clients is 1"
+    with pytest.raises(NodeGone, match=reason):
+        call_in_thread(lambda: Cluster.attach(str(served.path)))
+    # A session that has no feed in this process is what a forked worker inherits.
+    with Cluster.from_session(NodeSession(str(served.path), str(OWN))) as worker:
+        for call in (worker.members, worker.events, lambda: worker.owner("key"), lambda: worker.set_state(1)):
+            with pytest.raises(NodeGone, match=reason):
+                call_in_thread(call)
+        other.close()
+        until(lambda: "the member list is up to date again" in caplog.messages)
+        assert len(worker.members()) == 2
+    assert caplog.text.count(reason) == 1
+
+
+def test_a_node_that_is_down_is_logged(serve, caplog):
+    served = serve()
+    with following(served) as feed:
+        served.server.close()
+        until(lambda: "no node is listening there" in caplog.text)
+        assert feed.refusal is None
+
+
+def test_a_node_that_stops_responding_is_reported_until_it_recovers(serve, caplog, monkeypatch):
+    served, may_respond = serve(), Flag()
+    handle_request = served.server._handle_request
+
+    def hang_at_the_ping(client, request):
+        if isinstance(request, server.protocol.UntraceRequest):
+            may_respond.wait()
+        return handle_request(client, request)
+
+    monkeypatch.setattr(served.server, "_handle_request", hang_at_the_ping)
+    monkeypatch.setattr(feed_module, "_SILENCE_S", 0.05)
+    with following(served) as feed:
+        until(lambda: feed.replica.snapshot.members[str(OWN)].health == "suspect")
+        assert f"the member list is not being updated: {OWN} is not responding" in caplog.messages
+        monkeypatch.setattr(feed_module, "_SILENCE_S", 600.0)
+        may_respond.set()
+        until(lambda: feed.replica.snapshot.members[str(OWN)].health == "ok")
+
+
+def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, monkeypatch):
+    first, answers = serve(), QueryHandlers()
+    answers.add("load", lambda question: 1)
+    with following(first) as feed:
+        call_in_thread(lambda: feed.register_handlers(answers))
+        first.server.close()
+        monkeypatch.setattr(server, "has_write_access", lambda sock: False)
+        serve()
+        until(lambda: "queries called load will not be answered: only" in caplog.text)
