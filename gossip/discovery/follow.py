@@ -1,7 +1,8 @@
 """The `gossipd follow` subcommand, which keeps a file up to date with the members of a running node.
 
 It subscribes to changes on the node's control socket, debounces them, renders a template, and runs a command
-if the file has changed. It is a separate process that needs Jinja2 but none of the node's dependencies.
+if the file has changed. Whatever fails is retried: the connection, the rendering, the write and the command.
+It is a separate process that needs Jinja2 but none of the node's dependencies.
 
 Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write the file or run
 the command; 2 for a usage or template error; 3 if `--once` found no node.
@@ -16,7 +17,6 @@ import shlex
 import shutil
 import signal
 import stat
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -28,11 +28,13 @@ from typing import TYPE_CHECKING, Any
 
 from gossip.config.arguments import CommandLineParser
 from gossip.control.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
-from gossip.control.client import LIVE_STATUSES, ControlClient
+from gossip.control.client import LIVE_STATUSES, ControlClient, open_client, require_subscription
+from gossip.control.finder import NodeFinder
 from gossip.control.progress import progress_note
-from gossip.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.control.sockets import AmbiguousNodeError, SocketError
 from gossip.core.text import format_count, printable
 from gossip.discovery import FollowError
+from gossip.discovery.follow_command import ExecError, FollowCommand
 from gossip.discovery.members import may_be_undiscovered
 from gossip.util.paths import expand_path
 from gossip.util.program import list_shipped_directory
@@ -46,9 +48,9 @@ _RECONNECT_INTERVAL_S = 1.0
 _REPLY_TIMEOUT_S = 30.0
 _POLL_INTERVAL_S = 10.0  # some member fields, and the template itself, change without an update
 _RETRY_S = 1.0  # after a problem
+_SHORTEST_READ_S = 0.001  # a timeout of 0 would make the socket non-blocking
 _DEBOUNCE_PERIODS_MAX = 10  # continuous updates delay a write by at most this many times `--wait-s`
 _REJOIN_GRACE_S = 30.0  # time for a restarted node to find all members, once it has found one
-_COMMAND_TIMEOUT_S = 60.0
 # A file that cannot be replaced for one of these reasons may still be writable in place.
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
 _OUTPUT_MAX = 64 << 20  # an ad-blocking hosts file has 6 MiB
@@ -77,10 +79,6 @@ Filters for lists of members:
   at_port("http")             members with a port in the tag `http`, which is used in their address and port
 """
 _SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
-
-
-class ExecError(FollowError):
-    """The file was written, but the `--exec` command failed."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -168,7 +166,8 @@ class Follower:
     def __init__(self, args: argparse.Namespace, template: Template) -> None:
         self._args = args
         self._template = template
-        self._known: set[str] = set()  # live addresses in the last accepted view
+        self._command = FollowCommand(args.command, args.path, is_once=args.once)
+        self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._grace_until = 0.0
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
         self._is_busy = self._is_stopping = False
@@ -188,39 +187,45 @@ class Follower:
         Raises SocketError if several nodes match. With `--once`, raises any SocketError or FollowError.
         """
         selector = self._args.socket
-        is_disconnected = False
+        finder = NodeFinder(
+            selector, partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S), keeps_name=True
+        )
+        reason = ""  # why the node is disconnected
         while True:
             try:
                 with progress_note(partial("waiting for {} to answer".format, selector or "the node")):
-                    link = ControlClient(connect_to_node(selector), _REPLY_TIMEOUT_S)
+                    link = finder.connect()
                 with closing(link) as node:
-                    selector = selector or node.address  # reconnect only to the same node
-                    if is_disconnected:
+                    require_subscription(node.request(do="follow"))
+                    if change := finder.remember(node):
+                        _print_status(change)
+                    if reason:
                         _print_status(f"connected to {node.address}")
-                        is_disconnected = False
+                        reason = ""
                     self.follow(node)
                     return
             except SocketError as error:
                 if self._args.once or isinstance(error, AmbiguousNodeError):
                     raise
-                if not is_disconnected:
+                if str(error) != reason:
                     _print_status(f"{error}; {self._args.output} is left unchanged until a node responds")
-                is_disconnected = True
+                reason = str(error)
             sleep(_RECONNECT_INTERVAL_S)
+            self._retry_command_if_due()
 
     def follow(self, node: ControlClient) -> None:
         """Update the file after each change, or just once with `--once`. Raises SocketError on disconnection.
 
-        Without `--once`, a FollowError is printed, unless it repeats, and the update is retried.
+        The connection must be subscribed to the node's notices. Without `--once`, a FollowError is printed,
+        unless it repeats, and the update is retried.
         """
-        node.request(do="follow")
         self._grace_until = monotonic() + _REJOIN_GRACE_S
         while True:
             reply = self._fetch_when_quiet(node)
             if self._must_wait_for_peers(reply):
                 _print_status(f"{node.address} has just started; waiting for other members to contact it")
                 while self._must_wait_for_peers(reply):
-                    _wait_for_update(node, _RETRY_S)
+                    self._wait_for_update(node, _RETRY_S)
                     reply = self._fetch_when_quiet(node)
             wait_s = _POLL_INTERVAL_S
             try:
@@ -239,7 +244,7 @@ class Follower:
                 raise KeyboardInterrupt
             if self._args.once:
                 return
-            _wait_for_update(node, wait_s)
+            self._wait_for_update(node, wait_s)
 
     def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
         """Return the node's `look` reply after `--wait-s` without updates, or at most ten times that."""
@@ -248,7 +253,7 @@ class Follower:
         while True:
             quiet_at = monotonic() + wait_s
             while (left_s := min(quiet_at, deadline) - monotonic()) > 0:
-                if _wait_for_update(node, left_s):
+                if self._wait_for_update(node, left_s):
                     quiet_at = monotonic() + wait_s
             skipped = node.skipped
             reply = node.request(do="look")
@@ -261,7 +266,7 @@ class Follower:
         A new file is written at once, because it replaces nothing. Standard output may replace a file.
         """
         view = reply["picture"]
-        if self._known or reply.get("incomplete") is not None or len(view["rows"]) > 1:
+        if self._known is not None or reply.get("incomplete") is not None or len(view["rows"]) > 1:
             return False
         return may_be_undiscovered(view) and (self._args.path is None or os.path.exists(self._args.path))
 
@@ -277,32 +282,71 @@ class Follower:
             raise FollowError(f"{node.address} is joining: {reply['incomplete']}; {unchanged}")
         rows = reply["picture"]["rows"]
         live = {row["address"] for row in rows if row["status"] in LIVE_STATUSES}
-        missing = self._known - {row["address"] for row in rows}
+        missing = (self._known or set()) - {row["address"] for row in rows}
         if len(live) == 1:
             self._grace_until = monotonic() + _REJOIN_GRACE_S
         if missing and monotonic() < self._grace_until:
             members = format_count(len(missing), "member", "members")
             raise FollowError(f"{node.address} restarted and has not rediscovered {members} yet; {unchanged}")
-        self._known = live
+        self._known = live - {node.address}  # the node may return at another address
 
     def _update(self, view: dict[str, Any]) -> bool:
-        """Write the file and run the command if the rendered text has changed. Return whether it had."""
+        """Write the file and run the command if the rendered text has changed.
+
+        Return False if there was nothing to do: the file is current, and the command has succeeded for it.
+        """
         self._is_busy = True
         try:
-            if not self._write(view):
-                return False
-            if self._args.command:
-                run_command(self._args.command)
-            if not self._args.once:
-                done = f"; {self._args.exec}: done" if self._args.command else ""
-                _print_status(f"{self._args.output}: written{done}")
-        except ExecError as problem:  # the file was still written
-            if self._args.once:
-                raise
-            _print_status(f"{self._args.output}: written, but {problem}; will retry at the next change")
+            if self._write(view):
+                self._run_command("written")
+            elif self._command.is_left_over:
+                self._run_command("unchanged, but may not have been applied")
+            else:
+                return self._command.retry_in_s is not None
         finally:
             self._is_busy = False
         return True
+
+    def _run_command(self, file_status: str) -> None:
+        """Run the command, if there is one, and print the result. Raises ExecError only with `--once`."""
+        try:
+            self._command.run()
+        except ExecError as problem:
+            if self._args.once:
+                raise
+            result = f"; {problem}; will retry in {self._command.retry_in_s:.0f} s"
+        else:
+            result = f"; {self._args.exec}: done" if self._args.command else ""
+        if not self._args.once:
+            _print_status(f"{self._args.output}: {file_status}{result}")
+
+    def _retry_command_if_due(self) -> None:
+        """Run a failed command again once its back-off is over. This needs neither node nor template."""
+        if self._command.retry_in_s != 0:
+            return
+        self._is_busy = True
+        try:
+            self._run_command("written earlier")
+        finally:
+            self._is_busy = False
+        if self._is_stopping:
+            raise KeyboardInterrupt
+
+    def _wait_for_update(self, node: ControlClient, timeout_s: float) -> bool:
+        """Return whether the node sends a message within the timeout. Raises SocketError if it disconnects.
+
+        A retry of the command that becomes due ends the wait early, and is run.
+        """
+        if (retry_in_s := self._command.retry_in_s) is not None:
+            timeout_s = min(timeout_s, max(retry_in_s, _SHORTEST_READ_S))
+        try:
+            message = node.read(timeout_s)
+        except TimeoutError:
+            message = {}
+        if message is None:
+            raise node.disconnected_error
+        self._retry_command_if_due()
+        return bool(message)
 
     def _write(self, view: dict[str, Any]) -> bool:
         """Render the template and write the result if it differs.
@@ -321,6 +365,7 @@ class Follower:
                 sys.stdout.buffer.write(data)  # the same bytes as in a file, in any locale
                 sys.stdout.buffer.flush()
             else:
+                self._command.mark_pending()
                 write_file(path, data)
         except BrokenPipeError:
             raise
@@ -329,16 +374,6 @@ class Follower:
         except OSError as error:
             raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
         return True
-
-
-def _wait_for_update(node: ControlClient, timeout_s: float) -> bool:
-    """Return whether the node sends a message within the timeout. Raises SocketError if it disconnects."""
-    try:
-        if node.read(timeout_s) is None:
-            raise node.disconnected_error
-    except TimeoutError:
-        return False
-    return True
 
 
 def _print_status(text: object) -> None:
@@ -377,23 +412,3 @@ def _replace_atomically(path: Path, data: bytes) -> None:
         os.replace(temporary, path)
     finally:
         temporary.unlink(missing_ok=True)
-
-
-def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
-    """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed."""
-    command_line = printable(shlex.join(command), 200)
-    try:
-        # Its output goes to stderr, to keep stdout clean. A separate session shields it from Ctrl-C.
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
-    except OSError as error:
-        raise ExecError(f"{command_line} could not be started ({error.strerror})") from None
-    try:
-        status = process.wait(timeout_s)
-    except subprocess.TimeoutExpired:
-        raise ExecError(f"{command_line} was killed after {timeout_s:g} s") from None
-    finally:
-        if process.poll() is None:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-    if status:
-        raise ExecError(f"{command_line} exited with status {status}")

@@ -7,13 +7,15 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from gossip.discovery import follow
-from gossip.discovery.follow import ExecError, Follower, FollowError, run_command, write_file
+from gossip.discovery import follow, follow_command
+from gossip.discovery.follow import Follower, FollowError, write_file
+from gossip.discovery.follow_command import ExecError, run_command
 from gossip.discovery.templates import Template
 from tests.support.hosts.network import find_skip_reason
 from tests.support.processes import ROOT, HeadlessNode, Process, Spawn, free_ports, settings, wait_until
@@ -43,8 +45,6 @@ class ScriptedNode:
         self._news = news
 
     def request(self, do: str) -> Look:
-        if do == "follow":
-            return {}
         self.seen.append(self._written())
         found = next(self._looks, None)
         if found is None:
@@ -101,6 +101,19 @@ def bench(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
+@pytest.fixture
+def clock(monkeypatch):
+    """Stop the clock of the command's back-off. A test sets the time in `clock[0]`."""
+    now = [0.0]
+    monkeypatch.setattr(follow_command, "monotonic", lambda: now[0])
+    return now
+
+
+def failing_bench(folder, *args):
+    """Return a Bench whose command fails until the file `fixed` exists."""
+    return Bench(folder, "--exec", f"sh -c 'echo x >> {folder}/runs; test -e {folder}/fixed'", *args)
+
+
 def test_it_writes_and_runs_only_when_something_changed(bench: Bench) -> None:
     seen = bench.show(
         look(TWO), look(TWO), look(TWO, THREE), look(THREE, dead=[TWO]), look(THREE, dead=[TWO])
@@ -151,15 +164,97 @@ def test_a_broken_template_leaves_the_file(bench: Bench, capsys: pytest.CaptureF
 
 
 def test_a_command_that_fails_runs_again_at_the_next_change(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], clock: list[float]
 ) -> None:
     bench = Bench(tmp_path, "--exec", f"sh -c 'echo x >> {tmp_path}/runs; exit 3'")
     bench.show(look(TWO), look(TWO), look(TWO, THREE))
     assert bench.count() == 2
-    assert capsys.readouterr().err.count("exited with status 3; will retry at the next change") == 2
+    assert capsys.readouterr().err.count("exited with status 3; will retry in") == 2
     bench.args.once = True
     with pytest.raises(ExecError, match="exited with status 3"):
         bench.show(look(TWO, dead=[THREE]))
+
+
+def test_a_failed_command_is_retried_with_backoff_until_it_succeeds(tmp_path, clock, capsys):
+    bench = failing_bench(tmp_path)
+    bench.show(look(TWO))
+    for runs, pause_s in enumerate([1, 2, 4, 8, 16, 30, 30], 1):
+        assert capsys.readouterr().err.endswith(f"exited with status 1; will retry in {pause_s} s\n")
+        clock[0] += pause_s - 0.5
+        bench.show(look(TWO))
+        assert bench.count() == runs
+        clock[0] += 0.5
+        bench.show(look(TWO))
+        assert bench.count() == runs + 1
+    (tmp_path / "fixed").touch()
+    for _ in range(2):
+        clock[0] += 30
+        bench.show(look(TWO))
+    assert bench.count() == 9
+    assert capsys.readouterr().err.endswith(": done\n")
+
+
+def test_the_retry_needs_neither_a_template_nor_a_node(tmp_path, clock, monkeypatch):
+    bench = failing_bench(tmp_path, "--socket", str(tmp_path / "none.sock"))
+    bench.show(look(TWO))
+    bench.template.write_text("{{ nobody }}")
+    clock[0] += 30
+    bench.show(look(TWO))
+    assert bench.count() == 2
+
+    def sleep(_):
+        if clock[0] > 30:
+            raise EndOfScript
+        clock[0] += 30
+
+    monkeypatch.setattr(follow, "sleep", sleep)
+    with pytest.raises(EndOfScript):
+        bench.follower.run()
+    assert bench.count() == 3
+
+
+@pytest.mark.parametrize("args", [(), ("--once",)])
+def test_a_restart_runs_a_command_that_has_not_succeeded_yet(tmp_path, clock, args):
+    failing_bench(tmp_path).show(look(TWO))
+    (tmp_path / "fixed").touch()
+    for _ in range(2):
+        bench = failing_bench(tmp_path, *args)
+        with suppress(EndOfScript):
+            bench.follower.follow(ScriptedNode([look(TWO)], bench.text))
+        assert bench.count() == 2
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["fixed", "out", "runs", "t.j2"]
+
+
+@pytest.mark.parametrize(("args", "runs"), [((), 1), (("--once",), 0)])
+def test_without_a_place_for_the_marker_only_a_service_runs_the_command_at_startup(
+    tmp_path, monkeypatch, args, runs
+):
+    (tmp_path / "out").write_text("5001,5002")
+    monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)
+    bench = Bench(tmp_path, *args)
+    with suppress(EndOfScript):
+        bench.follower.follow(ScriptedNode([look(TWO), look(TWO)], bench.text))
+    assert bench.count() == runs
+
+
+def test_a_failed_write_is_retried_without_a_change(tmp_path):
+    bench = Bench(tmp_path, "--output", str(tmp_path / "later" / "out"))
+    bench.show(look(TWO), look(TWO))
+    assert bench.count() == 0
+    (tmp_path / "later").mkdir()
+    bench.show(look(TWO))
+    assert ((tmp_path / "later" / "out").read_text(), bench.count()) == ("5001,5002", 1)
+
+
+def test_the_former_address_of_a_moved_node_is_not_waited_for(bench):
+    bench.show(look(TWO))
+    moved = look(TWO)
+    moved["picture"]["address"] = moved["picture"]["rows"][0]["address"] = THREE
+    node = ScriptedNode([moved], bench.text)
+    node.address = THREE
+    with pytest.raises(EndOfScript):
+        bench.follower.follow(node)
+    assert sorted(bench.text().split(",")) == ["5002", "5003"]
 
 
 def test_up_to_date_file_is_reported_at_startup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
