@@ -148,7 +148,13 @@ def open_control_socket(daemon: Daemon, settings: Settings, log: NodeLog, *, is_
         log.emit(daemon_events.ControlUnavailable(str(error)))
         return
     control = ControlServer(
-        sock, path, daemon, daemon.config.live, daemon.report_crash, daemon.health.why_incomplete
+        sock,
+        path,
+        daemon,
+        daemon.config.live,
+        daemon.report_crash,
+        daemon.health.why_incomplete,
+        on_refusal=partial(daemon.report_exhaustion, "control_clients"),
     )
     control.start()
     answer_query = partial(forward_query_to_programs, daemon, control)

@@ -165,7 +165,7 @@ class ControlSettings(Struct, frozen=True):
     """[control]: the Unix control socket."""
 
     socket: Annotated[str, Restart()] = "auto"
-    max_clients: Annotated[int, Range(1, 1000)] = 16
+    max_clients: Annotated[int, Range(1, 1000)] = 1000
     timeout_s: Annotated[float, Range(0.1, 600)] = 10.0
 
 
