@@ -5,7 +5,8 @@ take its place. The finder therefore compares greetings (`hello`), and prefers i
 
 1. the same node at the socket that the client used before;
 2. the same node at a default socket that has appeared since, because the node has moved;
-3. another node at the former socket, which the client must report. A node of another cluster is refused.
+3. another node at the former socket, which the client must report. A node of another cluster is refused,
+   unless it is the former node with new settings.
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ class NodeFinder:
             if moved := self._connect_to_moved_node():
                 client.close()
                 return moved
-            if difference := _describe_cluster_difference(self._hello, client.hello):
+            difference = _describe_cluster_difference(self._hello, client.hello)
+            if difference and not _is_same_installation(self._hello, client.hello):
                 raise OtherClusterError(
                     f"{_describe_node(client.hello)} belongs to another cluster ({difference}); "
                     "restart this program to use that node"
@@ -123,6 +125,8 @@ def _describe_change(before: ControlMessage, now: ControlMessage) -> str:
         return f"the node is now {_describe_node(now)}; it was {_describe_node(before)}"
     if before["node"] != now["node"]:
         return printable(f"the node has moved from {before['node']} to {now['node']}", 200)
+    if difference := _describe_cluster_difference(before, now):
+        return f"{_describe_node(now)} is now in another cluster: {difference}"
     if "launch" in before and not _is_same_node(before, now):
         return f"{_describe_node(now)} was started by another command, and may be a different node"
     return ""
@@ -134,10 +138,15 @@ def _describe_cluster_difference(before: ControlMessage, now: ControlMessage) ->
         return printable(f'node.cluster is "{now["cluster"]}", and was "{before["cluster"]}"')
     old_secrets = set(before.get("secrets", ()))
     new_secrets = set(now.get("secrets", ()))
-    may_have_rotated = _agree_on("launch", before, now) or _agree_on("data_dir", before, now)
+    may_have_rotated = _is_same_installation(before, now)
     if old_secrets and new_secrets and old_secrets.isdisjoint(new_secrets) and not may_have_rotated:
         return "it has another secret"
     return ""
+
+
+def _is_same_installation(before: ControlMessage, now: ControlMessage) -> bool:
+    """Return whether two nodes were started by the same command, or with the same data directory."""
+    return _agree_on("launch", before, now) or _agree_on("data_dir", before, now)
 
 
 def _agree_on(field: str, before: ControlMessage, now: ControlMessage) -> bool:

@@ -8,9 +8,9 @@ from tests.support.terminal.emulator import Terminal
 
 
 def test_consumers_follow_their_node_but_not_another_cluster(spawn, tmp_path, caplog, request):
-    def start(port, **more):
+    def start(port, data_dir="data", **more):
         node = spawn(
-            HeadlessNode, port, "--name", "mover", *settings(node__data_dir=tmp_path / "data", **more)
+            HeadlessNode, port, "--name", "mover", *settings(node__data_dir=tmp_path / data_dir, **more)
         )
         node.wait_event("control_opened")
         return node
@@ -32,7 +32,7 @@ def test_consumers_follow_their_node_but_not_another_cluster(spawn, tmp_path, ca
         wait_until(lambda: cluster.me.address == new.address, lambda: caplog.text)
         shell.wait_line(f".* the node has moved from {old.address} to {new.address}")
         assert new.stop() == 0
-        start(ports[1], node__cluster="staging")
+        start(ports[1], "other", node__cluster="staging")
         wait_until(lambda: "belongs to another cluster" in following.stderr, lambda: following.stderr)
         wait_until(lambda: "belongs to another cluster" in caplog.text, lambda: caplog.text)
         shell.wait_line(".* belongs to another cluster .*")

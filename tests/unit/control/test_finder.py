@@ -126,6 +126,11 @@ def test_the_moved_node_is_preferred_to_its_successor(host):
         ({"name": "lb"}, {"name": "db"}, f"the node is now db ({OLD}); it was lb ({OLD})"),
         ({}, {}, f"{OLD} was started by another command, and may be a different node"),
         ({"launch": "a", "secrets": ["before"]}, {"launch": "a", "secrets": ["rotated"]}, ""),
+        (
+            {"launch": "a"},
+            {"launch": "a", "cluster": "shop"},
+            f'{OLD} is now in another cluster: node.cluster is "shop", and was ""',
+        ),
     ],
 )
 def test_a_successor_at_the_same_address_is_reported(host, before, now, warning):
